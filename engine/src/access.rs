@@ -5,14 +5,16 @@ use ledger::operations::Operation;
 use net::tls::name::Holder;
 use shard::history::ENTRIES;
 use shard::sessions::{REGISTER, SESSION_OF};
+use shard::shard::orders::{NODES, ORDER};
 
 /// Operations without a change of the books, besides the ledger's reads. Readers need a session to repeat a request safely.
-const READS: [u8; 4] = [
+const READS: [u8; 5] = [
     // Moves only a group's clock, within the limit of the ledger; needed to page over several groups.
     operation::CLOSE_TIME,
     REGISTER,
     SESSION_OF,
     ENTRIES,
+    NODES,
 ];
 
 fn reads(operation: u8) -> bool {
@@ -26,9 +28,10 @@ pub fn allows(holder: &Holder, operation: u8) -> bool {
         // The gateway of that node has checked the rights of its clients.
         Holder::Node(_) => true,
         // The log contains the requests of other clients.
-        Holder::Client(_) => operation != ENTRIES,
+        Holder::Client(_) => !matches!(operation, ENTRIES | ORDER),
         Holder::Auditor(_) => reads(operation),
-        Holder::Operator(_) | Holder::Region(_) => false,
+        Holder::Operator(_) => matches!(operation, NODES | ORDER),
+        Holder::Region(_) => false,
     }
 }
 
@@ -49,4 +52,8 @@ fn nobody_but_clients_and_nodes_moves_money() {
     }
     assert!(allows(&Holder::Auditor(label), operation::LOOKUP_ACCOUNTS));
     assert!(!allows(&Holder::Client(label), ENTRIES));
+    for holder in [Holder::Client, Holder::Auditor, Holder::Region] {
+        assert!(!allows(&holder(label), ORDER));
+    }
+    assert!(allows(&Holder::Operator(label), ORDER));
 }

@@ -78,9 +78,8 @@ impl Addresses {
     /// nobody listens: it is resolved when a node starts.
     #[must_use]
     pub fn layout_address(place: &Place, rank: usize) -> SocketAddr {
-        let nowhere = Ipv4Addr::new(127, 255, 255, u8::try_from(rank + 1).unwrap_or(u8::MAX));
         let found = place.resolve().ok().and_then(|all| all.first().copied());
-        found.unwrap_or_else(|| SocketAddr::new(nowhere.into(), place.port()))
+        found.unwrap_or_else(|| nowhere(rank, place.port()))
     }
 
     /// Reads the file in a data folder; nothing where there is none.
@@ -139,12 +138,13 @@ impl Addresses {
     /// The layout with all addresses that are known without a name lookup.
     ///
     /// # Errors
-    /// `Config` for a node that the layout does not have, or overlapping ports.
+    /// `Config` for overlapping ports.
     pub(crate) fn apply(&self, layout: &Layout) -> Result<Layout, EngineError> {
         let mut layout = layout.clone();
         for (&id, place) in &self.nodes {
             let Some(node) = layout.nodes.iter_mut().find(|node| node.id == id) else {
-                return Err(crate::config::ConfigError::UnknownNode { id }.into());
+                // It may have joined: only the groups know.
+                continue;
             };
             *node = NodeAddress {
                 id,
@@ -155,12 +155,9 @@ impl Addresses {
         Ok(layout)
     }
 
-    /// Nodes that are found by name.
-    pub(crate) fn names(&self) -> impl Iterator<Item = (NodeId, &Place)> {
-        let nodes = self.nodes.iter();
-        nodes
-            .filter(|(_, place)| place.fixed().is_none())
-            .map(|(id, place)| (NodeId(*id), place))
+    /// The nodes, and where they are found.
+    pub(crate) fn places(&self) -> impl Iterator<Item = (NodeId, &Place)> {
+        self.nodes.iter().map(|(id, place)| (NodeId(*id), place))
     }
 
     /// Where core 0 of `node` listens.
@@ -200,6 +197,12 @@ impl Addresses {
         }
         Ok(chosen)
     }
+}
+
+/// An address where nobody listens, for the node of this rank in a layout.
+pub(crate) fn nowhere(rank: usize, port: u16) -> SocketAddr {
+    let host = Ipv4Addr::new(127, 255, 255, u8::try_from(rank + 1).unwrap_or(u8::MAX));
+    SocketAddr::new(host.into(), port)
 }
 
 #[cfg(test)]

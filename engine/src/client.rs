@@ -5,6 +5,8 @@
 //! - An answered request was durable on a quorum before its reply was sent.
 //! - Answers name the leader, which is remembered; a node that does not answer costs only a part of the timeout.
 
+mod nodes;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
@@ -175,8 +177,13 @@ impl Client {
                 Ok(Attempt::Elsewhere(leader, status)) => {
                     self.leaders.remove(&group);
                     last = ClientError::Unavailable(status);
+                    let is_known =
+                        |client: &Self, leader| client.layout.address_of(leader, 0).is_some();
+                    if leader.is_some_and(|leader| !is_known(self, leader)) {
+                        self.learn_nodes(node);
+                    }
                     if let Some(leader) =
-                        leader.filter(|&leader| leader != node && ranks.contains(&leader))
+                        leader.filter(|&leader| leader != node && is_known(self, leader))
                     {
                         self.leaders.insert(group, leader);
                         redirects += 1;

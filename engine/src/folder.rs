@@ -20,6 +20,7 @@ use std::path::{Path, PathBuf};
 
 use raft::ids::NodeId;
 use rustix::fs::{FlockOperation, flock};
+use shard::entry::LEVEL;
 
 use crate::config::{ConfigError, Layout};
 use crate::error::EngineError;
@@ -32,6 +33,8 @@ const DESCRIPTION_ASIDE: &str = "quorate.toml.partial";
 const LOCK: &str = "LOCK";
 const VERSION_LINE: &str = "# quorate data folder, format ";
 const NODE_LINE: &str = "# node ";
+const LEVEL_LINE: &str = "# level ";
+const FOUNDERS_LINE: &str = "# founders ";
 const CHECKSUM_LINE: &str = "# crc32 ";
 /// A description is some hundred bytes per node; more than this is not one.
 const DESCRIPTION_BYTES_MAX: u64 = 64 << 10;
@@ -66,6 +69,10 @@ pub struct Folder {
     dir: PathBuf,
     node: NodeId,
     layout: Layout,
+    /// So many of the layout's nodes have founded the cluster: all, or all but this one.
+    pub(crate) founders: usize,
+    /// The level of the program that formatted it; 0 if that did not say.
+    pub(crate) level: u8,
     _lock: File,
 }
 
@@ -78,6 +85,7 @@ pub struct Folder {
 pub(crate) fn format_with<E: From<EngineError>>(
     dir: &Path,
     options: &FormatOptions,
+    founders: usize,
     mut make_log: impl FnMut(u16, &Path) -> Result<(), E>,
 ) -> Result<(), E> {
     let layout = &options.layout;
@@ -103,7 +111,7 @@ pub(crate) fn format_with<E: From<EngineError>>(
         make_log(core, &path)?;
         sync_dir(&path)?;
     }
-    write_description(dir, &describe(layout, node))?;
+    write_description(dir, &describe(layout, node, founders))?;
     Ok(())
 }
 
@@ -136,6 +144,10 @@ impl Folder {
         Ok(Self {
             dir: dir.to_owned(),
             node,
+            founders: noted(&text, FOUNDERS_LINE)
+                .unwrap_or(usize::MAX)
+                .clamp(1, layout.nodes.len()),
+            level: noted(&text, LEVEL_LINE).unwrap_or(0),
             layout,
             _lock: lock,
         })
@@ -151,6 +163,13 @@ impl Folder {
     #[must_use]
     pub fn layout(&self) -> &Layout {
         &self.layout
+    }
+
+    /// The layout of the founders, by whose digest nodes know each other.
+    pub(crate) fn founding(&self) -> Layout {
+        let mut layout = self.layout.clone();
+        layout.nodes.truncate(self.founders);
+        layout
     }
 
     /// The identity of a core's log.
@@ -233,10 +252,18 @@ fn lock(dir: &Path) -> Result<File, EngineError> {
     Ok(file)
 }
 
-fn describe(layout: &Layout, node: u32) -> String {
+/// The number in the line of a description that begins so.
+fn noted<T: std::str::FromStr>(text: &str, start: &str) -> Option<T> {
+    text.lines()
+        .find_map(|line| line.strip_prefix(start))?
+        .parse()
+        .ok()
+}
+
+fn describe(layout: &Layout, node: u32, founders: usize) -> String {
     let mut text = format!(
         "{VERSION_LINE}{FORMAT_VERSION}\n# Written by format; the last line guards every byte above it.\n\
-         {NODE_LINE}{node}\n\n{}\n",
+         {NODE_LINE}{node}\n{FOUNDERS_LINE}{founders}\n{LEVEL_LINE}{LEVEL}\n\n{}\n",
         layout.to_toml()
     );
     let crc = crc32fast::hash(text.as_bytes());
@@ -311,10 +338,7 @@ fn undescribe(dir: &Path, path: &Path, text: &str) -> Result<(NodeId, Layout), E
             expected,
         });
     }
-    let node = body.lines().find_map(|line| line.strip_prefix(NODE_LINE));
-    let node: u32 = node
-        .and_then(|node| node.parse().ok())
-        .ok_or_else(malformed)?;
+    let node: u32 = noted(body, NODE_LINE).ok_or_else(malformed)?;
     let layout = Layout::parse(body)?;
     if layout.address_of(NodeId(node), 0).is_none() {
         return Err(ConfigError::UnknownNode { id: node }.into());
@@ -343,7 +367,7 @@ mod tests {
     }
 
     fn format_here(dir: &Path, options: &FormatOptions) -> Result<(), EngineError> {
-        format_with(dir, options, |_, path| {
+        format_with(dir, options, options.layout.nodes.len(), |_, path| {
             fs::write(path.join("log"), b"log").map_err(EngineError::file("write", path))
         })
     }
@@ -382,7 +406,7 @@ mod tests {
     #[test]
     fn the_documented_example_is_true() {
         let document = include_str!("../../docs/formats-folder.md");
-        let text = super::describe(&options().layout, 2);
+        let text = super::describe(&options().layout, 2, options().layout.nodes.len());
         assert!(
             document.contains(&format!("```toml\n{text}```\n")),
             "{text}"
@@ -422,7 +446,7 @@ mod tests {
     #[test]
     fn an_interrupted_format_is_never_started() {
         let dir = tempfile::tempdir().expect("a temporary folder");
-        let broken = format_with(dir.path(), &options(), |core, path| match core {
+        let broken = format_with(dir.path(), &options(), 1, |core, path| match core {
             0 => Ok(()),
             _ => Err(EngineError::file("write", path)(std::io::Error::other(
                 "disk full",

@@ -15,16 +15,17 @@ use wal::archive::folder::{ArchiveThread, FolderArchive};
 use wal::device::file::FileDevice;
 use wal::device::uring::UringDevice;
 
+use crate::addresses::Addresses;
 use crate::addresses::lookup::Lookup;
 use crate::clock::SystemClock;
-use crate::config::{Io, Layout, Limits, Options};
+use crate::config::{ConfigError, Io, Layout, Limits, Options};
 use crate::core::patiently;
 use crate::driver::wake::Wake;
 use crate::driver::{Build, CoreIo, Turn};
 use crate::error::EngineError;
 use crate::log;
 use crate::losses::Losses;
-use crate::notices::{Notice, Notices};
+use crate::notices::{Notices, Severity};
 use crate::offload_thread::OffloadThread;
 use crate::security::Report;
 
@@ -37,6 +38,12 @@ pub(crate) struct Host<F> {
     pub(crate) node: NodeId,
     pub(crate) core: u16,
     pub(crate) layout: Layout,
+    /// The layout without this node, if it has joined.
+    pub(crate) founding: Layout,
+    /// The level to which groups may rise without an order.
+    pub(crate) level: u8,
+    /// Where this node's operator says that nodes are.
+    pub(crate) addresses: Addresses,
     pub(crate) options: Options,
     /// The operator's statements about the disk.
     pub(crate) losses: Losses,
@@ -55,7 +62,7 @@ pub(crate) struct Host<F> {
     /// Where to report events.
     pub(crate) notices: Notices,
     /// Where nodes are that are known by name, if there are any.
-    pub(crate) lookup: Option<Lookup>,
+    pub(crate) lookup: Lookup,
 }
 
 /// A core's shard, and where its notices go.
@@ -63,7 +70,8 @@ struct Hosted<T, M> {
     shard: OnDisk<T, M>,
     core: u16,
     notices: Notices,
-    lookup: Option<Lookup>,
+    node: NodeId,
+    lookup: Lookup,
 }
 
 /// A shard over one of the two devices; which one is decided once, at start.
@@ -74,9 +82,7 @@ enum OnDisk<T, M> {
 
 impl<T: Transport, M: StateMachine> Turn for Hosted<T, M> {
     fn turn(&mut self, clock: SystemClock) -> NextTurn {
-        let (core, notices) = (self.core, &self.notices);
-        let tell = |notice| notices.core(core, notice);
-        let lookup = self.lookup.as_mut();
+        let (tell, lookup) = ((self.node, self.core, &self.notices), &mut self.lookup);
         match &mut self.shard {
             OnDisk::Ring(shard) => turn(shard, clock, lookup, tell),
             OnDisk::Threads(shard) => turn(shard, clock, lookup, tell),
@@ -108,20 +114,35 @@ impl<T: Transport, M: StateMachine> Turn for Hosted<T, M> {
 fn turn<D: Device, T: Transport, M: StateMachine>(
     shard: &mut Shard<D, T, M>,
     clock: SystemClock,
-    mut lookup: Option<&mut Lookup>,
-    mut tell: impl FnMut(Notice),
+    lookup: &mut Lookup,
+    (own, core, notices): (NodeId, u16, &Notices),
 ) -> NextTurn {
-    if let Some(lookup) = &mut lookup {
-        let transport = shard.transport();
-        lookup.moved(|node, address| transport.moved(node.0, address));
-    }
+    lookup.moved(|node, address| shard.name_found(node, address));
     let next = shard.turn(&clock);
     shard.take_notices(|notice| {
-        if let Some(lookup) = &lookup {
-            lookup.hear(&notice);
-        }
-        tell(notice);
+        lookup.hear(&notice);
+        notices.core(core, notice);
     });
+    if let Some(mut peers) = shard.take_nodes() {
+        peers.retain(|(node, _)| *node != own);
+        if core == 0 && !peers.is_empty() {
+            let list: Vec<String> = peers
+                .iter()
+                .map(|(node, place)| format!("{node}={place}"))
+                .collect();
+            notices.say(
+                Severity::Info,
+                "peers",
+                0,
+                format!("its peers are {}", list.join(", ")),
+            );
+        }
+        lookup.peers_are(
+            peers
+                .iter()
+                .filter_map(|(node, place)| Some((*node, place.parse().ok()?))),
+        );
+    }
     next
 }
 
@@ -149,6 +170,7 @@ where
             source: source.into(),
         };
         let (core, notices, lookup) = (self.core, self.notices.clone(), self.lookup.clone());
+        let node = self.node;
         let shard = match self.options.io {
             Io::Glommio => {
                 let device = patiently(|| log::ring(&self.path, bytes, &io.wake), is_locked)
@@ -165,6 +187,7 @@ where
             shard,
             core,
             notices,
+            node,
             lookup,
         })
     }
@@ -195,7 +218,7 @@ where
                 .iter()
                 .map(|node| NodeId(node.id))
                 .collect(),
-            founders: self.layout.nodes.len(),
+            founders: self.founding.nodes.len(),
             groups,
             election_timeout: timing.election_timeout_ms * 1_000_000,
             heartbeat_interval: timing.election_timeout_ms * 1_000_000 / 8,
@@ -240,6 +263,18 @@ where
         let (mut shard, opening) = opened.map_err(|source| EngineError::Open { core, source })?;
         recovery.ends(opening.records, opening.bytes);
         shard.set_addresses(addresses);
+        shard.hold_level(self.level);
+        shard.set_founding(self.founding.to_toml());
+        let first = shard.replicas().first();
+        let is_as_founded = self.founding == self.layout
+            && !self.losses.is_disk_lost
+            && first.is_some_and(|first| first.raft.membership().target().is_none());
+        for (node, place) in self.addresses.places() {
+            if core == 0 && is_as_founded && self.layout.address_of(node, 0).is_none() {
+                return Err(ConfigError::UnknownNode { id: node.0 }.into());
+            }
+            shard.pin_address(node, &place.to_string());
+        }
         if let Some(history) = &self.options.history {
             shard.keep_history(history.of_core(self.layout.cluster));
         }

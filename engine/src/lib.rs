@@ -20,6 +20,7 @@ pub mod ledger_client;
 pub mod log;
 pub mod log_reader;
 pub mod losses;
+pub mod members;
 mod memory;
 pub mod node;
 pub mod notices;

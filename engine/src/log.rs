@@ -38,10 +38,20 @@ pub fn format_at(
     options: &FormatOptions,
     names: &Addresses,
 ) -> Result<(), EngineError> {
+    format_among(dir, options, names, options.layout.nodes.len())
+}
+
+/// The same where only so many of the layout's nodes, the first ones, have founded the cluster.
+pub(crate) fn format_among(
+    dir: &Path,
+    options: &FormatOptions,
+    names: &Addresses,
+    founders: usize,
+) -> Result<(), EngineError> {
     let layout = &options.layout;
     let segments = options.prewrite_bytes.div_ceil(layout.segment_bytes.max(1));
     let segments = u32::try_from(segments.max(SEGMENTS_PREWRITTEN_MIN)).unwrap_or(u32::MAX);
-    folder::format_with(dir, options, |core, path| {
+    folder::format_with(dir, options, founders, |core, path| {
         if core == 0 && !names.is_empty() {
             names.write(dir)?;
         }

@@ -110,12 +110,15 @@ impl Node {
             counters,
             writer,
         };
-        start.begin(|folder, (lookup, report), core| Host {
+        start.begin(|folder, (lookup, addresses, report), core| Host {
             archive_thread: archive_thread.clone(),
             offload_thread: offload_thread.clone(),
             node: folder.node(),
             core,
             layout: folder.layout().clone(),
+            founding: folder.founding(),
+            level: folder.level,
+            addresses: addresses.clone(),
             options: options.clone(),
             losses: losses.clone(),
             path: folder.core_dir(core),
@@ -123,7 +126,7 @@ impl Node {
             reception: reception.clone(),
             report: (core == 0).then(|| report.clone()),
             notices: notices.clone(),
-            lookup: lookup.map(|lookup| lookup.of_core(core)),
+            lookup: lookup.of_core(core),
         })
     }
 
@@ -222,7 +225,7 @@ struct Start<'a> {
 impl Start<'_> {
     fn begin<B: Build>(
         self,
-        mut build: impl FnMut(&Folder, (Option<&Lookup>, &Report), u16) -> B,
+        mut build: impl FnMut(&Folder, (&Lookup, &Addresses, &Report), u16) -> B,
     ) -> Result<Node, EngineError> {
         let Self {
             dir,
@@ -258,7 +261,7 @@ impl Start<'_> {
         }
         let awake_ns = options.awake_us * 1_000;
         let configs = (0..).zip(cpus).map(|(core, cpu)| {
-            let network = network(layout, node, listen, core, options, incarnation);
+            let network = network(layout, &folder, listen, core, options, incarnation);
             let config = CoreConfig {
                 core,
                 cpu,
@@ -266,11 +269,11 @@ impl Start<'_> {
                 awake_ns,
                 hatch: channels.get(usize::from(core)).cloned(),
             };
-            (config, build(&folder, (lookup.as_ref(), &report), core))
+            (config, build(&folder, (&lookup, &addresses, &report), core))
         });
         let cores = Cores::start(options.io, configs.collect())?;
         let gateway = options.tigerbeetle.as_ref().map(|gateway| {
-            let (stopper, layout) = (cores.stopper(), (layout, lookup));
+            let (stopper, layout) = (cores.stopper(), (layout, Some(lookup)));
             Gateway::open_among(
                 (gateway, of_gateway, abroad),
                 layout,
@@ -293,16 +296,12 @@ impl Start<'_> {
 }
 
 /// Finds the other nodes that are known by name, if there are any.
-fn look_up(
-    addresses: &Addresses,
-    node: NodeId,
-    notices: Notices,
-) -> Result<Option<Lookup>, EngineError> {
-    let names = addresses.names().filter(|(named, _)| *named != node);
+fn look_up(addresses: &Addresses, node: NodeId, notices: Notices) -> Result<Lookup, EngineError> {
+    let names = addresses
+        .places()
+        .filter(|(named, place)| *named != node && place.fixed().is_none());
     let names: Vec<_> = names.map(|(named, place)| (named, place.clone())).collect();
-    let lookup = (!names.is_empty()).then(|| Lookup::start(names, notices));
-    let lookup = lookup.transpose();
-    lookup.map_err(|source| EngineError::Start { core: 0, source })
+    Lookup::start(names, notices).map_err(|source| EngineError::Start { core: 0, source })
 }
 
 /// Logs the node's identity, addresses and settings at the start.
@@ -346,12 +345,13 @@ fn tell_start(
 
 fn network(
     layout: &Layout,
-    node: NodeId,
+    folder: &Folder,
     mut listen: SocketAddr,
     core: u16,
     options: &Options,
     incarnation: u64,
 ) -> TransportConfig {
+    let node = folder.node();
     let address = |node| {
         layout
             .address_of(node, core)
@@ -366,7 +366,7 @@ fn network(
         core,
         cores: layout.cores,
         incarnation,
-        layout_digest: layout.layout_digest(),
+        layout_digest: folder.founding().layout_digest(),
         codec: Codec::None,
         listen,
         peers: others

@@ -6,7 +6,7 @@
 //! - A connection that stalls, with half a frame received or a full queue to send, is closed; an idle one is not.
 
 use crate::frame::{FrameError, Kind, VERSION_MAX, VERSION_MIN};
-use crate::handshake::{Hello, Identity, Role};
+use crate::handshake::{Demands, Hello, Identity, LEVEL_MAX, Role};
 use crate::inbound::Inbound;
 use crate::limits::{FrameLimits, HOARD_IDLE_NS, HOARD_NS, Limits};
 use crate::outbound::Outbound;
@@ -72,6 +72,8 @@ pub struct Connection {
     stage: ConnectionStage,
     /// What the certificate at the other end allows; without one everything.
     pass: Option<Pass>,
+    /// The highest level that both ends know.
+    pub(crate) level: u16,
     began_at: u64,
     /// When the queue was last empty or last shrank.
     moved_at: u64,
@@ -91,6 +93,11 @@ impl EndpointContext {
     }
 }
 
+/// The levels from this one on, as a handshake between nodes names them.
+pub(crate) fn levels_from(level: u8) -> (u16, u16) {
+    (VERSION_MIN.max(level.into()), LEVEL_MAX.into())
+}
+
 impl Connection {
     /// An incoming connection.
     pub fn accepted(context: &EndpointContext, now: u64) -> Connection {
@@ -99,7 +106,18 @@ impl Connection {
 
     /// A connection we are making to `node`; its HELLO is queued.
     pub fn dialled(context: &EndpointContext, node: u32, now: u64) -> Connection {
-        let hello = Hello::from_peer(&context.identity, node);
+        Connection::dialled_at(context, node, 0, now)
+    }
+
+    /// The same to a node that has to know this level.
+    pub(crate) fn dialled_at(
+        context: &EndpointContext,
+        node: u32,
+        level: u8,
+        now: u64,
+    ) -> Connection {
+        let mut hello = Hello::from_peer(&context.identity, node);
+        (hello.version_min, hello.version_max) = levels_from(level);
         let mut connection = Connection::new(context, ConnectionStage::AwaitWelcome(hello), now);
         connection
             .outbound
@@ -121,6 +139,7 @@ impl Connection {
             outbound: Outbound::new(cluster, limits, client_queue_bytes_max, queue_frames_max),
             stage,
             pass: None,
+            level: 0,
             began_at: now,
             moved_at: now,
         }
@@ -163,13 +182,14 @@ impl Connection {
         context: &EndpointContext,
         is_full: bool,
     ) -> Result<Option<Arrival>, End> {
-        self.next_arrival_with(context, &|| is_full)
+        self.next_arrival_with(context, &Demands::default(), &|| is_full)
     }
 
     /// The same; `is_full` is asked for a client that would be one too many.
     pub(crate) fn next_arrival_with(
         &mut self,
         context: &EndpointContext,
+        demands: &Demands,
         is_full: &dyn Fn() -> bool,
     ) -> Result<Option<Arrival>, End> {
         let Some(frame) = self.inbound.next_frame().map_err(End::Damaged)? else {
@@ -182,14 +202,21 @@ impl Connection {
         match (self.stage, frame.kind) {
             (ConnectionStage::AwaitHello, Kind::HELLO) => {
                 let hello = Hello::decode(&frame.head).map_err(|_| malformed)?;
-                self.greet(context, hello, is_full)
+                self.greet(context, demands, hello, is_full)
                     .map(Some)
                     .map_err(End::Refused)
             }
             (ConnectionStage::AwaitWelcome(hello), Kind::WELCOME) => {
                 let welcome =
                     crate::handshake::Welcome::decode(&frame.head).map_err(|_| malformed)?;
+                // The demands may have grown since the HELLO left.
+                let version_min = hello.version_min.max(demands.level.into());
+                let hello = Hello {
+                    version_min,
+                    ..hello
+                };
                 welcome.check(&hello).map_err(End::Refused)?;
+                self.level = welcome.version;
                 let checked = self
                     .pass
                     .map_or(Ok(()), |pass| pass.check_node(welcome.node));
@@ -199,15 +226,11 @@ impl Connection {
                     incarnation: welcome.incarnation,
                 };
                 self.open(context, remote);
-                let Limits {
-                    peer_queue_bytes_max,
-                    ..
-                } = context.limits;
                 self.outbound.agree(
-                    welcome.version,
+                    welcome.version.min(VERSION_MAX),
                     welcome.codec,
                     FrameLimits::PEER,
-                    peer_queue_bytes_max,
+                    context.limits.peer_queue_bytes_max,
                 );
                 Ok(Some(Arrival::Opened(remote)))
             }
@@ -228,13 +251,21 @@ impl Connection {
     fn greet(
         &mut self,
         context: &EndpointContext,
+        demands: &Demands,
         hello: Hello,
         is_full: &dyn Fn() -> bool,
     ) -> Result<Arrival, Refusal> {
         self.pass.map_or(Ok(()), |pass| pass.check_hello(&hello))?;
-        let welcome = hello.answer(&context.identity, |node| {
-            context.members.binary_search(&node).is_ok()
-        })?;
+        let versions = match hello.role {
+            Role::Peer => levels_from(demands.level),
+            Role::Client => (VERSION_MIN, VERSION_MAX),
+        };
+        let is_member = |node| {
+            let is_known = context.members.binary_search(&node).is_ok();
+            (is_known || node > 0 && hello.may_be_stranger()) && !demands.removed.contains(&node)
+        };
+        let welcome = hello.answer_demanding(&context.identity, is_member, versions)?;
+        self.level = welcome.version;
         let Limits {
             clients_max,
             client_queue_bytes_max,
@@ -257,8 +288,12 @@ impl Connection {
         self.outbound
             .push(welcome.encode())
             .expect("an empty queue takes a frame");
-        self.outbound
-            .agree(welcome.version, welcome.codec, limits, queue_bytes_max);
+        self.outbound.agree(
+            welcome.version.min(VERSION_MAX),
+            welcome.codec,
+            limits,
+            queue_bytes_max,
+        );
         self.open(context, remote);
         Ok(Arrival::Opened(remote))
     }

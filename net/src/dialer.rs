@@ -1,6 +1,7 @@
 //! When to dial which peer: which of two nodes dials, and how long it waits after a failure.
 //!
-//! - The lower node id dials the higher: a pair of cores has one connection.
+//! - The lower node id dials the higher: a pair of cores has one connection. A node that was met later is dialled in any case,
+//!   but a lower one gets time to be first.
 //! - Pauses double with each failure up to a limit, with jitter, and are reset after a successful handshake.
 //! - Random numbers and time are arguments: the same seed and calls give the same results.
 
@@ -28,6 +29,12 @@ struct Target {
     due_at: Option<u64>,
     failures: u32,
     refusal: Option<Refusal>,
+    /// Added to every pause, if it is for the other to dial.
+    courtesy: u64,
+    /// It may not know this node.
+    is_met: bool,
+    /// It was due while a connection that it had made was open.
+    is_put_off: bool,
 }
 
 /// The state of the connection to a peer that this core dials.
@@ -61,6 +68,9 @@ impl Dialer {
                 due_at: Some(now),
                 failures: 0,
                 refusal: None,
+                courtesy: 0,
+                is_met: false,
+                is_put_off: false,
             })
             .collect();
         Dialer {
@@ -114,7 +124,56 @@ impl Dialer {
         let pause = doubled.min(pause_max).max(1);
         target.failures = target.failures.saturating_add(1);
         // Half of the pause is fixed and half is random, so that many nodes neither dial at once nor too often.
-        target.due_at = Some(now.saturating_add(pause / 2 + chance % (pause - pause / 2)));
+        let pause = target.courtesy + pause / 2 + chance % (pause - pause / 2);
+        target.due_at = Some(now.saturating_add(pause));
+    }
+
+    /// Node `own` dials `node` from here on, whichever id is lower.
+    pub(crate) fn meet(&mut self, own: u32, node: u32, address: SocketAddr, now: u64) {
+        if let Some(target) = self.target(node) {
+            (target.address, target.is_met) = (address, true);
+            return;
+        }
+        let courtesy = if dials(own, node) {
+            0
+        } else {
+            self.pause_max / 2
+        };
+        self.targets.push(Target {
+            node,
+            address,
+            due_at: Some(now.saturating_add(courtesy)),
+            failures: 0,
+            refusal: None,
+            courtesy,
+            is_met: true,
+            is_put_off: false,
+        });
+    }
+
+    /// Whether `node` may not know this one.
+    pub(crate) fn is_met(&mut self, node: u32) -> bool {
+        self.target(node).is_some_and(|target| target.is_met)
+    }
+
+    /// `node` is not dialled any more.
+    pub(crate) fn forget(&mut self, node: u32) {
+        self.targets.retain(|target| target.node != node);
+    }
+
+    /// `node` is due, but connected already.
+    pub(crate) fn put_off(&mut self, node: u32) {
+        if let Some(target) = self.target(node) {
+            target.is_put_off = true;
+        }
+    }
+
+    /// The open connection with `node` has ended, whoever had made it.
+    pub(crate) fn resume(&mut self, node: u32, now: u64) {
+        let was_put_off = |target: &mut Target| std::mem::take(&mut target.is_put_off);
+        if self.target(node).is_some_and(was_put_off) {
+            self.lost(node, now);
+        }
     }
 
     /// `node` has moved: from the next dial on it is found at `address`.

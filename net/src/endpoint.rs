@@ -19,12 +19,12 @@ use std::net::{IpAddr, SocketAddr};
 use bytes::Bytes;
 
 use crate::config::{ConfigError, TransportConfig};
-use crate::connection::{Arrival, Connection, End, EndpointContext};
+use crate::connection::{Arrival, Connection, End, EndpointContext, levels_from};
 use crate::counters::Counters;
 use crate::crowd::{Crowd, Origin};
 use crate::dialer::{Dialer, PeerReport};
 use crate::ended::Ended;
-use crate::handshake::Identity;
+use crate::handshake::{Demands, Identity, LEVEL_OF_MEMBERS};
 use crate::inbound::Lent;
 use crate::limits::KIB;
 use crate::pool::{Pool, PoolExhausted};
@@ -33,7 +33,7 @@ use crate::slots::Slots;
 use crate::tls::fault::Fault;
 use crate::tls::name::Holder;
 use crate::tls::pass::Pass;
-use crate::transport::{ConnectionId, Event, Outgoing, Remote, SendError};
+use crate::transport::{ConnectionId, Event, Outgoing, PeerChange, Remote, SendError};
 
 /// How often stalled connections are looked for.
 const TICK_NS: u64 = 250_000_000;
@@ -64,6 +64,7 @@ pub struct Endpoint {
     peer_addresses: Vec<(u32, IpAddr)>,
     slots: Slots<Entry>,
     dialer: Dialer,
+    demands: Demands,
     peers: BTreeMap<u32, ConnectionId>,
     clients: usize,
     crowd: Crowd,
@@ -139,6 +140,7 @@ impl Endpoint {
                 .map(|&(node, address)| (node, address.ip().to_canonical()))
                 .collect(),
             slots: Slots::new(),
+            demands: Demands::default(),
             dialer,
             peers: BTreeMap::new(),
             clients: 0,
@@ -280,6 +282,49 @@ impl Endpoint {
         self.dialer.moved(node, address);
     }
 
+    /// The cluster's nodes or its level have changed.
+    pub fn change_peers(&mut self, change: PeerChange) {
+        match change {
+            PeerChange::Meet(..) if self.is_closing => {}
+            PeerChange::Meet(node, address) => {
+                self.peer_addresses.retain(|known| known.0 != node);
+                self.peer_addresses
+                    .push((node, address.ip().to_canonical()));
+                if let Err(at) = self.context.members.binary_search(&node) {
+                    self.context.members.insert(at, node);
+                }
+                let own = self.context.identity.node;
+                self.dialer.meet(own, node, address, self.now);
+            }
+            PeerChange::Forget(node) => {
+                self.peer_addresses.retain(|known| known.0 != node);
+                self.dialer.forget(node);
+            }
+            PeerChange::Refuse(node) => {
+                self.change_peers(PeerChange::Forget(node));
+                if !self.demands.removed.contains(&node) {
+                    self.demands.removed.push(node);
+                }
+                if let Some(id) = self.peer(node) {
+                    self.close(id, Refusal::UnknownNode(node));
+                }
+            }
+            PeerChange::Require(level) => {
+                self.demands.level = level;
+                let (min, max) = levels_from(level);
+                let is_older = |id: &ConnectionId| {
+                    self.slots
+                        .get(*id)
+                        .is_some_and(|entry| entry.connection.level < min)
+                };
+                let older: Vec<_> = self.peers.values().copied().filter(is_older).collect();
+                for id in older {
+                    self.close(id, Refusal::UnknownVersion { min, max });
+                }
+            }
+        }
+    }
+
     // ---- Bytes come and go.
 
     /// Where received bytes go; never empty. `PoolExhausted`: read again later, after `resume`.
@@ -327,7 +372,10 @@ impl Endpoint {
                 entry.origin(),
             );
             let is_full = || !has_place && self.crowd.gives_way(origin).is_none();
-            let arrival = entry.connection.next_arrival_with(&self.context, &is_full);
+            let arrival =
+                entry
+                    .connection
+                    .next_arrival_with(&self.context, &self.demands, &is_full);
             match arrival {
                 Ok(Some(Arrival::Frame(frame))) => {
                     self.counters.frames_received += 1;
@@ -415,9 +463,14 @@ impl Endpoint {
     pub fn tick(&mut self, now: u64) {
         self.now = now;
         while let Some((node, address)) = self.dialer.next_due(now) {
+            if self.peers.contains_key(&node) {
+                self.dialer.put_off(node);
+                continue;
+            }
+            let least = u8::from(self.dialer.is_met(node)) * LEVEL_OF_MEMBERS;
             self.counters.dialled += 1;
             let id = self.insert(
-                Connection::dialled(&self.context, node, now),
+                Connection::dialled_at(&self.context, node, least.max(self.demands.level), now),
                 Some(node),
                 None,
             );
@@ -680,6 +733,7 @@ impl Endpoint {
             }
             Remote::Peer { node, .. } => {
                 self.peers.remove(&node);
+                self.dialer.resume(node, self.now);
             }
         }
         self.counters.closed += 1;

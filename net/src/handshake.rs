@@ -21,6 +21,22 @@ use crate::limits::HANDSHAKE_HEAD_BYTES_MAX;
 use crate::refusal::Refusal;
 use crate::transport::Outgoing;
 
+/// The highest level of formats and operations that this program knows. Nodes name levels in place of versions in their
+/// handshake; their frames are the same at all levels.
+pub const LEVEL_MAX: u8 = 2;
+
+/// From this level on nodes come and go: a leader may be unknown to its follower, and have the higher id.
+pub const LEVEL_OF_MEMBERS: u8 = 2;
+
+/// What a core demands of its peers beyond its configuration.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Demands {
+    /// Their programs know this level.
+    pub(crate) level: u8,
+    /// They are none of these.
+    pub(crate) removed: Vec<u32>,
+}
+
 /// What the dialling end is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
@@ -215,21 +231,33 @@ impl Hello {
         })
     }
 
+    /// Whether its sender's cluster is one whose nodes come and go.
+    pub(crate) fn may_be_stranger(&self) -> bool {
+        self.version_min >= LEVEL_OF_MEMBERS.into()
+    }
+
     /// The acceptor's answer. `is_member` says whether a node belongs to the cluster.
     pub fn answer(
         &self,
         own: &Identity,
         is_member: impl FnOnce(u32) -> bool,
     ) -> Result<Welcome, Refusal> {
+        self.answer_demanding(own, is_member, (VERSION_MIN, VERSION_MAX))
+    }
+
+    /// The same with the least and the most that is accepted as a version.
+    pub(crate) fn answer_demanding(
+        &self,
+        own: &Identity,
+        is_member: impl FnOnce(u32) -> bool,
+        (min, max): (u16, u16),
+    ) -> Result<Welcome, Refusal> {
         if self.cluster != own.cluster {
             return Err(Refusal::WrongCluster(own.cluster));
         }
-        let version = self.version_max.min(VERSION_MAX);
-        if version < self.version_min.max(VERSION_MIN) {
-            return Err(Refusal::UnknownVersion {
-                min: VERSION_MIN,
-                max: VERSION_MAX,
-            });
+        let version = self.version_max.min(max);
+        if version < self.version_min.max(min) {
+            return Err(Refusal::UnknownVersion { min, max });
         }
         if self.role == Role::Peer {
             if self.node == own.node {
@@ -238,7 +266,8 @@ impl Hello {
             if !is_member(self.node) {
                 return Err(Refusal::UnknownNode(self.node));
             }
-            if self.expected != own.node || !dials(self.node, own.node) {
+            if self.expected != own.node || !(dials(self.node, own.node) || self.may_be_stranger())
+            {
                 return Err(Refusal::NotExpected(own.node));
             }
             if (self.core, self.cores) != (own.core, own.cores) {

@@ -97,6 +97,20 @@ pub enum SendError {
     Busy,
 }
 
+/// A change of the nodes that a core dials and accepts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum PeerChange {
+    /// This node is a peer at this address. It may know nothing of this core, so it is dialled whichever id is lower.
+    Meet(u32, SocketAddr),
+    /// This node is not dialled any more.
+    Forget(u32),
+    /// This node was removed from the cluster: it is disconnected, and refused from here on.
+    Refuse(u32),
+    /// The same for all nodes whose programs do not know this level.
+    Require(u8),
+}
+
 /// The network of one core. Peers are dialled and redialled by the transport itself.
 pub trait Transport {
     /// Appends what happened since the last call to `events`. Never blocks.
@@ -119,6 +133,9 @@ pub trait Transport {
 
     /// A node is found at another address from the next dial on.
     fn moved(&mut self, _node: u32, _address: SocketAddr) {}
+
+    /// The cluster's nodes or its level have changed.
+    fn change_peers(&mut self, _change: PeerChange) {}
 
     /// A frame that was sent, emptied: its memory to build the next one in.
     fn spare(&mut self) -> Outgoing {

@@ -13,7 +13,7 @@ use crate::failure::Failure;
 use crate::settings::join_lists;
 use crate::verbs::{
     balance, bench, cert, changes, cold, completion, credit, doctor, examples, explain, format,
-    history, import, inspect, proxy, start, status,
+    history, import, inspect, members, proxy, start, status, upgrade,
 };
 
 const TEMPLATE: &str = "\
@@ -100,6 +100,10 @@ pub(crate) enum Verb {
     Format(format::Arguments),
     /// Run the node of a data folder
     Start(Box<start::Arguments>),
+    /// Show, add, remove and replace the nodes of a running cluster
+    Members(members::Arguments),
+    /// Switch on what is new, once all nodes run the newer program
+    Upgrade(upgrade::Arguments),
     /// Forward connections of TigerBeetle's clients on this machine to the nodes over TLS
     Proxy(proxy::Arguments),
     /// Show whether a cluster is healthy, and which nodes lead
@@ -128,7 +132,11 @@ impl Verb {
     /// The default log level.
     pub(crate) const fn usual_log(&self) -> LevelFilter {
         match self {
-            Self::Start(_) | Self::Proxy(_) | Self::Import(_) => LevelFilter::Info,
+            Self::Start(_)
+            | Self::Proxy(_)
+            | Self::Import(_)
+            | Self::Members(_)
+            | Self::Upgrade(_) => LevelFilter::Info,
             _ => LevelFilter::Warn,
         }
     }

@@ -18,6 +18,7 @@ mod json;
 mod logger;
 mod moment;
 mod nodes;
+mod orders;
 mod panics;
 mod quantity;
 mod refusal;

@@ -30,6 +30,7 @@ pub(crate) struct Nodes {
     /// Where core 0 of each node listens
     #[arg(
         long,
+        visible_alias = "at",
         value_name = "HOST:PORT",
         value_delimiter = ',',
         required = true,
@@ -81,6 +82,15 @@ impl Silence {
 }
 
 impl Nodes {
+    pub(crate) fn new(cluster: u64, addresses: Vec<Place>, tls: Option<PathBuf>) -> Self {
+        Self {
+            cluster,
+            addresses,
+            tls,
+            opened: OnceLock::new(),
+        }
+    }
+
     /// Call it before any query.
     pub(crate) fn open_certificates(&self) -> Result<(), Failure> {
         if let (Some(dir), None) = (&self.tls, self.opened.get()) {

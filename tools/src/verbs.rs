@@ -14,9 +14,11 @@ pub(crate) mod format;
 pub(crate) mod history;
 pub(crate) mod import;
 pub(crate) mod inspect;
+pub(crate) mod members;
 pub(crate) mod proxy;
 pub(crate) mod start;
 pub(crate) mod status;
+pub(crate) mod upgrade;
 
 use crate::answer::Answer;
 use crate::arguments::{Output, Verb};
@@ -32,6 +34,8 @@ pub(crate) fn run(verb: &Verb, output: Output) -> Result<Answer, Failure> {
         Verb::Examples(arguments) => examples::run(arguments, output),
         Verb::Explain(arguments) => explain::run(arguments, output),
         Verb::Format(arguments) => format::run(arguments, output),
+        Verb::Members(arguments) => members::run(arguments, output),
+        Verb::Upgrade(arguments) => upgrade::run(arguments, output),
         Verb::Proxy(arguments) => proxy::run(arguments, output),
         Verb::Start(arguments) => start::run(arguments, output),
         Verb::Status(arguments) => status::run(arguments, output),

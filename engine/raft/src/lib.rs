@@ -36,6 +36,8 @@ pub mod raft;
 pub mod rare;
 pub mod requests;
 pub mod state_machine;
+pub mod steering;
+pub mod target;
 pub mod term_log;
 pub mod wire;
 

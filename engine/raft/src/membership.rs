@@ -10,6 +10,7 @@
 use crate::durability::{CLASSES_MAX, Class};
 use crate::ids::{Index, NodeId};
 use crate::quorum::{Quorum, QuorumError, VOTERS_MAX, VoteResult, committed};
+use crate::target::Target;
 
 /// The most members a configuration may list.
 pub const MEMBERS_MAX: usize = 32;
@@ -88,6 +89,7 @@ pub struct Membership {
     pub(crate) auto_leave: bool,
     pub(crate) classes: Vec<Class>,
     pub(crate) retired: Vec<NodeId>,
+    pub(crate) target: Option<Box<Target>>,
 }
 
 /// Why a configuration is not one.
@@ -156,6 +158,7 @@ impl Membership {
             auto_leave: false,
             classes: Vec::new(),
             retired: Vec::new(),
+            target: None,
         };
         membership.check()?;
         Ok(membership)

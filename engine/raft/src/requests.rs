@@ -277,7 +277,7 @@ impl Raft {
         })
     }
 
-    fn reconfigure(
+    pub(crate) fn reconfigure(
         &mut self,
         next: impl FnOnce(&Membership) -> Result<Membership, ChangeError>,
     ) -> Result<Index, ReconfigureError> {

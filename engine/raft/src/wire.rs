@@ -19,6 +19,9 @@
 //! membership     generation u64 | bits u8 | sizes 3 u8 | outgoing sizes 3 u8 if joint
 //!                | members u8 | (node u32, site u16, region u16, kinds u8)*
 //!                | classes u8 | (count u8, sites u8, regions u8, witnesses u8)* | retired u16 | node u32 *
+//!                | target if bit 2
+//! target         number u64 | level u8 | election u8 | commit u8 (0 0: majorities, 0 1: automatic)
+//!                | voters u8 | node u32 * | resting u8 | node u32 * | addresses u8 | (node u32, bytes u16, UTF-8)*
 //! ```
 
 use crate::durability::Class;
@@ -28,6 +31,7 @@ use crate::message::{
     Append, AppendOutcome, AppendReply, Body, Message, RUNS_MAX, Runs, SUCCESSORS_MAX, Successors,
 };
 use crate::quorum::Quorum;
+use crate::target::{Sizes, Target};
 
 /// The most configurations one `Append` may carry.
 pub const CONFIGURATIONS_MAX: usize = 64;
@@ -196,7 +200,11 @@ impl Membership {
     pub fn encode(&self, to: &mut Vec<u8>) {
         let mut to = Writer(to);
         to.u64(self.generation);
-        to.bits(&[self.outgoing.is_some(), self.auto_leave]);
+        to.bits(&[
+            self.outgoing.is_some(),
+            self.auto_leave,
+            self.target.is_some(),
+        ]);
         to.sizes(self.quorum);
         if let Some(outgoing) = self.outgoing {
             to.sizes(outgoing);
@@ -218,6 +226,9 @@ impl Membership {
         for node in &self.retired {
             to.u32(node.0);
         }
+        if let Some(target) = &self.target {
+            target.encode(to.0);
+        }
     }
 
     /// Reads a configuration that fills `bytes` exactly.
@@ -226,6 +237,38 @@ impl Membership {
         let membership = from.membership()?;
         from.end()?;
         Ok(membership)
+    }
+}
+
+impl Target {
+    /// Appends the encoding of a target that was checked to `to`.
+    pub fn encode(&self, to: &mut Vec<u8>) {
+        let mut to = Writer(to);
+        to.u64(self.number);
+        to.u8(self.level);
+        to.0.extend(match self.sizes {
+            Sizes::Majority => [0, 0],
+            Sizes::Auto => [0, 1],
+            Sizes::Fixed { election, commit } => [election, commit],
+        });
+        for nodes in [&self.voters, &self.resting] {
+            to.u8(nodes.len() as u8);
+            nodes.iter().for_each(|node| to.u32(node.0));
+        }
+        to.u8(self.addresses.len() as u8);
+        for (node, address) in &self.addresses {
+            to.u32(node.0);
+            to.u16(address.len() as u16);
+            to.0.extend_from_slice(address.as_bytes());
+        }
+    }
+
+    /// Reads a target that fills `bytes` exactly.
+    pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
+        let mut from = Reader(bytes);
+        let target = from.target()?;
+        from.end()?;
+        Ok(target)
     }
 }
 
@@ -450,9 +493,38 @@ impl Reader<'_> {
         })
     }
 
+    fn nodes(&mut self, count: u16) -> Result<Vec<NodeId>, WireError> {
+        (0..count).map(|_| self.u32().map(NodeId)).collect()
+    }
+
+    fn target(&mut self) -> Result<Target, WireError> {
+        let mut target = Target {
+            number: self.u64()?,
+            level: self.u8()?,
+            sizes: match self.take()? {
+                [0, 0] => Sizes::Majority,
+                [0, 1] => Sizes::Auto,
+                [election, commit] => Sizes::Fixed { election, commit },
+            },
+            ..Target::default()
+        };
+        for nodes in [&mut target.voters, &mut target.resting] {
+            let count = self.u8()?;
+            *nodes = self.nodes(count.into())?;
+        }
+        for _ in 0..self.u8()? {
+            let (node, bytes) = (NodeId(self.u32()?), usize::from(self.u16()?));
+            let text = self.0.split_off(..bytes).ok_or(WireError::Truncated)?;
+            let text = str::from_utf8(text).map_err(|_| WireError::Field)?;
+            target.addresses.push((node, text.to_owned()));
+        }
+        target.check().map_err(|_| WireError::Field)?;
+        Ok(target)
+    }
+
     fn membership(&mut self) -> Result<Membership, WireError> {
         let generation = self.u64()?;
-        let [joint, auto_leave] = self.bits()?;
+        let [joint, auto_leave, has_target] = self.bits()?;
         if auto_leave && !joint {
             return Err(WireError::Field);
         }
@@ -487,10 +559,8 @@ impl Reader<'_> {
                 witnesses,
             });
         }
-        let mut retired = Vec::new();
-        for _ in 0..self.u16()? {
-            retired.push(NodeId(self.u32()?));
-        }
+        let retired = self.u16().and_then(|count| self.nodes(count))?;
+        let target = has_target.then(|| self.target()).transpose()?;
         let quorum = |voters: usize, [election, commit, read]: [u8; 3]| {
             Quorum::new(voters, election.into(), commit.into(), read.into())
                 .map_err(MembershipError::from)
@@ -509,6 +579,7 @@ impl Reader<'_> {
             auto_leave,
             classes,
             retired,
+            target: target.map(Box::new),
         };
         membership.check()?;
         Ok(membership)

@@ -52,6 +52,14 @@ pub enum Mutant {
     OwnClockBelieved,
     /// Now and then returns an entry of a group's history with a changed byte.
     HistoryToldOtherwise,
+    /// A leader changes voters as if every node kept up.
+    EverybodyFit,
+    /// Only the first leader of a group works off its target.
+    TargetLeftBehind,
+    /// A node that is to rest keeps its leaderships.
+    RestIgnored,
+    /// A node that one group has removed is refused, though others need it.
+    RefusedTooEarly,
 }
 
 #[cfg(feature = "mutants")]

@@ -9,9 +9,11 @@ pub mod balance;
 pub mod catch_up;
 pub(crate) mod cluster;
 pub(crate) mod cluster_time;
+pub(crate) mod directory;
 pub mod packet;
 pub(crate) mod peer_fetch;
 pub(crate) mod question;
+pub(crate) mod round_trip;
 
 use std::collections::VecDeque;
 
@@ -21,6 +23,7 @@ use raft::ids::{NodeId, Time};
 
 use crate::limits;
 use crate::metrics::notice::Notice;
+use crate::peers::round_trip::RoundTrip;
 
 /// A link that failed so often within [`FAILURES_NS`] is unsteady.
 const FAILURES: usize = 3;
@@ -35,6 +38,11 @@ pub struct Peer {
     pub connection: Option<ConnectionId>,
     /// Of the process behind the connection.
     pub incarnation: u64,
+    /// The highest level that its program knows; 0 until it has said so.
+    pub level: u8,
+    /// The level that groups may reach without an order, as far as it is concerned.
+    pub(crate) level_unasked: u8,
+    round_trip: RoundTrip,
     /// When anything was last received.
     pub heard: Option<Time>,
     /// Whether anything was received within the liveness timeout, as of the last heartbeat.
@@ -88,6 +96,9 @@ impl Peers {
                 node,
                 connection: None,
                 incarnation: 0,
+                level: 0,
+                level_unasked: 0,
+                round_trip: RoundTrip::default(),
                 heard: None,
                 alive: false,
                 alive_since: Time(0),
@@ -112,6 +123,16 @@ impl Peers {
             })
             .collect();
         Self { peers }
+    }
+
+    /// Adds a node that is no peer yet.
+    pub(crate) fn add(&mut self, node: NodeId) {
+        self.peers.append(&mut Self::new([node].into_iter()).peers);
+        self.peers.sort_by_key(|peer| peer.node);
+    }
+
+    pub(crate) fn remove(&mut self, node: NodeId) {
+        self.peers.retain(|peer| peer.node != node);
     }
 
     /// The peer with this id.
@@ -156,6 +177,10 @@ impl Peer {
     /// A connection opened: everything queued for the previous one is discarded.
     pub fn opened(&mut self, connection: ConnectionId, incarnation: u64) {
         self.connection = Some(connection);
+        if self.incarnation != incarnation {
+            // It may be another program, and its clock another one.
+            (self.level, self.level_unasked, self.echo) = (0, 0, 0);
+        }
         self.incarnation = incarnation;
         self.outbox.clear();
         self.outbox_bytes = 0;
@@ -203,6 +228,12 @@ impl Peer {
         self.outbox_bytes
     }
 
+    /// The shortest round trip of the last seconds, in nanoseconds: the way itself, without the time in queues.
+    #[must_use]
+    pub const fn round_trip(&self) -> Option<u64> {
+        self.round_trip.shortest()
+    }
+
     /// Takes the peer's heartbeat.
     pub fn hear(&mut self, heartbeat: Heartbeat, now: Time) {
         self.heard = Some(now);
@@ -210,6 +241,7 @@ impl Peer {
         self.is_full = heartbeat.is_full;
         self.fitness = heartbeat.fitness;
         self.is_failing = false;
+        self.round_trip.hear(&heartbeat, now);
         self.echo = heartbeat.sent_at;
         self.echo_at = now;
     }

@@ -64,7 +64,8 @@ pub struct Setup {
     pub core: u16,
     /// Cores of every node of the cluster.
     pub cores: u16,
-    /// The cluster's nodes, in the order of its layout: this node's peers.
+    /// The cluster's nodes, in the order of its layout: this node's peers. When members change, a running shard
+    /// keeps its own copy up to date: then `founders` counts the nodes that are meant to lead.
     pub nodes: Vec<NodeId>,
     /// So many of them, from the first on, vote in every group when it begins; the others are spare until a group's
     /// configuration names them.

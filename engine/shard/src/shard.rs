@@ -11,9 +11,13 @@ mod condition;
 mod inbox;
 pub(crate) mod inspect;
 pub(crate) mod leaving;
+mod levels;
+pub(crate) mod members;
 pub mod memory;
+pub mod orders;
 pub(crate) mod peer_positions;
 mod replicate;
+mod steering;
 mod time;
 pub mod unfinished;
 
@@ -39,6 +43,7 @@ use crate::peers::Peer;
 use crate::peers::cluster::Cluster;
 use crate::setup::Setup;
 use crate::shard::leaving::Leaving;
+use crate::shard::members::Members;
 use crate::shard::peer_positions::PeerPositions;
 use crate::snapshot::Snapshots;
 use crate::turn::Turn;
@@ -72,6 +77,7 @@ pub struct Shard<D: Device, T, M> {
     pub(crate) peer_positions: PeerPositions,
     /// The node is to stop.
     pub(crate) leaving: Option<Leaving>,
+    pub(crate) members: Members,
     pub(crate) turn: Turn,
     pub(crate) snapshots: Snapshots,
     pub(crate) history: Histories,

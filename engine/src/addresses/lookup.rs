@@ -1,7 +1,7 @@
 //! The thread that resolves host names again while their nodes are unreachable, since they may have moved.
 //!
 //! - Cores report which nodes are connected, and compare one number to notice a new address: they never wait.
-//! - While all nodes are connected the thread sleeps, and without names there is none.
+//! - While all nodes are connected the thread sleeps.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -29,12 +29,16 @@ pub(crate) struct Lookup {
     seen: u64,
 }
 
-/// A core has connected to a node, or lost the connection.
-#[derive(Clone, Copy, Debug)]
-struct Told {
-    core: u16,
-    node: NodeId,
-    is_connected: bool,
+#[derive(Clone, Debug)]
+enum Told {
+    /// A core has connected to a node, or lost the connection.
+    Link {
+        core: u16,
+        node: NodeId,
+        is_connected: bool,
+    },
+    /// These are the other nodes that have names.
+    Names(Vec<(NodeId, Place)>),
 }
 
 #[derive(Debug, Default)]
@@ -86,14 +90,24 @@ impl Lookup {
             _ => return,
         };
         // The thread lives as long as a sender exists.
-        let _ = self.told.send(Told {
+        let _ = self.told.send(Told::Link {
             core: self.core,
             node,
             is_connected,
         });
     }
 
-    /// Calls `tell` with the new addresses, for this core, of nodes that have moved since the last call.
+    /// The core's peers are others now, or elsewhere. Core 0 speaks for all.
+    pub(crate) fn peers_are(&mut self, peers: impl Iterator<Item = (NodeId, Place)>) {
+        // What was found before this core knew the node is told again.
+        self.seen = 0;
+        if self.core == 0 {
+            let names = peers.filter(|(_, place)| place.fixed().is_none());
+            let _ = self.told.send(Told::Names(names.collect()));
+        }
+    }
+
+    /// Calls `tell` with the addresses of core 0 of nodes that have moved since the last call.
     pub(crate) fn moved(&mut self, mut tell: impl FnMut(NodeId, SocketAddr)) {
         let version = self.found.version.load(Ordering::Acquire);
         if version == self.seen {
@@ -104,8 +118,7 @@ impl Lookup {
             return;
         };
         self.seen = version;
-        for &(node, mut address) in places.iter() {
-            address.set_port(address.port().saturating_add(self.core));
+        for &(node, address) in places.iter() {
             tell(node, address);
         }
     }
@@ -128,7 +141,7 @@ impl Names {
         resolve: &mut impl FnMut(&Place) -> io::Result<Vec<SocketAddr>>,
     ) {
         loop {
-            let is_complete = (self.names.iter()).all(|(node, _)| self.is_connected(*node));
+            let is_complete = (self.names.iter()).all(|(node, _)| self.is_settled(*node));
             let told = if is_complete {
                 inbox.recv().map_err(|_| RecvTimeoutError::Disconnected)
             } else {
@@ -148,17 +161,37 @@ impl Names {
     }
 
     fn take(&mut self, told: Told) {
-        let key = (told.node, told.core);
-        if told.is_connected {
-            self.connected.insert(key);
-        } else {
-            self.connected.remove(&key);
+        match told {
+            Told::Link {
+                core,
+                node,
+                is_connected: true,
+            } => {
+                self.connected.insert((node, core));
+            }
+            Told::Link { core, node, .. } => {
+                self.connected.remove(&(node, core));
+            }
+            Told::Names(names) => {
+                if let Ok(mut places) = self.found.places.lock() {
+                    let stays = |node: NodeId| {
+                        names
+                            .iter()
+                            .any(|named| named.0 == node && self.names.contains(named))
+                    };
+                    places.retain(|(node, _)| stays(*node));
+                }
+                self.names = names;
+            }
         }
     }
 
-    fn is_connected(&self, node: NodeId) -> bool {
+    /// Connected, and found: a node that dialled this one has an address that clients need.
+    fn is_settled(&self, node: NodeId) -> bool {
         let mut cores = self.connected.range((node, 0)..=(node, u16::MAX));
+        let places = self.found.places.lock();
         cores.next().is_some()
+            && places.is_ok_and(|places| places.iter().any(|found| found.0 == node))
     }
 
     /// Resolves the names of all unreachable nodes.
@@ -166,7 +199,7 @@ impl Names {
         for at in 0..self.names.len() {
             let (node, place) = &self.names[at];
             let node = *node;
-            if self.is_connected(node) {
+            if self.is_settled(node) {
                 continue;
             }
             let subject = u64::from(node.0);
@@ -240,9 +273,9 @@ mod tests {
         };
         let at = |last| vec![SocketAddr::from(([10, 0, 0, last], 4000))];
         names.look(&mut |_| Ok(at(2)));
-        assert_eq!(moves(&mut core), [(2, "10.0.0.2:4001".to_owned())]);
+        assert_eq!(moves(&mut core), [(2, "10.0.0.2:4000".to_owned())]);
         assert_eq!(moves(&mut core), []);
-        let connected = |is_connected| Told {
+        let connected = |is_connected| Told::Link {
             core: 1,
             node: NodeId(2),
             is_connected,
@@ -254,10 +287,10 @@ mod tests {
         assert_eq!(moves(&mut core), [], "it may still be where it was");
         let both = || [at(2), at(3)].concat();
         names.look(&mut |_| Ok(both()));
-        assert_eq!(moves(&mut core), [(2, "10.0.0.3:4001".to_owned())]);
+        assert_eq!(moves(&mut core), [(2, "10.0.0.3:4000".to_owned())]);
         names.look(&mut |_| Ok(both()));
-        assert_eq!(moves(&mut core), [(2, "10.0.0.2:4001".to_owned())]);
+        assert_eq!(moves(&mut core), [(2, "10.0.0.2:4000".to_owned())]);
         names.look(&mut |_| Ok(at(7)));
-        assert_eq!(moves(&mut core), [(2, "10.0.0.7:4001".to_owned())]);
+        assert_eq!(moves(&mut core), [(2, "10.0.0.7:4000".to_owned())]);
     }
 }

@@ -5,7 +5,7 @@ use std::fs;
 use raft::ids::NodeId;
 
 use super::{Addresses, FILE};
-use crate::config::{ConfigError, Layout, NodeAddress};
+use crate::config::{Layout, NodeAddress};
 use crate::error::EngineError;
 
 fn layout() -> Layout {
@@ -28,7 +28,11 @@ fn what_is_given_wins_over_the_file_and_the_file_over_the_layout() {
     written.write(dir.path()).expect("room for a file");
     let read = Addresses::read(dir.path()).expect("it was written so");
     assert_eq!(read, written);
-    let names: Vec<u32> = read.names().map(|(node, _)| node.0).collect();
+    let names: Vec<u32> = read
+        .places()
+        .filter(|(_, place)| place.fixed().is_none())
+        .map(|(node, _)| node.0)
+        .collect();
     assert_eq!(names, [2]);
     let now = with(3, "10.0.2.3:4000").or(read).apply(&layout());
     let now = now.expect("a layout as good as before");
@@ -62,15 +66,6 @@ fn a_file_that_people_wrote_is_read_or_refused_with_its_place() {
             "{wrong}"
         );
     }
-}
-
-#[test]
-fn a_node_that_the_layout_does_not_have_is_refused() {
-    let refused = with(4, "10.0.0.4:4000").apply(&layout());
-    assert!(matches!(
-        refused,
-        Err(EngineError::Config(ConfigError::UnknownNode { id: 4 }))
-    ));
 }
 
 #[test]

@@ -17,6 +17,7 @@ mod crossing;
 pub(crate) mod notes;
 mod plan;
 mod presence;
+pub(crate) mod roster;
 #[cfg(test)]
 mod strangers;
 mod sub_requests;
@@ -38,6 +39,7 @@ use crate::config::{Layout, cluster_number};
 use crate::gateway::coordinator::client_request::{ClientRequest, SubRequest, SubRequestState};
 use crate::gateway::coordinator::notes::Note;
 use crate::gateway::coordinator::presence::Presence;
+use crate::gateway::coordinator::roster::{Found, Roster};
 use crate::gateway::coordinator::ways::Ways;
 use crate::gateway::counters::Counters;
 use crate::gateway::limits;
@@ -126,7 +128,10 @@ pub struct Coordinator {
     abroad: Option<Abroad>,
     /// The places of known leaders, by group.
     leaders: FxHashMap<u64, usize>,
+    roster: Roster,
     view: u32,
+    /// The newest term of group 0.
+    term: u64,
     bytes: usize,
     next: u64,
     looked_at: Option<Time>,
@@ -152,6 +157,7 @@ impl Coordinator {
     fn at(layout: Layout, place: Option<usize>, counters: Arc<Counters>) -> Self {
         Self {
             cluster: layout.cluster.into(),
+            roster: Roster::new(&layout, place),
             layout,
             place,
             counters,
@@ -169,6 +175,7 @@ impl Coordinator {
             abroad: None,
             leaders: FxHashMap::default(),
             view: 0,
+            term: 0,
             bytes: 0,
             next: 0,
             looked_at: None,
@@ -192,6 +199,18 @@ impl Coordinator {
     /// What the wall clock says, ns since the Unix epoch.
     pub fn wall_is(&mut self, wall: u64) {
         self.wall = wall.max(1);
+    }
+
+    /// Nodes that have joined or moved: the connections must know of them before effects are carried out.
+    pub(crate) fn take_found(&mut self) -> Vec<Found> {
+        std::mem::take(&mut self.roster.found)
+    }
+
+    /// Asks for the cluster's nodes now and then. For callers that take what is found.
+    pub(crate) fn follow_nodes(&mut self, now: Time, out: &mut Vec<Effect>) {
+        if !self.is_idle() {
+            out.extend(self.roster.question(now));
+        }
     }
 
     /// Are more requests welcome?
@@ -359,10 +378,13 @@ impl Coordinator {
 
     /// Should the leader's gateway, to which the client has sent this request as well, answer it? See [`ways`].
     fn is_the_leaders(&mut self, envelope: &Envelope, request: &Request, now: Time) -> bool {
-        let Some(place) = self.place.filter(|_| self.layout.nodes.len() > 1) else {
+        let Some(place) = self.place else {
             return false;
         };
-        if self.leaders.get(&0).is_none_or(|&leader| leader == place) {
+        let is_seated = |place| self.roster.seat_of(place).is_some();
+        let is_elsewhere =
+            |&leader: &usize| leader != place && is_seated(leader) && is_seated(place);
+        if !self.leaders.get(&0).is_some_and(is_elsewhere) {
             return false;
         }
         // Registering twice is harmless, and a registration says nothing about the gateways that the client uses.
@@ -399,7 +421,10 @@ impl Coordinator {
             cluster: self.cluster,
             view: self.view,
             release,
-            replica: u8::try_from(self.place.unwrap_or(0)).expect("a layout has at most 128 nodes"),
+            replica: self
+                .place
+                .and_then(|place| self.roster.seat_of(place))
+                .unwrap_or(0) as u8,
         }
     }
 

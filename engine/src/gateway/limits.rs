@@ -61,6 +61,10 @@ pub const PAUSE_NS_MAX: u64 = 100 * MILLISECOND;
 pub const LOOK_NS: u64 = 50 * MILLISECOND;
 /// A request that comes to a follower for the second time after this is taken up there.
 pub const SECOND_TIME_NS: u64 = 50 * MILLISECOND;
+/// How often the cores are asked for the cluster's nodes, while requests flow.
+pub(crate) const NODES_NS: u64 = SECOND;
+/// Nodes that are remembered, removed ones included.
+pub(crate) const NODES_KNOWN_MAX: usize = 1024;
 /// Pause before a broken connection to a core is made again.
 pub const REDIAL_NS: u64 = 20 * MILLISECOND;
 /// How long another region may take to answer before it is connected again.

@@ -29,6 +29,8 @@ use crate::region::abroad::Abroad;
 const LISTENER: Token = Token(usize::MAX);
 /// The token of the waker that stops the gateway.
 pub(crate) const WAKER: Token = Token(usize::MAX - 1);
+/// Tokens of clients begin here; those below are for upstreams, which become more when nodes join.
+const CLIENTS: usize = 1 << 24;
 const EVENTS: usize = 1024;
 const ACCEPTS_PER_TURN: usize = 64;
 /// Pause while the listener fails or no buffer is free: no event reports the end of either.
@@ -69,7 +71,7 @@ impl EventLoop {
         let upstreams = upstreams.reaching(abroad.as_ref());
         let coordinator = Coordinator::new(layout.clone(), place, Arc::clone(counters));
         Ok(Self {
-            connections: ClientConnections::new(upstreams.len(), Arc::clone(counters)),
+            connections: ClientConnections::new(CLIENTS, Arc::clone(counters)),
             coordinator: coordinator.reaching(abroad),
             poll,
             listener,
@@ -223,6 +225,7 @@ impl EventLoop {
         }
         let connections = !self.connections.is_empty();
         self.coordinator.tick(connections, now, &mut self.effects);
+        self.coordinator.follow_nodes(now, &mut self.effects);
         self.do_effects(now);
         if now.since(self.swept_at) >= limits::SWEEP_NS {
             self.swept_at = now;
@@ -286,6 +289,7 @@ impl EventLoop {
 
     fn do_effects(&mut self, now: Time) {
         self.remark();
+        self.has_peers |= self.upstreams.learn(self.coordinator.take_found());
         for effect in std::mem::take(&mut self.effects) {
             match effect {
                 Effect::Ask {

@@ -28,6 +28,7 @@ use rustc_hash::FxHashMap;
 
 use crate::config::Layout;
 use crate::driver::gateway_channel::GatewayChannel;
+use crate::gateway::coordinator::roster::Found;
 use crate::gateway::limits;
 use crate::region::abroad::Abroad;
 
@@ -127,28 +128,16 @@ impl Upstreams {
     ) -> Self {
         let places = 0..layout.nodes.len();
         let all = places.flat_map(|place| (0..layout.cores).map(move |core| (place, core)));
-        let upstream = |(place, core): (usize, u16)| Upstream {
-            place,
-            core,
-            node: NodeId(layout.nodes[place].id),
-            address: layout
-                .address_of(NodeId(layout.nodes[place].id), core)
-                .expect("the layout was checked"),
-            connection: None,
-            channel: channels
-                .get(usize::from(core))
-                .filter(|_| place == here)
-                .cloned(),
-            redial_at: Time(0),
-            waiting: VecDeque::new(),
-            in_flight: 0,
-            behind: FxHashMap::default(),
-            starved: false,
-            refused: None,
-            is_plain_next: false,
-            region: None,
-            fault: None,
-            silent_since: None,
+        let upstream = |(place, core): (usize, u16)| {
+            let node = NodeId(layout.nodes[place].id);
+            let address = layout
+                .address_of(node, core)
+                .expect("the layout was checked");
+            let channel = channels.get(usize::from(core)).filter(|_| place == here);
+            Upstream {
+                channel: channel.cloned(),
+                ..Upstream::new(place, core, node, address)
+            }
         };
         Self {
             upstreams: all.map(upstream).collect(),
@@ -230,6 +219,27 @@ impl Upstreams {
             let port = address.port().saturating_add(upstream.core);
             upstream.address = SocketAddr::new(address.ip(), port);
         }
+    }
+
+    /// Takes nodes that have joined or moved; false if there are none.
+    pub(crate) fn learn(&mut self, found: Vec<Found>) -> bool {
+        for &(place, node, address) in &found {
+            if self
+                .upstreams
+                .iter()
+                .all(|upstream| upstream.place != place)
+            {
+                let cores = self
+                    .upstreams
+                    .iter()
+                    .filter(|upstream| upstream.place == 0)
+                    .count() as u16;
+                self.upstreams
+                    .extend((0..cores).map(|core| Upstream::new(place, core, node, address)));
+            }
+            self.moved(node, address);
+        }
+        !found.is_empty()
     }
 
     /// Is there none?
@@ -358,7 +368,7 @@ impl Upstreams {
             }
             return Some(refused);
         }
-        let last = self.upstreams.last()?.place;
+        let places = self.upstreams.iter().map(|upstream| upstream.place);
         let of_place = |place: usize| {
             let mut upstreams = self
                 .upstreams
@@ -366,7 +376,7 @@ impl Upstreams {
                 .filter(|upstream| upstream.place == place);
             upstreams.find_map(|upstream| upstream.refused)
         };
-        let all: Option<Vec<SessionError>> = (0..=last).map(of_place).collect();
+        let all: Option<Vec<SessionError>> = places.map(of_place).collect();
         let first = *all?.first()?;
         self.upstreams
             .iter_mut()
@@ -387,6 +397,27 @@ impl Upstreams {
 }
 
 impl Upstream {
+    fn new(place: usize, core: u16, node: NodeId, address: SocketAddr) -> Self {
+        Self {
+            place,
+            core,
+            node,
+            address,
+            connection: None,
+            channel: None,
+            redial_at: Time(0),
+            waiting: VecDeque::new(),
+            in_flight: 0,
+            behind: FxHashMap::default(),
+            starved: false,
+            refused: None,
+            is_plain_next: false,
+            region: None,
+            fault: None,
+            silent_since: None,
+        }
+    }
+
     fn dial(
         &mut self,
         session: Session,

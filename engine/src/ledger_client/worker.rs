@@ -244,6 +244,7 @@ impl Work {
             }
             self.coordinator.tick(false, now, &mut self.effects);
             self.coordinator.sweep(now);
+            self.coordinator.follow_nodes(now, &mut self.effects);
             self.send(now);
             self.act(now);
         }
@@ -413,6 +414,7 @@ impl Work {
 
     /// Carries out the coordinator's actions.
     fn act(&mut self, now: Time) {
+        self.upstreams.learn(self.coordinator.take_found());
         let mut touched = Vec::new();
         while !self.effects.is_empty() {
             for effect in std::mem::take(&mut self.effects) {

@@ -20,7 +20,7 @@ use crate::ended::Ended;
 use crate::endpoint::{Endpoint, Order};
 use crate::refusal::Refusal;
 use crate::session::{Session, SessionError};
-use crate::transport::{ConnectionId, Event, Frame, Outgoing, SendError, Transport};
+use crate::transport::{ConnectionId, Event, Frame, Outgoing, PeerChange, SendError, Transport};
 
 mod wire;
 
@@ -297,6 +297,10 @@ impl Transport for MemoryTransport {
 
     fn close(&mut self, connection: ConnectionId) {
         self.endpoint.close(connection, Refusal::ShuttingDown);
+    }
+
+    fn change_peers(&mut self, change: PeerChange) {
+        self.endpoint.change_peers(change);
     }
 
     fn spare(&mut self) -> Outgoing {

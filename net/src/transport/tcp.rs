@@ -30,7 +30,7 @@ use crate::refusal::Refusal;
 use crate::tls::name::Holder;
 use crate::tls::stream::Wire;
 use crate::transport::tcp::secure::Security;
-use crate::transport::{ConnectionId, Event, Outgoing, SendError, Transport};
+use crate::transport::{ConnectionId, Event, Outgoing, PeerChange, SendError, Transport};
 use crate::write_queue::{WriteQueue, write_some};
 
 const LISTENER: Token = Token(usize::MAX);
@@ -507,6 +507,10 @@ impl Transport for TcpTransport {
 
     fn close(&mut self, connection: ConnectionId) {
         self.endpoint.close(connection, Refusal::ShuttingDown);
+    }
+
+    fn change_peers(&mut self, change: PeerChange) {
+        self.endpoint.change_peers(change);
     }
 
     fn spare(&mut self) -> Outgoing {

@@ -11,7 +11,7 @@ use net::config::{ConfigError, TransportConfig};
 use net::counters::Counters;
 use net::endpoint::{Endpoint, Order};
 use net::refusal::Refusal;
-use net::transport::{ConnectionId, Event, Outgoing, SendError, Transport};
+use net::transport::{ConnectionId, Event, Outgoing, PeerChange, SendError, Transport};
 
 use crate::network::{End, Machine, Network, Place, Taken};
 
@@ -237,6 +237,10 @@ impl Transport for SimTransport {
 
     fn close(&mut self, connection: ConnectionId) {
         self.endpoint.close(connection, Refusal::ShuttingDown);
+    }
+
+    fn change_peers(&mut self, change: PeerChange) {
+        self.endpoint.change_peers(change);
     }
 
     fn spare(&mut self) -> Outgoing {

@@ -18,7 +18,7 @@ entries! {
         explanation: "In the handshake both ends name their cluster, and the two differ. The connection is closed before any \
             message, so nodes of a test cluster that dial a production address by mistake do no harm there." }
     WRONG_VERSION { code: "E4004", title: "the other end uses another protocol version", exit: Failed,
-        fix: ["run the same release on both ends"],
+        fix: ["run the same release on both ends; after quorate upgrade, nodes with an older program are refused"],
         explanation: "The two ends have no protocol version in common. The connection was closed in the handshake, before any \
             request was sent. Both ends continue to serve others." }
     DEGRADED { code: "E4005", title: "the cluster is degraded", exit: Unhealthy,
@@ -95,4 +95,21 @@ entries! {
         explanation: "The ledger answered the change with the status in the message; docs/ledger.md lists them under \
             set_credit_limits. Nothing was changed. Only accounts with the flag debits_must_not_exceed_credits or \
             credits_must_not_exceed_debits have a credit limit; flags are chosen when an account is created." }
+    ORDER_REFUSED { code: "E4040", title: "the members cannot be changed in this way", exit: Failed,
+        fix: ["see who the members are, and what was last ordered:  quorate members"],
+        explanation: "The change does not fit the cluster as it is; the cause says why. Nodes are known by their numbers, and \
+            the number of a removed node is never used again. Of two orders that are given at the same time, one is refused. \
+            Clients are served as before." }
+    NOT_UPGRADED { code: "E4041", title: "the cluster is not upgraded", exit: Failed,
+        fix: ["install the newer program on one node after the other, then run:  quorate upgrade",
+              "if a node is lost for good:  quorate upgrade --without NODE"],
+        explanation: "A cluster keeps the formats and operations of the program that formatted it until quorate upgrade \
+            raises its level, so that going back is possible. That needs every node to answer with a program that knows \
+            the level. Members change from level 2 on. Nothing was changed." }
+    ORDER_UNFINISHED { code: "E4042", title: "the change is not complete yet", exit: Failed,
+        fix: ["start the nodes that are waited for, and run the same command again",
+              "or call a newcomer off:  quorate members --remove NODE"],
+        explanation: "The time given with --timeout is over. Groups that have the order go on with it by themselves; the \
+            same command gives it to the others and waits again. Do not stop a node that is being removed before the \
+            command has succeeded." }
 }

@@ -1,4 +1,4 @@
-//! `quorate format`: prepares a data folder for a node of a new cluster.
+//! `quorate format`: prepares a data folder for a node of a new cluster, or of one that runs.
 
 use std::path::PathBuf;
 
@@ -7,13 +7,15 @@ use engine::addresses::Addresses;
 use engine::addresses::place::Place;
 use engine::config::{Layout, NodeAddress};
 use engine::folder::FormatOptions;
-use engine::log;
+use engine::{log, members};
 use serde::Serialize;
 
 use crate::answer::{Answer, SCHEMA_VERSION, to_json};
 use crate::arguments::Output;
-use crate::catalogue::usage;
+use crate::catalogue::{cluster, usage};
 use crate::failure::Failure;
+use crate::nodes::Nodes;
+use crate::orders::Survey;
 use crate::quantity::{parse_cluster, parse_size};
 use crate::refusal;
 
@@ -21,6 +23,7 @@ const EXAMPLES: &str = "\
 Examples:
   quorate format --data-dir /var/lib/quorate --cluster 7 --node 1 --nodes 1=10.0.0.1:4000,2=10.0.0.2:4000,3=10.0.0.3:4000
   quorate format --data-dir ./alone --cluster 1 --node 1 --nodes 1=127.0.0.1:4000 --cores 2 --groups 4
+  quorate format --data-dir /var/lib/quorate --cluster 7 --join 10.0.0.1:4000 --address 10.0.0.4:4000
 
 Run it once per node, with the same flags on each but --node and --data-dir. The address is where
 core 0 of the node listens; core k listens k ports higher. A name is looked up at every start. The folder is made when it is missing and
@@ -38,12 +41,12 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "ID", value_parser = parse_cluster)]
     pub(crate) cluster: u64,
 
-    /// Which of the nodes lives in this folder
-    #[arg(long, value_name = "ID")]
-    pub(crate) node: u32,
+    /// Which of the nodes lives in this folder [with --join: the next free number]
+    #[arg(long, value_name = "ID", required_unless_present = "join")]
+    pub(crate) node: Option<u32>,
 
     /// Every node of the cluster; ids start at 1 and are never given to another node
-    #[arg(long, value_name = "ID=HOST:PORT", value_delimiter = ',', required = true, value_parser = parse_node)]
+    #[arg(long, value_name = "ID=HOST:PORT", value_delimiter = ',', required_unless_present = "join", value_parser = parse_node)]
     pub(crate) nodes: Vec<Node>,
 
     /// Pinned cores of each node, each with a log of its own
@@ -70,6 +73,29 @@ pub(crate) struct Arguments {
     /// Size of each core's log that is laid out beforehand [default: the engine's]
     #[arg(long, value_name = "SIZE", value_parser = parse_size, help_heading = "Limits")]
     pub(crate) preallocate: Option<u64>,
+
+    /// Nodes of a running cluster, which tell its layout; `quorate members` then makes this node a member
+    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', requires = "address", conflicts_with_all = ["nodes", "cores", "groups", "accounts_max", "transfers_max"], help_heading = "Joining")]
+    pub(crate) join: Vec<Place>,
+
+    /// Where the others will find this node
+    #[arg(
+        long,
+        value_name = "HOST:PORT",
+        requires = "join",
+        conflicts_with = "nodes",
+        help_heading = "Joining"
+    )]
+    pub(crate) address: Option<Place>,
+
+    /// Ask over TLS, with the certificate of this node or of an operator in this folder
+    #[arg(
+        long,
+        value_name = "DIR",
+        env = "QUORATE_TLS",
+        help_heading = "Joining"
+    )]
+    pub(crate) tls: Option<PathBuf>,
 }
 
 /// A node as the command line names it.
@@ -91,19 +117,84 @@ pub(crate) fn parse_node(text: &str) -> Result<Node, String> {
 }
 
 pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
-    if !arguments.nodes.iter().any(|node| node.id == arguments.node) {
-        let cause = format!("node {} is not among --nodes", arguments.node);
+    let node = match &arguments.address {
+        Some(address) => join(arguments, address)?,
+        None => found(arguments, arguments.node.unwrap_or(0))?,
+    };
+    let data_dir = arguments.data_dir.display().to_string();
+    Ok(Answer::done(match output {
+        Output::Text => format!("node {node} is formatted in {data_dir}\n"),
+        Output::Json => to_json(&Formatted {
+            schema_version: SCHEMA_VERSION,
+            node,
+            data_dir,
+        }),
+    }))
+}
+
+/// Formats a node of a running cluster; returns its number.
+fn join(arguments: &Arguments, address: &Place) -> Result<u32, Failure> {
+    let asked = Nodes::new(
+        arguments.cluster,
+        arguments.join.clone(),
+        arguments.tls.clone(),
+    );
+    let survey = Survey::take(&asked)?;
+    survey.check_level()?;
+    let told = &survey.newest;
+    let used = told
+        .nodes
+        .nodes
+        .iter()
+        .map(|node| node.id)
+        .chain(told.removed.iter().copied());
+    let free = used.max().unwrap_or(0).saturating_add(1);
+    let node = arguments.node.unwrap_or(free);
+    let is_running = survey.answers.contains_key(&node);
+    if is_running || told.removed.contains(&node) {
+        let cause = format!(
+            "node {node} {}",
+            if is_running {
+                "is running"
+            } else {
+                "was removed"
+            }
+        );
+        let failure = Failure::new(&cluster::ORDER_REFUSED, cause, format!("--node {node}"));
+        return Err(failure.with_fix(vec![format!("take a new number:  --node {free}")]));
+    }
+    let place = arguments.data_dir.display().to_string();
+    let layout = Layout::parse(&told.founding)
+        .map_err(|error| refusal::of_engine(&error.into(), &asked.places()))?;
+    members::format_joining(
+        &arguments.data_dir,
+        options(arguments, layout, node),
+        address,
+        &told.nodes,
+    )
+    .map_err(|error| refusal::of_engine(&error, &place))?;
+    Ok(node)
+}
+
+fn options(arguments: &Arguments, mut layout: Layout, node: u32) -> FormatOptions {
+    layout.segment_bytes = arguments.segment.unwrap_or(layout.segment_bytes);
+    FormatOptions {
+        layout,
+        node,
+        prewrite_bytes: arguments.preallocate.unwrap_or(0),
+    }
+}
+
+/// Formats a node of a new cluster; returns its number.
+fn found(arguments: &Arguments, node: u32) -> Result<u32, Failure> {
+    if !arguments.nodes.iter().any(|listed| listed.id == node) {
+        let cause = format!("node {node} is not among --nodes");
         return Err(Failure::new(
             &usage::VALUES_CONTRADICT,
             cause,
             "--node and --nodes",
         ));
     }
-    prepare(arguments, output)
-}
-
-/// The only function of the subcommand that calls the engine.
-fn prepare(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
     let nodes = arguments.nodes.iter().enumerate();
     let nodes = nodes.map(|(rank, node)| NodeAddress {
         id: node.id,
@@ -118,12 +209,7 @@ fn prepare(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
     let limits = &mut layout.limits;
     limits.accounts_max = arguments.accounts_max.unwrap_or(limits.accounts_max);
     limits.transfers_max = arguments.transfers_max.unwrap_or(limits.transfers_max);
-    layout.segment_bytes = arguments.segment.unwrap_or(layout.segment_bytes);
-    let options = FormatOptions {
-        layout,
-        node: arguments.node,
-        prewrite_bytes: arguments.preallocate.unwrap_or(0),
-    };
+    let options = options(arguments, layout, node);
     let place = arguments.data_dir.display().to_string();
     let is_name = |node: &&Node| node.place.fixed().is_none();
     let named = arguments.nodes.iter().filter(is_name);
@@ -132,18 +218,7 @@ fn prepare(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
     });
     log::format_at(&arguments.data_dir, &options, &names)
         .map_err(|error| refusal::of_engine(&error, &place))?;
-    let formatted = Formatted {
-        schema_version: SCHEMA_VERSION,
-        node: arguments.node,
-        data_dir: place,
-    };
-    Ok(Answer::done(match output {
-        Output::Text => format!(
-            "node {} is formatted in {}\n",
-            formatted.node, formatted.data_dir
-        ),
-        Output::Json => to_json(&formatted),
-    }))
+    Ok(node)
 }
 
 #[derive(Serialize)]

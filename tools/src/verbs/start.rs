@@ -108,6 +108,11 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "N", value_parser = parse_micros, env = "QUORATE_AWAKE_US")]
     pub(crate) awake_us: Option<u64>,
 
+    /// How long a leader may be silent before another is elected; the same on all nodes. It grows by itself where nodes
+    /// are far apart [default: 1s]
+    #[arg(long, value_name = "TIME", value_parser = values::parse_election_timeout, env = "QUORATE_ELECTION_TIMEOUT")]
+    pub(crate) election_timeout: Option<u64>,
+
     /// Archive entries that are truncated from the log, in sealed segments of at most so many bytes per core; the oldest are
     /// removed [default: off; with --cold 16GiB]
     #[arg(long, value_name = "SIZE")]

@@ -11,7 +11,8 @@
 //! 41  u8   kind       0 command, 1 empty, 2 configuration, 3 receipt of the object store
 //! 42  u8   packing    0 the client's bytes, 1 packed rows (`packing`)
 //! 43  u8   level      what the leader's program could write: see [`LEVEL`]
-//! 44  4 B  zero
+//! 44  u8   guard      1 from level 2 on: programs of level 1 take any level, but only 0 here
+//! 45  3 B  zero
 //! ```
 //!
 //! - The head and the payload are the same bytes in the log of every replica.
@@ -29,7 +30,7 @@ use crate::limits;
 /// What leaders of this version write once every node can read it; 0 is format version 1. State machines learn of a higher
 /// level with the first entry that has it ([`raft::state_machine::StateMachine::raise`]), so that all replicas change
 /// their formats at the same entry.
-pub const LEVEL: u8 = 1;
+pub const LEVEL: u8 = net::handshake::LEVEL_MAX;
 
 /// Bytes of an entry's head.
 pub const HEAD_BYTES: usize = size_of::<EntryHead>();
@@ -55,7 +56,8 @@ pub struct EntryHead {
     packing: u8,
     /// See [`LEVEL`].
     pub level: u8,
-    zero: [u8; 4],
+    guard: u8,
+    zero: [u8; 3],
 }
 
 /// The kind of an entry's content.
@@ -99,7 +101,7 @@ pub enum EntryHeadError {
     #[error("a packed payload that cannot be read")]
     Packing,
     /// Reserved bytes are not zero.
-    #[error("reserved bytes of an entry head are not zero")]
+    #[error("reserved bytes of an entry head are not zero: a newer program may have written it")]
     Reserved,
 }
 
@@ -116,7 +118,8 @@ impl EntryHead {
             kind: 0,
             packing: 0,
             level: 0,
-            zero: [0; 4],
+            guard: 0,
+            zero: [0; 3],
         }
     }
 
@@ -131,14 +134,15 @@ impl EntryHead {
     #[must_use]
     pub const fn at_level(mut self, level: u8) -> Self {
         self.level = level;
+        self.guard = (level > 1) as u8;
         self
     }
 
     /// The same head for readers without packing and levels.
     #[must_use]
     pub const fn plain(mut self) -> Self {
-        (self.packing, self.level) = (0, 0);
-        self
+        self.packing = 0;
+        self.at_level(0)
     }
 
     /// Whether the payload is packed ([`crate::group::packing`]).
@@ -166,7 +170,8 @@ impl EntryHead {
         if head.kind > 3 {
             return Err(EntryHeadError::Kind(head.kind));
         }
-        if head.zero != [0; 4] || head.packing > 1 {
+        let is_known = head.level <= LEVEL && head.guard == u8::from(head.level > 1);
+        if !is_known || head.zero != [0; 3] || head.packing > 1 {
             return Err(EntryHeadError::Reserved);
         }
         Ok(head)

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!  0  4 B  "QRMF"          48  u32 membership bytes    64  file  the snapshot
-//!  4  u32  version: 1      52  u32 chapters            88  file  each chapter, from number 0 on
+//!  4  u32  version: 1, 2   52  u32 chapters            88  file  each chapter, from number 0 on
 //!  8  u64  group           56  u32 sealed segments     ..  each sealed segment: u64 first, u64 last, file
 //! 16  u64  index           60  u32 zero                ..  the membership as of the index, see raft::wire
 //! 24  u64  term                                        ..  u128 XXH3 of every byte before
@@ -25,6 +25,8 @@ use crate::limits;
 
 const MAGIC: [u8; 4] = *b"QRMF";
 const VERSION: u32 = 1;
+/// The membership has a target, which older programs would take for damage.
+const VERSION_WITH_TARGET: u32 = 2;
 const DIGEST_BYTES: usize = size_of::<u128>();
 
 /// Identifies a file's content.
@@ -153,7 +155,7 @@ impl Manifest {
         self.membership.encode(&mut membership);
         let head = WireHead {
             magic: MAGIC,
-            version: VERSION.into(),
+            version: self.version().into(),
             group: self.group.into(),
             index: self.last.index.0.into(),
             term: self.last.term.0.into(),
@@ -199,7 +201,7 @@ impl Manifest {
         if head.magic != MAGIC {
             return Err(malformed);
         }
-        if head.version.get() != VERSION {
+        if !(VERSION..=VERSION_WITH_TARGET).contains(&head.version.get()) {
             return Err(ManifestError::Version(head.version.get()));
         }
         let (snapshot, rest) = WireFile::read_from_prefix(rest).map_err(|_| malformed)?;
@@ -231,10 +233,16 @@ impl Manifest {
                 })
                 .collect(),
         };
-        if manifest.last.index.0 == 0 || manifest.last.term.0 == 0 {
+        let is_empty = manifest.last.index.0 == 0 || manifest.last.term.0 == 0;
+        if is_empty || manifest.version() != head.version.get() {
             return Err(malformed);
         }
         Ok((manifest, digest))
+    }
+
+    fn version(&self) -> u32 {
+        let target = self.membership.target();
+        target.map_or(VERSION, |_| VERSION_WITH_TARGET)
     }
 
     /// Its own name.

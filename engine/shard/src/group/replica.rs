@@ -13,6 +13,7 @@ use net::transport::ConnectionId;
 use raft::config::Damage;
 use raft::effects::HardState;
 use raft::ids::{EntryId, GroupId, Index, NodeId, ReadId, Term, Time};
+use raft::membership::Membership;
 use raft::raft::Raft;
 use raft::state_machine::{StateMachine, TableFill};
 use wal::marks::{GroupLoss, GroupMark};
@@ -77,6 +78,8 @@ pub struct Replica<M> {
     pub level: u8,
     /// Every node can read packed entries: all have confirmed it, or the log already has some.
     pub packs: bool,
+    /// The group's level, as far as it is known here: its new entries have it.
+    pub writes: u8,
     /// The machine is being given another state.
     pub is_void: bool,
     /// What is kept beside the log.
@@ -204,6 +207,7 @@ impl<M> Replica<M> {
             warm: Vec::new(),
             level: 0,
             packs: false,
+            writes: 0,
             is_void: false,
             files: GroupFiles::default(),
             is_asking: false,
@@ -211,6 +215,18 @@ impl<M> Replica<M> {
             is_touched: false,
             time: GroupTime::default(),
         }
+    }
+
+    /// The group has this level at least.
+    pub fn reach(&mut self, level: u8) {
+        self.writes = self.writes.max(level);
+        self.packs |= level > 0;
+    }
+
+    /// The newest configuration that is known to be committed.
+    #[must_use]
+    pub fn committed_membership(&self) -> &Membership {
+        self.raft.membership_at(self.raft.commit())
     }
 
     /// The hard state record for this moment.

@@ -105,7 +105,11 @@ impl Histories {
     }
 
     /// The first range before the group's log that is neither here nor in the object store, if there is space for it.
-    fn gap<I: Interfaces>(&self, context: &Context<'_, I>, slot: u32) -> Option<(u64, u64)> {
+    pub(crate) fn gap<I: Interfaces>(
+        &self,
+        context: &Context<'_, I>,
+        slot: u32,
+    ) -> Option<(u64, u64)> {
         let history = self.sealing.history.as_ref()?;
         let replica = &context.groups.replicas[slot as usize];
         let has_room = self.sealing.bytes + history.file_bytes <= history.bytes_max / 2;

@@ -8,12 +8,14 @@ use crate::peers::Peers;
 use crate::peers::balance::Balance;
 use crate::peers::catch_up::CatchUp;
 use crate::peers::cluster_time::ClusterTime;
+use crate::peers::directory::Directory;
 use crate::peers::peer_fetch::PeerFetch;
 
 /// One per shard.
 pub(crate) struct Cluster {
     pub(crate) peers: Peers,
     pub(crate) liveness: Liveness,
+    pub(crate) directory: Directory,
     pub(crate) balance: Balance,
     pub(crate) catch_up: CatchUp,
     pub(crate) peer_fetch: PeerFetch,

@@ -85,6 +85,15 @@ impl ClusterTime {
         }
     }
 
+    /// The node's clock counts from here on.
+    pub(crate) fn add(&mut self, node: NodeId) {
+        self.peers.append(&mut Self::new([node].into_iter()).peers);
+    }
+
+    pub(crate) fn remove(&mut self, node: NodeId) {
+        self.peers.retain(|peer| peer.node != node);
+    }
+
     /// Is it time to ask the others again?
     pub(crate) fn is_due(&mut self, now: Time) -> bool {
         let is_due = now >= self.next_at;

@@ -35,10 +35,12 @@ use crate::peers::balance::Balance;
 use crate::peers::catch_up::CatchUp;
 use crate::peers::cluster::Cluster;
 use crate::peers::cluster_time::ClusterTime;
+use crate::peers::directory::Directory;
 use crate::peers::peer_fetch::PeerFetch;
 use crate::recovery::recover::RecoverError;
 use crate::setup::{Accepted, Accepting};
 use crate::shard::Shard;
+use crate::shard::members::Members;
 use crate::shard::peer_positions::{FoundLog, PeerPositions};
 use crate::snapshot::Snapshots;
 use crate::snapshot::chapter_scrub::ChapterScrub;
@@ -175,6 +177,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             cluster: Cluster {
                 peers: Peers::new(others.clone()),
                 liveness: Liveness::default(),
+                directory: Directory::default(),
                 balance: Balance::default(),
                 catch_up: CatchUp::default(),
                 peer_fetch: PeerFetch::new(retention.fetch_bytes_per_second, now),
@@ -183,6 +186,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             },
             peer_positions,
             leaving: None,
+            members: Members::new(&setup),
             turn: Turn::new(
                 groups,
                 WriteQueue::new(retention.snapshot_bytes),
@@ -216,7 +220,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         (opening.damage.iter()).for_each(|damage| shard.lend().0.found_damage(*damage));
         (0..shard.groups.replicas.len() as u32).for_each(|slot| shard.start(slot, &accepted, now));
         shard.confirm_replicas(now);
-        shard.look_who_reads_packed();
+        shard.mark_later_peers();
         shard.io.wal.settle_marks();
         Ok((shard, opening))
     }

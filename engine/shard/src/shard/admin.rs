@@ -62,7 +62,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     }
 
     /// Calls a method of the group's core and handles its effects; `None` if this core does not have the group.
-    fn command<R>(
+    pub(super) fn command<R>(
         &mut self,
         group: GroupId,
         now: Time,

@@ -24,6 +24,11 @@ impl<D: Device, T, M: StateMachine> Shard<D, T, M> {
 
     /// Sets the address of core 0 of each node, in the order of the layout, for clients that know only one node.
     pub fn set_addresses(&mut self, addresses: Vec<SocketAddr>) {
+        for (node, address) in self.setup.nodes.iter().zip(&addresses) {
+            self.cluster
+                .directory
+                .set(*node, &address.to_string(), false);
+        }
         self.cluster.addresses = addresses;
     }
 

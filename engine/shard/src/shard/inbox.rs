@@ -110,6 +110,9 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             group
         };
         let Some(slot) = self.groups.slots.get(&group).copied() else {
+            if self.asked_for_members(connection, &head, &frame.bulk, now) {
+                return;
+            }
             if group.0 < self.setup.groups {
                 self.metrics.counts.wrong_core += 1;
                 self.turn
@@ -234,6 +237,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
 
     /// Whatever was under way on an earlier connection is lost: every group starts over with that node.
     fn peer_opened(&mut self, connection: ConnectionId, node: NodeId, incarnation: u64, now: Time) {
+        self.add_peer(node);
         let Some(peer) = self.cluster.peers.get_mut(node) else {
             self.malformed(connection);
             return;
@@ -303,6 +307,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     /// gets an end marker, so that corruption in its last records is not mistaken for an incomplete write.
     fn heartbeat(&mut self, now: Time) {
         self.io.wal.write_end_marker();
+        self.tend_members(now);
         self.exchange_positions(now);
         let (mut context, _, _, log_space) = self.lend();
         log_space.repair_gaps(&mut context, now);
@@ -364,7 +369,9 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         }
         for (slot, to) in wanted {
             let replica = &mut self.groups.replicas[slot as usize];
-            if replica.raft.transfer(to, now).is_ok() {
+            let target = replica.raft.membership().target();
+            let may_lead = is_full || target.is_none_or(|target| target.lets_lead(to));
+            if may_lead && replica.raft.transfer(to, now).is_ok() {
                 self.metrics.counts.transfers += 1;
             }
             decide::carry(replica, slot, &mut self.turn, now);

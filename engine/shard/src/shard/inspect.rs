@@ -182,6 +182,11 @@ struct GroupStatus {
     chapters: usize,
     /// What this replica lost of what it had promised and has not got back: none, entries or votes.
     damage: &'static str,
+    /// The level of formats and operations that the group uses.
+    level: u8,
+    voters: Vec<u32>,
+    /// Voters that it takes to elect a leader and to commit.
+    needs: usize,
 }
 
 /// One thing found wrong with the log.
@@ -338,6 +343,12 @@ fn group_status<D: Device, T, M: StateMachine>(
     shard: &Shard<D, T, M>,
     replica: &Replica<M>,
 ) -> GroupStatus {
+    let membership = replica.raft.membership();
+    let voters = membership
+        .members()
+        .iter()
+        .filter(|member| member.votes_incoming());
+    let quorum = membership.quorum();
     GroupStatus {
         group: replica.group.0,
         role: role_name(replica.raft.role()),
@@ -353,6 +364,9 @@ fn group_status<D: Device, T, M: StateMachine>(
         log_bytes: shard.io.wal.group_bytes(replica.group.0),
         chapters: replica.files.chapters.len(),
         damage: damage_name(replica.raft.damage()),
+        level: replica.writes,
+        voters: voters.map(|member| member.node.0).collect(),
+        needs: quorum.election().max(quorum.commit()),
     }
 }
 

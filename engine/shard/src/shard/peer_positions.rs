@@ -38,10 +38,7 @@ const IS_COPY: u64 = 1;
 /// The sender knows that its log is complete.
 const IS_SURE: u64 = 2;
 
-/// The sender's program reads packed entries.
-const READS_PACKED: u64 = 4;
-
-/// A node of the cluster, in the order of its layout.
+/// A node of the cluster, in the order of its layout; those that came later follow.
 #[derive(Clone, Copy, Debug)]
 struct PeerPosition {
     node: NodeId,
@@ -54,8 +51,18 @@ struct PeerPosition {
     asked: u64,
     /// The position of this log that was last sent to it.
     told: u64,
-    /// It reported that its version reads packed entries.
-    reads_packed: bool,
+}
+
+impl PeerPosition {
+    const fn of(node: NodeId) -> Self {
+        Self {
+            node,
+            said: None,
+            has_answered: false,
+            asked: 0,
+            told: 0,
+        }
+    }
 }
 
 /// A log as it was found.
@@ -101,21 +108,17 @@ impl PeerPositions {
         nodes: &[NodeId],
         said: impl Iterator<Item = PeerMark>,
     ) -> Self {
-        let mut peers: Vec<PeerPosition> = nodes
-            .iter()
-            .map(|&node| PeerPosition {
-                node,
-                said: None,
-                has_answered: false,
-                asked: 0,
-                told: 0,
-                reads_packed: false,
-            })
-            .collect();
+        let mut peers: Vec<PeerPosition> = nodes.iter().copied().map(PeerPosition::of).collect();
         for mark in said {
-            let is_it = |one: &&mut PeerPosition| u64::from(one.node.0) == mark.node;
-            if let Some(peer) = peers.iter_mut().find(is_it) {
-                peer.said = Some(mark);
+            let Ok(node) = u32::try_from(mark.node).map(NodeId) else {
+                continue;
+            };
+            match peers.iter_mut().find(|one| one.node == node) {
+                Some(peer) => peer.said = peer.said.or(Some(mark)),
+                None => peers.push(PeerPosition {
+                    said: Some(mark),
+                    ..PeerPosition::of(node)
+                }),
             }
         }
         Self {
@@ -125,6 +128,17 @@ impl PeerPositions {
             is_adopted: false,
             is_sure: false,
             next_at: Time(0),
+        }
+    }
+
+    /// Gives a node a place if it has none: that of one for which `is_gone` is true, or a new one.
+    pub(crate) fn add(&mut self, node: NodeId, is_gone: impl Fn(NodeId) -> bool) {
+        if self.at(node).is_some() {
+            return;
+        }
+        match self.peers.iter_mut().find(|one| is_gone(one.node)) {
+            Some(gone) => *gone = PeerPosition::of(node),
+            None => self.peers.push(PeerPosition::of(node)),
         }
     }
 
@@ -164,17 +178,14 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             birth: head.offset,
             lsn: head.number,
         };
-        let is_newer = !peer.reads_packed && head.group & READS_PACKED > 0;
-        peer.reads_packed |= is_newer;
+
         let before = peer.said;
         // A report from a node that is not sure of its log must not replace an earlier one.
         if before.is_none() || head.group & IS_SURE > 0 {
             peer.said = Some(said);
             self.io.wal.mark_peer(place, &said);
         }
-        if is_newer {
-            self.look_who_reads_packed();
-        }
+        self.peer_told_levels(node, head.group);
         let answer = PartHead {
             id: head.id,
             group: u64::from(is_copy) * IS_COPY,
@@ -186,13 +197,12 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         let _ = (self.io.transport).send(connection, Outgoing::bare(Kind::PART, &answer.encode()));
     }
 
-    /// Leaders pack entries as soon as every node of the cluster can read them: programs may be exchanged one by one.
-    pub(crate) fn look_who_reads_packed(&mut self) {
-        let own = self.setup.node;
-        let mut peers = self.peer_positions.peers.iter();
-        if peers.all(|peer| peer.node == own || peer.reads_packed) {
-            for replica in &mut self.groups.replicas {
-                replica.packs = true;
+    /// Nodes that the layout lacks may have other places in the marks than before the start.
+    pub(crate) fn mark_later_peers(&mut self) {
+        let peers = self.peer_positions.peers.iter().enumerate();
+        for (place, peer) in peers.skip(self.setup.nodes.len()) {
+            if let Some(said) = &peer.said {
+                self.io.wal.mark_peer(place, said);
             }
         }
     }
@@ -314,7 +324,9 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         };
         let head = FetchHead {
             id,
-            group: (u64::from(is_copy) * IS_COPY) | (u64::from(is_sure) * IS_SURE) | READS_PACKED,
+            group: (u64::from(is_copy) * IS_COPY)
+                | (u64::from(is_sure) * IS_SURE)
+                | self.own_levels(),
             number: upto,
             offset: found.birth,
             bytes: 0,

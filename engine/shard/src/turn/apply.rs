@@ -55,9 +55,8 @@ pub fn apply<M: StateMachine>(
         budget.entries -= 1;
         budget.bytes = budget.bytes.saturating_sub(entry.plain_bytes().max(1));
         scratch.clear();
+        raise(&mut replica.machine, &mut replica.level, entry.head.level);
         if entry.head.kind() == EntryKind::Command {
-            raise(&mut replica.machine, &mut replica.level, entry.head.level);
-            replica.packs |= entry.head.level > 0;
             replica.machine.apply_for(
                 entry.head.asker(),
                 Command {
@@ -94,6 +93,7 @@ pub fn apply<M: StateMachine>(
             );
         }
     }
+    replica.reach(replica.level);
     replica.raft.applied(replica.applied);
     answer_reads(replica, replies, clock.now());
     replica.applied < replica.commit && replica.window.get(replica.applied.next()).is_some()

@@ -11,7 +11,7 @@ use raft::effects::{Append, HardState, Made, Role, RoleChange};
 use raft::ids::{Index, Time};
 use raft::raft::ProposeError;
 
-use crate::group::entry::{Entry, EntryHead, EntryKind, LEVEL};
+use crate::group::entry::{Entry, EntryHead, EntryKind};
 use crate::group::replica::{Asked, Replica, Request};
 use crate::metrics::notice::{Notice, Notices};
 use crate::mutants::{Mutant, is_planted};
@@ -110,7 +110,7 @@ fn proposed<M>(
         let mut entry_head =
             EntryHead::command(commit, wall, head.client, head.number, head.operation);
         if replica.packs {
-            entry_head = entry_head.at_level(LEVEL);
+            entry_head = entry_head.at_level(replica.writes);
         }
         if request.is_packed {
             entry_head = entry_head.packed();
@@ -299,10 +299,14 @@ fn made_entry<M>(replica: &Replica<M>, index: Index, made: &Made) -> Entry {
             (EntryKind::Configuration, Bytes::from(payload))
         }
     };
+    let target = replica.raft.membership().target();
+    let level = target.map_or(0, |target| target.level).max(replica.writes);
+    // Programs of level 1 look for a level in commands only.
+    let level = if level > 1 { level } else { 0 };
     Entry {
         index,
         term: replica.raft.term(),
-        head: EntryHead::made(replica.raft.commit(), 0, kind),
+        head: EntryHead::made(replica.raft.commit(), 0, kind).at_level(level),
         payload_crc: crc32fast::hash(&payload),
         payload,
     }

@@ -7,7 +7,7 @@ use raft::effects::HardState;
 use raft::ids::{EntryId, Index, NodeId, Term};
 use raft::membership::Membership;
 use raft::message::{Append, Body, Message, Runs};
-use shard::entry::{Entry, EntryHead, LEVEL};
+use shard::entry::{Entry, EntryHead};
 use shard::hard_state::{Base, HardStateRecord};
 use shard::manifest::{FileId, Manifest};
 use shard::packet;
@@ -56,7 +56,7 @@ fn the_receipt_of_the_example() {
 }
 
 fn head() -> EntryHead {
-    EntryHead::command(Index(6), 0x1234, 0x77, 9, 147).at_level(LEVEL)
+    EntryHead::command(Index(6), 0x1234, 0x77, 9, 147).at_level(1)
 }
 
 fn message() -> (Message, Entry) {

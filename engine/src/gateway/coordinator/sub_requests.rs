@@ -8,11 +8,12 @@
 
 use bytes::Bytes;
 use net::checksum::crc;
-use net::placement;
+
 use net::request::{Consistency, ReplyHead, RequestHead, Status};
 use net::tigerbeetle::message::Reason;
 use raft::ids::{GroupId, Time};
 use shard::sessions;
+use shard::shard::orders::CORE;
 use transaction::address;
 
 use crate::gateway::coordinator::client_request::{SubRequest, SubRequestState};
@@ -41,6 +42,9 @@ impl Coordinator {
         out: &mut Vec<Effect>,
     ) {
         let is_abroad = from != 0;
+        if !is_abroad && head.group == CORE {
+            return self.roster.told(&body);
+        }
         // Leaders and indexes of other regions mean nothing here.
         let head = &ReplyHead {
             index: if is_abroad { 0 } else { head.index },
@@ -146,22 +150,16 @@ impl Coordinator {
     }
 
     fn note_leader(&mut self, head: &ReplyHead) {
-        let place = self
-            .layout
-            .nodes
-            .iter()
-            .position(|node| node.id == head.leader);
-        let Some(place) = place else {
+        let Some(place) = self.roster.place_of_leader(head.leader) else {
             if head.status == Status::NotLeader {
                 self.leaders.remove(&head.group);
             }
             return;
         };
         self.leaders.insert(head.group, place);
-        if head.group == 0 {
-            let nodes = self.layout.nodes.len() as u64;
-            let view = head.term.saturating_mul(nodes).saturating_add(place as u64);
-            self.view = self.view.max(u32::try_from(view).unwrap_or(u32::MAX));
+        if head.group == 0 && head.term >= self.term {
+            self.term = head.term;
+            self.view = self.roster.view(head.term, place, self.view);
         }
     }
 
@@ -281,10 +279,7 @@ impl Coordinator {
         if let Some(place) = way {
             return place;
         }
-        let nodes = self.layout.nodes.len();
-        let tries = sub_request.tries as usize % nodes;
-        let mut ranks = placement::ranks_of(sub_request.group, nodes);
-        ranks.nth(tries).expect("below the number of nodes")
+        self.roster.candidate(sub_request.group, sub_request.tries)
     }
 
     /// The core of a group; a peering port counts as one.

@@ -37,6 +37,9 @@ pub(super) fn options(arguments: &Arguments) -> Result<Options, Failure> {
     let scrub_rate = arguments.scrub_rate;
     options.scrub_bytes_per_second = scrub_rate.unwrap_or(options.scrub_bytes_per_second);
     options.awake_us = arguments.awake_us.unwrap_or(options.awake_us);
+    options.election_timeout_ms = arguments
+        .election_timeout
+        .unwrap_or(options.election_timeout_ms);
     options.history = history(arguments);
     options.tigerbeetle = gateway(arguments)?;
     Ok(options)

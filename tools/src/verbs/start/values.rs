@@ -40,6 +40,15 @@ pub(super) fn compression(text: &str) -> Result<Compression, String> {
     }
 }
 
+/// In milliseconds.
+pub(super) fn parse_election_timeout(text: &str) -> Result<u64, String> {
+    use engine::config::{ELECTION_TIMEOUT_MS_MAX as MAX, ELECTION_TIMEOUT_MS_MIN as MIN};
+    let millis = u64::try_from(crate::quantity::parse_duration(text)?.as_millis()).ok();
+    millis
+        .filter(|millis| (MIN..=MAX).contains(millis))
+        .ok_or_else(|| format!("expected {MIN}ms to {}s, like 500ms", MAX / 1_000))
+}
+
 pub(super) fn stay(text: &str) -> Result<Retention, String> {
     const DAY: u64 = 86_400;
     // A bare number is one of days.

@@ -280,9 +280,9 @@ fn restore<D: Device, M: StateMachine>(
     if is_restated {
         raft.persist_hard_state_again();
     }
-    let packs = recovering.level.max(recovering.machine.level()) > 0;
+    let level = recovering.level.max(recovering.machine.level());
     let mut replica = Replica::new(group, raft, recovering.machine, window, applied);
-    replica.packs = packs;
+    replica.reach(level);
     (replica.recorded, replica.base, replica.marked) = (recorded, base, marked);
     Ok(replica)
 }

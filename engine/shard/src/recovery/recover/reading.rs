@@ -269,13 +269,13 @@ impl<M: StateMachine> Recovering<M> {
             if entry.head.kind() == EntryKind::Receipt {
                 self.receipts.extend(Receipt::parse(&entry.payload));
             }
+            raise(&mut self.machine, &mut self.level, entry.head.level);
             let twice = is_planted(Mutant::AppliedTwiceAfterRestart) && entry.index == self.commit;
             for _ in 0..1 + u8::from(twice) {
                 if entry.head.kind() != EntryKind::Command {
                     break;
                 }
                 reply.clear();
-                raise(&mut self.machine, &mut self.level, entry.head.level);
                 self.machine.apply_for(
                     entry.head.asker(),
                     Command {

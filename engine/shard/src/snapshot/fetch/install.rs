@@ -167,7 +167,7 @@ impl Snapshots {
         replica.commit = replica.commit.max(last.index);
         replica.is_void = false;
         replica.level = 0;
-        replica.packs |= replica.machine.level() > 0;
+        replica.reach(replica.machine.level());
         replica.files.chapters.clone_from(&manifest.chapters);
         replica.files.log_bytes = 0;
         for (name, _) in manifest.files() {

@@ -1,0 +1,67 @@
+//! Round trips to peers, measured by the echoes in heartbeats, and the election timeout that follows from them.
+//!
+//! - The shortest of a window counts: a burst of load or a stalled link must not delay the next election.
+//! - The timeout is never below the configured one.
+
+use net::envelope::Heartbeat;
+use raft::ids::Time;
+
+const WINDOW_NS: u64 = 2_000_000_000;
+/// An election timeout lasts so many round trips,
+const ROUND_TRIPS: u64 = 10;
+/// but at most so many times the configured one.
+const GROWTH_MAX: u64 = 8;
+
+/// One per peer.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct RoundTrip {
+    /// When the present window began, and its shortest round trip.
+    window: Option<(Time, u64)>,
+    shortest: Option<u64>,
+}
+
+impl RoundTrip {
+    pub(crate) fn hear(&mut self, heartbeat: &Heartbeat, now: Time) {
+        let back_at = heartbeat.echo.saturating_add(heartbeat.echo_delay);
+        if heartbeat.echo == 0 || back_at > now.0 {
+            return;
+        }
+        let trip = now.0 - back_at;
+        let (since, least) = self.window.get_or_insert((now, trip));
+        *least = trip.min(*least);
+        if now.since(*since) >= WINDOW_NS {
+            self.shortest = Some(*least);
+            self.window = None;
+        }
+    }
+
+    /// Of the last complete window.
+    pub(crate) const fn shortest(&self) -> Option<u64> {
+        self.shortest
+    }
+}
+
+/// The election timeout of a node with these round trips to its peers. The farthest that a majority needs decides, so
+/// one distant node slows only itself.
+pub(crate) fn election_timeout(configured: u64, trips: impl Iterator<Item = u64> + Clone) -> u64 {
+    let needed = trips.clone().count().div_ceil(2);
+    let is_enough = |trip: &u64| trips.clone().filter(|other| other <= trip).count() >= needed;
+    let trip = trips.clone().filter(is_enough).min().unwrap_or(0);
+    let wanted = trip
+        .saturating_mul(ROUND_TRIPS)
+        .min(GROWTH_MAX * configured);
+    // In steps, so that it does not change with every measurement.
+    configured
+        + wanted
+            .saturating_sub(configured)
+            .next_multiple_of(configured.div_ceil(4).max(1))
+}
+
+#[test]
+fn timeouts_grow_with_the_way_to_a_majority_and_never_shrink() {
+    let of = |trips: &[u64]| election_timeout(1_000, trips.iter().copied());
+    assert_eq!([of(&[]), of(&[1, 2]), of(&[1, 900])], [1_000; 3]);
+    assert_eq!(of(&[300, 140]), 1_500);
+    assert_eq!(of(&[1, 200, 300, 400]), 2_000);
+    assert_eq!(of(&[u64::MAX]), 8_000);
+}

@@ -1,0 +1,302 @@
+//! The peers of a core follow the configurations of its groups: newcomers are dialled, removed nodes refused.
+//!
+//! - Nothing is stored: after a start the configurations say it all again.
+//! - Until a group has a target, the peers are the nodes of the layout, and strangers while they are connected.
+//! - A removed node stays a peer until it has had time to learn of its removal, and while it may have history to give.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{Ipv4Addr, SocketAddr};
+
+use net::transport::{PeerChange, Transport};
+use raft::ids::{NodeId, Time};
+use raft::membership::Membership;
+use raft::state_machine::StateMachine;
+use raft::target::Target;
+use wal::Device;
+
+use crate::group::entry::LEVEL;
+use crate::group::replica::Replica;
+use crate::mutants::{Mutant, is_planted};
+use crate::peers::Peer;
+use crate::peers::round_trip::election_timeout;
+use crate::setup::Setup;
+use crate::shard::Shard;
+use crate::turn::decide;
+
+/// Peers of a core at most.
+const PEERS_MAX: usize = 256;
+/// A core with more groups looks at them only every [`PAUSE_NS`] while nothing changes.
+const GROUPS_FEW: usize = 64;
+const PAUSE_NS: u64 = 1_000_000_000;
+
+/// One per shard.
+#[derive(Debug)]
+pub(crate) struct Members {
+    /// The nodes that the shard was opened with.
+    pub(super) listed: Vec<NodeId>,
+    /// The layout of the founders, for nodes that join.
+    pub(super) founding: String,
+    /// Nodes that are dialled because a configuration names them, and where.
+    met: BTreeMap<NodeId, SocketAddr>,
+    /// Peers that no group needs, and since when.
+    needless: BTreeMap<NodeId, Time>,
+    pub(super) level_unasked: u8,
+    pub(super) level_required: u8,
+    /// The election timeout as it was configured.
+    timeout: u64,
+    /// When a group last went back to a larger commit quorum.
+    pub(super) unsteady_at: Time,
+    pub(super) look_at: Time,
+}
+
+impl Members {
+    pub(crate) fn new(setup: &Setup) -> Self {
+        Self {
+            listed: setup.nodes.clone(),
+            founding: String::new(),
+            met: BTreeMap::new(),
+            needless: BTreeMap::new(),
+            level_unasked: LEVEL,
+            level_required: 0,
+            timeout: setup.election_timeout,
+            unsteady_at: Time(0),
+            look_at: Time(0),
+        }
+    }
+}
+
+/// The committed target of these groups with the highest number.
+pub(super) fn newest_target<M>(replicas: &[Replica<M>]) -> Option<&Target> {
+    let targets = replicas
+        .iter()
+        .filter_map(|replica| replica.committed_membership().target());
+    targets.max_by_key(|target| target.number)
+}
+
+/// Whether all of these groups have removed the node for good.
+fn is_removed<M>(replicas: &[Replica<M>], node: NodeId) -> bool {
+    let has_removed = |replica: &Replica<M>| {
+        let membership = replica.committed_membership();
+        membership.target().is_some() && membership.retired().contains(&node)
+    };
+    if is_planted(Mutant::RefusedTooEarly) {
+        return replicas.iter().any(has_removed);
+    }
+    !replicas.is_empty() && replicas.iter().all(has_removed)
+}
+
+impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
+    /// Sets the layout of the founders, which is passed on to nodes that join.
+    pub fn set_founding(&mut self, layout: String) {
+        self.members.founding = layout;
+    }
+
+    /// Sets host and port of a node's core 0, whatever the layout and the groups say.
+    pub fn pin_address(&mut self, node: NodeId, place: &str) {
+        self.cluster.directory.set(node, place, true);
+        self.list_addresses();
+    }
+
+    /// A node's name was looked up: its core 0 is at this address.
+    pub fn name_found(&mut self, node: NodeId, address: SocketAddr) {
+        if self.cluster.directory.found(node, address)
+            && let Some(address) = self.cluster.directory.address(node, self.setup.core)
+        {
+            self.io.transport.moved(node.0, address);
+            self.list_addresses();
+        }
+    }
+
+    /// The nodes with their hosts and ports, if they have changed since the last call.
+    pub fn take_nodes(&mut self) -> Option<Vec<(NodeId, String)>> {
+        let directory = &mut self.cluster.directory;
+        std::mem::take(&mut directory.has_news).then(|| {
+            let nodes = self.setup.nodes.iter();
+            nodes
+                .map(|node| (*node, directory.text(*node).to_owned()))
+                .collect()
+        })
+    }
+
+    /// The election timeout in force, in nanoseconds: the configured one, or more if peers are far away.
+    #[must_use]
+    pub const fn election_timeout(&self) -> u64 {
+        self.setup.election_timeout
+    }
+
+    /// Whether this core keeps history, and has yet to fetch some from its peers.
+    pub fn lacks_history(&mut self) -> bool {
+        let (context, _, history, _) = self.lend();
+        (0..context.groups.replicas.len() as u32).any(|slot| history.gap(&context, slot).is_some())
+    }
+
+    /// Call it at every heartbeat.
+    pub(super) fn tend_members(&mut self, now: Time) {
+        if now < self.members.look_at {
+            return;
+        }
+        self.look_at_levels();
+        self.follow_round_trips(now);
+        let mut replicas = self.groups.replicas.iter();
+        let has_target = replicas.any(|replica| replica.raft.membership().target().is_some());
+        if has_target || self.setup.nodes != self.members.listed {
+            self.follow_configurations(now);
+        }
+        let is_changing = has_target && self.leaving.is_none() && self.steer(now);
+        if !is_changing && self.groups.replicas.len() > GROUPS_FEW {
+            self.members.look_at = now.plus(PAUSE_NS);
+        }
+    }
+
+    /// Makes the node a peer, if it is none and there is room.
+    pub(super) fn add_peer(&mut self, node: NodeId) {
+        if self.setup.nodes.contains(&node) || self.setup.nodes.len() > PEERS_MAX {
+            return;
+        }
+        self.setup.nodes.push(node);
+        self.cluster.peers.add(node);
+        self.cluster.time.add(node);
+        self.peer_positions.add(node, |other| {
+            let is_kept = self.members.listed.contains(&other) || self.setup.nodes.contains(&other);
+            !is_kept && is_removed(&self.groups.replicas, other)
+        });
+        self.cluster.directory.has_news = true;
+        self.members.look_at = Time(0);
+        self.list_addresses();
+    }
+
+    fn follow_round_trips(&mut self, now: Time) {
+        let peers = self
+            .setup
+            .nodes
+            .iter()
+            .filter_map(|node| self.cluster.peers.get(*node));
+        let timeout = election_timeout(self.members.timeout, peers.filter_map(Peer::round_trip));
+        if timeout == self.setup.election_timeout {
+            return;
+        }
+        self.setup.election_timeout = timeout;
+        for (slot, replica) in (0..).zip(&mut self.groups.replicas) {
+            replica.raft.set_election_timeout(timeout);
+            replica.raft.tick(now, &self.cluster.liveness);
+            decide::carry(replica, slot, &mut self.turn, now);
+        }
+    }
+
+    fn follow_configurations(&mut self, now: Time) {
+        let (own, needed) = (self.setup.node, self.needed_nodes());
+        let is_out = is_removed(&self.groups.replicas, own);
+        // A node that replays old configurations, from before its time, dials nobody for them.
+        if needed.contains(&own) && !is_out {
+            for &node in needed.iter().filter(|node| **node != own) {
+                self.meet(node);
+            }
+        }
+        for node in self.setup.nodes.clone() {
+            let is_removed = is_removed(&self.groups.replicas, node);
+            let is_known = needed.contains(&node) || self.members.listed.contains(&node);
+            if is_known && !is_removed && !is_out {
+                self.members.needless.remove(&node);
+            } else {
+                self.part(node, is_removed, now);
+            }
+        }
+        self.rank_nodes();
+        self.list_addresses();
+    }
+
+    /// The members and the wanted voters of all groups; takes their addresses from the targets on the way.
+    fn needed_nodes(&mut self) -> BTreeSet<NodeId> {
+        let replicas = self.groups.replicas.iter();
+        let both = replicas
+            .flat_map(|replica| [replica.committed_membership(), replica.raft.membership()]);
+        let mut all: Vec<&Membership> = both.collect();
+        all.dedup();
+        all.sort_by_key(|membership| membership.target().map(|target| target.number));
+        let (mut needed, mut addresses) = (BTreeSet::new(), BTreeMap::new());
+        for membership in all {
+            needed.extend(membership.members().iter().map(|member| member.node));
+            if let Some(target) = membership.target() {
+                needed.extend(&target.voters);
+                addresses.extend(target.addresses.iter().map(|(node, text)| (*node, text)));
+            }
+        }
+        for (node, text) in addresses {
+            self.cluster.directory.set(node, text, false);
+        }
+        needed
+    }
+
+    fn meet(&mut self, node: NodeId) {
+        self.add_peer(node);
+        if let Some(address) = self.cluster.directory.address(node, self.setup.core)
+            && self.members.met.insert(node, address) != Some(address)
+        {
+            self.io
+                .transport
+                .change_peers(PeerChange::Meet(node.0, address));
+        }
+    }
+
+    fn part(&mut self, node: NodeId, is_removed: bool, now: Time) {
+        let Some(peer) = self.cluster.peers.get(node) else {
+            return;
+        };
+        let (connection, is_alive) = (peer.connection, peer.alive);
+        let since = *self.members.needless.entry(node).or_insert(now);
+        let has_learned = now.since(since) >= self.setup.election_timeout;
+        // A stranger may be a leader whose entries have not arrived yet.
+        if connection.is_some() && is_alive && (!is_removed || !has_learned || self.lacks_history())
+        {
+            return;
+        }
+        self.io.transport.change_peers(match is_removed {
+            true => PeerChange::Refuse(node.0),
+            false => PeerChange::Forget(node.0),
+        });
+        if let Some(connection) = connection {
+            self.io.transport.close(connection);
+        }
+        self.members.met.remove(&node);
+        self.members.needless.remove(&node);
+        self.cluster.peers.remove(node);
+        self.cluster.time.remove(node);
+        self.cluster.directory.has_news = true;
+        self.setup.nodes.retain(|known| *known != node);
+        self.setup.founders = self.setup.founders.min(self.setup.nodes.len());
+        // Nobody will report its silence to those that follow it.
+        for (slot, replica) in (0..).zip(&mut self.groups.replicas) {
+            if replica.raft.leader() == Some(node) {
+                replica.raft.peer_reset(node, now);
+                decide::carry(replica, slot, &mut self.turn, now);
+            }
+        }
+    }
+
+    /// Leaders are spread over the nodes that the target lets lead, in its order.
+    fn rank_nodes(&mut self) {
+        let Some(target) = newest_target(&self.groups.replicas) else {
+            return;
+        };
+        let seat = |node: &NodeId| {
+            target
+                .voters
+                .iter()
+                .position(|voter| voter == node)
+                .unwrap_or(usize::MAX)
+        };
+        let nodes = &mut self.setup.nodes;
+        nodes.sort_by_key(|node| (!target.lets_lead(*node), seat(node)));
+        self.setup.founders = nodes.partition_point(|node| target.lets_lead(*node)).max(1);
+        for replica in &mut self.groups.replicas {
+            replica.raft.set_rank(self.setup.rank(replica.group));
+        }
+    }
+
+    /// Keeps the addresses that clients are told in the order of the nodes.
+    fn list_addresses(&mut self) {
+        let unknown = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
+        let address = |node: &NodeId| self.cluster.directory.address(*node, 0).unwrap_or(unknown);
+        self.cluster.addresses = self.setup.nodes.iter().map(address).collect();
+    }
+}

@@ -1,0 +1,227 @@
+//! The nodes as a coordinator knows them: those of its layout, and then those that the cores tell.
+//!
+//! - A node keeps its *place*, by which connections are named. Its *seat* is its position in the present list: clients
+//!   of TigerBeetle number their addresses so.
+//! - The cores are asked now and then while requests flow, and at once when an unknown node leads.
+
+use std::net::SocketAddr;
+
+use bytes::Bytes;
+use net::checksum::crc;
+use net::placement;
+use raft::ids::{NodeId, Time};
+use shard::shard::orders::{NODES, Nodes};
+
+use crate::config::Layout;
+use crate::gateway::coordinator::Effect;
+use crate::gateway::limits;
+use crate::members;
+
+/// Places of nodes that the layout lacks begin here, beyond those of other regions.
+const LATER: usize = 1 << 20;
+/// Clients of TigerBeetle have arrays for so many replicas.
+const SEATS_MAX: usize = 6;
+
+/// A node that is new or has moved: its place, its id, and the address of its core 0.
+pub(crate) type Found = (usize, NodeId, SocketAddr);
+
+#[derive(Debug)]
+struct Known {
+    id: u32,
+    place: usize,
+    /// Where the cores last said that it is.
+    told: Option<SocketAddr>,
+}
+
+/// One per coordinator.
+#[derive(Debug)]
+pub(super) struct Roster {
+    known: Vec<Known>,
+    /// The places of the present nodes, by seat; never empty.
+    present: Vec<usize>,
+    /// So many of them are to stay.
+    wanted: usize,
+    order: u64,
+    /// The place of the gateway's node.
+    own: Option<usize>,
+    asked_at: Option<Time>,
+    asked: usize,
+    is_outdated: bool,
+    pub(super) found: Vec<Found>,
+}
+
+impl Roster {
+    pub(super) fn new(layout: &Layout, own: Option<usize>) -> Self {
+        let nodes = layout.nodes.iter().enumerate();
+        Self {
+            known: nodes
+                .map(|(place, node)| Known {
+                    id: node.id,
+                    place,
+                    told: None,
+                })
+                .collect(),
+            present: (0..layout.nodes.len()).collect(),
+            wanted: layout.nodes.len(),
+            order: 0,
+            own,
+            asked_at: None,
+            asked: 0,
+            is_outdated: false,
+            found: Vec::new(),
+        }
+    }
+
+    /// The place of a node that is said to lead; 0 is none.
+    pub(super) fn place_of_leader(&mut self, id: u32) -> Option<usize> {
+        let known = self.known.iter().find(|known| known.id == id);
+        self.is_outdated |= known.is_none() && id > 0;
+        known.map(|known| known.place)
+    }
+
+    /// Where to try a group whose leader is unknown.
+    pub(super) fn candidate(&self, group: u64, tries: u32) -> usize {
+        let nodes = self.present.len();
+        let seat = placement::ranks_of(group, nodes).nth(tries as usize % nodes);
+        self.present[seat.expect("below the number of nodes")]
+    }
+
+    /// The seats that clients can know.
+    fn seats(&self) -> &[usize] {
+        &self.present[..self.wanted.min(SEATS_MAX)]
+    }
+
+    /// `None` for a node that clients cannot be sent to.
+    pub(super) fn seat_of(&self, place: usize) -> Option<usize> {
+        self.seats().iter().position(|seated| *seated == place)
+    }
+
+    /// The view that points at a leader of this term; not below `view`, which it may be if there were more seats.
+    pub(super) fn view(&self, term: u64, leader: usize, view: u32) -> u32 {
+        let (seats, seat) = (
+            self.seats().len() as u64,
+            self.seat_of(leader).unwrap_or(0) as u64,
+        );
+        let round = term.max(u64::from(view).saturating_sub(seat).div_ceil(seats));
+        u32::try_from(round.saturating_mul(seats).saturating_add(seat)).unwrap_or(u32::MAX)
+    }
+
+    /// The question for the nodes, if it is due.
+    pub(super) fn question(&mut self, now: Time) -> Option<Effect> {
+        let pause = if self.is_outdated {
+            limits::REDIAL_NS
+        } else {
+            limits::NODES_NS
+        };
+        if now.since(*self.asked_at.get_or_insert(now)) < pause {
+            return None;
+        }
+        (self.asked_at, self.is_outdated) = (Some(now), false);
+        self.asked += 1;
+        let in_turn = self.present[self.asked % self.present.len()];
+        // Its own node knows how the others are reached from here, unless it is no member.
+        let own = self.own.filter(|own| self.present.contains(own));
+        Some(Effect::Ask {
+            place: own.unwrap_or(in_turn),
+            core: 0,
+            head: members::head(NODES),
+            body: Bytes::new(),
+            crc: crc(&[]),
+        })
+    }
+
+    /// Takes a core's answer. Older programs refuse the question, without a body.
+    pub(super) fn told(&mut self, body: &[u8]) {
+        let told = serde_json::from_slice::<Nodes>(body).ok();
+        let Some(told) = told.filter(|told| told.order >= self.order.max(1)) else {
+            return;
+        };
+        let mut present = Vec::new();
+        for node in &told.nodes {
+            let address = node
+                .address
+                .filter(|address| !address.ip().is_unspecified());
+            present.extend(self.learn(node.id, address));
+        }
+        if !present.is_empty() {
+            (self.order, self.wanted) = (told.order, told.wanted.clamp(1, present.len()));
+            self.present = present;
+        }
+    }
+
+    fn learn(&mut self, id: u32, told: Option<SocketAddr>) -> Option<usize> {
+        let Some(known) = self.known.iter_mut().find(|known| known.id == id) else {
+            let place = LATER + self.known.len();
+            self.found.push((
+                place,
+                NodeId(id),
+                told.filter(|_| self.known.len() < limits::NODES_KNOWN_MAX)?,
+            ));
+            self.known.push(Known { id, place, told });
+            return Some(place);
+        };
+        if let Some(address) = told.filter(|_| told != known.told) {
+            // A client may be in another network: the address that it was given counts until the node moves.
+            if known.told.replace(address).is_some() || self.own.is_some() {
+                self.found.push((known.place, NodeId(id), address));
+            }
+        }
+        Some(known.place)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::NodeAddress;
+    use crate::members::Node;
+
+    fn address(id: u32) -> SocketAddr {
+        ([127, 0, 0, 1], 4_000 + id as u16).into()
+    }
+
+    fn founded(nodes: u32) -> Roster {
+        let nodes = (1..=nodes).map(|id| NodeAddress {
+            id,
+            address: address(id),
+        });
+        Roster::new(&Layout::new(1, nodes.collect(), 1, 1), None)
+    }
+
+    fn tell(roster: &mut Roster, order: u64, ids: &[u32]) {
+        let nodes = ids.iter().map(|&id| Node {
+            id,
+            place: String::new(),
+            address: Some(address(id)),
+        });
+        let nodes = Nodes {
+            order,
+            nodes: nodes.collect(),
+            wanted: ids.len(),
+        };
+        roster.told(&serde_json::to_vec(&nodes).expect("plain"));
+    }
+
+    #[test]
+    fn no_seat_is_beyond_the_arrays_of_official_clients() {
+        let roster = founded(9);
+        assert_eq!(
+            [5, 6, 8].map(|place| roster.seat_of(place)),
+            [Some(5), None, None]
+        );
+        assert_eq!(roster.view(3, 4, 0) % 6, 4);
+    }
+
+    #[test]
+    fn a_newcomer_takes_a_seat_and_views_only_grow() {
+        let mut roster = founded(5);
+        let before = roster.view(10, 4, 0);
+        tell(&mut roster, 2, &[1, 7, 3]);
+        tell(&mut roster, 1, &[1, 2, 3]);
+        let place = roster.place_of_leader(7).expect("it was told");
+        assert_eq!(roster.found, [(place, NodeId(7), address(7))]);
+        let after = roster.view(11, place, before);
+        assert!(after >= before && after % 3 == 1, "{before}, {after}");
+        assert_eq!(roster.view(11, place, after), after);
+    }
+}

@@ -1,0 +1,80 @@
+//! `quorate members`: shows the nodes of a running cluster, and changes them.
+
+mod change;
+mod report;
+
+use std::time::Duration;
+
+use clap::Args;
+use engine::members::Target;
+
+use self::change::Change;
+use self::report::{Report, cost};
+use crate::answer::{Answer, to_json};
+use crate::arguments::Output;
+use crate::catalogue::cluster;
+use crate::failure::Failure;
+use crate::nodes::Nodes;
+use crate::orders::Survey;
+use crate::quantity::parse_positive_duration;
+
+const EXAMPLES: &str = "\
+Examples:
+  quorate members --cluster 7 --at 10.0.0.1:4000
+  quorate members --cluster 7 --at 10.0.0.1:4000 --add 4=10.0.0.4:4000,5=db5:4000
+  quorate members --cluster 7 --at 10.0.0.1:4000 --replace 3=10.0.0.6:4000
+  quorate members --cluster 7 --at 10.0.0.1:4000 --remove 4,5 --dry-run
+  quorate members --cluster 7 --at 10.0.0.1:4000 --rest 2
+
+Make a newcomer's folder with `quorate format --join`, and start it. NEW is its HOST:PORT, or
+ID=HOST:PORT if it does not run yet. The command returns when the change is complete; it may be
+stopped and run again.";
+
+/// Flags of `quorate members`.
+#[derive(Clone, Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct Arguments {
+    #[command(flatten)]
+    nodes: Nodes,
+
+    /// Only say what the change would cost in safety
+    #[arg(long)]
+    dry_run: bool,
+
+    /// How long to wait; the cluster goes on with the change afterwards [default: until it is done]
+    #[arg(long, value_name = "TIME", value_parser = parse_positive_duration)]
+    timeout: Option<Duration>,
+
+    #[command(flatten)]
+    change: Change,
+}
+
+pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
+    let mut survey = Survey::take(&arguments.nodes)?;
+    let mut costs = None;
+    if arguments.change != Change::default() {
+        survey.check_level()?;
+        let planned = plan(&arguments.change, &survey);
+        let (target, cost) =
+            planned.map_err(|cause| survey.failure(&cluster::ORDER_REFUSED, cause))?;
+        if arguments.dry_run {
+            costs = Some(cost);
+        } else {
+            log::info!("{cost}");
+            survey.carry_out(target, arguments.timeout)?;
+        }
+    }
+    let report = Report::of(&survey, costs);
+    Ok(Answer::done(match output {
+        Output::Text => report.to_string(),
+        Output::Json => to_json(&report),
+    }))
+}
+
+/// The new target, and what it costs.
+fn plan(change: &Change, survey: &Survey<'_>) -> Result<(Target, String), String> {
+    let node_at = |place: &_| survey.node_at(place).map_err(|silence| silence.to_string());
+    let target = change.applied(&survey.target(), &survey.newest, &node_at)?;
+    let cost = cost(survey, &target)?;
+    Ok((target, cost))
+}

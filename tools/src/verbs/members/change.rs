@@ -1,0 +1,224 @@
+//! The flags that change members, and the target that follows from them.
+//!
+//! - A change that is applied twice gives the same target as once, so a command may be repeated.
+
+use clap::{Args, ValueEnum};
+use engine::NodeId;
+use engine::addresses::place::{Place, PlaceError};
+use engine::members::{Progress, Sizes, Target, TargetError};
+
+use crate::verbs::format::parse_node;
+
+/// What is to change.
+#[derive(Clone, Debug, Default, PartialEq, Args)]
+#[command(next_help_heading = "Changes")]
+pub(super) struct Change {
+    /// Add nodes; or give members other addresses
+    #[arg(long, value_name = "NEW", value_delimiter = ',', value_parser = parse_newcomer)]
+    add: Vec<Newcomer>,
+
+    /// Remove nodes for good
+    #[arg(long, value_name = "NODE", value_delimiter = ',')]
+    remove: Vec<u32>,
+
+    /// Remove a node once another has caught up to take its place
+    #[arg(long, value_name = "NODE=NEW", value_delimiter = ',', value_parser = parse_replacement)]
+    replace: Vec<(u32, Newcomer)>,
+
+    /// Let nodes follow and not lead: before maintenance
+    #[arg(long, value_name = "NODE", value_delimiter = ',')]
+    rest: Vec<u32>,
+
+    /// Let resting nodes lead again
+    #[arg(long, value_name = "NODE", value_delimiter = ',')]
+    resume: Vec<u32>,
+
+    /// Durable copies that commit a transfer [default: the fewest that fit --election]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(2..=15))]
+    commit: Option<u8>,
+
+    /// Votes that elect a leader [default: the fewest that fit --commit]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(2..=15))]
+    election: Option<u8>,
+
+    /// Sizes that follow the number of nodes; auto: from four nodes on, a commit needs one less than a majority while
+    /// all have kept up for a minute
+    #[arg(long, value_enum, conflicts_with_all = ["commit", "election"])]
+    quorums: Option<Quorums>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Quorums {
+    Majority,
+    Auto,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Newcomer {
+    /// One that the cluster knows already.
+    Known(u32),
+    At(Option<u32>, Place),
+}
+
+fn parse_newcomer(text: &str) -> Result<Newcomer, String> {
+    if text.contains('=') {
+        return parse_node(text).map(|node| Newcomer::At(Some(node.id), node.place));
+    }
+    if let Ok(id) = text.trim().parse() {
+        return Ok(Newcomer::Known(id));
+    }
+    let place = text
+        .parse()
+        .map_err(|error: PlaceError| error.to_string())?;
+    Ok(Newcomer::At(None, place))
+}
+
+fn parse_replacement(text: &str) -> Result<(u32, Newcomer), String> {
+    let expected = "expected the old node's number and the new one's address, like 3=10.0.0.6:4000";
+    let (old, new) = text.split_once('=').ok_or(expected)?;
+    Ok((
+        old.trim().parse().map_err(|_| expected)?,
+        parse_newcomer(new)?,
+    ))
+}
+
+/// The number of the node that answers at an address, or why none does.
+type NodeAt<'a> = &'a dyn Fn(&Place) -> Result<u32, String>;
+
+impl Change {
+    /// The target after this change, under the same number; or why there is none.
+    pub(super) fn applied(
+        &self,
+        present: &Target,
+        cluster: &Progress,
+        node_at: NodeAt<'_>,
+    ) -> Result<Target, String> {
+        let mut target = present.clone();
+        let added = self.add.iter().map(|new| (None, new));
+        let mut leaving = self.remove.clone();
+        leaving.extend(self.replace.iter().map(|(old, _)| *old));
+        for (old, new) in self
+            .replace
+            .iter()
+            .map(|(old, new)| (Some(NodeId(*old)), new))
+            .chain(added)
+        {
+            let new = new.enter(&mut target, cluster, node_at)?;
+            if leaving.contains(&new.0) {
+                return Err(format!(
+                    "node {new} is to come and to go; a new disk under the same number needs only `quorate start --lost-disk`"
+                ));
+            }
+            if !target.voters.contains(&new) {
+                let seat = target.voters.iter().position(|voter| Some(*voter) == old);
+                target
+                    .voters
+                    .insert(seat.unwrap_or(target.voters.len()), new);
+            }
+        }
+        if let Some(node) = leaving
+            .iter()
+            .find(|node| !is_listed(cluster, **node) && !cluster.removed.contains(node))
+        {
+            return Err(format!("node {node} is no member"));
+        }
+        target.voters.retain(|node| !leaving.contains(&node.0));
+        if let Some(node) = self
+            .rest
+            .iter()
+            .chain(&self.resume)
+            .find(|node| !target.voters.contains(&NodeId(**node)))
+        {
+            return Err(format!("node {node} is no member, or leaves"));
+        }
+        let rests = |node: &NodeId| {
+            self.rest.contains(&node.0)
+                || present.resting.contains(node) && !self.resume.contains(&node.0)
+        };
+        target.resting = target.voters.iter().copied().filter(rests).collect();
+        target.sizes = self.sizes(target.voters.len()).unwrap_or(present.sizes);
+        if target != *present {
+            let is_needed =
+                |node: &NodeId| target.voters.contains(node) || is_listed(cluster, node.0);
+            target.addresses.retain(|(node, _)| is_needed(node));
+        }
+        let nodes = target.voters.len();
+        match (target.check(), target.sizes) {
+            (Ok(()), _) => Ok(target),
+            _ if !(1..=15).contains(&nodes) => Err(format!(
+                "{nodes} nodes would be left; a cluster has 1 to 15"
+            )),
+            (Err(TargetError::Quorum(error)), Sizes::Fixed { election, commit }) => Err(format!(
+                "--election {election} and --commit {commit} do not fit {nodes} nodes: {error}; give others, or --quorums majority"
+            )),
+            (Err(error), _) => Err(error.to_string()),
+        }
+    }
+
+    fn sizes(&self, voters: usize) -> Option<Sizes> {
+        let voters = u8::try_from(voters).unwrap_or(u8::MAX);
+        let beside = |other: u8| voters.saturating_sub(other) + 1;
+        let (election, commit) = match (self.quorums, self.election, self.commit) {
+            (Some(Quorums::Majority), ..) => return Some(Sizes::Majority),
+            (Some(Quorums::Auto), ..) => return Some(Sizes::Auto),
+            (None, None, None) => return None,
+            (None, Some(election), commit) => (election, commit.unwrap_or(beside(election).max(2))),
+            (None, None, Some(commit)) => (beside(commit).max(voters / 2 + 1), commit),
+        };
+        Some(Sizes::Fixed { election, commit })
+    }
+}
+
+impl Newcomer {
+    /// Finds out its number, and writes its address into the target.
+    fn enter(
+        &self,
+        target: &mut Target,
+        cluster: &Progress,
+        node_at: NodeAt<'_>,
+    ) -> Result<NodeId, String> {
+        let (id, place) = match self {
+            Self::Known(id) if is_listed(cluster, *id) || cluster.removed.contains(id) => {
+                (*id, None)
+            }
+            Self::Known(id) => {
+                return Err(format!(
+                    "the address of node {id} is not known: write {id}=HOST:PORT in place of {id}"
+                ));
+            }
+            Self::At(id, place) => {
+                let text = place.to_string();
+                let ordered = target
+                    .addresses
+                    .iter()
+                    .find(|(node, known)| *known == text && target.voters.contains(node));
+                match (*id, node_at(place), ordered) {
+                    (Some(id), Ok(there), _) if id != there => {
+                        return Err(format!("node {there} listens at {place}, not node {id}"));
+                    }
+                    (Some(id), ..) | (None, Ok(id), _) | (None, _, Some(&(NodeId(id), _))) => {
+                        (id, Some(text))
+                    }
+                    (None, Err(why), None) => {
+                        return Err(format!(
+                            "no node answers at {place}: {why}; start it, or write ID={place}"
+                        ));
+                    }
+                }
+            }
+        };
+        let node = NodeId(id);
+        if cluster.removed.contains(&id) {
+            return Err(TargetError::Retired(node).to_string());
+        }
+        if let Some(place) = place.filter(|place| target.address_of(node) != Some(place)) {
+            target.addresses.retain(|(known, _)| *known != node);
+            target.addresses.push((node, place));
+        }
+        Ok(node)
+    }
+}
+
+fn is_listed(cluster: &Progress, node: u32) -> bool {
+    cluster.nodes.nodes.iter().any(|known| known.id == node)
+}

@@ -1,0 +1,185 @@
+//! What `quorate members` tells: who is a member, who is to be one, and how many may fail.
+
+use std::fmt;
+
+use engine::NodeId;
+use engine::members::{Sizes, Target};
+use serde::Serialize;
+
+use crate::answer::SCHEMA_VERSION;
+use crate::orders::Survey;
+
+#[derive(Serialize)]
+pub(super) struct Report {
+    schema_version: u32,
+    level: u8,
+    quorums: &'static str,
+    election: usize,
+    commit: usize,
+    groups: u64,
+    nodes: Vec<Line>,
+    removed: Vec<u32>,
+    /// What is left to do of the last order.
+    open: Vec<String>,
+    /// Of a change that was not made.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cost: Option<String>,
+}
+
+#[derive(Serialize)]
+struct Line {
+    node: u32,
+    address: String,
+    is: &'static str,
+    to_be: &'static str,
+    /// In so many groups.
+    votes: u64,
+    leads: u64,
+}
+
+impl Report {
+    pub(super) fn of(survey: &Survey<'_>, cost: Option<String>) -> Self {
+        let target = survey.target();
+        let (_, groups) = survey.reached(target.number);
+        let nodes = survey.newest.nodes.nodes.iter().map(|node| {
+            let votes = survey.sum(node.id, |core| core.votes);
+            Line {
+                node: node.id,
+                address: node.place.clone(),
+                is: match survey.answers.get(&node.id) {
+                    None => "away",
+                    Some(cores) if cores.is_empty() => "older",
+                    Some(_) if votes == groups => "voter",
+                    Some(_) => "learner",
+                },
+                to_be: match NodeId(node.id) {
+                    node if target.lets_lead(node) => "voter",
+                    node if target.voters.contains(&node) => "resting",
+                    _ => "removed",
+                },
+                votes,
+                leads: survey.sum(node.id, |core| core.leads),
+            }
+        });
+        Self {
+            schema_version: SCHEMA_VERSION,
+            level: survey.level(),
+            quorums: match target.sizes {
+                Sizes::Majority => "majority",
+                Sizes::Auto => "auto",
+                Sizes::Fixed { .. } => "fixed",
+            },
+            election: survey.newest.quorum.0,
+            commit: survey.newest.quorum.1,
+            groups,
+            nodes: nodes.collect(),
+            removed: survey.newest.removed.clone(),
+            open: if target.number > 0 {
+                survey.open(&target)
+            } else {
+                Vec::new()
+            },
+            cost,
+        }
+    }
+}
+
+impl fmt::Display for Report {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self {
+            level,
+            quorums,
+            election,
+            commit,
+            ..
+        } = self;
+        writeln!(
+            f,
+            "level {level}; {election} nodes elect, {commit} commit ({quorums})\n"
+        )?;
+        writeln!(f, "node  is       to be    votes in  leads  address")?;
+        for Line {
+            node,
+            address,
+            is,
+            to_be,
+            votes,
+            leads,
+        } in &self.nodes
+        {
+            writeln!(
+                f,
+                "{node:>4}  {is:<7}  {to_be:<7}  {votes:>8}  {leads:>5}  {address}"
+            )?;
+        }
+        if !self.open.is_empty() {
+            writeln!(f, "\nunder way: {}", self.open.join("; "))?;
+        } else if !self.removed.is_empty() {
+            writeln!(
+                f,
+                "\nremoved, and no longer needed: {}",
+                listed(&self.removed)
+            )?;
+        }
+        self.cost.as_ref().map_or(Ok(()), |cost| {
+            writeln!(f, "\nnothing was changed; with the change, {cost}")
+        })
+    }
+}
+
+/// How many nodes may fail on the way to a target, and there; an error if too few are left for either.
+pub(super) fn cost(survey: &Survey<'_>, target: &Target) -> Result<String, String> {
+    let present = &survey.newest;
+    let answers = |node: &&u32| survey.answers.contains_key(node);
+    let needs = present.quorum.0.max(present.quorum.1);
+    let answering = present.voters.iter().filter(answers).count();
+    if answering < needs {
+        return Err(format!(
+            "{answering} of the voters answer, and it takes {needs} to decide anything"
+        ));
+    }
+    let whole = present
+        .voters
+        .iter()
+        .filter(|node| survey.sum(**node, |core| core.votes) > 0);
+    let now = whole.count().saturating_sub(needs);
+    let (staying, new): (Vec<u32>, Vec<u32>) = target
+        .voters
+        .iter()
+        .map(|node| node.0)
+        .partition(|node| present.voters.contains(node));
+    let there = staying.iter().filter(answers).count() + new.len();
+    let quorum = target
+        .quorum(there == target.voters.len())
+        .map_err(|error| error.to_string())?;
+    let needs = quorum.election().max(quorum.commit());
+    let Some(then) = there.checked_sub(needs) else {
+        return Err(format!(
+            "the cluster would stop: it would need {needs} nodes, and only {there} of them answer"
+        ));
+    };
+    let until = match new.len() {
+        0 => "the change is complete".to_owned(),
+        1 => format!("node {} has caught up", new[0]),
+        _ => format!("nodes {} have caught up", listed(&new)),
+    };
+    let (now, then) = (further(now.min(then)), further(then));
+    Ok(format!(
+        "{now} may fail until {until}; after that {then} may, and a transfer is safe on {} of {} disks",
+        quorum.commit(),
+        quorum.voters()
+    ))
+}
+
+fn further(nodes: usize) -> String {
+    match nodes {
+        0 => "no further node".to_owned(),
+        1 => "one further node".to_owned(),
+        _ => format!("{nodes} further nodes"),
+    }
+}
+
+fn listed(nodes: &[u32]) -> String {
+    let nodes: Vec<String> = nodes.iter().map(u32::to_string).collect();
+    nodes.join(", ")
+}

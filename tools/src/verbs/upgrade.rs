@@ -1,0 +1,96 @@
+//! `quorate upgrade`: raises the level of all groups to the highest that every node's program knows.
+
+use std::time::Duration;
+
+use clap::Args;
+use engine::members::Target;
+use serde::Serialize;
+
+use crate::answer::{Answer, SCHEMA_VERSION, to_json};
+use crate::arguments::Output;
+use crate::catalogue::cluster;
+use crate::failure::Failure;
+use crate::nodes::Nodes;
+use crate::orders::Survey;
+use crate::quantity::parse_positive_duration;
+
+const EXAMPLES: &str = "\
+Examples:
+  quorate upgrade --cluster 7 --at 10.0.0.1:4000 --dry-run
+  quorate upgrade --cluster 7 --at 10.0.0.1:4000
+
+First install the newer program on one node after the other. Until this command the older one can be
+put back; after it the older one is refused.";
+
+/// Flags of `quorate upgrade`.
+#[derive(Clone, Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct Arguments {
+    #[command(flatten)]
+    nodes: Nodes,
+
+    /// Go on although these nodes do not answer; they need the newer program if they return
+    #[arg(long, value_name = "NODE", value_delimiter = ',')]
+    without: Vec<u32>,
+
+    /// Only say whether it is possible
+    #[arg(long)]
+    dry_run: bool,
+
+    /// How long to wait [default: until it is done]
+    #[arg(long, value_name = "TIME", value_parser = parse_positive_duration)]
+    timeout: Option<Duration>,
+}
+
+#[derive(Serialize)]
+struct Report {
+    schema_version: u32,
+    level_before: u8,
+    level: u8,
+    dry_run: bool,
+}
+
+pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
+    let mut survey = Survey::take(&arguments.nodes)?;
+    let (level_before, mut level, mut obstacles) =
+        (survey.level(), survey.newest.program_level, Vec::new());
+    for node in &survey.newest.nodes.nodes {
+        let (id, place) = (node.id, &node.place);
+        match survey.answers.get(&id).map(|cores| cores.first()) {
+            Some(Some(core)) => level = level.min(core.program_level),
+            Some(None) => obstacles.push(format!("node {id} at {place} runs an older program")),
+            None if arguments.without.contains(&id) => {}
+            None => obstacles.push(format!("node {id} at {place} does not answer")),
+        }
+    }
+    if !obstacles.is_empty() {
+        return Err(survey.failure(&cluster::NOT_UPGRADED, obstacles.join("\n")));
+    }
+    let dry_run = arguments.dry_run;
+    if !dry_run {
+        survey.carry_out(
+            Target {
+                level,
+                ..survey.target()
+            },
+            arguments.timeout,
+        )?;
+    }
+    Ok(Answer::done(match output {
+        Output::Json => to_json(&Report {
+            schema_version: SCHEMA_VERSION,
+            level_before,
+            level,
+            dry_run,
+        }),
+        Output::Text if level == level_before => {
+            format!("the level is {level}, the highest that all nodes know\n")
+        }
+        Output::Text if dry_run => format!(
+            "the level would rise from {level_before} to {level}; older programs would be refused\n"
+        ),
+        Output::Text => format!(
+            "the level has risen from {level_before} to {level}; older programs are refused\n"
+        ),
+    }))
+}
