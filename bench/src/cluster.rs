@@ -372,7 +372,7 @@ pub(crate) fn start(
 }
 
 /// Waits for a process to end; kills it after a timeout.
-fn wait_or_kill(child: &mut Child) -> std::io::Result<ExitStatus> {
+pub(crate) fn wait_or_kill(child: &mut Child) -> std::io::Result<ExitStatus> {
     if let Some(pid) = Pid::from_raw(child.id().cast_signed())
         && let Ok(ended) = rustix::process::pidfd_open(pid, PidfdFlags::empty())
     {

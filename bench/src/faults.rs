@@ -16,7 +16,7 @@
 //! - Even seeds run on glommio, odd ones on threads.
 
 mod damage;
-mod dice;
+pub(crate) mod dice;
 mod disks;
 mod everyday;
 mod lab;

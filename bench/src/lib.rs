@@ -30,6 +30,7 @@ pub mod progress;
 mod proof;
 mod render;
 pub mod report;
+pub mod roll;
 mod run;
 pub mod schedule;
 mod setup;

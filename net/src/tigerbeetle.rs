@@ -1,4 +1,4 @@
-//! The frames of TigerBeetle's client protocol, releases 0.17.0 to 0.17.9: bytes to messages and back.
+//! The frames of TigerBeetle's client protocol, from release 0.16.4 on: bytes to messages and back.
 //!
 //! ```text
 //! reader                     a stream of bytes, cut into frames within bounds
@@ -19,6 +19,7 @@ pub mod batches;
 pub mod checksum;
 pub mod header;
 pub mod message;
+pub mod older;
 pub mod operation;
 pub mod reader;
 
@@ -27,7 +28,9 @@ pub mod reader;
 pub struct Release(pub u32);
 
 impl Release {
-    /// The oldest supported release.
+    /// The oldest release whose clients are served: see [`older`].
+    pub const OLDEST: Release = Release::new(0, 16, 4);
+    /// The oldest release with the present operations.
     pub const MIN: Release = Release::new(0, 17, 0);
     /// The newest release that was tried.
     pub const MAX: Release = Release::new(0, 17, 9);

@@ -4,6 +4,7 @@ mod authority;
 mod fairness;
 mod formats;
 mod heads;
+mod members;
 mod network;
 mod sockets;
 mod streams;

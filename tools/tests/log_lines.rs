@@ -105,7 +105,7 @@ fn clients_that_are_turned_away_are_told_with_the_reason() {
     assert!(said.contains("client at 127.0.0.1:"), "{said}");
 
     let mut old = Caller::connect(gateway, 8);
-    old.envelope.release = Release::new(0, 16, 78);
+    old.envelope.release = Release::new(0, 16, 3);
     let register = old.bytes_of(0, theirs::REGISTER, &[0; 256]);
     old.send(&register);
     assert_eq!(old.reason(), Reason::ReleaseTooLow);

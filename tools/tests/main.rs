@@ -21,6 +21,7 @@ mod inspecting;
 mod interrupted;
 mod kill;
 mod log_lines;
+mod members;
 mod mixed_load;
 mod old_flags;
 mod operator;

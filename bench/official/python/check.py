@@ -1,12 +1,13 @@
 """The official Python client against real processes: create, look up, query, two-phase, errors, threads, a killed leader.
 
-check.py CLUSTER_BINARY [--old]; with --old the client is older than what is served, and has to be told so.
+check.py CLUSTER_BINARY [--old]; with --old the client is of release 0.16.
 """
 
 import subprocess
 import sys
 import threading
 import time
+from contextlib import closing
 
 import tigerbeetle as tb
 
@@ -163,21 +164,26 @@ def killed_leader(binary):
         assert client.lookup_accounts([1])[0].debits_posted == sum(done)
 
 
-def too_old(binary):
-    with Cluster(binary, 1, 1) as cluster:
-        client = tb.ClientSync(cluster_id=7, replica_addresses=cluster.addresses)
-        try:
-            client.create_accounts([account(1, 1)])
-        except Exception as told:
-            assert "RELEASE_TOO_LOW" in str(told).upper().replace(" ", "_"), told
-            print("python: a client that is too old is told so")
-            return
-        raise AssertionError("a client of 0.16 was served")
+def older(binary):
+    with Cluster(binary, 1, 3) as cluster, closing(tb.ClientSync(cluster_id=7, replica_addresses=cluster.addresses)) as client:
+        assert client.create_accounts([account(1, 1), account(2, 1), account(3, 2)]) == []
+        told = client.create_transfers([transfer(1, 1, 1, 2), transfer(2, 1, 1, 9), transfer(1, 1, 1, 2)])
+        assert [(one.index, one.result.name) for one in told] == [(1, "CREDIT_ACCOUNT_NOT_FOUND"), (2, "EXISTS")], told
+        assert client.create_transfers([transfer(10 + id, 1, 1, 2) for id in range(8189)]) == []
+        assert [found.credits_posted for found in client.lookup_accounts([2, 9, 3])] == [8190, 0]
+        assert [found.id for found in client.lookup_transfers([2, 1])] == [1]
+        anything = dict(user_data_128=0, user_data_64=0, user_data_32=0, code=0, timestamp_min=0, timestamp_max=0)
+        of_account = tb.AccountFilter(account_id=1, limit=2, flags=tb.AccountFilterFlags.DEBITS, **anything)
+        assert [found.id for found in client.get_account_transfers(of_account)] == [1, 10]
+        assert client.get_account_balances(of_account) == []
+        assert [found.id for found in client.query_accounts(tb.QueryFilter(ledger=2, limit=9, flags=0, **anything))] == [3]
+        assert len(client.query_transfers(tb.QueryFilter(ledger=0, limit=9000, flags=0, **anything))) == 8189
+        print("python: all operations of a client of 0.16: ok")
 
 
 if __name__ == "__main__":
     if "--old" in sys.argv:
-        too_old(sys.argv[1])
+        older(sys.argv[1])
     else:
         everything(sys.argv[1], 1)
         everything(sys.argv[1], 3)

@@ -30,6 +30,7 @@ use bytes::Bytes;
 use net::request::RequestHead;
 use net::tigerbeetle::Release;
 use net::tigerbeetle::message::{Envelope, Message, Pong, Reason, Request};
+use net::tigerbeetle::older::Older;
 use net::tigerbeetle::operation::REGISTER;
 use net::tigerbeetle::reader::Frame;
 use raft::ids::Time;
@@ -314,6 +315,17 @@ impl Coordinator {
         if self.is_the_leaders(&envelope, &request, now) {
             return;
         }
+        let older = Older::of(envelope.release, request.operation);
+        let (request, body) = match older {
+            Some(older) => (
+                Request {
+                    operation: older.present,
+                    ..request
+                },
+                older.request(body),
+            ),
+            None => (request, body),
+        };
         if let Some(reason) = self.objection(&envelope, &request, &body) {
             self.evict(connection, (request.client, envelope.release), reason, out);
             return;
@@ -365,7 +377,7 @@ impl Coordinator {
         let shape = shape_of(request.operation);
         self.in_flight.insert(
             id,
-            ClientRequest::new(connection, envelope.release, request, shape, body),
+            ClientRequest::new(connection, (envelope.release, older), request, shape, body),
         );
         self.under_way.insert(request.client, id);
         self.update_open();
@@ -401,12 +413,10 @@ impl Coordinator {
 
     /// The reason for which this request ends its session, as far as no group must be asked.
     fn objection(&self, envelope: &Envelope, request: &Request, body: &[u8]) -> Option<Reason> {
-        if envelope.release < Release::MIN {
+        if envelope.release < Release::OLDEST {
             return Some(Reason::ReleaseTooLow);
         }
-        if envelope.release > Release::MAX {
-            return Some(Reason::ReleaseTooHigh);
-        }
+
         if request.operation == REGISTER {
             return plan::register_objection(body);
         }

@@ -208,14 +208,10 @@ fn sessions_end_with_the_protocols_reasons() {
         caller
     };
     assert_eq!(
-        release(Release::new(0, 16, 78)).reason(),
+        release(Release::new(0, 16, 3)).reason(),
         Reason::ReleaseTooLow
     );
-    assert_eq!(
-        release(Release::new(0, 17, 10)).reason(),
-        Reason::ReleaseTooHigh
-    );
-    for patch in 0..=9 {
+    for patch in 0..=10 {
         let mut caller = release(Release::new(0, 17, patch));
         let (_, told) = caller.reply();
         assert_eq!(told.len(), 64, "0.17.{patch}");

@@ -59,6 +59,9 @@ pub struct Arguments {
     /// Spreads the seeds over all topologies and workloads, in a fixed order, in place of the flags that describe one.
     #[arg(long, conflicts_with_all = ["exam", "topology", "minutes", "groups"])]
     pub campaign: bool,
+    /// In every world of the campaign nodes may come and go, not only in each fifth.
+    #[arg(long, requires = "campaign")]
+    pub moving: bool,
     /// Plants a bug of the exam, by name, in the runs.
     #[arg(long, value_name = "NAME", conflicts_with = "exam")]
     pub plant: Option<String>,

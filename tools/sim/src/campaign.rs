@@ -115,6 +115,13 @@ impl Campaign {
         self
     }
 
+    /// In all rounds nodes come and go.
+    #[must_use]
+    pub fn always_moving(mut self) -> Self {
+        self.settled.clone_from(&self.moving);
+        self
+    }
+
     /// The run of a seed.
     #[must_use]
     pub fn of(&self, seed: u64) -> &Asked {

@@ -45,6 +45,12 @@ impl World {
             cluster: self.nodes[node].cluster,
             group,
         };
+        if let Some(is_ordered) = self.reorder(kind, scope) {
+            return is_ordered;
+        }
+        if membership.member(other).is_none() {
+            return false;
+        }
         let damaged = self.damaged_of(scope.cluster);
         let quorum = self.quorum(&membership);
         let change = self.change(&membership, other);
@@ -99,7 +105,7 @@ impl World {
     }
 
     /// Any sizes that make a quorum system of the voters.
-    fn quorum(&mut self, membership: &Membership) -> Option<Quorum> {
+    pub(crate) fn quorum(&mut self, membership: &Membership) -> Option<Quorum> {
         let voters = membership.quorum().voters();
         let election = voters / 2 + 1 + self.dice.place(voters - voters / 2);
         let commit = (voters + 1 - election.min(voters)).max(1);

@@ -295,6 +295,7 @@ impl World {
         known
             .map(|replica| replica.raft.membership())
             .chain(granted)
+            .chain(self.rosters.goals(cluster))
     }
 
     /// Whether other running nodes, or the object store, have all truncated entries. A node with a new disk is no copy of

@@ -4,7 +4,7 @@
 //!   others are, which must not have changed; then whole logs are compared, too.
 //! - After a restart a replica still has everything that it knew to be durable: term, vote and entries.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use raft::config::Damage;
 use raft::effects::Role;
@@ -38,6 +38,8 @@ struct Group {
     /// Term of every entry ever seen committed.
     committed: Vec<u64>,
     invariants: RaftInvariants,
+    /// Nodes that have been members by their own logs.
+    have_learned: BTreeSet<NodeId>,
 }
 
 /// A node's replicas, for the checks.
@@ -175,6 +177,7 @@ impl Judges {
                 self.votes_are_kept(scope, judged, raft)?;
             }
             self.compare(scope, judged, raft, was, is)?;
+            self.voters_have_learned(scope, judged, raft)?;
             if (was.role, was.term, was.commit, was.applied)
                 != (is.role, is.term, is.commit, is.applied)
             {
@@ -229,6 +232,27 @@ impl Judges {
             }
         }
         Ok(())
+    }
+
+    /// On the way to a target, no node gets a vote before the log has reached it.
+    fn voters_have_learned(
+        &mut self,
+        scope: Scope,
+        judged: Judged,
+        raft: &Raft,
+    ) -> Result<(), Broken> {
+        let membership = raft.membership();
+        if membership.target().is_none() {
+            return Ok(());
+        }
+        let have_learned = &mut self.groups.entry(scope).or_default().have_learned;
+        have_learned.extend(membership.member(judged.id).map(|member| member.node));
+        let before = raft.membership_at(Index(raft.membership_index().0.saturating_sub(1)));
+        let mut members = membership.members().iter().map(|member| member.node);
+        let early = members.find(|node| {
+            membership.is_voter(*node) && !before.is_voter(*node) && !have_learned.contains(node)
+        });
+        early.map_or(Ok(()), |node| Err(Broken::VotesEarly { scope, id: node.0 }))
     }
 
     /// A new leader has a quorum of durable votes; no vote may be forgotten by a crash.

@@ -176,7 +176,10 @@ fn campaign(arguments: &Arguments) -> Result<Option<Campaign>, AtlasError> {
     let campaign = arguments
         .campaign
         .then(|| Campaign::new(measured.as_deref()));
-    let campaign = campaign.transpose()?;
+    let mut campaign = campaign.transpose()?;
+    if arguments.moving {
+        campaign = campaign.map(Campaign::always_moving);
+    }
     Ok(match arguments.workload {
         Some(workload) => campaign.map(|campaign| campaign.doing(workload)),
         None => campaign,

@@ -103,6 +103,26 @@ mod list {
             Turn(T::OwnClockBelieved),
             &[3_000_000, 3_000_001, 3_000_002],
         ),
+        (
+            "members-vote-before-they-have-learned",
+            Turn(T::EverybodyFit),
+            &[1_000_001],
+        ),
+        (
+            "members-target-ends-with-its-leader",
+            Turn(T::TargetLeftBehind),
+            &[1_000_001],
+        ),
+        (
+            "members-lead-while-they-rest",
+            Turn(T::RestIgnored),
+            &[1_000_001],
+        ),
+        (
+            "members-are-refused-while-a-group-needs-them",
+            Turn(T::RefusedTooEarly),
+            &[1_000_001],
+        ),
         ("turn-seals-by-taste", Turn(T::SealedByTaste), &[5]),
         ("turn-seals-otherwise", Turn(T::SealedOtherwise), &[1]),
         (

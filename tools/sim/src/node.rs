@@ -205,7 +205,7 @@ impl Node {
             node: self.id,
             core,
             cores: plan.cores,
-            nodes: (1..=self.members.len() as u32).map(NodeId).collect(),
+            nodes: self.listed().map(|(id, _)| id).collect(),
             founders: self.founders,
             groups: self.groups,
             election_timeout: self.election_ns,
@@ -231,12 +231,11 @@ impl Node {
         };
         let device = self.disks[usize::from(core)].device();
         let archive = Box::new(self.stores[usize::from(core)].archive());
-        #[cfg_attr(
-            not(feature = "mutants"),
-            expect(unused_mut, reason = "only planted faults change it")
-        )]
+
         let (mut shard, opening) =
             Shard::open(setup, device, archive, options, tcp, machine, Time(local))?;
+        let address = |(_, machine)| transport::address(machine, 0);
+        shard.set_addresses(self.listed().map(address).collect());
         #[cfg(feature = "mutants")]
         if let Some(crate::plan::Mutant::Consensus(mutant)) = plan.asked.planted.mutant {
             shard.plant(mutant);
@@ -273,12 +272,14 @@ impl Node {
         Some(&self.cores.get(usize::from(core))?.shard)
     }
 
+    /// Its layout: the founders, and itself.
+    fn listed(&self) -> impl Iterator<Item = (NodeId, Machine)> {
+        let all = (1..).map(NodeId).zip(self.members.iter().copied());
+        all.filter(|(id, _)| id.0 as usize <= self.founders || *id == self.id)
+    }
+
     fn config(&self, core: u16, cores: u16, incarnation: u64) -> TransportConfig {
-        let others = self
-            .members
-            .iter()
-            .enumerate()
-            .filter(|(_, machine)| **machine != self.number);
+        let others = self.listed().filter(|(id, _)| *id != self.id);
         TransportConfig {
             cluster: cluster_id(self.cluster),
             node: self.id.0,
@@ -289,7 +290,7 @@ impl Node {
             codec: Codec::None,
             listen: transport::address(self.number, core),
             peers: others
-                .map(|(at, machine)| (at as u32 + 1, transport::address(*machine, core)))
+                .map(|(id, machine)| (id.0, transport::address(machine, core)))
                 .collect(),
             limits: net::limits::Limits {
                 clients_max: 256,

@@ -11,7 +11,8 @@ use crate::plan::Asked;
 #[must_use]
 pub fn command(asked: &Asked, arguments: &Arguments) -> String {
     if arguments.campaign {
-        return "cargo run --release -p sim -- --campaign".to_owned();
+        let moving = if arguments.moving { " --moving" } else { "" };
+        return format!("cargo run --release -p sim -- --campaign{moving}");
     }
     let build = if arguments.plant.is_some() {
         "--profile exam --features mutants"

@@ -1,71 +1,58 @@
 //! Operators that add, remove and replace nodes under new ids, and move whole groups, during a run.
 //!
-//! - A roster lists the intended voters of a group. The leader's `Shard::change_membership` brings it about: new nodes
-//!   first become learners; when they lack little, one change makes all of them voters and removes the others.
+//! - A roster is the target of a group. The operator only orders it (`Shard::order`); the product works it off. Newcomers
+//!   know the founders alone, and nobody knows them before a target has their addresses.
 //! - A node never returns to a group that it left. Its machine stops when it has left all groups, and restarts with its
 //!   old disk.
-//! - Unfinished rosters are completed after all faults have ended, except changes that would block damaged replicas.
+//! - Unfinished rosters are completed after all faults have ended.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use net::placement;
-use raft::change::{Change, Transition};
-use raft::ids::{GroupId, NodeId, Time};
-use raft::membership::Membership;
-use raft::raft::Raft;
-use raft::requests::MembershipChange;
 
-use crate::chance::Chance;
+use raft::ids::{GroupId, NodeId, Time};
+use raft::membership::{Kind::Voter, Membership, Place};
+use raft::target::{Sizes, Target};
+use shard::entry::LEVEL;
+
 use crate::coverage::sometimes;
 use crate::damage::survives;
 use crate::faults::Kind;
 use crate::node::Ending;
+use crate::transport;
 use crate::verdict::Scope;
 use crate::world::World;
 
 /// Voters of a group at least.
 const VOTERS_MIN: usize = 3;
-/// Entries that a newcomer may lack when it is made a voter.
-const LAG_MAX: u64 = 64;
 
 /// One per world.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Rosters {
-    /// The intended voters of groups whose change is unfinished.
-    open: BTreeMap<Scope, BTreeSet<NodeId>>,
+    /// The newest roster of each group.
+    targets: BTreeMap<Scope, Target>,
+    /// Groups whose change is unfinished, with the configurations that they may pass.
+    open: BTreeMap<Scope, Vec<Membership>>,
     /// The nodes that left a group, or are about to.
     left: BTreeMap<Scope, BTreeSet<NodeId>>,
     /// Machines whose ids are or were in a roster.
     named: BTreeSet<usize>,
     /// Machines that are to go down when no group has them any more.
     leaving: BTreeSet<usize>,
-    dice: Chance,
+    orders: u64,
     /// Rosters that were brought about.
     done: u64,
 }
 
 impl Rosters {
-    pub(crate) fn new(seed: u64) -> Self {
-        Self {
-            open: BTreeMap::new(),
-            left: BTreeMap::new(),
-            named: BTreeSet::new(),
-            leaving: BTreeSet::new(),
-            dice: Chance::named(seed, "rosters"),
-            done: 0,
-        }
+    /// The configurations that the groups of a cluster may come to by themselves.
+    pub(crate) fn goals(&self, cluster: usize) -> impl Iterator<Item = &Membership> {
+        let open = self
+            .open
+            .iter()
+            .filter(move |(scope, _)| scope.cluster == cluster);
+        open.flat_map(|(_, goals)| goals)
     }
-}
-
-/// What is next on the way to a roster.
-enum Step {
-    /// It is there.
-    Done,
-    /// Another step must come first.
-    Wait,
-    Change(MembershipChange),
-    /// The joint configuration is left.
-    Leave,
 }
 
 impl World {
@@ -116,18 +103,16 @@ impl World {
     }
 
     /// The present or intended voters of the group.
-    fn roster(&self, scope: Scope) -> Option<BTreeSet<NodeId>> {
-        let open = self.rosters.open.get(&scope).cloned();
-        open.or_else(|| {
-            let (_, membership) = self.leader_of(scope)?;
-            Some(voters(&membership))
-        })
+    fn roster(&self, scope: Scope) -> BTreeSet<NodeId> {
+        if let Some(target) = self.rosters.targets.get(&scope) {
+            return target.voters.iter().copied().collect();
+        }
+        let founders = self.plan.asked.topology.clusters[scope.cluster].founders();
+        (1..=founders as u32).map(NodeId).collect()
     }
 
     fn redraw_one(&mut self, scope: Scope, joins: Option<usize>, leaves: Option<usize>) -> bool {
-        let Some(mut roster) = self.roster(scope) else {
-            return false;
-        };
+        let mut roster = self.roster(scope);
         let [joins, leaves] = [joins, leaves].map(|node| node.map(|node| self.nodes[node].id));
         if leaves.is_some_and(|leaves| !roster.remove(&leaves)) {
             return false;
@@ -136,16 +121,12 @@ impl World {
         if roster.len() < VOTERS_MIN {
             return false;
         }
-        self.rosters.left.entry(scope).or_default().extend(leaves);
-        self.rosters.open.insert(scope, roster);
-        true
+        self.order_voters(scope, roster, leaves.into_iter().collect())
     }
 
     /// As many voters as there are nodes that never left the group are exchanged.
     fn move_group(&mut self, scope: Scope) -> bool {
-        let Some(roster) = self.roster(scope) else {
-            return false;
-        };
+        let roster = self.roster(scope);
         let none = BTreeSet::new();
         let left = self.rosters.left.get(&scope).unwrap_or(&none);
         let members = self
@@ -163,11 +144,13 @@ impl World {
         let leave: Vec<NodeId> = roster.iter().copied().take(others.len()).collect();
         let stay = roster.iter().copied().skip(others.len());
         let next = stay.chain(others.iter().map(|(_, id)| *id)).collect();
-        self.rosters.left.entry(scope).or_default().extend(leave);
+        if !self.order_voters(scope, next, leave) {
+            return false;
+        }
         self.rosters
             .named
             .extend(others.iter().map(|(node, _)| *node));
-        self.rosters.open.insert(scope, next);
+
         true
     }
 
@@ -192,54 +175,100 @@ impl World {
         let Some((leader, membership)) = self.leader_of(scope) else {
             return;
         };
-        let roster = self.rosters.open[&scope].clone();
-        let core = usize::from(placement::core_of(scope.group, self.plan.cores));
-        let Some(replica) = self.nodes[leader].replica(scope) else {
-            return;
-        };
-        let left = self.rosters.left.entry(scope).or_default();
-        let dice = &mut self.rosters.dice;
-        let step = step(&replica.raft, &membership, (&roster, left), dice);
-        let next = match &step {
-            Step::Done => {
-                self.rosters.open.remove(&scope);
-                self.rosters.done += 1;
-                sometimes!(self.coverage, true => Redrawn, self.now);
-                return;
-            }
-            Step::Wait => return,
-            Step::Leave => membership.leave_joint(),
-            Step::Change(change) => membership.next(&change.changes, None, change.transition),
-        };
-        let Ok(next) = next else {
-            return;
-        };
-        if !survives(&next, &self.damaged_of(scope.cluster)) {
-            if self.is_calm {
-                self.rosters.open.remove(&scope);
-            }
+        let (target, node) = (&self.rosters.targets[&scope], &mut self.nodes[leader]);
+        let wanted: BTreeSet<NodeId> = target.voters.iter().copied().collect();
+        let is_committed = node
+            .replica(scope)
+            .is_some_and(|replica| replica.raft.membership_index() <= replica.commit);
+        let is_there = membership.target() == Some(target)
+            && !membership.is_joint()
+            && membership.members().len() == wanted.len()
+            && voters(&membership) == wanted
+            && goal(target).is_some_and(|goal| goal.quorum() == membership.quorum())
+            && !target.resting.contains(&node.id);
+        if is_there && is_committed {
+            let goals = self.rosters.open.remove(&scope).unwrap_or_default();
+            let has_moved = goals
+                .first()
+                .is_some_and(|first| voters(first).is_disjoint(&wanted));
+            goals.into_iter().for_each(|goal| self.grant(scope, goal));
+            self.rosters.done += 1;
+            sometimes!(self.coverage, true => Redrawn, self.now);
+            sometimes!(self.coverage, has_moved => Moved, self.now);
             return;
         }
-        let moved = voters(&membership).intersection(&voters(&next)).count();
-        sometimes!(self.coverage, next.is_joint() && moved == 0 => Moved, self.now);
-        self.grant(scope, next);
-        let now = Time(self.nodes[leader].clock.local(self.now));
-        let shard = &mut self.nodes[leader].cores[core].shard;
-        let left = self.rosters.left.entry(scope).or_default();
-        let group = GroupId(scope.group);
-        // A refused request is repeated.
-        let _ = match step {
-            Step::Change(change) => {
-                let gone = change.changes.iter().filter_map(|change| match change {
-                    Change::Remove { node } => Some(*node),
-                    Change::Add { .. } => None,
-                });
-                left.extend(gone);
-                shard.change_membership(group, &change, now)
-            }
-            _ => shard.leave_joint(group, now),
-        };
+        let now = Time(node.clock.local(self.now));
+        let core = usize::from(placement::core_of(scope.group, self.plan.cores));
+        let ordered = node.cores[core]
+            .shard
+            .order(GroupId(scope.group), target, now);
+        ordered.expect("the only operator orders what can be reached");
         self.nudge(leader);
+    }
+
+    /// Makes this the group's roster, unless it would block damaged replicas.
+    fn order(&mut self, scope: Scope, mut target: Target) -> bool {
+        let damaged = self.damaged_of(scope.cluster);
+        let Some(goal) = goal(&target).filter(|goal| survives(goal, &damaged)) else {
+            return false;
+        };
+        let newcomers = self
+            .nodes_of(scope.cluster)
+            .into_iter()
+            .filter(|node| node.id.0 as usize > node.founders);
+        target.addresses = newcomers
+            .map(|node| (node.id, transport::address(node.number, 0).to_string()))
+            .collect();
+        self.rosters.orders += 1;
+        (target.number, target.level) = (self.rosters.orders, LEVEL);
+        let present = self.leader_of(scope).map(|(_, membership)| membership);
+        self.rosters
+            .open
+            .entry(scope)
+            .or_default()
+            .extend(present.into_iter().chain([goal]));
+        self.rosters.targets.insert(scope, target);
+        true
+    }
+
+    /// Orders these voters; `leave` never return to the group.
+    fn order_voters(&mut self, scope: Scope, voters: BTreeSet<NodeId>, leave: Vec<NodeId>) -> bool {
+        let is_ordered = self.order(
+            scope,
+            Target {
+                voters: voters.into_iter().collect(),
+                ..Target::default()
+            },
+        );
+        if is_ordered {
+            self.rosters.left.entry(scope).or_default().extend(leave);
+        }
+        is_ordered
+    }
+
+    /// In a group that has a target, quorum sizes change and nodes rest by another one. `None` for other groups and commands.
+    pub(crate) fn reorder(&mut self, kind: Kind, scope: Scope) -> Option<bool> {
+        let mut target = self.rosters.targets.get(&scope)?.clone();
+        match kind {
+            Kind::Quorums => {
+                let quorum = self.quorum(&goal(&target)?)?;
+                target.sizes = Sizes::Fixed {
+                    election: quorum.election() as u8,
+                    commit: quorum.commit() as u8,
+                };
+            }
+            Kind::Members => {
+                let leads = self.dice.pick(&target.voters);
+                target.resting = target
+                    .voters
+                    .iter()
+                    .copied()
+                    .filter(|node| *node != leads && self.dice.permille(500))
+                    .collect();
+            }
+            _ => return None,
+        }
+        Some(self.order(scope, target))
     }
 
     /// Whether no group has or will have the node, as far as the leaders know.
@@ -282,56 +311,11 @@ fn voters(membership: &Membership) -> BTreeSet<NodeId> {
     voters.map(|member| member.node).collect()
 }
 
-/// The next step from this configuration, as the leader sees the members.
-fn step(
-    raft: &Raft,
-    membership: &Membership,
-    (roster, left): (&BTreeSet<NodeId>, &BTreeSet<NodeId>),
-    dice: &mut Chance,
-) -> Step {
-    if membership.is_joint() {
-        return if membership.auto_leave() {
-            Step::Wait
-        } else {
-            Step::Leave
-        };
-    }
-    let members = membership.members().iter().map(|member| member.node);
-    let members: BTreeSet<NodeId> = members.collect();
-    let voting = voters(membership);
-    let missing: Vec<NodeId> = roster.difference(&members).copied().collect();
-    if !missing.is_empty() {
-        return Step::Change(MembershipChange {
-            changes: missing.into_iter().map(Change::learner).collect(),
-            quorum: None,
-            transition: Transition::Auto,
-        });
-    }
-    let promoted: Vec<NodeId> = roster.difference(&voting).copied().collect();
-    let leave = members.difference(roster).copied();
-    let leave = leave.filter(|node| voting.contains(node) || left.contains(node));
-    let leave: Vec<NodeId> = leave.collect();
-    if promoted.is_empty() && leave.is_empty() {
-        return Step::Done;
-    }
-    let last = raft.last_index().0;
-    let is_fit = |node: &NodeId| {
-        raft.peers().any(|peer| {
-            peer.node == *node && !peer.damaged && last.saturating_sub(peer.matched.0) <= LAG_MAX
-        })
-    };
-    if !promoted.iter().all(is_fit) {
-        return Step::Wait;
-    }
-    let votes = promoted.into_iter().map(Change::voter);
-    let gone = leave.into_iter().map(|node| Change::Remove { node });
-    Step::Change(MembershipChange {
-        changes: votes.chain(gone).collect(),
-        quorum: None,
-        transition: dice.pick(&[
-            Transition::Auto,
-            Transition::JointImplicit,
-            Transition::JointExplicit,
-        ]),
-    })
+/// The configuration at a target.
+fn goal(target: &Target) -> Option<Membership> {
+    let voters = target
+        .voters
+        .iter()
+        .map(|node| (*node, Voter, Place::default()));
+    Membership::new(voters, target.quorum(false).ok()).ok()
 }

@@ -213,6 +213,14 @@ pub enum Broken {
         /// Where the others stand.
         expected: u64,
     },
+    /// A newcomer counts in quorums, and cannot help to form them.
+    #[error("it goes on: {scope}: node {id} was given a vote before it had the log")]
+    VotesEarly {
+        /// Where.
+        scope: Scope,
+        /// Its id in the cluster.
+        id: u32,
+    },
     /// A change of members that was begun is not brought to its end though all is well.
     #[error(
         "it goes on: {scope}: its members are not those that were asked for after {waited_ms} ms"
@@ -526,6 +534,7 @@ impl Broken {
             | Self::NotReproduced { scope, .. }
             | Self::NotEqual { scope, .. }
             | Self::NotMoved { scope, .. }
+            | Self::VotesEarly { scope, .. }
             | Self::NotLive { scope, .. }
             | Self::Unanswered { scope, .. }
             | Self::VotesNotKept { scope, .. }

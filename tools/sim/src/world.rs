@@ -171,7 +171,7 @@ impl World {
             rotting: Vec::new(),
             aside: BTreeMap::new(),
             granted: BTreeMap::new(),
-            rosters: Rosters::new(plan.seed),
+            rosters: Rosters::default(),
             undone: 0,
             queue: BinaryHeap::new(),
             order: Chance::named(plan.seed, "order"),

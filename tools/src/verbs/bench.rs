@@ -1,5 +1,6 @@
 //! `quorate bench`: lays out a cluster on this machine, loads it, proves the result, reports.
 
+mod roll;
 mod world;
 
 use std::io;
@@ -33,6 +34,7 @@ Examples:
   quorate bench --duration 5s --unprepared-too
   quorate bench --world bank20x5 --regions de,us,in --decision-nodes 3 --cut us
   quorate bench --tls
+  quorate bench --roll
 
 Without --rate the load is closed: each client sends its next batch when the last one is
 answered. That measures throughput; its latencies say how long a saturated system takes.
@@ -153,6 +155,9 @@ pub(crate) struct Arguments {
 
     #[command(flatten)]
     pub(crate) world: world::World,
+
+    #[command(flatten)]
+    pub(crate) roll: roll::Roll,
 }
 
 pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
@@ -174,7 +179,7 @@ fn check(arguments: &Arguments) -> Result<(), Failure> {
         let cause = "chains over two groups need as many; there is one";
         return refuse(cause.to_owned(), "--across and --groups");
     }
-    if arguments.clients < arguments.groups {
+    if arguments.clients < arguments.groups && !arguments.roll.roll {
         let cause = format!(
             "{} clients leave some of {} groups without load",
             arguments.clients, arguments.groups
@@ -226,6 +231,9 @@ fn measure(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
         commit: option_env!("QUORATE_COMMIT").map(str::to_owned),
         ..Options::default()
     };
+    if arguments.roll.roll {
+        return roll::measure(&arguments.roll, &options, output);
+    }
     let mut bar = Bar::default();
     let is_stopped = stopped_by_signals()?;
     bar.stopped_by(Arc::clone(&is_stopped));

@@ -118,14 +118,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         })
     }
 
-    /// The election timeout in force, in nanoseconds: the configured one, or more if peers are far away.
-    #[must_use]
-    pub const fn election_timeout(&self) -> u64 {
-        self.setup.election_timeout
-    }
-
     /// Whether this core keeps history, and has yet to fetch some from its peers.
-    pub fn lacks_history(&mut self) -> bool {
+    pub(super) fn lacks_history(&mut self) -> bool {
         let (context, _, history, _) = self.lend();
         (0..context.groups.replicas.len() as u32).any(|slot| history.gap(&context, slot).is_some())
     }

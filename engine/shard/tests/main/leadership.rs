@@ -147,3 +147,14 @@ fn a_stop_waits_for_nobody_who_cannot_take_over() {
         (1..=3).all(|node| !world.is_up(node))
     });
 }
+
+#[test]
+fn election_timeouts_grow_with_round_trips_and_return_to_the_configured_one() {
+    let mut world = World::new(3, 1);
+    for (one_way, times) in [(0, 1), (44_000_000, 3), (0, 1)] {
+        world.wire.0.borrow_mut().distance = one_way;
+        world.run_for(6 * SECOND);
+        let timeout = world.shard(2).replicas()[0].raft.config().election_timeout;
+        assert_eq!(timeout, times * ELECTION_NS);
+    }
+}

@@ -4,7 +4,9 @@ use raft::change::Change;
 use raft::effects::Role;
 use raft::ids::NodeId;
 use raft::raft::Raft;
+use raft::target::{Sizes, Target};
 use shard::setup::RetentionOptions;
+use shard::shard::orders::{CORE, ORDER, order_body};
 use wal::device::memory::Crash;
 
 use crate::snapshots::{SMALL, numbers, payload};
@@ -145,4 +147,28 @@ fn a_group_moves_to_nodes_that_never_had_it() {
     assert!(!old.iter().any(leads));
     add(&mut world, &new, 140..150);
     settled(&mut world, &new, 150);
+}
+
+#[test]
+fn automatic_quorums_shrink_after_a_quiet_minute_and_grow_when_a_voter_fails() {
+    let mut world = World::new(5, 1);
+    let node = world.elect();
+    let target = Target {
+        number: 1,
+        level: 2,
+        voters: (1..=5).map(NodeId).collect(),
+        sizes: Sizes::Auto,
+        ..Target::default()
+    };
+    world.run_for(SECOND);
+    world.ask(node, CORE, ORDER, &order_body(1, &target), false);
+    let sizes_after = |world: &mut World, seconds| {
+        world.run_for(seconds * SECOND);
+        let quorum = raft(world, node).membership().quorum();
+        (quorum.election(), quorum.commit())
+    };
+    assert_eq!(sizes_after(&mut world, 50), (3, 3));
+    assert_eq!(sizes_after(&mut world, 15), (4, 2));
+    world.kill(node % 5 + 1, Crash::Everything);
+    assert_eq!(sizes_after(&mut world, 1), (3, 3));
 }

@@ -14,6 +14,8 @@ pub(crate) const DELAY_NS: u64 = 100_000;
 #[derive(Default)]
 pub(crate) struct Net {
     pub(crate) now: u64,
+    /// Added to the way of every frame.
+    pub(crate) distance: u64,
     queues: BTreeMap<u32, VecDeque<(u64, Event)>>,
     /// Connection -> (owner, the other end's node, the other end's connection).
     ends: BTreeMap<ConnectionId, (u32, u32, ConnectionId)>,
@@ -125,7 +127,7 @@ impl Transport for Door {
             return Err(SendError::Busy);
         }
         let frame = std::mem::take(frame);
-        let at = net.now + DELAY_NS;
+        let at = net.now + DELAY_NS + net.distance;
         let bulk = Bytes::from(frame.bulk.concat());
         assert_eq!(
             crc32fast::hash(&bulk),

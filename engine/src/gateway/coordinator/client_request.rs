@@ -9,6 +9,7 @@ use net::request::{Consistency, ReplyHead};
 use net::tigerbeetle::Release;
 use net::tigerbeetle::batches::Batches;
 use net::tigerbeetle::message::{Message, Reason, Reply, Request};
+use net::tigerbeetle::older::Older;
 use net::tigerbeetle::operation::{self, Shape};
 use raft::ids::Time;
 use rustc_hash::FxHashMap;
@@ -60,6 +61,8 @@ pub(super) struct ClientRequest {
     /// What is in progress for it.
     pub(super) sub_requests: Vec<u64>,
     release: Release,
+    /// What the client asked for, if `request` is a translation.
+    older: Option<Older>,
     shape: Option<Shape>,
     /// Of the session.
     origin: Origin,
@@ -74,7 +77,7 @@ pub(super) struct ClientRequest {
 impl ClientRequest {
     pub(super) fn new(
         connection: ClientConnectionId,
-        release: Release,
+        (release, older): (Release, Option<Older>),
         request: Request,
         shape: Option<Shape>,
         body: Bytes,
@@ -86,6 +89,7 @@ impl ClientRequest {
             body,
             sub_requests: Vec::new(),
             release,
+            older,
             shape,
             origin: 0,
             phase: Phase::Session,
@@ -273,7 +277,7 @@ impl Coordinator {
                 if self.layout.groups == 1 {
                     self.remember(id, known);
                 }
-                self.reply(id, plan::registered(), out);
+                self.reply(id, plan::registered(known.release), out);
             }
             Phase::Ledgers => {
                 let mut ledgers = FxHashMap::default();
@@ -388,6 +392,10 @@ impl Coordinator {
             operation,
             ..
         } = in_flight.request;
+        let (operation, body) = match in_flight.older {
+            Some(older) => (older.number, older.reply(&body)),
+            None => (operation, body),
+        };
         let reply = Reply {
             request_checksum,
             context: 0,

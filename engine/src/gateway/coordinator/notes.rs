@@ -65,7 +65,7 @@ impl Coordinator {
 impl Note {
     /// What happened, and what to do about it.
     pub(crate) fn text(&self, cluster: u64) -> String {
-        let (oldest, newest) = (Release::MIN, Release::MAX);
+        let (oldest, newest) = (Release::OLDEST, Release::MAX);
         match *self {
             Self::WrongCluster(asked) => format!(
                 "it asks for cluster {asked}, and this is cluster {cluster}; start it with that number"
@@ -81,7 +81,7 @@ impl Note {
                         "its session is unknown, or was removed for newer ones of the same address".to_owned()
                     }
                     Reason::ReleaseTooLow => {
-                        format!("its release {release} is too old; use {oldest} to {newest}")
+                        format!("its release {release} is too old; use {oldest} or later")
                     }
                     Reason::ReleaseTooHigh => {
                         format!("its release {release} is too new; use {oldest} to {newest}")

@@ -10,6 +10,7 @@ use ledger::operations::{Body, Operation};
 use net::tigerbeetle::batches::{self, Batches};
 use net::tigerbeetle::message::Reason;
 use net::tigerbeetle::operation::{self, BODY_BYTES_MAX, REGISTER_BYTES, REGISTERED_BYTES, Shape};
+use net::tigerbeetle::{Release, older};
 use shard::sessions;
 use transaction::carrier::Carrier;
 
@@ -120,9 +121,9 @@ pub(super) fn keep_alive(group: u64, origin: Origin) -> (u8, Bytes) {
 }
 
 /// The body of the answer to REGISTER.
-pub(super) fn registered() -> Bytes {
+pub(super) fn registered(release: Release) -> Bytes {
     let mut body = vec![0; REGISTERED_BYTES];
-    body[..4].copy_from_slice(&(BODY_BYTES_MAX as u32).to_le_bytes());
+    body[..4].copy_from_slice(&(older::body_bytes_max(release) as u32).to_le_bytes());
     body.into()
 }
 

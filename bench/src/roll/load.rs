@@ -1,0 +1,214 @@
+//! The load of a rolling change, and its proof: every transfer is there as it was sent, and has moved money once.
+//!
+//! - A transfer follows from its number, so nothing is kept of it.
+//! - Latency counts from the moment at which a batch should have been sent.
+
+use crate::clock::{Clock, nanos};
+use crate::error::BenchError;
+use crate::options::Options;
+use crate::roll::fleet::CLUSTER;
+use crate::roll::page::Sample;
+use engine::{LedgerClient, LedgerClientError, Pending};
+use ledger::account::Account;
+use ledger::status::{CreateResult, CreateTransferStatus};
+use ledger::transfer::Transfer;
+use std::collections::VecDeque;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::sync_channel;
+use std::time::Duration;
+
+/// A request without an answer after this time has failed.
+const PATIENCE: Duration = Duration::from_secs(60);
+/// Ids in one lookup.
+const TOGETHER: usize = 8_000;
+/// Batches whose answers are awaited; more wait for their turn, and count as late.
+const OPEN_MAX: usize = 1 << 16;
+
+pub(super) struct Load<'a> {
+    client: LedgerClient,
+    options: &'a Options,
+    clock: Clock,
+    /// Batches that were sent.
+    sent: u64,
+}
+
+fn failed(error: LedgerClientError) -> BenchError {
+    BenchError::io("using the ledger")(io::Error::other(error))
+}
+
+impl<'a> Load<'a> {
+    /// Connects, and creates the accounts.
+    pub(super) fn open(
+        options: &'a Options,
+        addresses: &[SocketAddr],
+        clock: Clock,
+    ) -> Result<Self, BenchError> {
+        let load = Self {
+            client: LedgerClient::connect(CLUSTER, addresses).map_err(failed)?,
+            options,
+            clock,
+            sent: 0,
+        };
+        let account = |&id: &u128| Account {
+            id: id.into(),
+            ledger: (((id - 1) / u128::from(options.accounts)) as u32 + 1).into(),
+            code: 1.into(),
+            ..Account::default()
+        };
+        for ids in load.account_ids().chunks(TOGETHER) {
+            let accounts: Vec<Account> = ids.iter().map(account).collect();
+            load.client
+                .create_accounts(&accounts)
+                .and_then(|call| call.wait_for(PATIENCE))
+                .map_err(failed)?;
+        }
+        Ok(load)
+    }
+
+    fn account_ids(&self) -> Vec<u128> {
+        (1..=u128::from(self.options.accounts) * u128::from(self.options.groups)).collect()
+    }
+
+    pub(super) fn transfers(&self) -> u64 {
+        self.sent * u64::from(self.options.batch)
+    }
+
+    /// Batches go to the groups in turn.
+    fn transfer(&self, number: u64) -> Transfer {
+        let [batch, groups, accounts] = [
+            self.options.batch,
+            self.options.groups,
+            self.options.accounts,
+        ]
+        .map(u64::from);
+        let (ledger, mixed) = (
+            number / batch % groups,
+            (number ^ self.options.seed).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 16,
+        );
+        let account = |at: u64| u128::from(ledger * accounts + at % accounts + 1).into();
+        Transfer {
+            id: u128::from(number + 1).into(),
+            debit_account_id: account(mixed),
+            credit_account_id: account(mixed + 1 + (mixed >> 24) % (accounts - 1)),
+            amount: u128::from(1 + number % 100).into(),
+            ledger: (ledger as u32 + 1).into(),
+            code: 1.into(),
+            ..Transfer::default()
+        }
+    }
+
+    fn send(&mut self) -> Result<Pending<CreateResult>, LedgerClientError> {
+        let numbers = (self.transfers()..).take(self.options.batch as usize);
+        let batch: Vec<Transfer> = numbers.map(|number| self.transfer(number)).collect();
+        self.client
+            .create_transfers(&batch)
+            .inspect(|_| self.sent += 1)
+    }
+
+    /// Transfers a second under a closed load, during the warm-up.
+    pub(super) fn capacity(&mut self) -> Result<f64, BenchError> {
+        let (began, mut open) = (self.clock.now(), VecDeque::new());
+        for _ in 0..self.options.clients {
+            open.push_back(self.send().map_err(failed)?);
+        }
+        while let Some(call) = open.pop_front() {
+            call.wait_for(PATIENCE).map_err(failed)?;
+            if self.clock.now() - began < nanos(self.options.warmup) {
+                open.push_back(self.send().map_err(failed)?);
+            }
+        }
+        Ok(self.transfers() as f64 * 1e9 / (self.clock.now() - began) as f64)
+    }
+
+    /// Sends so many transfers a second until it is over.
+    pub(super) fn offer(&mut self, rate: f64, is_over: &AtomicBool) -> Vec<Sample> {
+        let (clock, every) = (
+            self.clock,
+            (f64::from(self.options.batch) * 1e9 / rate) as u64,
+        );
+        let (sender, calls) =
+            sync_channel::<(u64, Result<Pending<CreateResult>, LedgerClientError>)>(OPEN_MAX);
+        let sample = move |(due, call): (u64, Result<Pending<CreateResult>, _>)| {
+            let left = Duration::from_nanos((due + nanos(PATIENCE)).saturating_sub(clock.now()));
+            let results = call.and_then(|call| call.wait_for(left));
+            let is_created = results.is_ok_and(|results| {
+                results
+                    .iter()
+                    .all(|result| result.transfer_status() == Some(CreateTransferStatus::Created))
+            });
+            Sample {
+                due,
+                answered: clock.now(),
+                is_created,
+            }
+        };
+        let answers = std::thread::spawn(move || calls.into_iter().map(sample).collect());
+        let mut due = clock.now();
+        while !is_over.load(Ordering::Relaxed) {
+            if let Some(early) = due.checked_sub(clock.now()) {
+                std::thread::park_timeout(Duration::from_nanos(early.min(100_000_000)));
+                continue;
+            }
+            match self.send() {
+                Err(LedgerClientError::Busy) => std::thread::park_timeout(Duration::from_millis(5)),
+                call => {
+                    sender
+                        .send((due, call))
+                        .expect("answers are awaited to the end");
+                    due += every;
+                }
+            }
+        }
+        drop(sender);
+        answers.join().expect("waiting does not panic")
+    }
+
+    /// What is wrong with the books.
+    pub(super) fn prove(&self) -> Result<Vec<String>, BenchError> {
+        let ids = self.account_ids();
+        let (mut sums, mut transfers, mut accounts) = (vec![(0, 0); ids.len() + 1], 0, 0);
+        for first in (0..self.transfers()).step_by(TOGETHER) {
+            let sent: Vec<Transfer> = (first..self.transfers())
+                .take(TOGETHER)
+                .map(|number| self.transfer(number))
+                .collect();
+            for one in &sent {
+                sums[one.debit_account_id.get() as usize].0 += one.amount.get();
+                sums[one.credit_account_id.get() as usize].1 += one.amount.get();
+            }
+            let ids: Vec<u128> = sent.iter().map(|one| one.id.get()).collect();
+            let found = self
+                .client
+                .lookup_transfers(&ids)
+                .and_then(|call| call.wait_for(PATIENCE))
+                .map_err(failed)?;
+            let is_as_sent = |one: &&Transfer| {
+                Transfer {
+                    timestamp: 0.into(),
+                    ..**one
+                } == self.transfer(one.id.get() as u64 - 1)
+            };
+            transfers += sent.len().abs_diff(found.iter().filter(is_as_sent).count());
+        }
+        for ids in ids.chunks(TOGETHER) {
+            let found = self
+                .client
+                .lookup_accounts(ids)
+                .and_then(|call| call.wait_for(PATIENCE))
+                .map_err(failed)?;
+            let is_right = |one: &&Account| {
+                sums.get(one.id.get() as usize)
+                    == Some(&(one.debits_posted.get(), one.credits_posted.get()))
+            };
+            accounts += ids.len().abs_diff(found.iter().filter(is_right).count());
+        }
+        let wrong = [(transfers, "transfers"), (accounts, "balances")]
+            .into_iter()
+            .filter(|(count, _)| *count > 0);
+        Ok(wrong
+            .map(|(count, what)| format!("{count} {what} are missing or wrong"))
+            .collect())
+    }
+}

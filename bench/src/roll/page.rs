@@ -1,0 +1,159 @@
+//! The report of a rolling change: what was done, and what the client noticed of it.
+
+use serde::Serialize;
+use std::fmt;
+
+/// Requests that are due this long after a leader was ended wait for its election, or behind those that did.
+const FAILOVER_NS: u64 = 2_000_000_000;
+
+/// One request; times are nanoseconds since the run began.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Sample {
+    pub(super) due: u64,
+    pub(super) answered: u64,
+    pub(super) is_created: bool,
+}
+
+/// Something that was done to the cluster.
+#[derive(Clone, Debug, Serialize)]
+pub(super) struct Event {
+    pub(super) at_ns: u64,
+    pub(super) what: String,
+    /// A leader ended without handing over.
+    pub(super) ends_leader: bool,
+}
+
+/// The result of a run.
+#[derive(Clone, Debug, Serialize)]
+pub struct RollReport {
+    schema_version: u32,
+    /// Transfers a second under a closed load; not measured if a rate was given.
+    capacity: Option<f64>,
+    rate: f64,
+    transfers: u64,
+    requests: usize,
+    failed: usize,
+    /// The longest time in which a request waited and none was answered.
+    gap_ms: f64,
+    gap_at_ns: u64,
+    p99_before_ms: f64,
+    p99_during_ms: f64,
+    p99_without_failovers_ms: f64,
+    events: Vec<Event>,
+    faults: Vec<String>,
+}
+
+impl RollReport {
+    pub(super) fn new(
+        (capacity, rate): (Option<f64>, f64),
+        transfers: u64,
+        samples: &[Sample],
+        events: Vec<Event>,
+        faults: Vec<String>,
+    ) -> Self {
+        let began = events.first().map_or(u64::MAX, |event| event.at_ns);
+        let p99 = |counts: &dyn Fn(&Sample) -> bool| {
+            let mut all: Vec<u64> = samples
+                .iter()
+                .filter(|one| counts(one))
+                .map(|one| one.answered - one.due)
+                .collect();
+            all.sort_unstable();
+            all.get(all.len() * 99 / 100)
+                .map_or(0.0, |nanos| *nanos as f64 / 1e6)
+        };
+        let is_in_failover = |one: &Sample| {
+            let mut ends = events.iter().filter(|event| event.ends_leader);
+            ends.any(|end| one.answered >= end.at_ns && one.due < end.at_ns + FAILOVER_NS)
+        };
+        let gaps = samples.windows(2).map(|pair| {
+            let since = pair[0].answered.max(pair[1].due);
+            (pair[1].answered - since, since)
+        });
+        let (gap, gap_at_ns) = gaps.max().unwrap_or_default();
+        Self {
+            schema_version: 1,
+            capacity,
+            rate,
+            transfers,
+            requests: samples.len(),
+            failed: samples.iter().filter(|one| !one.is_created).count(),
+            gap_ms: gap as f64 / 1e6,
+            gap_at_ns,
+            p99_before_ms: p99(&|one| one.answered < began),
+            p99_during_ms: p99(&|one| one.answered >= began),
+            p99_without_failovers_ms: p99(&|one| one.answered >= began && !is_in_failover(one)),
+            events,
+            faults,
+        }
+    }
+
+    /// No request failed, and the books are right. Times depend on the machine, and decide nothing.
+    #[must_use]
+    pub fn is_sound(&self) -> bool {
+        self.failed == 0 && self.faults.is_empty()
+    }
+}
+
+impl fmt::Display for RollReport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for event in &self.events {
+            writeln!(f, "{:>6.1} s  {}", event.at_ns as f64 / 1e9, event.what)?;
+        }
+        let share = self.capacity.map_or("", |_| ", half of the capacity");
+        writeln!(f, "\nload         {:.0} transfers/s{share}", self.rate)?;
+        writeln!(
+            f,
+            "requests     {}, of which {} failed",
+            self.requests, self.failed
+        )?;
+        writeln!(
+            f,
+            "longest gap  {:.0} ms, at {:.1} s",
+            self.gap_ms,
+            self.gap_at_ns as f64 / 1e9
+        )?;
+        writeln!(
+            f,
+            "p99          {:.1} ms before, {:.1} ms during the changes",
+            self.p99_before_ms, self.p99_during_ms
+        )?;
+        writeln!(
+            f,
+            "             {:.1} ms without the 2 s after each killed leader",
+            self.p99_without_failovers_ms
+        )?;
+        match self.faults.is_empty() {
+            true => writeln!(
+                f,
+                "proof        passed: {} transfers, all balances, equal replicas",
+                self.transfers
+            ),
+            false => writeln!(f, "proof        FAILED: {}", self.faults.join("; ")),
+        }
+    }
+}
+
+#[test]
+fn a_gap_is_time_in_which_somebody_waits() {
+    let sample = |(due, answered): (u64, u64)| Sample {
+        due: due * 1_000_000,
+        answered: answered * 1_000_000,
+        is_created: due > 0,
+    };
+    let samples = [(0, 2), (5_000, 5_700), (5_100, 5_710), (9_000, 9_003)].map(sample);
+    let kill = Event {
+        at_ns: 4_999_000_000,
+        what: String::new(),
+        ends_leader: true,
+    };
+    let report = RollReport::new((None, 1.0), 4, &samples, vec![kill], Vec::new());
+    let figures = [
+        report.gap_ms,
+        report.p99_before_ms,
+        report.p99_during_ms,
+        report.p99_without_failovers_ms,
+    ];
+    assert_eq!(figures.map(|millis| millis as u64), [700, 2, 700, 3]);
+    assert!(!report.is_sound());
+}

@@ -1,0 +1,56 @@
+//! `quorate bench --roll`: replaces every node, or its program, under load.
+
+use std::path::PathBuf;
+
+use bench::Options;
+use clap::Args;
+
+use super::{failure, stopped_by_signals};
+use crate::answer::{Answer, Exit, to_json};
+use crate::arguments::Output;
+use crate::failure::Failure;
+
+/// Flags that a rolling change does not heed.
+const UNHEEDED: [&str; 11] = [
+    "world",
+    "tls",
+    "clients",
+    "connections",
+    "window",
+    "zipf",
+    "across",
+    "threads",
+    "unprepared_too",
+    "repeats",
+    "hlog",
+];
+
+/// Flags of a rolling change.
+#[derive(Clone, Debug, Args)]
+#[command(next_help_heading = "Rolling change")]
+pub(crate) struct Roll {
+    /// Replace one node after the other at half of the capacity, or at --rate, while leaders and the command are killed.
+    /// The nodes get --election-timeout=400ms
+    #[arg(long, conflicts_with_all = UNHEEDED)]
+    pub(super) roll: bool,
+
+    /// Keep the nodes, and upgrade them from this older program
+    #[arg(long, value_name = "PROGRAM", requires = "roll")]
+    from: Option<PathBuf>,
+}
+
+pub(super) fn measure(roll: &Roll, options: &Options, output: Output) -> Result<Answer, Failure> {
+    let stopped = stopped_by_signals()?;
+    let report = bench::roll::run(options, roll.from.as_deref(), &stopped)
+        .map_err(|error| failure(&error, &stopped))?;
+    let text = match output {
+        Output::Text => report.to_string(),
+        Output::Json => to_json(&report),
+    };
+    let exit = if report.is_sound() {
+        Exit::Done
+    } else {
+        Exit::Failed
+    };
+    Ok(Answer { text, exit })
+}
