@@ -18,6 +18,7 @@ use crate::options::Options;
 use crate::roll::fleet::Fleet;
 use crate::roll::load::Load;
 use crate::roll::page::{Event, RollReport};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -64,6 +65,11 @@ struct Operator<'a> {
 impl Operator<'_> {
     fn measure(&mut self, older: Option<&Path>) -> Result<RollReport, BenchError> {
         self.fleet.await_all()?;
+        // Before the load: formatting fills files with zeros, and here all nodes share one disk.
+        let replaced = (1..=self.options.replicas).filter(|_| older.is_none());
+        let newcomers = replaced
+            .map(|old| self.fleet.join(old + self.options.replicas))
+            .collect::<Result<Vec<_>, _>>()?;
         let mut load = Load::open(self.options, &self.fleet.addresses(), self.clock)?;
         let capacity = self
             .options
@@ -81,7 +87,9 @@ impl Operator<'_> {
             let offered = scope.spawn(|| load.offer(rate, &is_over));
             let changed = self.pause(2).and_then(|()| match older {
                 Some(older) => self.upgrade(older),
-                None => (1..=self.options.replicas).try_for_each(|node| self.replace(node)),
+                None => (1..)
+                    .zip(newcomers)
+                    .try_for_each(|(old, address)| self.replace(old, address)),
             });
             is_over.store(true, Ordering::Relaxed);
             (changed, offered.join().expect("the load does not panic"))
@@ -99,10 +107,10 @@ impl Operator<'_> {
         ))
     }
 
-    fn replace(&mut self, old: u32) -> Result<(), BenchError> {
+    fn replace(&mut self, old: u32, address: SocketAddr) -> Result<(), BenchError> {
         let new = old + self.options.replicas;
         self.note(format!("node {new} joins to replace node {old}"), false);
-        let address = self.fleet.join(new)?;
+        self.fleet.start(new, None)?;
         self.order_disturbed(&["members", "--replace", &format!("{old}={new}={address}")])?;
         self.fleet.discard(old)?;
         self.note(format!("node {old} is removed, stopped and deleted"), false);

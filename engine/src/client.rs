@@ -177,13 +177,9 @@ impl Client {
                 Ok(Attempt::Elsewhere(leader, status)) => {
                     self.leaders.remove(&group);
                     last = ClientError::Unavailable(status);
-                    let is_known =
-                        |client: &Self, leader| client.layout.address_of(leader, 0).is_some();
-                    if leader.is_some_and(|leader| !is_known(self, leader)) {
-                        self.learn_nodes(node);
-                    }
-                    if let Some(leader) =
-                        leader.filter(|&leader| leader != node && is_known(self, leader))
+                    let is_doubtful = redirects == REDIRECTS_MAX;
+                    if let Some(leader) = leader
+                        .filter(|&leader| leader != node && self.finds(node, leader, is_doubtful))
                     {
                         self.leaders.insert(group, leader);
                         redirects += 1;

@@ -166,7 +166,10 @@ impl<'a> Survey<'a> {
                 Some(lacks) if reached < groups => {
                     open.push(format!("node {node} lacks {lacks} entries"))
                 }
-                _ if self.sum(node, |core| core.lacks_history.into()) > 0 => {
+                // A removed node may have the only other copy.
+                _ if !self.newest.removed.is_empty()
+                    && self.sum(node, |core| core.lacks_history.into()) > 0 =>
+                {
                     open.push(format!("node {node} fetches history"))
                 }
                 _ => {}

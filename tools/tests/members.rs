@@ -5,12 +5,13 @@ use std::fs;
 use std::net::{SocketAddr, TcpStream};
 use std::process::Stdio;
 
+use engine::{Layout, NodeAddress};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::caller::{CLUSTER, Caller, account, transfer};
 use crate::ports::free_address;
-use crate::processes::{Nodes, quorate, until};
+use crate::processes::{Nodes, client, create_accounts, quorate, until};
 
 /// Two cores and three groups; the founders are formatted, and nothing runs yet.
 struct Site {
@@ -215,7 +216,10 @@ fn a_cluster_grows_from_one_node_and_outlives_its_founder() {
     site.running.retain(|node, _| *node == 4);
     site.start(2, &[]);
     site.pay(2, 3);
+    a_disk_is_lost_and_a_node_moves(site);
+}
 
+fn a_disk_is_lost_and_a_node_moves(mut site: Site) {
     fs::remove_dir_all(site.dir(3)).expect("its disk is lost");
     refused(site.join(3, "--node 1"), "node 1 was removed");
     refused(site.join(3, "--node 2"), "node 2 is running");
@@ -225,11 +229,22 @@ fn a_cluster_grows_from_one_node_and_outlives_its_founder() {
     site.running.remove(&4);
     site.pay(3, 4);
 
+    let known = [3, 4].map(|id| NodeAddress {
+        id,
+        address: site.places[id as usize][0],
+    });
     site.places[4] = site.places[6];
     done(site.order(&format!("members --add {}", site.named(4))));
-    site.start(4, &["--listen", &site.places[4][0].to_string()]);
+    site.start(4, &["--nodes", &site.named(4)]);
     done(site.order("members --rest 2,3"));
     site.pay(3, 5);
+    // One client lacks the leader, one has its old address.
+    for count in [1, 2] {
+        create_accounts(&mut client(
+            &Layout::new(CLUSTER, known[..count].to_vec(), 2, 3),
+            count as u128,
+        ));
+    }
     refused(
         site.order(&format!("members --add {}", site.named(1))),
         "cannot be used again",

@@ -120,7 +120,7 @@ impl<'a> Fleet<'a> {
             .collect()
     }
 
-    /// Formats and starts a newcomer.
+    /// Formats a newcomer.
     pub(super) fn join(&mut self, node: u32) -> Result<SocketAddr, BenchError> {
         let address = self.place(node)?;
         let mut command = Command::new(&self.program);
@@ -136,7 +136,6 @@ impl<'a> Fleet<'a> {
                 .arg("--join"),
         )?;
         self.await_command()?;
-        self.start(node, None)?;
         Ok(address)
     }
 

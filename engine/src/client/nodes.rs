@@ -5,7 +5,7 @@ use std::time::Duration;
 use net::client::ClientOptions;
 use raft::ids::NodeId;
 
-use crate::client::{Client, connect};
+use crate::client::{Client, REDIRECTS_MAX, connect};
 use crate::config::NodeAddress;
 use crate::members;
 
@@ -13,25 +13,37 @@ use crate::members;
 const PATIENCE: Duration = Duration::from_millis(500);
 
 impl Client {
-    /// Asks a node that has named an unknown leader for the others.
-    pub(super) fn learn_nodes(&mut self, from: NodeId) -> Option<()> {
-        let options = ClientOptions {
+    /// Asks a node for the others, because the leader that it names is unknown or not found.
+    fn learn_nodes(&mut self, from: NodeId, leader: NodeId) -> Option<()> {
+        let options = || ClientOptions {
             timeout: PATIENCE,
             ..ClientOptions::new(self.layout.cluster)
         };
-        let mut core =
-            connect(self.layout.address_of(from, 0)?, options, self.tls.as_ref()).ok()?;
-        let told = members::nodes(&mut core, PATIENCE).ok()??;
-        for node in told.nodes.iter().filter(|_| told.order > 0) {
-            if let (None, Some(address)) =
-                (self.layout.address_of(NodeId(node.id), 0), node.address)
-            {
-                self.layout.nodes.push(NodeAddress {
-                    id: node.id,
-                    address,
-                });
+        let reach = |address| connect(address, options(), self.tls.as_ref()).ok();
+        let told =
+            members::nodes(&mut reach(self.layout.address_of(from, 0)?)?, PATIENCE).ok()??;
+        let nodes = told.nodes.iter().filter(|_| told.order > 0);
+        for (id, address) in nodes.filter_map(|node| Some((node.id, node.address?))) {
+            // The caller may be in another network: its address counts unless the new one works.
+            let has_moved =
+                || id == leader.0 && reach(address).is_some_and(|core| core.welcome().node == id);
+            match self.layout.nodes.iter_mut().find(|known| known.id == id) {
+                None => self.layout.nodes.push(NodeAddress { id, address }),
+                Some(known) if known.address != address && has_moved() => known.address = address,
+                Some(_) => {}
             }
         }
         Some(())
+    }
+
+    /// Whether the leader that a node names, after so many redirects of a request, is another one that can be tried.
+    pub(super) fn finds(&mut self, from: NodeId, leader: NodeId, redirects: u32) -> bool {
+        if leader == from {
+            return false;
+        }
+        if redirects == REDIRECTS_MAX || self.layout.address_of(leader, 0).is_none() {
+            self.learn_nodes(from, leader);
+        }
+        self.layout.address_of(leader, 0).is_some()
     }
 }
