@@ -177,10 +177,7 @@ impl Client {
                 Ok(Attempt::Elsewhere(leader, status)) => {
                     self.leaders.remove(&group);
                     last = ClientError::Unavailable(status);
-                    let is_doubtful = redirects == REDIRECTS_MAX;
-                    if let Some(leader) = leader
-                        .filter(|&leader| leader != node && self.finds(node, leader, is_doubtful))
-                    {
+                    if let Some(leader) = leader.filter(|&to| self.finds(node, to, redirects)) {
                         self.leaders.insert(group, leader);
                         redirects += 1;
                         if redirects <= REDIRECTS_MAX {

@@ -30,7 +30,6 @@ pub(crate) struct Nodes {
     /// Where core 0 of each node listens
     #[arg(
         long,
-        visible_alias = "at",
         value_name = "HOST:PORT",
         value_delimiter = ',',
         required = true,

@@ -285,7 +285,7 @@ fn quorums_change_and_what_cannot_work_is_refused() {
     site.running.remove(&4);
     until("it is healthy", || {
         run(
-            &format!("status --cluster {CLUSTER} --at {}", site.at()),
+            &format!("status --cluster {CLUSTER} --addresses {}", site.at()),
             &[],
         )
         .0

@@ -24,7 +24,7 @@ put back; after it the older one is refused.";
 
 /// Flags of `quorate upgrade`.
 #[derive(Clone, Debug, Args)]
-#[command(after_help = EXAMPLES)]
+#[command(after_help = EXAMPLES, mut_arg("addresses", |flag| flag.visible_alias("at")))]
 pub(crate) struct Arguments {
     #[command(flatten)]
     nodes: Nodes,
