@@ -101,7 +101,9 @@ pub fn candidates() -> Vec<Candidate> {
                 ..Planted::default()
             },
             // Seeds that catch others must not do so by themselves.
-            seeds: &[2, 5, 85, 1_000_093, 2_000_000, 2_000_001, 2_000_002],
+            seeds: &[
+                2, 5, 85, 1_000_005, 1_000_093, 2_000_000, 2_000_001, 2_000_002,
+            ],
             is_harmless: true,
         },
     ];

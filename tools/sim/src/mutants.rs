@@ -116,12 +116,12 @@ mod list {
         (
             "members-lead-while-they-rest",
             Turn(T::RestIgnored),
-            &[1_000_001],
+            &[1_000_005],
         ),
         (
             "members-are-refused-while-a-group-needs-them",
             Turn(T::RefusedTooEarly),
-            &[1_000_001],
+            &[1_000_003],
         ),
         ("turn-seals-by-taste", Turn(T::SealedByTaste), &[5]),
         ("turn-seals-otherwise", Turn(T::SealedOtherwise), &[1]),
