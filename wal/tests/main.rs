@@ -13,4 +13,5 @@ mod pressure;
 mod repairing;
 mod scrubbing;
 mod support;
+mod torn_segment;
 mod waking;

@@ -113,6 +113,10 @@ pub(crate) fn survey<D: Source>(
     for candidate in &candidates {
         origins.learn(candidate.incarnation, candidate.origin);
     }
+    if let Some(birth) = birth {
+        let identity = options.identity;
+        learn_resumed(window, &Life { identity, birth }, &candidates, &mut origins);
+    }
     let next_slot = slots.last().map_or(0, |&last| last + 1);
     let missing = (0..next_slot)
         .filter(|slot| slots.binary_search(slot).is_err())
@@ -141,6 +145,32 @@ pub(crate) fn survey<D: Source>(
         origins,
         live,
     })
+}
+
+/// Finds incarnations that began behind the end that a newer segment states for the one before it. When the first write of a
+/// segment is torn, the log continues in the rest of the previous one, and the torn header must not hide that.
+fn learn_resumed<D: Source>(
+    window: &mut Window<'_, D>,
+    life: &Life,
+    candidates: &[Candidate],
+    origins: &mut Origins,
+) {
+    let headers = || candidates.iter().filter_map(|candidate| candidate.header);
+    let durable = headers().map(|header| header.durable.get()).max();
+    for header in headers().filter(|header| Some(header.first_block.get()) > durable) {
+        let previous = header.segment.get().checked_sub(1);
+        for before in candidates
+            .iter()
+            .filter(|one| Some(one.segment) == previous)
+        {
+            let rest = u64::from(header.previous_end.get())..window.segment_bytes();
+            for offset in rest.step_by(ALIGNMENT) {
+                if let Some(block) = header_at(window, life, before, offset) {
+                    origins.learn(block.incarnation.get(), block.origin.get());
+                }
+            }
+        }
+    }
 }
 
 /// Keeps the valid file of each needed segment.
