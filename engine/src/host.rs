@@ -125,7 +125,20 @@ fn turn<D: Device, T: Transport, M: StateMachine>(
     });
     if let Some(mut peers) = shard.take_nodes() {
         peers.retain(|(node, _)| *node != own);
-        if core == 0 && !peers.is_empty() {
+        if core == 0
+            && peers.is_empty()
+            && shard
+                .replicas()
+                .iter()
+                .all(|one| one.raft.membership().retired().contains(&own))
+        {
+            notices.say(
+                Severity::Warning,
+                "removed",
+                0,
+                "was removed from the cluster".to_owned(),
+            );
+        } else if core == 0 && !peers.is_empty() {
             let list: Vec<String> = peers
                 .iter()
                 .map(|(node, place)| format!("{node}={place}"))

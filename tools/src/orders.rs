@@ -12,7 +12,10 @@ use engine::NodeId;
 use engine::addresses::place::Place;
 use engine::clock::SystemClock;
 use engine::members::{self, Progress, Target, TargetError};
+use net::client::ClientError;
 use net::handshake::LEVEL_OF_MEMBERS;
+use net::refusal::Refusal;
+use net::session::SessionError;
 
 use crate::catalogue::cluster;
 use crate::failure::Failure;
@@ -23,6 +26,9 @@ const PATIENCE: Duration = Duration::from_secs(3);
 const PAUSE: Duration = Duration::from_millis(100);
 /// Between two lines about the progress.
 const TOLD_EVERY_NS: u64 = 2_000_000_000;
+
+/// What older programs answer to any request with an operator's certificate.
+const NO_ORDERS: SessionError = SessionError::ToldOff(Refusal::NotAllowed(3));
 
 type Order<'a> = Option<(u64, &'a Target)>;
 
@@ -292,9 +298,10 @@ fn ask(
             address.set_port(base.saturating_add(core));
             connection = asked.connect(address, PATIENCE)?;
         }
-        match members::progress(&mut connection, order, PATIENCE)? {
-            Some(progress) if progress.groups > 0 => cores.push(progress),
-            _ => break,
+        match members::progress(&mut connection, order, PATIENCE) {
+            Ok(Some(progress)) if progress.groups > 0 => cores.push(progress),
+            Ok(_) | Err(ClientError::Session(NO_ORDERS)) => break,
+            Err(error) => return Err(error.into()),
         }
     }
     Ok((welcome.node, cores))
