@@ -26,9 +26,10 @@ pub fn allows(holder: &Holder, operation: u8) -> bool {
         // The gateway of that node has checked the rights of its clients.
         Holder::Node(_) => true,
         // The log contains the requests of other clients.
-        Holder::Client(_) => operation != ENTRIES,
+        Holder::Client(_) => operation != ENTRIES && operation != operation::RAISE_LIMITS,
         Holder::Auditor(_) => reads(operation),
-        Holder::Operator(_) | Holder::Region(_) => false,
+        Holder::Operator(_) => matches!(operation, operation::RAISE_LIMITS | operation::GET_LIMITS),
+        Holder::Region(_) => false,
     }
 }
 
@@ -49,4 +50,6 @@ fn nobody_but_clients_and_nodes_moves_money() {
     }
     assert!(allows(&Holder::Auditor(label), operation::LOOKUP_ACCOUNTS));
     assert!(!allows(&Holder::Client(label), ENTRIES));
+    assert!(!allows(&Holder::Client(label), operation::RAISE_LIMITS));
+    assert!(allows(&Holder::Operator(label), operation::RAISE_LIMITS));
 }

@@ -33,6 +33,8 @@ const RESTS: u32 = 3;
 
 /// Part of the memory that transfers may have while they wait for their chapter.
 const MEMORY_SHARE: u64 = 8;
+/// The most of it by default, for each core: a second of full load, several times the longest pause between two chapters.
+const CORE_BYTES: u64 = 640 << 20;
 /// Memory of a transfer that waits for its chapter: its row, its balances and its index entries.
 const WAITING_TRANSFER_BYTES: u64 = 240;
 
@@ -46,7 +48,8 @@ const THREAD: &str = "stock";
 /// Default number of transfers of each group that may wait in memory for their chapter.
 #[must_use]
 pub fn waiting_max(layout: &Layout, node: NodeId) -> u64 {
-    waiting_within(layout, share(layout, node))
+    let most = CORE_BYTES * u64::from(layout.cores);
+    waiting_within(layout, share(layout, node).min(most))
 }
 
 /// The same in this many bytes.
@@ -56,7 +59,8 @@ pub fn waiting_within(layout: &Layout, bytes: u64) -> u64 {
 }
 
 /// A node's part of the memory; nodes that the layout puts on one host share it.
-fn share(layout: &Layout, node: NodeId) -> u64 {
+#[must_use]
+pub fn share(layout: &Layout, node: NodeId) -> u64 {
     let host = |id: u32| layout.nodes.iter().find(|known| known.id == id);
     let own = host(node.0).map(|known| known.address.ip());
     let neighbours = layout

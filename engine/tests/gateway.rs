@@ -2,6 +2,7 @@
 
 pub(crate) mod caller;
 mod changes;
+mod full_tables;
 mod hostile;
 mod leaders;
 mod sessions;

@@ -13,7 +13,7 @@ use crate::failure::Failure;
 use crate::settings::join_lists;
 use crate::verbs::{
     balance, bench, cert, changes, cold, completion, credit, doctor, examples, explain, format,
-    history, import, inspect, proxy, start, status,
+    history, import, inspect, limits, proxy, start, status,
 };
 
 const TEMPLATE: &str = "\
@@ -35,6 +35,7 @@ Run:
   changes     Stream what happens in the ledger, as lines of JSON
   import      Take a running TigerBeetle cluster over, and compare every balance
   credit      Show and set how much an account may owe
+  limits      Show how full the ledger's tables are, and raise their limits
   history     Read entries of a group back, however old they are
 
 Care:
@@ -118,6 +119,8 @@ pub(crate) enum Verb {
     Import(import::Arguments),
     /// Show and set how far an account may go beyond its own money
     Credit(credit::Arguments),
+    /// Show how full the tables of each group are, and raise their limits
+    Limits(limits::Arguments),
     /// Read a group's entries from any index on, wherever they are kept
     History(history::Arguments),
     /// Print a completion script for your shell

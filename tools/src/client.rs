@@ -57,10 +57,20 @@ impl<'a> Ledger<'a> {
 fn failure(nodes: &Nodes, error: &LedgerClientError) -> Failure {
     let entry = match error {
         LedgerClientError::Busy => &cluster::BUSY,
-        LedgerClientError::NoNode(Some(ClientError::Session(SessionError::ToldOff(
-            Refusal::NotAllowed(_) | Refusal::TlsNeeded,
-        )))) => &cluster::CERTIFICATE_REFUSED,
+        LedgerClientError::NoNode(Some(cause)) if is_forbidden(cause) => {
+            &cluster::CERTIFICATE_REFUSED
+        }
         _ => &cluster::NOBODY_ANSWERS,
     };
     Failure::new(entry, error.to_string(), nodes.places())
+}
+
+/// Did the node refuse the certificate, or the lack of one?
+pub(crate) const fn is_forbidden(error: &ClientError) -> bool {
+    matches!(
+        error,
+        ClientError::Session(SessionError::ToldOff(
+            Refusal::NotAllowed(_) | Refusal::TlsNeeded
+        ))
+    )
 }

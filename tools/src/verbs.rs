@@ -14,6 +14,7 @@ pub(crate) mod format;
 pub(crate) mod history;
 pub(crate) mod import;
 pub(crate) mod inspect;
+pub(crate) mod limits;
 pub(crate) mod proxy;
 pub(crate) mod start;
 pub(crate) mod status;
@@ -39,6 +40,7 @@ pub(crate) fn run(verb: &Verb, output: Output) -> Result<Answer, Failure> {
         Verb::Inspect(arguments) => inspect::run(arguments, output),
         Verb::Cold(arguments) => cold::run(arguments, output),
         Verb::Changes(arguments) => changes::run(arguments),
+        Verb::Limits(arguments) => limits::run(arguments, output),
         Verb::Credit(arguments) => credit::run(arguments, output),
         Verb::History(arguments) => history::run(arguments, output),
         Verb::Completion(arguments) => Ok(completion::run(arguments)),

@@ -208,7 +208,7 @@ fn status_says_what_is_wrong_since_when_and_what_to_do() {
     for part in [
         "degraded: ",
         "node 1: group 0: 2 of at most 2 accounts, more are refused, for ",
-        "do: let new accounts",
+        "do: raise the limit",
     ] {
         assert!(said.contains(part), "{part} is missing: {said}");
     }
@@ -234,6 +234,24 @@ fn status_says_what_is_wrong_since_when_and_what_to_do() {
         third.as_bytes().to_vec(),
     );
     assert!(refused.is_err(), "as status says");
+    let (cluster, place) = (CLUSTER.to_string(), address.to_string());
+    let raised = quorate(&[
+        "limits",
+        "--cluster",
+        &cluster,
+        "--addresses",
+        &place,
+        "--accounts-max",
+        "9",
+    ])
+    .status();
+    assert!(raised.expect("the binary runs").success());
+    let limits = text(&ask("limits", CLUSTER, address, "text"));
+    assert!(
+        limits.starts_with("group 0: 2 of 9 accounts, 0 of 1099511627776 transfers"),
+        "{limits}"
+    );
+    assert!(status("text").status.success());
 }
 
 #[test]

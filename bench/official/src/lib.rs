@@ -277,6 +277,11 @@ impl Cluster {
     /// The output of `quorate status`.
     #[must_use]
     pub fn status(&self) -> serde_json::Value {
+        self.ask(&["status", "--timeout", "1s"])
+    }
+
+    /// The output of an operator's command.
+    pub fn ask(&self, words: &[&str]) -> serde_json::Value {
         let all: Vec<String> = self
             .bases
             .iter()
@@ -287,7 +292,8 @@ impl Cluster {
             command.env("QUORATE_TLS", self.certificate("operator-admin"));
         }
         let told = command
-            .args(["status", "--output", "json", "--timeout", "1s"])
+            .args(words)
+            .args(["--output", "json"])
             .args([
                 "--cluster",
                 &CLUSTER.to_string(),

@@ -3,6 +3,7 @@
 #![expect(clippy::disallowed_methods, reason = "a client measures by the clock")]
 
 mod chains;
+mod limits;
 mod rules;
 mod tls;
 

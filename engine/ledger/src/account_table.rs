@@ -223,6 +223,15 @@ impl AccountTable {
         self.rows.len() >= self.rows_max
     }
 
+    pub(crate) const fn rows_max(&self) -> usize {
+        self.rows_max
+    }
+
+    pub(crate) fn raise_limit(&mut self, rows_max: usize) {
+        self.rows_max = self.rows_max.max(rows_max);
+        self.index.expect(self.rows_max);
+    }
+
     /// All rows, in order of creation and of timestamp.
     pub(crate) fn rows(&self) -> impl Iterator<Item = &AccountState> {
         (0..self.rows.len()).map(|row| self.rows.get(row))

@@ -84,7 +84,7 @@ impl Both {
 pub(crate) struct BalanceLines {
     lines: Pages<[u64; 8]>,
     /// Rows with balances that are too large for a line.
-    wide: BTreeMap<u32, Both>,
+    wide: BTreeMap<u64, Both>,
 }
 
 impl BalanceLines {
@@ -110,12 +110,12 @@ impl BalanceLines {
 
     #[cold]
     fn widen(&mut self, both: Both) {
-        let row = u32::try_from(self.lines.len()).expect("row numbers have 32 bits");
+        let row = self.lines.len() as u64;
         self.wide.insert(row, both);
     }
 
     /// The balances after a row that is in memory.
-    pub(crate) fn get(&self, row: u32, wide: bool) -> Both {
+    pub(crate) fn get(&self, row: u64, wide: bool) -> Both {
         if wide {
             return self.wide[&row];
         }
@@ -140,7 +140,7 @@ impl BalanceLines {
     /// Takes back the newest line.
     pub(crate) fn pop(&mut self) {
         self.lines.pop();
-        let row = u32::try_from(self.lines.len()).expect("row numbers have 32 bits");
+        let row = self.lines.len() as u64;
         self.wide.remove(&row);
     }
 
@@ -151,7 +151,7 @@ impl BalanceLines {
     }
 
     /// Releases the lines before a row.
-    pub(crate) fn release_before(&mut self, row: u32) {
+    pub(crate) fn release_before(&mut self, row: u64) {
         self.lines.release_before(row as usize);
         self.wide = self.wide.split_off(&row);
     }
@@ -168,7 +168,7 @@ impl BalanceLines {
 
     /// Bytes that the lines occupy.
     pub(crate) fn bytes(&self) -> usize {
-        self.lines.bytes() + self.wide.len() * size_of::<(u32, Both)>()
+        self.lines.bytes() + self.wide.len() * size_of::<(u64, Both)>()
     }
 }
 

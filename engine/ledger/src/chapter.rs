@@ -30,7 +30,7 @@ use crate::balances::Both;
 use crate::event_row::EventRow;
 use crate::find_blocks::{Field, Key};
 use crate::hash_index::{HashIndex, Shape};
-use crate::limits::{CHAPTER_ROW_BITS, FANOUT_BITS, TIERS};
+use crate::limits::{CHAPTER_ROW_BITS, EVENT_ROWS_MAX, FANOUT_BITS, PART, PARTS, TIERS};
 use crate::packed_rows::PackedRows;
 
 /// The first bytes of a footer.
@@ -41,6 +41,9 @@ pub const CHAPTER_VERSION: u32 = 2;
 
 /// The version with unpacked rows.
 pub(crate) const CHAPTER_VERSION_PLAIN: u32 = 1;
+
+/// The version of a part of an index.
+pub(crate) const CHAPTER_VERSION_PART: u32 = 3;
 
 pub(crate) const FOOTER_BYTES: usize = 256;
 
@@ -115,6 +118,13 @@ pub(crate) struct Footer {
 const _: () = assert!(size_of::<Footer>() == FOOTER_BYTES);
 
 impl Footer {
+    fn name(&self) -> Name {
+        Name {
+            tier: self.tier.get() as usize,
+            ordinal: self.ordinal.get(),
+        }
+    }
+
     /// The checksum that the footer should have.
     pub(crate) fn sum(&self) -> u128 {
         xxh3_128(&self.as_bytes()[..FOOTER_BYTES - size_of::<U128>()])
@@ -126,6 +136,21 @@ impl Footer {
 pub(crate) struct Name {
     pub(crate) tier: usize,
     pub(crate) ordinal: u64,
+}
+
+impl Name {
+    /// Which part of its index, if it is one.
+    pub(crate) fn part(self) -> Option<usize> {
+        (self.tier == PART).then_some(self.ordinal as usize % PARTS)
+    }
+
+    /// The index that it is a part of, or itself.
+    pub(crate) fn whole(self) -> Self {
+        self.part().map_or(self, |_| Self {
+            tier: TIERS - 1,
+            ordinal: self.ordinal / PARTS as u64,
+        })
+    }
 }
 
 /// A chapter that was checked; clones share its bytes.
@@ -148,15 +173,16 @@ impl Chapter {
             return Err(malformed);
         }
         let is_packed = match footer.version.get() {
-            CHAPTER_VERSION_PLAIN => false,
+            CHAPTER_VERSION_PLAIN | CHAPTER_VERSION_PART => false,
             CHAPTER_VERSION => true,
             other => return Err(RestoreError::Version(other)),
         };
         let row_bits = footer.row_bits.get();
+        let whole = footer.name().whole();
         let sound = footer.checksum.get() == footer.sum()
-            && (footer.tier.get() as usize) < TIERS
+            && whole.tier < TIERS
             && CHAPTER_ROW_BITS.contains(&row_bits)
-            && footer.ordinal.get() < 1 << (32 - place_bits(row_bits, footer.tier.get() as usize));
+            && whole.ordinal < EVENT_ROWS_MAX >> place_bits(row_bits, whole.tier);
         if !sound {
             return Err(malformed);
         }
@@ -207,10 +233,7 @@ impl Chapter {
     }
 
     pub(crate) fn name(&self) -> Name {
-        Name {
-            tier: self.footer.tier.get() as usize,
-            ordinal: self.footer.ordinal.get(),
-        }
+        self.footer.name()
     }
 
     pub(crate) const fn footer(&self) -> &Footer {
@@ -230,7 +253,7 @@ impl Chapter {
     /// The rows that it is about.
     pub(crate) fn rows(&self) -> Range<usize> {
         let count = 1_usize << self.place_bits();
-        let ordinal = self.footer.ordinal.get() as usize;
+        let ordinal = self.name().whole().ordinal as usize;
         ordinal * count..(ordinal + 1) * count
     }
 
@@ -311,14 +334,22 @@ impl Chapter {
         let index = self.ids();
         let first = self.rows().start;
         let row = |entry: &U32| first + index.place(entry.get()) as usize;
-        let same_hash = index.find(Key::new(Field::Id, id), 0..u32::MAX);
-        let place = same_hash.partition_point(|entry| id_of(row(entry)) < id);
-        let found = row(same_hash.get(place)?);
-        (id_of(found) == id).then_some(found)
+        let mut same_hash = index.find(Key::new(Field::Id, id), 0..u32::MAX);
+        // In a part, ids are in order only within each index below.
+        let run_bits = self.place_bits() - self.name().part().map_or(0, |_| FANOUT_BITS);
+        while let Some(entry) = same_hash.first() {
+            let is_in_run = |other: &U32| row(other) >> run_bits == row(entry) >> run_bits;
+            let (run, rest) = same_hash.split_at(same_hash.partition_point(is_in_run).max(1));
+            if let Ok(place) = run.binary_search_by_key(&id, |entry| id_of(row(entry))) {
+                return Some(row(&run[place]));
+            }
+            same_hash = rest;
+        }
+        None
     }
 }
 
 /// Rows that a chapter is about, as a power of two.
-pub(crate) const fn place_bits(row_bits: u32, tier: usize) -> u32 {
-    row_bits + FANOUT_BITS * tier as u32
+pub(crate) fn place_bits(row_bits: u32, tier: usize) -> u32 {
+    row_bits + FANOUT_BITS * tier.min(TIERS - 1) as u32
 }

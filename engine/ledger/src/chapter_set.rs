@@ -1,7 +1,5 @@
 //! The chapters of a group that are attached, and searches in them.
 //!
-//! - Chapters have one sequence of numbers: those of tier 0 in order of their rows, and after each 32 of a tier the one of
-//!   the next tier that indexes them. The number alone determines tier and rows.
 //! - Searches use the highest tier that covers a row, and skip the tiers below.
 
 use core::ops::{ControlFlow, Range};
@@ -9,98 +7,12 @@ use core::ops::{ControlFlow, Range};
 use raft::state_machine::RestoreError;
 
 use crate::balances::Both;
-use crate::chapter::{Chapter, Name};
+use crate::chapter::{Chapter, Name, place_bits};
+use crate::chapter_order::Shape;
 use crate::event_row::EventRow;
 use crate::find_blocks::{Field, Key, each};
-use crate::limits::{FANOUT_BITS, TIERS};
-
-/// How many chapters of each tier there are.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Shape {
-    tiers: [u64; TIERS],
-}
-
-impl Shape {
-    /// All that are finished once this many rows exist.
-    pub(crate) fn finished(rows: usize, row_bits: Option<u32>) -> Self {
-        let mut shape = Self::default();
-        if let Some(row_bits) = row_bits {
-            let first = (rows >> row_bits) as u64;
-            shape.tiers = core::array::from_fn(|tier| first >> (FANOUT_BITS * tier as u32));
-        }
-        shape
-    }
-
-    /// The first `count` of all that are finished once this many rows exist; none if there are not as many.
-    pub(crate) fn first(count: u64, rows: usize, row_bits: Option<u32>) -> Option<Self> {
-        if count > Self::finished(rows, row_bits).count() {
-            return None;
-        }
-        let mut shape = Self::default();
-        while shape.count() < count {
-            shape.add(shape.next());
-        }
-        Some(shape)
-    }
-
-    /// Chapters of all tiers.
-    pub(crate) fn count(&self) -> u64 {
-        self.tiers.iter().sum()
-    }
-
-    /// Rows that are in chapters.
-    pub(crate) fn rows(&self, row_bits: Option<u32>) -> usize {
-        row_bits.map_or(0, |row_bits| (self.tiers[0] as usize) << row_bits)
-    }
-
-    /// The chapter that comes next.
-    pub(crate) fn next(&self) -> Name {
-        for tier in 1..TIERS {
-            if self.tiers[tier] < self.tiers[tier - 1] >> FANOUT_BITS {
-                return self.name(tier);
-            }
-        }
-        self.name(0)
-    }
-
-    fn name(&self, tier: usize) -> Name {
-        Name {
-            tier,
-            ordinal: self.tiers[tier],
-        }
-    }
-
-    pub(crate) fn add(&mut self, name: Name) {
-        self.tiers[name.tier] += 1;
-    }
-
-    /// Is this the number of a chapter of the middle tier that the highest one is still to index?
-    pub(crate) const fn joins_later(&self, number: u64) -> bool {
-        // Numbers from one chapter of a tier to the next.
-        const MIDDLE: u64 = (1 << FANOUT_BITS) + 1;
-        const HIGHEST: u64 = (MIDDLE << FANOUT_BITS) + 1;
-        let is_middle = number % HIGHEST % MIDDLE == MIDDLE - 1;
-        is_middle && number / HIGHEST >= self.tiers[TIERS - 1]
-    }
-}
-
-/// The number of a chapter: how many there are before it.
-pub(crate) fn number(name: Name) -> u64 {
-    // It follows the last chapter of tier 0 that it covers, and of each tier between all that this completed.
-    let rows = (name.ordinal + u64::from(name.tier > 0)) << (FANOUT_BITS * name.tier as u32);
-    let before = |tier: usize| {
-        if tier < name.tier {
-            rows >> (FANOUT_BITS * tier as u32)
-        } else if tier == name.tier {
-            name.ordinal
-        } else {
-            // Higher tiers follow lower ones.
-            let last = if name.tier > 0 { rows - 1 } else { rows };
-            last >> (FANOUT_BITS * tier as u32)
-        }
-    };
-    (0..TIERS).map(before).sum()
-}
+use crate::hash_index;
+use crate::limits::{FANOUT_BITS, PART, PARTS};
 
 /// What of an index is fetched.
 #[derive(Clone, Copy)]
@@ -113,7 +25,7 @@ pub(crate) enum Fetch {
 
 /// All chapters that were attached.
 pub(crate) struct ChapterSet {
-    tiers: [Vec<Chapter>; TIERS],
+    tiers: [Vec<Chapter>; PART + 1],
     shape: Shape,
     row_bits: Option<u32>,
     /// The last footer's checksum.
@@ -125,8 +37,8 @@ pub(crate) struct ChapterSet {
 impl ChapterSet {
     pub(crate) const fn new(row_bits: Option<u32>) -> Self {
         Self {
-            tiers: [const { Vec::new() }; TIERS],
-            shape: Shape { tiers: [0; TIERS] },
+            tiers: [const { Vec::new() }; PART + 1],
+            shape: Shape::empty(None),
             row_bits,
             chain: 0,
             id_max: 0,
@@ -139,6 +51,11 @@ impl ChapterSet {
 
     pub(crate) const fn shape(&self) -> &Shape {
         &self.shape
+    }
+
+    /// See [`Shape::whole`].
+    pub(crate) const fn split_after(&mut self, whole: Option<u64>) {
+        self.shape.whole = whole;
     }
 
     /// The last footer's checksum, which covers all chapters.
@@ -176,7 +93,10 @@ impl ChapterSet {
     /// If it is another one.
     pub(crate) fn replace(&mut self, chapter: Chapter) -> Result<(), RestoreError> {
         let name = chapter.name();
-        let place = self.tiers[name.tier].get_mut(name.ordinal as usize);
+        let place = name
+            .ordinal
+            .checked_sub(self.shape.first_ordinal(name.tier));
+        let place = place.and_then(|place| self.tiers[name.tier].get_mut(place as usize));
         let place = place.filter(|one| one.footer() == chapter.footer());
         *place.ok_or(RestoreError::Malformed(0))? = chapter;
         Ok(())
@@ -184,7 +104,7 @@ impl ChapterSet {
 
     /// A chapter of a tier.
     pub(crate) fn chapter(&self, name: Name) -> &Chapter {
-        &self.tiers[name.tier][name.ordinal as usize]
+        &self.tiers[name.tier][(name.ordinal - self.shape.first_ordinal(name.tier)) as usize]
     }
 
     /// The chapter of tier 0 that has a row, and the row's place in it.
@@ -239,12 +159,30 @@ impl ChapterSet {
         low
     }
 
-    /// The chapters to search, in order of their rows.
-    pub(crate) fn asked(&self) -> impl DoubleEndedIterator<Item = &Chapter> {
-        (0..TIERS).rev().flat_map(|tier| {
-            let covered = self.tiers.get(tier + 1).map_or(0, Vec::len) << FANOUT_BITS;
-            &self.tiers[tier][covered..]
+    /// Which part of an index has a key.
+    fn part_of(&self, key: Key) -> usize {
+        let place_bits = place_bits(self.row_bits.unwrap_or(0), PART);
+        let shape = hash_index::Shape { place_bits };
+        shape.part_of(shape.slice_of(key.hash()))
+    }
+
+    /// The chapter of the same index that has a key.
+    pub(crate) fn having<'a>(&'a self, chapter: &'a Chapter, key: Key) -> &'a Chapter {
+        let name = chapter.name();
+        name.part().map_or(chapter, |part| {
+            let ordinal = name.ordinal - part as u64 + self.part_of(key) as u64;
+            self.chapter(Name { ordinal, ..name })
         })
+    }
+
+    /// The chapters to search for a key, in order of their rows. Without a key, an index in parts counts once it is complete.
+    fn asked(&self, key: Option<Key>) -> impl DoubleEndedIterator<Item = &Chapter> {
+        let [lowest, middle, whole, parts] = &self.tiers;
+        let part = key.map_or(PARTS - 1, |key| self.part_of(key));
+        let parts = parts.get(part..).unwrap_or(&[]).iter().step_by(PARTS);
+        let lowest = &lowest[middle.len() << FANOUT_BITS..];
+        let middle = &middle[(whole.len() + parts.len()) << FANOUT_BITS..];
+        whole.iter().chain(parts).chain(middle).chain(lowest)
     }
 
     /// The row of an id, if a chapter has it among the rows before `end`, and perhaps some after.
@@ -259,7 +197,7 @@ impl ChapterSet {
 
     /// The chapters to search for an id, newest first.
     fn may_have(&self, id: u128, end: usize) -> impl Iterator<Item = &Chapter> {
-        self.asked()
+        self.asked(Some(Key::new(Field::Id, id)))
             .rev()
             .filter(move |chapter| chapter.rows().start < end && chapter.spans(id))
     }
@@ -289,6 +227,7 @@ impl ChapterSet {
     pub(crate) fn each_within(
         &self,
         range: Range<usize>,
+        key: Option<Key>,
         reversed: bool,
         mut visit: impl FnMut(&Chapter, Range<usize>) -> ControlFlow<()>,
     ) -> ControlFlow<()> {
@@ -301,9 +240,9 @@ impl ChapterSet {
             visit(chapter, start - all.start..end - all.start)
         };
         if reversed {
-            self.asked().rev().try_for_each(of_chapter)
+            self.asked(key).rev().try_for_each(of_chapter)
         } else {
-            self.asked().try_for_each(of_chapter)
+            self.asked(key).try_for_each(of_chapter)
         }
     }
 
@@ -316,7 +255,7 @@ impl ChapterSet {
         reversed: bool,
         mut visit: impl FnMut(usize) -> ControlFlow<()>,
     ) -> ControlFlow<()> {
-        self.each_within(range, reversed, |chapter, places| {
+        self.each_within(range, Some(key), reversed, |chapter, places| {
             let (first, index) = (chapter.rows().start, chapter.fields());
             let places = places.start as u32..places.end as u32;
             let rows = index.find(key, places).iter();
@@ -331,47 +270,5 @@ impl ChapterSet {
             .iter()
             .map(|tier| tier.capacity() * size_of::<Chapter>())
             .sum()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{Name, Shape, number};
-
-    #[test]
-    fn chapters_of_the_middle_tier_are_read_until_they_are_indexed_together() {
-        let mut shape = Shape::default();
-        let later = |shape: &Shape| {
-            (0..4_000)
-                .filter(|n| shape.joins_later(*n))
-                .collect::<Vec<u64>>()
-        };
-        let middle = |ordinals: core::ops::Range<u64>| {
-            let names = ordinals.map(|ordinal| Name { tier: 1, ordinal });
-            names.map(number).collect::<Vec<u64>>()
-        };
-        assert_eq!(later(&shape)[..70], middle(0..70));
-        while shape.tiers[2] == 0 {
-            assert_eq!(later(&shape)[..70], middle(0..70));
-            shape.add(shape.next());
-        }
-        assert_eq!(later(&shape)[..70], middle(32..102));
-    }
-
-    #[test]
-    fn numbers_count_chapters_in_the_order_of_their_making() {
-        let mut shape = Shape::default();
-        for expected in 0..40_000 {
-            let name = shape.next();
-            assert_eq!(number(name), expected, "{name:?}");
-            shape.add(name);
-        }
-        assert_eq!(shape.count(), 40_000);
-        assert_eq!(Shape::first(40_000, usize::MAX >> 8, Some(4)), Some(shape));
-        assert_eq!(Shape::first(3, 40, Some(4)), None);
-        let rows = shape.rows(Some(4));
-        let finished = Shape::finished(rows, Some(4));
-        assert!(finished == shape || finished.count() > shape.count());
-        assert_eq!(Shape::finished(rows, None).count(), 0);
     }
 }

@@ -13,8 +13,8 @@ use xxhash_rust::xxh3::Xxh3;
 use zerocopy::{FromBytes, FromZeros, IntoBytes, little_endian::U128};
 
 use crate::chapter::{
-    CHAPTER_VERSION, CHAPTER_VERSION_PLAIN, Chapter, FOOTER_BYTES, Footer, MAGIC, Name, Section,
-    place_bits,
+    CHAPTER_VERSION, CHAPTER_VERSION_PART, CHAPTER_VERSION_PLAIN, Chapter, FOOTER_BYTES, Footer,
+    MAGIC, Name, Section, place_bits,
 };
 use crate::collisions::{Collisions, Homes};
 use crate::common_values;
@@ -126,6 +126,8 @@ impl ChapterWriter {
         };
         let version = if from.is_packed {
             CHAPTER_VERSION
+        } else if name.part().is_some() {
+            CHAPTER_VERSION_PART
         } else {
             CHAPTER_VERSION_PLAIN
         };
@@ -142,7 +144,7 @@ impl ChapterWriter {
         // Above tier 0 the sections of rows and balances are empty. Rows that tier 1 is about are new enough to be in memory.
         let stage = match name.tier {
             0 => ChapterStage::Keys(0),
-            2.. if !Homes::new(&from.homes, row_bits, shape).rise() => ChapterStage::Collisions(0),
+            2 if !Homes::new(&from.homes, row_bits, shape).rise() => ChapterStage::Collisions(0),
             _ => ChapterStage::Slice(Index::Ids, 0),
         };
         Self {
@@ -190,12 +192,9 @@ impl ChapterWriter {
         }
     }
 
-    /// A row that the chapter is about.
+    /// A row of tier 0.
     fn row(&self, place: usize) -> EventRow {
-        let row_bits = self.from.row_bits;
-        let gathered = if self.from.name.tier > 0 {
-            return Homes::new(&self.from.homes, row_bits, self.shape).row(place);
-        } else if self.from.is_packed {
+        let gathered = if self.from.is_packed {
             self.packed().row(place)
         } else {
             let start = place * size_of::<EventRow>();
@@ -283,6 +282,19 @@ impl ChapterWriter {
             room.slices.clear();
         }
         room.slices.push(start);
+        let part = self.from.name.part();
+        if part.is_none_or(|part| part == self.shape.part_of(slice)) {
+            self.write_entries(index, slice);
+        }
+        if slice + 1 < self.shape.slices() {
+            ChapterStage::Slice(index, slice + 1)
+        } else {
+            ChapterStage::Directory(index)
+        }
+    }
+
+    fn write_entries(&mut self, index: Index, slice: usize) {
+        let room = &mut self.from.buffers.writing;
         let mut entries = core::mem::take(&mut room.slice);
         let shape = self.shape;
         if self.from.name.tier == 0 {
@@ -299,7 +311,7 @@ impl ChapterWriter {
             entries.join(shape, slice, lower);
         }
         entries.sort(shape);
-        if index == Index::Ids {
+        if index == Index::Ids && self.from.name.part().is_none() {
             let homes = Homes::new(&self.from.homes, self.from.row_bits, shape);
             let mut collisions = core::mem::take(&mut self.collisions);
             entries.each_collision(shape, |same| match self.from.name.tier {
@@ -313,11 +325,6 @@ impl ChapterWriter {
         let room = &mut self.from.buffers.writing;
         entries.write(&mut room.out);
         room.slice = entries;
-        if slice + 1 < self.shape.slices() {
-            ChapterStage::Slice(index, slice + 1)
-        } else {
-            ChapterStage::Directory(index)
-        }
     }
 
     /// Takes the next step towards the ids that are compared later: looks for them slice by slice, then reads them chapter by chapter.
@@ -362,9 +369,11 @@ impl ChapterWriter {
             footer.id_min = footer.id_min.get().min(lower.id_min.get()).into();
             footer.id_max = footer.id_max.get().max(lower.id_max.get()).into();
         }
-        let rows = 1 << self.shape.place_bits;
-        self.footer.timestamp_first = self.row(0).fields().timestamp;
-        self.footer.timestamp_last = self.row(rows - 1).fields().timestamp;
+        let time = |place| self.row(place).fields().timestamp;
+        (self.footer.timestamp_first, self.footer.timestamp_last) = match &self.from.lower[..] {
+            [first, .., last] => (first.footer().timestamp_first, last.footer().timestamp_last),
+            _ => (time(0), time((1 << self.from.row_bits) - 1)),
+        };
         self.footer.previous = self.from.previous.checksum().into();
         self.footer.content = self.hasher.digest128().into();
         self.footer.checksum = self.footer.sum().into();

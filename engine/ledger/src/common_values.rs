@@ -89,6 +89,7 @@ impl Wanted {
     /// told to stop.
     pub(crate) fn visit(
         &self,
+        set: &ChapterSet,
         chapter: &Chapter,
         places: Range<usize>,
         reversed: bool,
@@ -99,7 +100,7 @@ impl Wanted {
         let windows = places.start / window_rows..places.end.div_ceil(window_rows);
         each(windows, reversed, |window| {
             let start = window * window_rows;
-            let blocks = self.blocks(chapter, start, rows);
+            let blocks = self.blocks(set, chapter, start, rows);
             each(0..WINDOW, reversed, |block| {
                 let first = (start + block * rows).max(places.start);
                 let end = (start + (block + 1) * rows).min(places.end);
@@ -112,16 +113,16 @@ impl Wanted {
     }
 
     /// The blocks of a window that have a key of each condition.
-    fn blocks(&self, chapter: &Chapter, start: usize, rows: usize) -> Blocks {
+    fn blocks(&self, set: &ChapterSet, chapter: &Chapter, start: usize, rows: usize) -> Blocks {
         let mut all = [u64::MAX; WINDOW / 64];
         if !chapter.has_common_values() {
             return all;
         }
-        let index = chapter.fields();
         let places = start as u32..(start + rows * WINDOW) as u32;
         for keys in &self.0 {
             let mut having = [0; WINDOW / 64];
             for key in keys {
+                let index = set.having(chapter, *key).fields();
                 for entry in index.find(*key, places.clone()) {
                     // Damaged bytes may name any place.
                     let place = (index.place(entry.get()) as usize).checked_sub(start);
@@ -149,9 +150,9 @@ impl ChapterSet {
         mut take: impl FnMut(&EventRow) -> ControlFlow<()>,
     ) -> ControlFlow<()> {
         let mut rows = Vec::new();
-        self.each_within(range, reversed, |chapter, places| {
+        self.each_within(range, None, reversed, |chapter, places| {
             let first = chapter.rows().start;
-            wanted.visit(chapter, places, reversed, |places| {
+            wanted.visit(self, chapter, places, reversed, |places| {
                 rows.clear();
                 let block = first + places.start..first + places.end;
                 self.read(block, |event| rows.push(*event));

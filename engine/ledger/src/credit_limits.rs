@@ -26,12 +26,12 @@ const LIMITED: AccountFlags =
 #[repr(C)]
 pub(crate) struct LimitState {
     amount: u128,
+    /// Row of the newest change.
+    change: u64,
     /// Row of the account.
     account: u32,
-    /// Row of the newest change.
-    change: u32,
     /// Fills the row.
-    reserved: u64,
+    reserved: u32,
 }
 
 /// Bytes of an element in a snapshot.
@@ -120,10 +120,10 @@ impl Books {
         let limit = LimitState {
             amount: u128::from_le_bytes(*amount),
             account: u32::from_le_bytes(*account),
-            change: u32::from_le_bytes(*change),
+            change: u64::from_le_bytes(*change),
             reserved: 0,
         };
-        if limit.account as usize >= self.accounts.len() || u64::from(limit.change) >= rows {
+        if limit.account as usize >= self.accounts.len() || limit.change >= rows {
             return Err(malformed);
         }
         let account = self.accounts.row_mut(AccountRow(limit.account));

@@ -5,7 +5,7 @@
 //! | row | fields |
 //! |---|---|
 //! | transfer | the transfer as stored |
-//! | expiry | the moment, both accounts, amount, ledger and code of the reservation, `pending_id` names it, `timeout` is its row |
+//! | expiry | the moment, both accounts, amount, ledger and code of the reservation, `pending_id` names it, `timeout` and `user_data_32` are the halves of its row |
 //! | spent id | the id, and the timestamp of the row before; of a transaction what is known of it ([`Record`]) |
 //! | change of a credit limit | as a spent id; the account on the debit side, the limit as amount, its moment as `user_data_64`, `pending_id` is 1 + the row of the change before |
 
@@ -110,7 +110,7 @@ impl EventRow {
     /// The change of the same account's limit before this one.
     pub(crate) fn limit_before(&self) -> Option<TransferRow> {
         let before = self.0.pending_id.get().checked_sub(1)?;
-        u32::try_from(before).ok().map(TransferRow)
+        u64::try_from(before).ok().map(TransferRow)
     }
 
     /// The record of a transaction, if the row is one.
@@ -131,7 +131,8 @@ impl EventRow {
             credit_account_id: pending.credit_account_id,
             amount: pending.amount,
             pending_id: pending.id,
-            timeout: row.0.into(),
+            timeout: row.halves().0.into(),
+            user_data_32: row.halves().1.into(),
             ledger: pending.ledger,
             code: pending.code,
             flags: TransferFlags::EXPIRY.0.into(),
@@ -192,6 +193,6 @@ impl EventRow {
 
     /// The row of the reservation that an expiry ended.
     pub(crate) fn ended(&self) -> TransferRow {
-        TransferRow(self.0.timeout.get())
+        TransferRow::of_halves(self.0.timeout.get(), self.0.user_data_32.get())
     }
 }

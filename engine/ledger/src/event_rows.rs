@@ -80,6 +80,11 @@ impl EventRows {
         self.packed_from = row;
     }
 
+    /// See [`crate::chapter_order::Shape::whole`].
+    pub(crate) const fn split_after(&mut self, whole: u64) {
+        self.chapter_set.split_after(Some(whole));
+    }
+
     /// Are the rows packed in a chapter that begins at this one?
     pub(crate) fn is_packed(&self, row: usize) -> bool {
         self.packed_from.is_some_and(|first| row >= first)

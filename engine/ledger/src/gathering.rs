@@ -107,7 +107,7 @@ pub(crate) struct Gathered {
     pub(crate) is_packed: bool,
     pub(crate) previous: Previous,
     pub(crate) buffers: Buffers,
-    /// Above tier 0: the chapters that it indexes, and those that have the rows.
+    /// Above tier 0: the chapters that it indexes, and those that have the rows; a part reads no rows.
     pub(crate) lower: Vec<Chapter>,
     pub(crate) homes: Vec<Chapter>,
 }
@@ -132,8 +132,10 @@ impl Gathered {
     /// Takes the next rows, from place `first` on; the place after them, or nothing if that was all.
     pub(crate) fn take(&mut self, rows: &EventRows, first: usize) -> Option<usize> {
         if self.name.tier > 0 {
-            self.lower = self.covered(rows, self.name.tier - 1);
-            self.homes = self.covered(rows, 0);
+            self.lower = self.covered(rows, self.name.whole().tier - 1);
+            if self.name.part().is_none() {
+                self.homes = self.covered(rows, 0);
+            }
             return None;
         }
         let count = 1 << self.row_bits;
@@ -185,8 +187,9 @@ impl Gathered {
 
     /// The chapters of a lower tier that this one is about.
     fn covered(&self, rows: &EventRows, tier: usize) -> Vec<Chapter> {
-        let bits = FANOUT_BITS * (self.name.tier - tier) as u32;
-        let ordinals = self.name.ordinal << bits..(self.name.ordinal + 1) << bits;
+        let name = self.name.whole();
+        let bits = FANOUT_BITS * (name.tier - tier) as u32;
+        let ordinals = name.ordinal << bits..(name.ordinal + 1) << bits;
         ordinals
             .map(|ordinal| rows.chapter_set().chapter(Name { tier, ordinal }).clone())
             .collect()

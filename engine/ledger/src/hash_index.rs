@@ -19,6 +19,7 @@ use zerocopy::FromBytes;
 use zerocopy::little_endian::{U32, U64};
 
 use crate::find_blocks::Key;
+use crate::limits::PARTS;
 use crate::prefetch::prefetch;
 
 pub(crate) const HASH_BITS: u32 = 30;
@@ -63,6 +64,11 @@ impl Shape {
     #[inline]
     pub(crate) const fn slice_of(self, hash: u32) -> usize {
         self.group(hash) / self.slice_groups()
+    }
+
+    /// The part that has a slice, where the index is in parts.
+    pub(crate) const fn part_of(self, slice: usize) -> usize {
+        slice / self.slices().div_ceil(PARTS)
     }
 
     /// The place that an entry tells, whatever stands above it.

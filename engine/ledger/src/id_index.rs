@@ -177,6 +177,11 @@ impl IdIndex {
         }
     }
 
+    /// It is meant for more rows. An index that is in use keeps its parts, which grow larger.
+    pub(crate) const fn expect(&mut self, rows_max: usize) {
+        self.rows_max = rows_max;
+    }
+
     #[cold]
     fn divide(&mut self) {
         let count = (self.rows_max / PART_ROWS)

@@ -26,7 +26,7 @@ const SAMPLED: usize = 16;
 /// After this many strays in a row a run no longer than this is dissolved.
 const PATIENCE: usize = 4_096;
 
-/// Rows of a chunk: 64 KiB.
+/// Rows of a chunk: 128 KiB.
 const CHUNK: usize = 1 << 14;
 
 /// Samples of a chunk: as many as a chunk of rows has.
@@ -37,7 +37,7 @@ const STEPS: usize = 4;
 
 /// A list of rows with rising ids.
 struct Run {
-    rows: Rows<u32, CHUNK>,
+    rows: Rows<u64, CHUNK>,
     samples: Rows<u128, SAMPLES>,
     first: u128,
     last: u128,
@@ -57,7 +57,7 @@ impl Run {
     }
 
     #[inline]
-    fn push(&mut self, id: u128, row: u32) {
+    fn push(&mut self, id: u128, row: u64) {
         if self.rows.len() == 0 {
             self.first = id;
         }
@@ -70,7 +70,7 @@ impl Run {
 
     /// The row of an id, if this run has it.
     #[inline]
-    fn find(&self, id: u128, id_of: impl Fn(u32) -> u128) -> Option<u32> {
+    fn find(&self, id: u128, id_of: impl Fn(u64) -> u128) -> Option<u64> {
         if self.rows.last().is_none() || id < self.first || id > self.last {
             return None;
         }
@@ -80,7 +80,7 @@ impl Run {
 
     /// Looks in the gap where the last search ended and the next few; none if the id is in none of them.
     #[inline]
-    fn find_near(&self, id: u128, id_of: impl Fn(u32) -> u128) -> Option<Option<u32>> {
+    fn find_near(&self, id: u128, id_of: impl Fn(u64) -> u128) -> Option<Option<u64>> {
         let mut gap = self.gap.get();
         if id < gap.after || gap.before == 0 {
             return None;
@@ -103,7 +103,7 @@ impl Run {
         None
     }
 
-    fn find_anywhere(&self, id: u128, id_of: impl Fn(u32) -> u128) -> Option<u32> {
+    fn find_anywhere(&self, id: u128, id_of: impl Fn(u64) -> u128) -> Option<u64> {
         // Most searches are for what is recent: widen a window from the end, then halve it.
         let (start, end) = (self.samples.start(), self.samples.len());
         let mut width = 1;
@@ -141,7 +141,7 @@ impl Run {
     }
 
     /// Releases entries for rows before this one, as far as they fill whole chunks.
-    fn release_before(&mut self, row: u32) {
+    fn release_before(&mut self, row: u64) {
         self.gap.set(Gap::NONE);
         let (mut low, mut high) = (self.rows.start(), self.rows.len());
         while low < high {
@@ -161,7 +161,7 @@ impl Run {
         }
     }
 
-    fn pop(&mut self, id_of: impl Fn(u32) -> u128) {
+    fn pop(&mut self, id_of: impl Fn(u64) -> u128) {
         self.gap.set(Gap::NONE);
         self.rows.pop();
         if self.rows.len().is_multiple_of(SAMPLED) {
@@ -206,13 +206,13 @@ impl IdRuns {
 
     /// The row of an id, if a run has it.
     #[inline]
-    pub(crate) fn find(&self, id: u128, id_of: impl Fn(u32) -> u128) -> Option<u32> {
+    pub(crate) fn find(&self, id: u128, id_of: impl Fn(u64) -> u128) -> Option<u64> {
         self.runs.iter().find_map(|run| run.find(id, &id_of))
     }
 
     /// Names the rows with which searches for ids like this one will compare, after this many more of them.
     #[inline]
-    pub(crate) fn coming(&self, id: u128, searches: usize, mut hint: impl FnMut(u32)) {
+    pub(crate) fn coming(&self, id: u128, searches: usize, mut hint: impl FnMut(u64)) {
         for run in &self.runs {
             let place = run.gap.get().place + 1 + searches;
             let is_asked = id >= run.first && id <= run.last;
@@ -224,7 +224,7 @@ impl IdRuns {
 
     /// Records a new id, or returns that it is a stray.
     #[inline]
-    pub(crate) fn record(&mut self, id: u128, row: u32) -> Recorded {
+    pub(crate) fn record(&mut self, id: u128, row: u64) -> Recorded {
         self.highest = self.highest.max(id);
         let mut nearest: Option<usize> = None;
         for (place, run) in self.runs.iter().enumerate() {
@@ -247,7 +247,7 @@ impl IdRuns {
     }
 
     /// The rows of a run to dissolve, if there were many strays and a run is short. The caller makes strays of them.
-    pub(crate) fn dissolve(&mut self) -> Option<impl Iterator<Item = u32> + use<>> {
+    pub(crate) fn dissolve(&mut self) -> Option<impl Iterator<Item = u64> + use<>> {
         if self.strays < PATIENCE {
             return None;
         }
@@ -264,7 +264,7 @@ impl IdRuns {
     }
 
     /// Takes back the id that was recorded last; false if it is a stray.
-    pub(crate) fn take_back(&mut self, row: u32, id_of: impl Fn(u32) -> u128) -> bool {
+    pub(crate) fn take_back(&mut self, row: u64, id_of: impl Fn(u64) -> u128) -> bool {
         let run = self
             .runs
             .iter_mut()
@@ -283,7 +283,7 @@ impl IdRuns {
     }
 
     /// Releases entries for rows before this one. Some may remain.
-    pub(crate) fn release_before(&mut self, row: u32) {
+    pub(crate) fn release_before(&mut self, row: u64) {
         for run in &mut self.runs {
             run.release_before(row);
         }
@@ -306,10 +306,10 @@ mod tests {
     /// Records ids, strays in a map beside; then finds each, and none of its neighbours.
     fn check(ids: &[u128]) -> usize {
         let mut runs = IdRuns::new();
-        let mut strays: BTreeMap<u128, u32> = BTreeMap::new();
-        let id_of = |row: u32| ids[row as usize];
+        let mut strays: BTreeMap<u128, u64> = BTreeMap::new();
+        let id_of = |row: u64| ids[row as usize];
         for (row, id) in ids.iter().enumerate() {
-            let row = u32::try_from(row).unwrap();
+            let row = u64::try_from(row).unwrap();
             assert_eq!(
                 runs.find(*id, id_of).or(strays.get(id).copied()),
                 None,
@@ -322,7 +322,7 @@ mod tests {
                 }
             }
         }
-        let known: BTreeMap<u128, u32> = ids.iter().copied().zip(0..).collect();
+        let known: BTreeMap<u128, u64> = ids.iter().copied().zip(0..).collect();
         for id in ids {
             for id in [id - 1, *id, id + 1] {
                 let found = runs.find(id, id_of).or(strays.get(&id).copied());
@@ -330,7 +330,7 @@ mod tests {
                 assert!(found.is_none() || !runs.surely_new(id));
             }
         }
-        for row in (0..u32::try_from(ids.len()).unwrap()).rev() {
+        for row in (0..u64::try_from(ids.len()).unwrap()).rev() {
             let stray = strays.remove(&ids[row as usize]).is_some();
             assert_eq!(runs.take_back(row, id_of), !stray, "row {row}");
         }
@@ -344,8 +344,8 @@ mod tests {
             .count()
     }
 
-    fn random(count: u32) -> Vec<u128> {
-        let hash = |n: u32| crate::id_index::id_hash(u128::from(n));
+    fn random(count: u64) -> Vec<u128> {
+        let hash = |n: u64| crate::id_index::id_hash(u128::from(n));
         (0..count).map(|n| u128::from(hash(n)) << 3 | 4).collect()
     }
 
@@ -386,10 +386,10 @@ mod tests {
     #[test]
     fn what_was_given_up_is_gone_and_the_rest_is_found() {
         let mut runs = IdRuns::new();
-        for row in 0..100_000_u32 {
+        for row in 0..100_000_u64 {
             assert_eq!(runs.record(u128::from(row) * 2 + 1, row), Recorded::InRun);
         }
-        let id_of = |row: u32| u128::from(row) * 2 + 1;
+        let id_of = |row: u64| u128::from(row) * 2 + 1;
         runs.release_before(70_000);
         for row in 70_000..100_000 {
             assert_eq!(runs.find(id_of(row), id_of), Some(row));
@@ -397,7 +397,7 @@ mod tests {
         }
         assert_eq!(runs.find(id_of(100), id_of), None);
         assert!(runs.bytes() < 300_000, "{} bytes", runs.bytes());
-        runs.release_before(u32::MAX);
+        runs.release_before(u64::MAX);
         assert_eq!(runs.record(id_of(100_000), 100_000), Recorded::InRun);
         assert_eq!(runs.find(id_of(100_000), id_of), Some(100_000));
         assert_eq!(runs.highest(), id_of(100_000));

@@ -21,9 +21,9 @@ use crate::account::Account;
 use crate::audit::{Audit, Totals};
 use crate::batch;
 use crate::books::Books;
+use crate::capacity::Capacity;
 use crate::changes;
 use crate::chapter::{Chapter, Footer, Name};
-use crate::chapter_set::Shape;
 use crate::chapter_writer::ChapterWriter;
 use crate::create_accounts::AccountCreation;
 use crate::create_transfers::TransferCreation;
@@ -33,8 +33,8 @@ use crate::gathering::{Gathered, Pool, Previous};
 use crate::id_index::IdHasher;
 use crate::instruction::{InstructionError, Read, Request, Write, operation};
 use crate::limits::{
-    AHEAD_MAX, COMMAND_TIME_MAX, CREDIT_LIMITS_LEVEL, Limits, LimitsError, PACKING_LEVEL,
-    TRANSACTIONS_LEVEL,
+    AHEAD_MAX, COMMAND_TIME_MAX, CREDIT_LIMITS_LEVEL, LONG_BOOKS_LEVEL, Limits, LimitsError,
+    PACKING_LEVEL, TRANSACTIONS_LEVEL,
 };
 use crate::mutants::{Mutant, is_planted};
 pub use crate::pages::{CHUNK_BYTES, ChunkSource};
@@ -242,6 +242,10 @@ impl Ledger {
                 let at = transacting.at;
                 self.timestamp = self.timestamp.max(at - 1);
             }
+            Write::RaiseLimits(asked) => {
+                asked.iter().for_each(|most| self.books.raise_limits(most));
+                self.read(&Read::GetLimits(()), reply);
+            }
             Write::CloseTime(seen) => {
                 // Beyond everything that the caller has seen; the reply says how far.
                 self.timestamp = self.begin(after(seen.get(), time));
@@ -288,6 +292,7 @@ impl Ledger {
                 reply.extend_from_slice(transactions::open(books, filter).as_bytes());
             }
             Read::GetCreditLimits(filter) => books.limits_of(filter, reply),
+            Read::GetLimits(()) => reply.extend_from_slice(books.capacity().as_bytes()),
             Read::Audit(()) => reply.extend_from_slice(self.audit().as_bytes()),
         }
     }
@@ -299,10 +304,9 @@ impl Ledger {
         for _ in &self.making {
             shape.add(shape.next());
         }
-        let finished = Shape::finished(rows.len(), rows.chapter_set().row_bits());
+        let finished = shape.finished(rows.len(), rows.chapter_set().row_bits());
         let name = shape.next();
-        // Indexes over chapters are made of those.
-        let can_be_read = name.tier == 0 || self.making.is_empty();
+        let can_be_read = rows.chapter_set().shape().has_all_below(name);
         (finished.count() > shape.count() && can_be_read).then_some(name)
     }
 
@@ -372,6 +376,7 @@ fn demands(request: &Write<'_>) -> (u8, bool) {
         Write::CreateTransfers(_) => (0, true),
         Write::Reserve(_) | Write::Resolve(_) | Write::CloseTime(_) => (TRANSACTIONS_LEVEL, true),
         Write::SetCreditLimits(_) => (CREDIT_LIMITS_LEVEL, true),
+        Write::RaiseLimits(_) => (LONG_BOOKS_LEVEL, false),
     }
 }
 
@@ -406,28 +411,23 @@ impl StateMachine for Ledger {
         Ok(Admission::Write)
     }
 
+    fn has_room(&self, operation: u8, events: &[u8]) -> bool {
+        // An older program would carry the request out.
+        self.level() < LONG_BOOKS_LEVEL || self.books.has_room_for(operation, events)
+    }
+
     fn fullest_table(&self) -> Option<TableFill> {
-        let table = |name, rows: u64, rows_max: usize| TableFill {
-            name,
-            rows,
-            rows_max: rows_max as u64,
-        };
-        let counts = self.books.transfers.counts();
-        let pendings = self.books.pendings.open_count() as u64;
-        let limits = &self.limits;
+        let Capacity { used, most } = self.books.capacity();
         let tables = [
-            table(
-                "accounts",
-                self.books.accounts.len() as u64,
-                limits.accounts_max,
-            ),
-            table(
-                "transfers",
-                counts.transfers + counts.spent,
-                self.books.transfers.rows_max(),
-            ),
-            table("pending transfers", pendings, limits.pendings_max),
+            ("accounts", used.accounts, most.accounts),
+            ("transfers", used.transfers, most.transfers),
+            ("pending transfers", used.pendings, most.pendings),
         ];
+        let tables = tables.map(|(name, used, most)| TableFill {
+            name,
+            rows: used.get(),
+            rows_max: most.get(),
+        });
         tables.into_iter().max_by_key(TableFill::percent)
     }
 
@@ -440,14 +440,25 @@ impl StateMachine for Ledger {
     }
 
     fn level(&self) -> u8 {
-        let packed_from = self.books.transfers.rows().packed_from();
-        packed_from.map_or(0, |_| PACKING_LEVEL)
+        let rows = self.books.transfers.rows();
+        match rows.chapter_set().shape().whole {
+            Some(_) => LONG_BOOKS_LEVEL,
+            None => rows.packed_from().map_or(0, |_| PACKING_LEVEL),
+        }
     }
 
     fn raise(&mut self, level: u8) {
         let transfers = &mut self.books.transfers;
         if level >= PACKING_LEVEL && transfers.rows().packed_from().is_none() {
             transfers.pack_from(Some(transfers.len()));
+        }
+        let chapter_set = transfers.rows().chapter_set();
+        if level >= LONG_BOOKS_LEVEL && chapter_set.shape().whole.is_none() {
+            // By the rows, since replicas differ in how far their chapters are.
+            let finished = chapter_set
+                .shape()
+                .finished(transfers.len(), chapter_set.row_bits());
+            transfers.lengthen(finished.highest());
         }
     }
 
@@ -550,7 +561,10 @@ impl StateMachine for Ledger {
             &self.books.transfers,
             self.books.transfers.rows().chapter_set(),
         );
-        let finished = Shape::finished(rows.len(), chapter_set.row_bits()).count();
+        let finished = chapter_set
+            .shape()
+            .finished(rows.len(), chapter_set.row_bits())
+            .count();
         let attached = chapter_set.shape().count();
         (self.restore.is_none() && finished > attached).then_some(attached)
     }
@@ -635,7 +649,14 @@ impl StateMachine for Ledger {
         let bytes = Chapter::open(bytes)?;
         bytes.check_content()?;
         if self.restore.is_some()
-            || crate::chapter_set::number(bytes.name()) != chapter
+            || self
+                .books
+                .transfers
+                .rows()
+                .chapter_set()
+                .shape()
+                .number(bytes.name())
+                != chapter
             || chapter >= self.chapters()
         {
             return Err(RestoreError::Malformed(0));

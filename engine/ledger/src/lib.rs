@@ -17,9 +17,11 @@ mod balances;
 mod batch;
 mod books;
 mod buckets;
+pub mod capacity;
 pub mod change;
 mod changes;
 pub mod chapter;
+mod chapter_order;
 mod chapter_set;
 mod chapter_writer;
 mod collisions;
@@ -44,6 +46,8 @@ mod index_slice;
 pub mod instruction;
 pub mod ledger;
 pub mod limits;
+#[cfg(test)]
+mod long_books;
 #[cfg(feature = "mutants")]
 pub mod mutants;
 #[cfg(not(feature = "mutants"))]

@@ -23,6 +23,9 @@ const _: () = assert!(CHANGE_EVENTS_MAX * 384 <= 1_048_320 && CHANGES_MAX * 400 
 /// Accounts and moments in one request of `get_balances_at`: each is a search.
 pub const MOMENTS_MAX: usize = 256;
 
+/// Sets of limits in one request of `raise_limits`.
+pub const RAISES_MAX: usize = 1;
+
 /// Rows that one request of `get_account_sums` visits: some milliseconds.
 pub const SUMS_VISITS_MAX: usize = 65_536;
 
@@ -40,11 +43,18 @@ pub const TIMESTAMP_MAX: u64 = (1 << 63) - 1;
 /// than none: 35 years at a million events a second.
 pub const COMMAND_TIME_MAX: u64 = TIMESTAMP_MAX - (1 << 50);
 
-/// The most rows a table can name: row numbers are 31 bits wide.
+/// The largest limit that a ledger can begin with, and the most accounts or pending transfers that it can hold.
 pub const ROWS_MAX: usize = (1 << 31) - 2;
 
-/// `transfers_max` of a cluster that was formatted without a limit. From [`PACKING_LEVEL`] on it means as many as can be
-/// numbered, because transfers are on disk by then and not in memory.
+/// The most transfers of a group from [`LONG_BOOKS_LEVEL`] on, some 50 TB of chapters. A limit of [`ROWS_MAX`] means this many
+/// from then on.
+pub const TRANSFERS_MAX: usize = 1 << 40;
+
+/// The most rows of all kinds: each transfer may expire.
+pub(crate) const EVENT_ROWS_MAX: u64 = 2 * TRANSFERS_MAX as u64;
+
+/// `transfers_max` of a cluster that was formatted without a limit. From [`PACKING_LEVEL`] on it means [`ROWS_MAX`],
+/// because transfers are on disk by then and not in memory.
 pub const TRANSFERS_MAX_UNSAID: usize = 1 << 24;
 
 /// How many chapters of one tier are followed by one of the next, as a power of two.
@@ -52,6 +62,15 @@ pub(crate) const FANOUT_BITS: u32 = 5;
 
 /// Tiers of chapters: one of rows, two of indexes only.
 pub(crate) const TIERS: usize = 3;
+
+/// In place of a tier: a part of an index of the highest tier, with one share of its hashes.
+pub(crate) const PART: usize = TIERS;
+
+/// Parts of one index.
+pub(crate) const PARTS: usize = 1 << FANOUT_BITS;
+
+/// Chapters of rows from one part to the next.
+pub(crate) const PART_EVERY: u64 = 16;
 
 /// The level from which on chapters are packed (see `StateMachine::raise`).
 pub const PACKING_LEVEL: u8 = 1;
@@ -61,6 +80,9 @@ pub(crate) const TRANSACTIONS_LEVEL: u8 = 1;
 
 /// The level from which on accounts may have credit limits.
 pub(crate) const CREDIT_LIMITS_LEVEL: u8 = 1;
+
+/// The level from which on rows have 64 bits, limits can be raised, and the highest index is written in parts.
+pub const LONG_BOOKS_LEVEL: u8 = 2;
 
 /// How far the moments that a request about transactions has seen may take a command's time ahead, in nanoseconds.
 pub(crate) const AHEAD_MAX: u64 = 1_000_000_000;

@@ -39,6 +39,8 @@ macro_rules! operations {
                 /// New credit limits of accounts.
                 208 SET_CREDIT_LIMITS SetCreditLimits [CreditLimit; EVENTS_MAX] => (CreateResult)
                     {set_credit_limits, quorate_set_credit_limits};
+                /// Raises the limits of the group's tables.
+                211 RAISE_LIMITS RaiseLimits [TableRows; RAISES_MAX] => (Capacity) {};
             }
             reads {
                 /// Account changes within a period.
@@ -79,6 +81,8 @@ macro_rules! operations {
                 /// Transfers by their fields and their amount.
                 210 FIND_TRANSFERS FindTransfers (TransferFilter) => (Transfer)
                     {find_transfers, quorate_find_transfers};
+                /// What the group's tables hold, and their limits.
+                212 GET_LIMITS GetLimits () => (Capacity) {};
             }
         }
     };
@@ -90,10 +94,11 @@ pub mod records {
 
     pub use crate::account::{Account, AccountBalance};
     pub use crate::audit::Audit;
+    pub use crate::capacity::{Capacity, TableRows};
     pub use crate::change::{Change, ChangeEvent, ChangeEventsFilter, ChangesFilter};
     pub use crate::credit_limit::{CreditLimit, CreditLimitFilter};
     pub use crate::filter::{AccountFilter, QueryFilter, TransferFilter};
-    pub use crate::limits::{EVENTS_MAX, MOMENTS_MAX};
+    pub use crate::limits::{EVENTS_MAX, MOMENTS_MAX, RAISES_MAX};
     pub use crate::period::{AccountSums, BalanceAt, Moment, SumsFilter};
     pub use crate::status::CreateResult;
     pub use crate::transaction::{Answer, OpenTransaction};

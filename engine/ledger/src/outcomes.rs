@@ -1,11 +1,12 @@
-//! The outcomes of reservations: two bits for each row, for ever.
+//! The outcomes of reservations: two bits for each row, for ever, in pages that exist only where a reservation has ended.
 //!
 //! - A row without an outcome was never a reservation, or is open.
 //! - Bits change once, from none to an outcome; a broken chain changes them back.
 
-use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use crate::freezing::Freezing;
+use crate::limits::EVENTS_MAX;
 use crate::transfer_table::TransferRow;
 
 /// How a reservation ended.
@@ -22,29 +23,64 @@ pub(crate) enum Ended {
 /// Outcomes of a line.
 const PER_LINE: usize = 256;
 
-/// A cache line of outcomes, four a byte, the first in the lowest bits.
-#[derive(Clone, Copy, FromBytes, IntoBytes, Immutable, KnownLayout)]
-#[repr(C, align(64))]
-pub(crate) struct Line(pub(crate) [u8; 64]);
+/// Lines of a page.
+const PAGE: usize = 1 << 10;
+
+/// Outcomes, four a byte, the first in the lowest bits.
+pub(crate) type Line = [u8; 64];
+
+const EMPTY: Line = [0; 64];
+
+/// Pages by their numbers; each grows as far as it is written.
+#[derive(Clone, Default)]
+struct Lines {
+    pages: BTreeMap<usize, Arc<Vec<Line>>>,
+    /// Up to the last that was written.
+    len: usize,
+}
+
+impl Lines {
+    fn get(&self, line: usize) -> &Line {
+        let page = self.pages.get(&(line / PAGE));
+        page.and_then(|page| page.get(line % PAGE))
+            .unwrap_or(&EMPTY)
+    }
+
+    /// Copies the page if a snapshot has it.
+    fn get_mut(&mut self, line: usize) -> &mut Line {
+        self.len = self.len.max(line + 1);
+        let page = Arc::make_mut(self.pages.entry(line / PAGE).or_default());
+        if page.len() <= line % PAGE {
+            page.resize((line % PAGE + 1).next_power_of_two(), EMPTY);
+        }
+        &mut page[line % PAGE]
+    }
+
+    /// The first line from this one on that has an outcome, or else the last one.
+    fn next_used(&self, from: usize) -> usize {
+        let pages = self.pages.range(from / PAGE..);
+        let mut lines =
+            pages.flat_map(|(page, lines)| from.max(page * PAGE)..page * PAGE + lines.len());
+        lines
+            .find(|line| *self.get(*line) != EMPTY)
+            .unwrap_or(self.len - 1)
+    }
+}
 
 /// The outcomes of all rows up to the last that has one.
+#[derive(Default)]
 pub(crate) struct ReservationOutcomes {
-    lines: Freezing<Line>,
+    lines: Lines,
+    /// As they were when a snapshot began.
+    frozen: Lines,
+    /// The snapshot has the lines before this one.
+    taken: usize,
 }
 
 impl ReservationOutcomes {
-    pub(crate) const fn new() -> Self {
-        Self {
-            lines: Freezing::new(),
-        }
-    }
-
     pub(crate) fn get(&self, row: TransferRow) -> Option<Ended> {
         let (line, byte, shift) = place(row);
-        if line >= self.lines.len() {
-            return None;
-        }
-        match self.lines.get(line).0[byte] >> shift & 3 {
+        match self.lines.get(line)[byte] >> shift & 3 {
             1 => Some(Ended::Posted),
             2 => Some(Ended::Voided),
             3 => Some(Ended::Expired),
@@ -54,41 +90,61 @@ impl ReservationOutcomes {
 
     pub(crate) fn set(&mut self, row: TransferRow, outcome: Option<Ended>) {
         let (line, byte, shift) = place(row);
-        while self.lines.len() <= line {
-            self.lines.push(Line([0; 64]));
-        }
-        let byte = &mut self.lines.get_mut(line).0[byte];
+        let byte = &mut self.lines.get_mut(line)[byte];
         *byte = *byte & !(3 << shift) | outcome.map_or(0, |outcome| outcome as u8) << shift;
     }
 
     /// Lines so far.
-    pub(crate) fn len(&self) -> usize {
-        self.lines.len()
+    pub(crate) const fn len(&self) -> usize {
+        self.lines.len
     }
 
     /// Keeps the outcomes as they are for a snapshot.
     pub(crate) fn freeze(&mut self) {
-        self.lines.freeze();
+        (self.frozen, self.taken) = (self.lines.clone(), 0);
     }
 
     /// Ends the snapshot.
     pub(crate) fn thaw(&mut self) {
-        self.lines.thaw();
+        self.frozen = Lines::default();
     }
 
-    /// The next lines of a snapshot; false if there are no more.
-    pub(crate) fn take_frozen(&mut self, count: usize, mut take: impl FnMut(&[u8; 64])) -> bool {
-        self.lines.take_frozen(count, |line| take(&line.0))
+    /// Appends the next lines of a snapshot; false if there are no more. `numbered`: each behind its number, and no empty ones
+    /// but the last.
+    pub(crate) fn take_frozen(&mut self, count: usize, numbered: bool, out: &mut Vec<u8>) -> bool {
+        let first = self.taken;
+        for _ in 0..count {
+            if self.taken >= self.frozen.len {
+                break;
+            }
+            if numbered {
+                self.taken = self.frozen.next_used(self.taken);
+                out.extend_from_slice(&(self.taken as u64).to_le_bytes());
+            }
+            out.extend_from_slice(self.frozen.get(self.taken));
+            self.taken += 1;
+        }
+        self.taken > first
     }
 
-    /// The next line, from a snapshot.
-    pub(crate) fn restore(&mut self, line: [u8; 64]) {
-        self.lines.push(Line(line));
+    /// Takes over a line of a snapshot with so many rows; false if it is out of order or beyond them.
+    pub(crate) fn restore(&mut self, number: u64, line: &Line, rows: u64) -> bool {
+        // A broken chain may have written a line for rows that it took back.
+        let lines = (rows + EVENTS_MAX as u64).div_ceil(PER_LINE as u64);
+        let fits = (self.len() as u64..lines).contains(&number);
+        if fits {
+            self.lines.len = number as usize + 1;
+            if *line != EMPTY {
+                *self.lines.get_mut(number as usize) = *line;
+            }
+        }
+        fits
     }
 
     /// Bytes that the outcomes occupy.
     pub(crate) fn bytes(&self) -> usize {
-        self.lines.bytes()
+        let lines: usize = self.lines.pages.values().map(|page| page.capacity()).sum();
+        lines * size_of::<Line>()
     }
 }
 
@@ -106,7 +162,7 @@ mod tests {
 
     #[test]
     fn a_fate_touches_no_other() {
-        let mut outcomes = ReservationOutcomes::new();
+        let mut outcomes = ReservationOutcomes::default();
         for (row, outcome) in [
             (5, Ended::Posted),
             (6, Ended::Expired),

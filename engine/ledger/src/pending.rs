@@ -17,17 +17,19 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 use crate::account_table::AccountRow;
 use crate::freezing::Freezing;
 use crate::id_index::{IdHasher, IdIndex};
-use crate::limits::TIMESTAMP_MAX;
+use crate::limits::{ROWS_MAX, TIMESTAMP_MAX};
 use crate::outcomes::{Ended, ReservationOutcomes};
 use crate::prefetch::prefetch;
 use crate::transfer::{Transfer, TransferFlags};
 use crate::transfer_table::TransferRow;
 
-/// The most reservations that can be open: slots are numbered by 32 bits, two of which mean something else.
-pub(crate) const PENDINGS_MAX: usize = u32::MAX as usize - 2;
-
-/// In [`Place::next`]: the slot is taken.
+/// In [`Place::next`]: the slot is taken, by a row below 2^32.
 const TAKEN: u32 = u32::MAX;
+
+/// In [`Place::next`], added to the upper half of a higher row: the slot is taken. No slot has such a number.
+const TAKEN_HIGH: u32 = 1 << 31;
+
+const _: () = assert!(ROWS_MAX < TAKEN_HIGH as usize);
 
 /// In [`Place::next`]: no further slot is free.
 const NONE: u32 = u32::MAX - 1;
@@ -54,8 +56,24 @@ pub(crate) struct Place {
     row: u32,
     debit: u32,
     credit: u32,
-    /// [`TAKEN`], or the next free slot.
+    /// [`TAKEN`], [`TAKEN_HIGH`], or the next free slot.
     next: u32,
+}
+
+impl Place {
+    const fn is_taken(&self) -> bool {
+        self.next > TAKEN_HIGH && self.next != NONE
+    }
+
+    /// The row of a slot that is taken.
+    const fn row(&self) -> TransferRow {
+        let upper = if self.next == TAKEN {
+            0
+        } else {
+            self.next & !TAKEN_HIGH
+        };
+        TransferRow::of_halves(self.row, upper)
+    }
 }
 
 /// A reservation that is open.
@@ -98,9 +116,9 @@ impl Pendings {
             heap: Vec::new(),
             heap_places: Vec::new(),
             ids: IdIndex::new(open_max),
-            outcomes: ReservationOutcomes::new(),
+            outcomes: ReservationOutcomes::default(),
             open: 0,
-            open_max: open_max.min(PENDINGS_MAX),
+            open_max,
         }
     }
 
@@ -123,9 +141,14 @@ impl Pendings {
         self.open_max
     }
 
+    pub(crate) fn raise_limit(&mut self, open_max: usize) {
+        self.open_max = self.open_max.max(open_max);
+        self.ids.expect(self.open_max);
+    }
+
     /// Open reservations of transactions.
     pub(crate) fn promises(&self) -> impl Iterator<Item = &Transfer> {
-        let taken = (0..self.places.len()).filter(|slot| self.places.get(*slot).next == TAKEN);
+        let taken = (0..self.places.len()).filter(|slot| self.places.get(*slot).is_taken());
         let transfers = taken.map(|slot| &self.reserved.get(slot).0);
         transfers.filter(|transfer| transfer.flags().has(TransferFlags::PROMISE))
     }
@@ -143,11 +166,16 @@ impl Pendings {
         );
         let slot = self.take_slot();
         *self.reserved.get_mut(slot.0 as usize) = Reserved(reservation.transfer);
+        let (row, upper) = reservation.row.halves();
         *self.places.get_mut(slot.0 as usize) = Place {
-            row: reservation.row.0,
+            row,
             debit: reservation.debit.0,
             credit: reservation.credit.0,
-            next: TAKEN,
+            next: if upper == 0 {
+                TAKEN
+            } else {
+                TAKEN_HIGH | upper
+            },
         };
         self.enter(slot, hash);
     }
@@ -159,7 +187,7 @@ impl Pendings {
         let place = slot.0 as usize;
         self.heap_places[place] = NEVER;
         if let Some(expires_at) = self.reserved.get(place).0.expires_at() {
-            let row = TransferRow(self.places.get(place).row);
+            let row = self.places.get(place).row();
             self.heap.push(Waiting {
                 expires_at,
                 row,
@@ -189,7 +217,7 @@ impl Pendings {
 
     /// An open reservation is posted, voided or expires.
     pub(crate) fn resolve(&mut self, slot: Slot, hash: u64, outcome: Ended) {
-        let row = TransferRow(self.places.get(slot.0 as usize).row);
+        let row = self.places.get(slot.0 as usize).row();
         self.close(slot, hash);
         self.outcomes.set(row, Some(outcome));
     }
@@ -244,7 +272,7 @@ impl Pendings {
         let place = self.places.get(slot.0 as usize);
         Reservation {
             transfer: self.reserved.get(slot.0 as usize).0,
-            row: TransferRow(place.row),
+            row: place.row(),
             debit: AccountRow(place.debit),
             credit: AccountRow(place.credit),
         }
@@ -284,7 +312,7 @@ impl Pendings {
         self.open -= 1;
         self.ids.remove(hash, slot.0);
         let place = self.places.get_mut(slot.0 as usize);
-        assert_eq!(place.next, TAKEN, "only an open reservation resolves");
+        assert!(place.is_taken(), "only an open reservation resolves");
         place.next = self.free;
         self.free = slot.0;
         let place = core::mem::replace(&mut self.heap_places[slot.0 as usize], NEVER);
@@ -426,15 +454,15 @@ impl Pendings {
     ) -> bool {
         for slot in 0..self.places.len() {
             let place = *self.places.get(slot);
-            if place.next != TAKEN {
+            if !place.is_taken() {
                 continue;
             }
             let transfer = self.reserved.get(slot).0;
-            let (id, row) = (transfer.id.get(), TransferRow(place.row));
+            let (id, row) = (transfer.id.get(), place.row());
             let known = |account: u32| (account as usize) < accounts;
             let sound = known(place.debit)
                 && known(place.credit)
-                && (place.row as usize) < rows
+                && row < TransferRow::new(rows)
                 && transfer.timestamp.get() <= TIMESTAMP_MAX
                 && self.outcomes.get(row).is_none()
                 && self.find(id, hasher.hash(id)).is_none();

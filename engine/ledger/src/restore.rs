@@ -14,11 +14,14 @@ use crate::account::Account;
 use crate::balances::Both;
 use crate::books::Books;
 use crate::chapter::Chapter;
-use crate::chapter_set::{ChapterSet, Shape, number};
+use crate::chapter_order::may_have_number;
+use crate::chapter_set::ChapterSet;
 use crate::digest::Digest;
 use crate::event_row::EventRow;
+use crate::limits::EVENT_ROWS_MAX;
 use crate::snapshot::{
-    Clock, End, FRAME_BYTES_MAX, FrameHead, Head, LIMITS_VERSION, MAGIC, SNAPSHOT_VERSION, Section,
+    Clock, End, FRAME_BYTES_MAX, FrameHead, Head, LONG_BOOKS_VERSION, LongBooks, MAGIC,
+    SNAPSHOT_VERSION, Section,
 };
 
 /// A restore that is in progress.
@@ -104,7 +107,11 @@ impl Restore {
             .into_iter()
             .find(|known| *known as u32 == section)
             .ok_or(self.malformed())?;
+        let is_long = self
+            .head
+            .is_some_and(|head| head.version.get() == LONG_BOOKS_VERSION);
         let in_order = section.place() >= self.section.place()
+            && (section == Section::LongBooks) == (is_long && self.section == Section::Head)
             && (self.head.is_some() || section == Section::Head);
         if !in_order || !elements.len().is_multiple_of(section.element()) {
             return Err(self.malformed());
@@ -122,8 +129,15 @@ impl Restore {
     ) -> Result<(), RestoreError> {
         let malformed = self.malformed();
         let each = elements.chunks_exact(section.element());
+        let rows = self.head.map_or(0, |head| head.rows.get());
         match section {
             Section::Head => return self.take_head(books, elements),
+            Section::LongBooks => {
+                let long = LongBooks::read_from_bytes(elements).map_err(|_| malformed)?;
+                books.transfers.lengthen(long.whole.get());
+                books.raise_limits(&long.most);
+                return self.begin_rows(books, &self.head.ok_or(malformed)?);
+            }
             Section::End => {
                 let end = End::read_from_bytes(elements).map_err(|_| malformed)?;
                 if end.frames.get() != self.frames {
@@ -138,15 +152,20 @@ impl Restore {
                 }
             }
             Section::CreditLimits => {
-                let rows = self.head.map_or(0, |head| head.rows.get());
                 for limit in each {
                     books.restore_limit(limit, rows, malformed)?;
                 }
             }
-            Section::ReservationOutcomes => {
-                for line in each {
-                    let line = line.try_into().map_err(|_| malformed)?;
-                    books.pendings.outcomes_mut().restore(line);
+            Section::ReservationOutcomes | Section::NumberedOutcomes => {
+                let outcomes = books.pendings.outcomes_mut();
+                for element in each {
+                    let (number, line) = element.split_last_chunk().ok_or(malformed)?;
+                    let number = number
+                        .try_into()
+                        .map_or(outcomes.len() as u64, u64::from_le_bytes);
+                    if !outcomes.restore(number, line, rows) {
+                        return Err(malformed);
+                    }
                 }
             }
             Section::Reservations => {
@@ -173,15 +192,29 @@ impl Restore {
         if head.magic != MAGIC || self.head.is_some() {
             return Err(self.malformed());
         }
-        if !(SNAPSHOT_VERSION..=LIMITS_VERSION).contains(&head.version.get()) {
+        if !(SNAPSHOT_VERSION..=LONG_BOOKS_VERSION).contains(&head.version.get()) {
             return Err(RestoreError::Version(head.version.get()));
         }
-        let row_bits = books.transfers.rows().chapter_set().row_bits();
+        let packed_from = (head.packed_from.get() as usize).checked_sub(1);
+        books.transfers.pack_from(packed_from);
+        self.head = Some(head);
+        match head.version.get() {
+            LONG_BOOKS_VERSION => Ok(()),
+            _ => self.begin_rows(books, &head),
+        }
+    }
+
+    /// The limits and the order of chapters are known.
+    fn begin_rows(&self, books: &mut Books, head: &Head) -> Result<(), RestoreError> {
+        let chapter_set = books.transfers.rows().chapter_set();
+        let row_bits = chapter_set.row_bits();
         let rows = usize::try_from(head.rows.get()).map_err(|_| self.malformed())?;
-        if head.row_bits.get() != row_bits.unwrap_or(u32::MAX) || rows >= u32::MAX as usize {
+        if head.row_bits.get() != row_bits.unwrap_or(u32::MAX) || head.rows.get() > EVENT_ROWS_MAX {
             return Err(self.malformed());
         }
-        let shape = Shape::first(head.chapters.get(), rows, row_bits);
+        let shape = chapter_set
+            .shape()
+            .first(head.chapters.get(), rows, row_bits);
         let shape = shape.ok_or(self.malformed())?;
         let counts = crate::transfer_table::Counts {
             transfers: head.transfers.get(),
@@ -193,11 +226,7 @@ impl Restore {
         if all.iter().map(|count| u128::from(*count)).sum::<u128>() != rows as u128 {
             return Err(self.malformed());
         }
-        let packed_from = (head.packed_from.get() as usize).checked_sub(1);
-        books.transfers.pack_from(packed_from);
-        books.begin_restore(&shape, counts, head.id_max.get())?;
-        self.head = Some(head);
-        Ok(())
+        books.begin_restore(&shape, counts, head.id_max.get())
     }
 
     /// Adds a verified chapter that the snapshot may refer to.
@@ -206,7 +235,7 @@ impl Restore {
         chapter: u64,
         bytes: Chapter,
     ) -> Result<(), RestoreError> {
-        if number(bytes.name()) != chapter {
+        if !may_have_number(bytes.name(), chapter) {
             return Err(RestoreError::Malformed(0));
         }
         self.chapters.insert(chapter, bytes);
@@ -219,7 +248,9 @@ impl Restore {
         let (Some(head), Some(end)) = (self.head, self.end) else {
             return Err(RestoreError::Incomplete);
         };
-        let mut chapter_set = ChapterSet::new(books.transfers.rows().chapter_set().row_bits());
+        let empty = books.transfers.rows().chapter_set();
+        let mut chapter_set = ChapterSet::new(empty.row_bits());
+        chapter_set.split_after(empty.shape().whole);
         for chapter in 0..head.chapters.get() {
             let bytes = self.chapters.remove(&chapter);
             chapter_set.add(bytes.ok_or(RestoreError::MissingChapter(chapter))?)?;

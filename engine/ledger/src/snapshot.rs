@@ -2,9 +2,10 @@
 //!
 //! ```text
 //! head            160 bytes: the clock, the digest, how many rows of everything
+//! limits          32 bytes; from version 3 on
 //! accounts        128 bytes each, as they travel
 //! credit limits   32 bytes each; from version 2 on
-//! outcomes        64 bytes for each 256 rows
+//! outcomes        64 bytes for each 256 rows; from version 3 on behind their number, and only where there are any
 //! reservations    144 bytes for each slot, taken or free
 //! rows            256 bytes each: those that no attached chapter holds, with their balances
 //! end             48 bytes: the state hash after restoring, and the last chapter's checksum
@@ -21,6 +22,7 @@ use zerocopy::little_endian::{U32, U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use crate::books::Books;
+use crate::capacity::TableRows;
 use crate::credit_limits::LIMIT_BYTES;
 use crate::digest::Digest;
 use crate::transfer_table::TransferRow;
@@ -33,6 +35,9 @@ pub const SNAPSHOT_VERSION: u32 = 1;
 
 /// The version of one with them.
 pub(crate) const LIMITS_VERSION: u32 = 2;
+
+/// The version from [`crate::limits::LONG_BOOKS_LEVEL`] on.
+pub(crate) const LONG_BOOKS_VERSION: u32 = 3;
 
 /// Elements of a frame take at most so many bytes.
 pub(crate) const FRAME_BYTES_MAX: usize = 16 << 10;
@@ -56,15 +61,19 @@ pub(crate) enum Section {
     Rows = 5,
     End = 6,
     CreditLimits = 7,
+    LongBooks = 8,
+    NumberedOutcomes = 9,
 }
 
 impl Section {
     /// Sections in their order.
-    pub(crate) const ALL: [Self; 7] = [
+    pub(crate) const ALL: [Self; 9] = [
         Self::Head,
+        Self::LongBooks,
         Self::Accounts,
         Self::CreditLimits,
         Self::ReservationOutcomes,
+        Self::NumberedOutcomes,
         Self::Reservations,
         Self::Rows,
         Self::End,
@@ -82,7 +91,9 @@ impl Section {
             Self::Head => size_of::<Head>(),
             Self::Accounts => 128,
             Self::CreditLimits => LIMIT_BYTES,
+            Self::LongBooks => size_of::<LongBooks>(),
             Self::ReservationOutcomes => 64,
+            Self::NumberedOutcomes => 72,
             Self::Reservations => 144,
             Self::Rows => 256,
             Self::End => size_of::<End>(),
@@ -152,6 +163,15 @@ pub(crate) struct Head {
 
 const _: () = assert!(size_of::<Head>() == 160);
 
+/// The second frame, from version 3 on.
+#[derive(Clone, Copy, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
+#[repr(C)]
+pub(crate) struct LongBooks {
+    pub(crate) most: TableRows,
+    /// See [`crate::chapter_order::Shape::whole`].
+    pub(crate) whole: U64,
+}
+
 /// The last frame.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned,
@@ -172,6 +192,7 @@ const _: () = assert!(size_of::<End>() == 48);
 /// A snapshot that is being taken.
 pub(crate) struct Snapshot {
     head: Head,
+    long_books: Option<LongBooks>,
     /// What the machine answered when it began.
     digest: u128,
     /// The checksum of the last chapter that was attached then.
@@ -196,7 +217,13 @@ impl Snapshot {
         let counts = books.transfers.counts();
         let pendings = &books.pendings;
         let has_limits = books.credit_limits.len() > 0;
-        let version = if has_limits {
+        let long_books = chapter_set.shape().whole.map(|whole| LongBooks {
+            most: books.capacity().most,
+            whole: whole.into(),
+        });
+        let version = if long_books.is_some() {
+            LONG_BOOKS_VERSION
+        } else if has_limits {
             LIMITS_VERSION
         } else {
             SNAPSHOT_VERSION
@@ -224,6 +251,7 @@ impl Snapshot {
         };
         Self {
             head,
+            long_books,
             digest,
             chain,
             section: Some(Section::Head),
@@ -272,10 +300,14 @@ impl Snapshot {
                 out.extend_from_slice(account.as_bytes());
             }),
             Section::CreditLimits => books.credit_limits.take_frozen(count, out),
-            Section::ReservationOutcomes => {
-                books.pendings.outcomes_mut().take_frozen(count, |line| {
-                    out.extend_from_slice(line);
-                })
+            Section::LongBooks => {
+                out.extend_from_slice(self.long_books.as_slice().as_bytes());
+                false
+            }
+            Section::ReservationOutcomes | Section::NumberedOutcomes => {
+                let numbered = section == Section::NumberedOutcomes;
+                let outcomes = books.pendings.outcomes_mut();
+                numbered == self.long_books.is_some() && outcomes.take_frozen(count, numbered, out)
             }
             Section::Reservations => books.pendings.take_frozen(count, out),
             Section::Rows => {

@@ -23,7 +23,7 @@ use crate::event_rows::EventRows;
 use crate::filter::Period;
 use crate::id_index::{IdHasher, IdIndex, id_hash};
 use crate::id_runs::{IdRuns, Recorded};
-use crate::limits::{EVENTS_MAX, ROWS_MAX, TIMESTAMP_MAX, TRANSFERS_MAX_UNSAID};
+use crate::limits::{EVENTS_MAX, ROWS_MAX, TIMESTAMP_MAX, TRANSFERS_MAX, TRANSFERS_MAX_UNSAID};
 use crate::mutants::{Mutant, is_planted};
 use crate::pages::ChunkSource;
 use crate::status::CreateTransferStatus;
@@ -32,13 +32,25 @@ use crate::transfer::{Transfer, TransferFlags};
 
 /// Number of a transfer's row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct TransferRow(pub(crate) u32);
+pub(crate) struct TransferRow(pub(crate) u64);
 
 impl TransferRow {
     /// The row with this number.
     #[inline]
-    pub(crate) fn new(row: usize) -> Self {
-        Self(u32::try_from(row).expect("limits keep row numbers in 32 bits"))
+    pub(crate) const fn new(row: usize) -> Self {
+        Self(row as u64)
+    }
+
+    /// The lower and the upper half of the number, for formats that began with 32 bits.
+    #[inline]
+    pub(crate) const fn halves(self) -> (u32, u32) {
+        (self.0 as u32, (self.0 >> 32) as u32)
+    }
+
+    /// The opposite of [`Self::halves`].
+    #[inline]
+    pub(crate) const fn of_halves(lower: u32, upper: u32) -> Self {
+        Self((upper as u64) << 32 | lower as u64)
     }
 }
 
@@ -89,7 +101,7 @@ pub(crate) struct TransferTable {
     /// Rows that reservations of transactions will need when they are resolved.
     kept: u64,
     runs: IdRuns,
-    /// Ids that are in no run.
+    /// Ids that are in no run, with the lower halves of their rows: all of them are among the last 2^32.
     strays: IdIndex,
     stray_rows: StrayRows,
     hasher: IdHasher,
@@ -212,15 +224,20 @@ impl TransferTable {
             return None;
         }
         let rows = &self.rows;
-        let in_memory = self
-            .runs
-            .find(id, id_of(rows))
-            .or_else(|| self.strays.find(hash, |row| id_of(rows)(row) == id));
-        in_memory.map(TransferRow).or_else(|| {
+        self.find_recent(id, hash).map(TransferRow).or_else(|| {
             rows.chapter_set()
                 .find_id(id, self.forgotten)
                 .map(TransferRow::new)
         })
+    }
+
+    /// The row of an id that the indexes in memory have.
+    #[inline]
+    fn find_recent(&self, id: u128, hash: u64) -> Option<u64> {
+        let (id_of, end) = (id_of(&self.rows), self.rows.len() as u64);
+        let whole = |lower: u32| end - u64::from((end as u32).wrapping_sub(lower));
+        let stray = || self.strays.find(hash, |lower| id_of(whole(lower)) == id);
+        self.runs.find(id, &id_of).or_else(|| stray().map(whole))
     }
 
     /// The row with this id, a spent one too.
@@ -335,15 +352,15 @@ impl TransferTable {
     }
 
     /// Keeps a row in the hash index; from time to time the rows of a short run with it.
-    fn stray(&mut self, hash: u64, row: u32) {
-        self.strays.insert(hash, row);
+    fn stray(&mut self, hash: u64, row: u64) {
+        self.strays.insert(hash, row as u32);
         self.stray_rows.add(row as usize);
         if let Some(rows) = self.runs.dissolve() {
             // What was forgotten is found in chapters.
             let first = self.forgotten;
             for row in rows.take_while(|row| *row as usize >= first) {
                 self.strays
-                    .insert(self.hasher.hash(id_of(&self.rows)(row)), row);
+                    .insert(self.hasher.hash(id_of(&self.rows)(row)), row as u32);
                 self.stray_rows.add(row as usize);
             }
         }
@@ -355,6 +372,21 @@ impl TransferTable {
         if row.is_some() && self.rows_max == TRANSFERS_MAX_UNSAID {
             self.rows_max = ROWS_MAX;
         }
+    }
+
+    /// From now on rows may have 64 bits, and the highest indexes after the first `whole` are written in parts.
+    pub(crate) fn lengthen(&mut self, whole: u64) {
+        self.rows.split_after(whole);
+        if self.rows_max == ROWS_MAX {
+            self.raise_limit(TRANSFERS_MAX);
+        }
+    }
+
+    /// Without chapters all ids stay in the indexes in memory, which end at [`ROWS_MAX`].
+    pub(crate) fn raise_limit(&mut self, rows_max: usize) {
+        let row_bits = self.rows.chapter_set().row_bits();
+        let most = row_bits.map_or(ROWS_MAX, |_| TRANSFERS_MAX);
+        self.rows_max = self.rows_max.max(rows_max.min(most));
     }
 
     /// Transfers and spent ids that there may be.
@@ -399,12 +431,8 @@ impl TransferTable {
         };
         let hash = self.hasher.hash(id);
         let has_id = row.kind() != RowKind::Expiry;
-        let rows = &self.rows;
-        let known = has_id
-            && (id == 0
-                || id > self.runs.highest()
-                || self.runs.find(id, id_of(rows)).is_some()
-                || (self.strays.find(hash, |row| id_of(rows)(row) == id)).is_some());
+        let known =
+            has_id && (id == 0 || id > self.runs.highest() || self.find_recent(id, hash).is_some());
         let wide = both.is_wide() == row.has(TransferFlags::WIDE);
         if !rises || timestamp > TIMESTAMP_MAX || known || !wide {
             return false;
@@ -453,7 +481,7 @@ impl TransferTable {
                 }
             });
             for (hash, row) in hashes.iter().zip(rows) {
-                let row = TransferRow::new(row).0;
+                let row = row as u32;
                 let stray = hash.filter(|hash| self.strays.find(*hash, |at| at == row).is_some());
                 if let Some(hash) = stray {
                     self.strays.remove(hash, row);
@@ -470,7 +498,7 @@ impl TransferTable {
         let id = self.rows.pop().fields().id.get();
         let row = TransferRow::new(self.rows.len()).0;
         if !self.runs.take_back(row, id_of(&self.rows)) {
-            self.strays.remove(self.hasher.hash(id), row);
+            self.strays.remove(self.hasher.hash(id), row as u32);
         }
         self.counts.transfers -= 1;
         self.counts.id_sum = self.counts.id_sum.wrapping_sub(u128::from(id_hash(id)));
@@ -496,7 +524,7 @@ impl TransferTable {
 
 /// Reads the id of a row.
 #[inline]
-fn id_of(rows: &EventRows) -> impl Fn(u32) -> u128 {
+fn id_of(rows: &EventRows) -> impl Fn(u64) -> u128 {
     |row| rows.get(TransferRow(row)).fields().id.get()
 }
 

@@ -244,14 +244,14 @@ impl Pair {
     }
 }
 
-/// Enough rows for chapters of the highest tier, which begin at 16 x 32 x 32.
+/// Enough rows for chapters of the highest tier, which begin at 16 x 32 x 32: one that is whole, and one in parts.
 #[test]
 fn nothing_shows_of_history_out_of_memory() {
     for (seed, random_ids) in [(1, false), (2, true)] {
         let mut pair = Pair::new(seed);
         let mut past = Past::new(seed, random_ids);
         pair.apply(operation::CREATE_ACCOUNTS, &Past::accounts());
-        while past.next < 18_500 {
+        while past.next < 42_000 {
             let count = 1 + past.below(60) as usize;
             let body = past.transfers(count);
             pair.apply(operation::CREATE_TRANSFERS, &body);
@@ -265,8 +265,7 @@ fn nothing_shows_of_history_out_of_memory() {
         assert!(pair.ask_at_random(&mut past, 300) > 100_000);
         assert!(pair.twin.ledger.unattached() < 16);
         assert!(pair.twin.restored > 3, "{}", pair.twin.restored);
-        // A tier of the highest kind is there: 1,024 chapters, 32 and 1.
-        assert!(pair.twin.ledger.chapters() > 1_057);
+        assert_eq!([2, 3].map(|tier| pair.twin.chapters_of(tier)), [1, 32]);
     }
 }
 

@@ -1,10 +1,12 @@
 //! Bounded memory: what happens when a table is full.
 
+use ledger::capacity::{Capacity, TableRows};
 use ledger::instruction::operation;
 use ledger::ledger::Ledger;
 use ledger::limits::{Limits, LimitsError, ROWS_MAX};
-use raft::state_machine::{Admission, Refusal, StateMachine};
-use zerocopy::IntoBytes;
+use raft::ids::Index;
+use raft::state_machine::{Admission, Command, Refusal, StateMachine};
+use zerocopy::{FromBytes, IntoBytes};
 
 use crate::script::{World, account, check_within, transfer};
 
@@ -150,5 +152,64 @@ fn rows_must_be_countable() {
         Some(LimitsError::TooManyRows {
             asked: ROWS_MAX + 1
         })
+    );
+}
+
+#[test]
+fn limits_rise_from_level_2_on_and_outlast_a_snapshot() {
+    let mut ledger = Ledger::new(TIGHT).expect("valid limits");
+    let wanted = TableRows {
+        accounts: 9.into(),
+        transfers: 1.into(),
+        pendings: u64::MAX.into(),
+    };
+    let (operation, payload) = (operation::RAISE_LIMITS, wanted.as_bytes());
+    ledger.raise(1);
+    assert_eq!(
+        ledger.admit(operation, payload),
+        Err(Refusal::UnknownOperation)
+    );
+    ledger.raise(2);
+    let accounts: Vec<_> = (1..=10)
+        .map(|id| account(&format!("account {id}")))
+        .collect();
+    let fit = |ledger: &Ledger, count: usize| {
+        ledger.has_room(operation::CREATE_ACCOUNTS, accounts[..count].as_bytes())
+    };
+    assert!(fit(&ledger, 3) && !fit(&ledger, 4));
+
+    let (index, mut reply) = (Index(1), Vec::new());
+    let command = Command {
+        index,
+        time: 1,
+        operation,
+        payload,
+    };
+    ledger.apply(command, &mut reply);
+    let most = Capacity::read_from_bytes(&reply).expect("the limits").most;
+    let most = [most.accounts, most.transfers, most.pendings].map(|rows| rows.get() as usize);
+    assert_eq!(most, [9, TIGHT.transfers_max, ROWS_MAX]);
+    let (operation, payload) = (operation::CREATE_ACCOUNTS, accounts[..8].as_bytes());
+    ledger.apply(
+        Command {
+            operation,
+            payload,
+            ..command
+        },
+        &mut reply,
+    );
+
+    let mut snapshot = Vec::new();
+    ledger.begin_snapshot();
+    while !ledger.next_snapshot_piece(1 << 20, &mut snapshot) {}
+    let mut ledger = Ledger::new(TIGHT).expect("valid limits");
+    ledger.begin_restore();
+    assert_eq!(
+        (ledger.restore_piece(&snapshot), ledger.end_restore()),
+        (Ok(()), Ok(()))
+    );
+    assert!(
+        fit(&ledger, 9) && !fit(&ledger, 10),
+        "what exists needs no room"
     );
 }

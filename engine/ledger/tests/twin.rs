@@ -21,10 +21,13 @@ use rand_core::{RngCore, SeedableRng};
 /// Commands from this moment on are of a program that packs chapters.
 const RAISED_AT: u64 = 2_000_000_000;
 
+/// From this one on they are of level 2: in the longest histories, after the first index of the highest tier.
+const LONG_AT: u64 = 8_000_000_000;
+
 /// Raises a ledger to the present format level.
 pub(crate) fn raise(ledger: &mut Ledger, time: u64) {
     if time >= RAISED_AT {
-        ledger.raise(1);
+        ledger.raise(1 + u8::from(time >= LONG_AT));
     }
 }
 
@@ -72,6 +75,15 @@ impl Twin {
             snapshot: None,
             restored: 0,
         }
+    }
+
+    /// How many footers name this tier.
+    pub(crate) fn chapters_of(&self, tier: u8) -> usize {
+        let tiers = self
+            .chapters
+            .iter()
+            .map(|bytes| bytes[bytes.len() - 256 + 12]);
+        tiers.filter(|named| *named == tier).count()
     }
 
     fn below(&mut self, bound: u64) -> usize {

@@ -42,6 +42,19 @@ pub trait StateMachine {
     /// entry. Returns a reply to send instead, or `Ok` to continue. Must not change state.
     fn admit(&self, operation: u8, payload: &[u8]) -> Result<Admission, Refusal>;
 
+    /// As [`StateMachine::admit`], with the client, for a state machine that remembers its clients.
+    fn admit_for(&self, asker: Asker, operation: u8, payload: &[u8]) -> Result<Admission, Refusal> {
+        let _ = asker;
+        self.admit(operation, payload)
+    }
+
+    /// Whether all these events of an operation would find room in their tables. It may decide what an entry does, so it
+    /// depends on the log alone.
+    fn has_room(&self, operation: u8, events: &[u8]) -> bool {
+        let _ = (operation, events);
+        true
+    }
+
     /// Applies one committed entry and appends the reply to `reply`. Never fails: what a customer did
     /// wrong is an outcome inside the reply.
     fn apply(&mut self, command: Command<'_>, reply: &mut Vec<u8>);

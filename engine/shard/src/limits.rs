@@ -80,8 +80,8 @@ pub const MAINTENANCE_RETRY_NS: u64 = 200_000_000;
 /// When leftovers of an interrupted installation are removed if none continues, in nanoseconds.
 pub const STRAYS_NS: u64 = 60_000_000_000;
 
-/// Largest manifest: a third of a million chapters.
-pub const MANIFEST_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// Largest manifest: more chapters than a ledger can have.
+pub const MANIFEST_BYTES_MAX: usize = 1 << 30;
 
 /// Bytes of a file in one request.
 pub const FETCH_PIECE_BYTES: usize = 256 * 1024;
@@ -172,6 +172,9 @@ pub const TABLE_FULL_WITHIN_NS: u64 = 30 * 24 * 3_600 * 1_000_000_000;
 
 /// For that, it was looked at for so long.
 pub const TABLE_WATCHED_NS: u64 = 600_000_000_000;
+
+/// For so long after a request found no room its table counts as full; those that wait are repeated more often.
+pub const TABLE_REFUSAL_NS: u64 = 2_000_000_000;
 
 /// Things that are wrong and named in one page of a status; more are only counted.
 pub const TROUBLES_MAX: usize = 64;

@@ -17,6 +17,8 @@
 //! - A request number is carried out at most once in a group, and its reply is repeated byte for byte.
 //! - A forgotten session never counts as new: below an origin's highest forgotten session, a group answers only the
 //!   sessions that it still remembers.
+//! - A request of a session with an origin, which came through a gateway, is carried out only when all its events find room:
+//!   those clients know no status for a full table.
 //! - At most [`SESSIONS_MAX`] sessions. For a new one, the origin with the most of them loses its longest idle one.
 
 pub mod snapshot;
@@ -109,6 +111,15 @@ pub fn verdict(reply: &[u8]) -> Option<(&[u8], Verdict, Outcome)> {
     Some((body, verdict, outcome))
 }
 
+/// In place of an [`Outcome`]: a table is full, nothing was done or remembered, and the request may be repeated.
+const NO_ROOM: u32 = 4;
+
+/// Whether this reply to a [`Once`] says that a table has no room for the request.
+#[must_use]
+pub fn lacks_room(reply: &[u8]) -> bool {
+    Verdict::read_from_bytes(reply).is_ok_and(|verdict| verdict.outcome.get() == NO_ROOM)
+}
+
 /// A machine that remembers its clients.
 #[derive(Debug)]
 pub struct Sessions<M> {
@@ -162,6 +173,21 @@ impl<M: StateMachine> Sessions<M> {
         }))
     }
 
+    /// Is this a new request of a gateway's client for which a table has no room?
+    fn has_to_wait(
+        &self,
+        (once, origin): (Once, Option<u32>),
+        asker: Asker,
+        payload: &[u8],
+    ) -> bool {
+        let batches = Batches::parse(payload, once.event_bytes);
+        if !batches.is_ok_and(|batches| !self.inner.has_room(once.inner, batches.elements())) {
+            return false;
+        }
+        let [session, request, known] = self.table.session_of(asker.client).unwrap_or_default();
+        origin.unwrap_or(known) != 0 && asker.number > number(session, request)
+    }
+
     fn register(&mut self, asker: Asker, command: Command<'_>, reply: &mut Vec<u8>) {
         let origin = U32::read_from_bytes(command.payload).map_or(0, U32::get);
         match self.table.register(asker.client, origin, command.index.0) {
@@ -184,6 +210,9 @@ impl<M: StateMachine> Sessions<M> {
         reply: &mut Vec<u8>,
     ) {
         let (session, request) = ((asker.number >> 32) as u32, asker.number as u32);
+        if self.has_to_wait((once, origin), asker, command.payload) {
+            return write_verdict(reply, command, session, NO_ROOM);
+        }
         let asked = Asked {
             client: asker.client,
             session,
@@ -229,11 +258,15 @@ impl<M: StateMachine> Sessions<M> {
 }
 
 fn judge(reply: &mut Vec<u8>, command: Command<'_>, session: u32, outcome: Outcome) {
+    write_verdict(reply, command, session, outcome as u32);
+}
+
+fn write_verdict(reply: &mut Vec<u8>, command: Command<'_>, session: u32, outcome: u32) {
     let verdict = Verdict {
         index: command.index.0.into(),
         time: command.time.max(1).into(),
         session: session.into(),
-        outcome: (outcome as u32).into(),
+        outcome: outcome.into(),
     };
     reply.extend_from_slice(verdict.as_bytes());
 }
@@ -264,6 +297,15 @@ impl<M: StateMachine> StateMachine for Sessions<M> {
                     Ok(Admission::Write)
                 }
             },
+        }
+    }
+
+    fn admit_for(&self, asker: Asker, operation: u8, payload: &[u8]) -> Result<Admission, Refusal> {
+        match self.once(operation, payload) {
+            Some((once, batches, origin)) if self.has_to_wait((once, origin), asker, batches) => {
+                Err(Refusal::Full)
+            }
+            _ => self.admit(operation, payload),
         }
     }
 

@@ -304,23 +304,3 @@ fn who_is_gone_is_forgotten_and_told_and_who_is_quiet_is_not() {
     assert_eq!(quiet.create_transfers(&[transfer(1, 1, 1, 2)]), [CREATED]);
     assert_eq!(reader.balance(1), (1, 0));
 }
-
-#[test]
-fn a_full_table_ends_the_session_and_not_the_clients_process() {
-    let bank = Bank::open(Io::Threads, 1, 1, 1);
-    let mut caller = Caller::registered(bank.gateway(0), 1);
-    let accounts: Vec<_> = (1..=8000).map(|id| account(id, 1)).collect();
-    assert!(
-        caller
-            .create_accounts(&accounts)
-            .iter()
-            .all(|&status| status == CREATED)
-    );
-    let accounts: Vec<_> = (8001..=12_000).map(|id| account(id, 1)).collect();
-    let bytes = caller.bytes_of(2, CREATE_ACCOUNTS, &batch(accounts.as_bytes(), 128));
-    caller.send(&bytes);
-    assert_eq!(caller.reason(), Reason::InvalidBody);
-    let mut again = Caller::registered(bank.gateway(0), 2);
-    assert_eq!(again.balance(10_000), (0, 0), "what fitted was created");
-    assert_eq!(again.create_accounts(&[account(10_000, 1)]), [21], "exists");
-}

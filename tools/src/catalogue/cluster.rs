@@ -95,4 +95,8 @@ entries! {
         explanation: "The ledger answered the change with the status in the message; docs/ledger.md lists them under \
             set_credit_limits. Nothing was changed. Only accounts with the flag debits_must_not_exceed_credits or \
             credits_must_not_exceed_debits have a credit limit; flags are chosen when an account is created." }
+    LIMITS_FIXED { code: "E4018", title: "the group cannot tell or raise its limits", exit: Failed,
+        fix: ["install this version on every node, then:  quorate upgrade"],
+        explanation: "All replicas of a group must agree on when a table is full. So limits can be raised only once every node \
+            runs a program that knows how, and the cluster was upgraded to level 2. Nothing was changed in this group." }
 }

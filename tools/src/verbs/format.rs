@@ -54,12 +54,12 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=1 << 20))]
     pub(crate) groups: u64,
 
-    /// Accounts that one group may hold [default: the engine's]
+    /// Accounts that one group may hold; `quorate limits` raises it later [default: 1048576]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..), help_heading = "Limits")]
     pub(crate) accounts_max: Option<u64>,
 
     /// Transfers that one group may hold; they take space on disk, not memory. The same for all nodes [default: 16777216,
-    /// which means as many as a group has room for, 2147483646]
+    /// which means no limit but the disk]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..), help_heading = "Limits")]
     pub(crate) transfers_max: Option<u64>,
 

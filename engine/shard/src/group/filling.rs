@@ -9,11 +9,30 @@ use crate::limits;
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Filling {
     first: Option<(TableFill, Time)>,
+    /// The first and the last of the recent refusals for lack of room.
+    refused: Option<(Time, Time)>,
 }
 
 impl Filling {
+    /// A request found no room in a table.
+    pub(crate) fn refuses(&mut self, now: Time) {
+        self.refused = Some((self.refuses_since(now).unwrap_or(now), now));
+    }
+
+    /// Since when requests find no room. A large one does not before the table is full to its last row.
+    pub(crate) fn refuses_since(&self, now: Time) -> Option<Time> {
+        let (first, last) = self.refused?;
+        (now.since(last) < limits::TABLE_REFUSAL_NS).then_some(first)
+    }
+
     /// Is the table nearly full, or will it be full soon if it goes on as it did?
     pub(crate) fn is_crowded(&mut self, table: &TableFill, now: Time) -> bool {
+        if self
+            .first
+            .is_some_and(|(first, _)| first.rows_max != table.rows_max)
+        {
+            *self = Self::default();
+        }
         let is_known = |first: &TableFill| first.name == table.name && first.rows <= table.rows;
         let first = self.first.filter(|(first, _)| is_known(first));
         let (first, since) = *self.first.insert(first.unwrap_or((*table, now)));

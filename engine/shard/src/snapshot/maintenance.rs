@@ -7,7 +7,7 @@
 //!
 //! - A crash between any two of these leaves the older state or the newer one, never neither.
 //! - One file at a time, in pieces; a turn spends a bounded share of itself on it, and nothing when nothing is due. Chapters that a
-//!   machine hands over are made by the archive's thread meanwhile.
+//!   machine hands over are made by the archive's thread meanwhile, during a long snapshot too.
 //! - What the disk refuses is made anew from its first piece, after a pause.
 
 mod in_progress;
@@ -18,7 +18,7 @@ use std::sync::{Arc, OnceLock};
 
 use raft::ids::{EntryId, Time};
 use raft::membership::Membership;
-use raft::state_machine::{Handover, StateMachine};
+use raft::state_machine::{ChapterWork, Handover, StateMachine};
 use wal::archive::{Archive, Name, Place};
 use xxhash_rust::xxh3::Xxh3;
 
@@ -166,8 +166,7 @@ impl Maintenance {
             let making = if let Some(slot) = chapter.flatten() {
                 let replica = &mut replicas[slot as usize];
                 replica.files.wants_chapter = false;
-                let handed = self.handed.iter().filter(|making| making.slot == slot);
-                begin_chapter(slot, replica, handed.count() as u64)
+                self.next_chapter(slot, replica)
             } else if let Some(slot) = self.snapshots.pop_front() {
                 let replica = &mut replicas[slot as usize];
                 replica.files.wants_snapshot = false;
@@ -214,6 +213,62 @@ impl Maintenance {
         }
     }
 
+    /// Has the archive's thread make a chapter.
+    fn hand_over<M>(
+        &mut self,
+        mut making: InProgress,
+        work: Box<dyn ChapterWork>,
+        replica: &mut Replica<M>,
+        archive: &mut dyn Archive,
+        now: Time,
+    ) {
+        let made = Arc::default();
+        archive.make(now.0, making.name, maker(work, Arc::clone(&made)));
+        making.made = Some(made);
+        self.want_chapter(making.slot, replica);
+        self.handed.push_back(making);
+    }
+
+    /// The chapter of a group behind those that were handed over.
+    fn next_chapter<M: StateMachine>(&self, slot: u32, replica: &Replica<M>) -> Option<InProgress> {
+        let handed = self.handed.iter().filter(|making| making.slot == slot);
+        begin_chapter(slot, replica, handed.count() as u64)
+    }
+
+    /// While a snapshot is written, takes a step towards a chapter of a group that has used half of its memory; false if there is
+    /// none. Not earlier, since the snapshot reads rows more slowly once they are in chapters.
+    fn overtake<M: StateMachine>(
+        &mut self,
+        replicas: &mut [Replica<M>],
+        archive: &mut dyn Archive,
+        now: Time,
+    ) -> bool {
+        let what = self.making.as_ref().map(|making| &making.what);
+        if !matches!(what, Some(Content::Snapshot { .. }))
+            || !self.may_hand_over()
+            || now < self.retry_at
+        {
+            return false;
+        }
+        let presses = |slot: &u32| {
+            let (waits, most) = replicas[*slot as usize].machine.backlog();
+            waits > most / 2
+        };
+        let Some(slot) = self.chapters.iter().copied().find(presses) else {
+            return false;
+        };
+        let replica = &mut replicas[slot as usize];
+        let Some(making) = self.next_chapter(slot, replica) else {
+            return false;
+        };
+        match replica.machine.hand_over_chapter() {
+            Handover::Never => return false,
+            Handover::Later => {}
+            Handover::Ready(work) => self.hand_over(making, work, replica, archive, now),
+        }
+        true
+    }
+
     /// Hands pieces over until the slice is used up or the archive has no room.
     pub(crate) fn make<M: StateMachine>(
         &mut self,
@@ -223,6 +278,10 @@ impl Maintenance {
         slice: &mut Slice,
         now: &dyn Fn() -> Time,
     ) -> Wants {
+        // Half of the time at most, so that the snapshot ends under any load.
+        let began = now();
+        let half = began.plus(slice.until.since(began) / 2);
+        while self.overtake(replicas, archive, began) && now() < half {}
         loop {
             if self.making.is_none() && now() >= self.retry_at {
                 self.begin(replicas);
@@ -247,12 +306,8 @@ impl Maintenance {
                     Handover::Never => {}
                     Handover::Later => continue,
                     Handover::Ready(work) => {
-                        let made = Arc::default();
-                        archive.make(now().0, making.name, maker(work, Arc::clone(&made)));
-                        making.made = Some(made);
-                        let slot = making.slot;
-                        self.handed.extend(self.making.take());
-                        self.want_chapter(slot, replica);
+                        let making = self.making.take().expect("it was there");
+                        self.hand_over(making, work, replica, archive, now());
                         metrics.space.goes(now());
                         continue;
                     }

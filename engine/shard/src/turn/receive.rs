@@ -10,7 +10,7 @@ use net::request::{Consistency, RequestHead};
 use net::transport::{ConnectionId, Frame};
 use raft::effects::Role;
 use raft::ids::Time;
-use raft::state_machine::{Admission, Refusal, StateMachine};
+use raft::state_machine::{Admission, Asker, Refusal, StateMachine};
 
 use crate::group::entry::keep;
 use crate::group::packing;
@@ -70,10 +70,20 @@ pub fn receive<M: StateMachine>(
     now: Time,
 ) -> Received {
     let leader = replica.raft.leader();
-    let admission = match replica.machine.admit(head.operation, &frame.bulk) {
+    let asker = Asker {
+        client: head.client,
+        number: head.number,
+    };
+    let admission = match replica
+        .machine
+        .admit_for(asker, head.operation, &frame.bulk)
+    {
         Ok(admission) => admission,
         Err(Refusal::Busy) if waiting.for_chapters => Admission::Write,
         Err(refusal) => {
+            if refusal == Refusal::Full {
+                replica.filling.refuses(now);
+            }
             replies.refuse(connection, &head, refused(refusal), leader);
             return Received::Done;
         }

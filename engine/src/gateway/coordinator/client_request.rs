@@ -307,7 +307,7 @@ impl Coordinator {
         }
     }
 
-    /// Clients abort on unknown statuses, so if a table is full the session ends.
+    /// Clients abort on unknown statuses, so the session ends where a group below level 2 finds a table full.
     pub(super) fn reply_created(&mut self, id: u64, joined: Option<Bytes>, out: &mut Vec<Effect>) {
         match joined {
             Some(body) if self.place.is_some() && route::is_full(&body) => {

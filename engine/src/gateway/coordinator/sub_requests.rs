@@ -12,13 +12,14 @@ use net::placement;
 use net::request::{Consistency, ReplyHead, RequestHead, Status};
 use net::tigerbeetle::message::Reason;
 use raft::ids::{GroupId, Time};
-use shard::sessions;
+use shard::sessions::{self, Once};
 use transaction::address;
 
 use crate::gateway::coordinator::client_request::{SubRequest, SubRequestState};
 use crate::gateway::coordinator::plan::{self, Ask};
 use crate::gateway::coordinator::{Coordinator, Effect};
 use crate::gateway::limits;
+use crate::gateway::once::LEDGER_ONCE;
 use crate::region::abroad::Abroad;
 
 /// In place of a client request: a keep-alive, whose answer is ignored.
@@ -67,6 +68,17 @@ impl Coordinator {
         if sub_request.in_flight == SIGN && is_refused {
             self.sub_requests.remove(&head.id);
             return;
+        }
+        // Requests that were admitted together may have taken the room.
+        let is_once = |once: &Once| [once.operation, once.told].contains(&sub_request.operation);
+        let lacks_room = sessions::lacks_room(&body) && LEDGER_ONCE.iter().any(is_once);
+        if !is_abroad && (lacks_room || head.status == Status::StateFull) {
+            let text = format!(
+                "clients wait: a table of group {} is full; `quorate limits` raises its limit",
+                head.group
+            );
+            self.say("table full", text);
+            return self.ask_later(head.id, now);
         }
         match head.status {
             Status::Ok => {

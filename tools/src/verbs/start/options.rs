@@ -121,11 +121,11 @@ pub(super) fn prefault(arguments: &Arguments, waiting_max: usize) -> Option<Chun
         return None;
     }
     let folder = Folder::open(&arguments.data_dir, arguments.cluster).ok()?;
-    if let Some(transfers) = arguments.reserve_transfers {
-        return engine::prefault::reserve(folder.layout(), transfers).ok();
-    }
     let limits = ledger_limits(folder.layout().limits, waiting_max);
     let waiting_max = limits.transfers_max.min(limits.unshelved_max) as u64;
+    if let Some(transfers) = arguments.reserve_transfers {
+        return engine::prefault::reserve(folder.layout(), transfers.min(waiting_max)).ok();
+    }
     engine::prefault::begin(folder.layout(), folder.node(), waiting_max).ok()
 }
 
@@ -137,6 +137,13 @@ pub(super) fn waiting_max(arguments: &Arguments) -> usize {
     };
     let rows = match arguments.transfer_memory {
         Some(bytes) => engine::prefault::waiting_within(folder.layout(), bytes.0),
+        // Without snapshots no chapter is made, and all transfers stay in memory.
+        None if arguments.snapshot_after.is_some_and(|after| after.0 == 0) => {
+            engine::prefault::waiting_within(
+                folder.layout(),
+                engine::prefault::share(folder.layout(), folder.node()),
+            )
+        }
         None => engine::prefault::waiting_max(folder.layout(), folder.node()),
     };
     usize::try_from(rows).unwrap_or(usize::MAX)

@@ -36,8 +36,7 @@ const STORE_REMEDY: &str =
 const LOOK_AT_DISK: &str =
     "look for the device in the kernel's log (dmesg), and for other programs that use it";
 const SET_CLOCK: &str = "set the machine's clock: check the time server with timedatectl, and the offset with chronyc tracking";
-const LARGER_LIMITS: &str = "let new accounts and transfers go to other groups: limits are fixed when a cluster is formatted \
-    (quorate format --accounts-max, --transfers-max)";
+const LARGER_LIMITS: &str = "raise the limit while the cluster runs: quorate limits --accounts-max, --transfers-max or --pendings-max";
 const KEEP_PEERS: &str = "start all nodes of the cluster: they restore what is missing. If they all run and the group still has no leader, \
     no copy is left: `quorate start --accept-loss GROUP` on each of them goes on without it";
 
@@ -91,23 +90,31 @@ pub(super) fn troubles<D: Device, T: Transport, M: StateMachine>(
     let mut count = found.len() as u64;
     for replica in &shard.groups.replicas {
         for (what, notice, since_ns, what_to_do) in
-            of_replica(replica, &since).into_iter().flatten()
+            of_replica(replica, now, &since).into_iter().flatten()
         {
             count += 1;
             if found.len() < limits::TROUBLES_MAX {
                 let trouble = of(what, &notice, since_ns, what_to_do);
                 let group = Some(replica.group.0);
-                found.push(Trouble { group, ..trouble });
+                let is_failure = trouble.is_failure || what == TABLE_FULL;
+                found.push(Trouble {
+                    group,
+                    is_failure,
+                    ..trouble
+                });
             }
         }
     }
     (found, count)
 }
 
+const TABLE_FULL: &str = "table_full";
+
 type OfReplica = (&'static str, Notice, Option<u64>, &'static str);
 
-fn of_replica<M>(
+fn of_replica<M: StateMachine>(
     replica: &Replica<M>,
+    now: Time,
     since: &impl Fn(Time) -> Option<u64>,
 ) -> [Option<OfReplica>; 2] {
     let (group, lost) = (replica.group, replica.raft.damage());
@@ -115,10 +122,12 @@ fn of_replica<M>(
         let notice = Notice::of_damage(replica);
         ("replica_damaged", notice, None, KEEP_PEERS)
     });
-    let crowded = replica.crowded.map(|(table, at)| {
+    let refusing = replica.filling.refuses_since(now);
+    let refusing = refusing.and_then(|at| Some((replica.machine.fullest_table()?, at)));
+    let crowded = refusing.or(replica.crowded).map(|(table, at)| {
         let notice = Notice::TableFills { group, table };
-        let is_full = notice.severity() >= Severity::Error;
-        let what = if is_full { "table_full" } else { "table_fills" };
+        let is_full = refusing.is_some() || notice.severity() >= Severity::Error;
+        let what = if is_full { TABLE_FULL } else { "table_fills" };
         (what, notice, since(at), LARGER_LIMITS)
     });
     [damaged, crowded]

@@ -1,0 +1,38 @@
+//! The official client at a table that is full.
+
+use official::{Cluster, Plan, wait_for};
+
+use crate::{A, T, account, block_on, client, create, create_accounts, transfer};
+
+#[test]
+fn a_client_waits_at_a_full_table_and_goes_on_when_its_limit_is_raised() {
+    let mut cluster = Cluster::start(Plan {
+        transfers_max: 100,
+        ..Plan::new(3)
+    });
+    let client = client(&cluster);
+    assert_eq!(
+        create_accounts(&client, &[account(1, 1), account(2, 1)]),
+        [A::Created; 2]
+    );
+    let batch = |first: u128| -> Vec<_> {
+        (first..first + 60)
+            .map(|id| transfer(id, 1, 1, 2, 1))
+            .collect()
+    };
+    assert_eq!(create(&client, &batch(1)), [T::Created; 60]);
+    std::thread::scope(|scope| {
+        let waiting = scope.spawn(|| create(&client, &batch(100)));
+        wait_for("status to say so", || {
+            cluster.status()["troubles"]
+                .to_string()
+                .contains("table_full")
+        });
+        cluster.kill(cluster.leader());
+        let raised = cluster.ask(&["limits", "--transfers-max", "1000"]);
+        assert_eq!(raised["groups"][0]["transfers"], 60, "{raised}");
+        assert_eq!(waiting.join().expect("it is not evicted"), [T::Created; 60]);
+    });
+    let found = block_on(client.lookup_accounts(&[2])).expect("an answer");
+    assert_eq!(found[0].credits_posted, 120);
+}

@@ -1,0 +1,273 @@
+//! Tests a ledger that passes 2^32 rows beside one that begins with none: both answer alike.
+//!
+//! The old one is restored from a snapshot of a long history whose chapters have footers only.
+
+use std::sync::Arc;
+
+use raft::ids::Index;
+use raft::state_machine::{Command, StateMachine};
+use zerocopy::{FromBytes, FromZeros, IntoBytes};
+
+use crate::Ledger;
+use crate::account::AccountFlags;
+use crate::chapter::{CHAPTER_VERSION, Footer, MAGIC, Section};
+use crate::chapter_order::Shape;
+use crate::digest::Digest;
+use crate::instruction::operation;
+use crate::limits::{LONG_BOOKS_LEVEL, Limits, TRANSFERS_MAX_UNSAID};
+use crate::operations::records::*;
+use crate::packed_rows::PackedRows;
+use crate::snapshot::{End, FrameHead, Head, frame_checksum};
+use crate::transfer::TransferFlags;
+
+const ROW_BITS: u32 = 16;
+const OLD_ROWS: u64 = (1 << 32) - (1 << ROW_BITS);
+const BATCH: u64 = 4_000;
+const SECOND: u64 = 1_000_000_000;
+
+fn new() -> Ledger {
+    let limits = Limits {
+        transfers_max: TRANSFERS_MAX_UNSAID,
+        ..Limits::default()
+    };
+    Ledger::new(limits).expect("valid limits")
+}
+
+fn raised() -> Ledger {
+    let mut ledger = new();
+    ledger.raise(LONG_BOOKS_LEVEL);
+    ledger
+}
+
+fn snapshot(ledger: &mut Ledger) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    assert!(ledger.begin_snapshot());
+    while !ledger.next_snapshot_piece(1 << 20, &mut bytes) {}
+    bytes
+}
+
+fn restored(snapshot: &[u8], chapters: &[Arc<Vec<u8>>]) -> Ledger {
+    let mut ledger = new();
+    ledger.begin_restore();
+    ledger.restore_piece(snapshot).expect("a whole snapshot");
+    for (number, bytes) in (0..).zip(chapters) {
+        let attached = ledger.shelve_unchanged(number, Arc::clone(bytes) as _);
+        attached.expect("a sound footer");
+    }
+    ledger.end_restore().expect("everything is there");
+    ledger
+}
+
+/// The chapters of [`OLD_ROWS`] rows, and the last one's checksum.
+fn old_chapters() -> (Vec<Arc<Vec<u8>>>, U128) {
+    let (mut shape, mut previous) = (Shape::empty(Some(0)), U128::ZERO);
+    let count = shape.finished(OLD_ROWS as usize, Some(ROW_BITS)).count();
+    let chapters = (0..count).map(|_| {
+        let name = shape.next();
+        shape.add(name);
+        let end = if name.tier == 0 {
+            PackedRows::starts_bytes(ROW_BITS)
+        } else {
+            0
+        };
+        let mut footer = Footer {
+            magic: MAGIC,
+            version: CHAPTER_VERSION.into(),
+            tier: (name.tier as u32).into(),
+            ordinal: name.ordinal.into(),
+            row_bits: ROW_BITS.into(),
+            id_min: U128::MAX_VALUE,
+            sections: [Section::between(end as u64, end as u64); 5],
+            previous,
+            ..Footer::new_zeroed()
+        };
+        footer.sections[0] = Section::between(0, end as u64);
+        previous = footer.sum().into();
+        footer.checksum = previous;
+        Arc::new([&vec![0xFF; end], footer.as_bytes()].concat())
+    });
+    (chapters.collect(), previous)
+}
+
+/// The snapshot of an empty ledger, but for its history.
+fn old_snapshot(chapters: usize, chain: U128) -> Vec<u8> {
+    let mut bytes = snapshot(&mut raised());
+    let (frame, rest) = FrameHead::mut_from_prefix(&mut bytes).expect("a frame");
+    let (head, rest) = Head::mut_from_prefix(rest).expect("the head");
+    (head.rows, head.transfers) = (OLD_ROWS.into(), OLD_ROWS.into());
+    head.chapters = (chapters as u64).into();
+    frame.checksum = frame_checksum(0, frame.section.get(), head.as_bytes()).into();
+    let (rest, end) = End::mut_from_suffix(rest).expect("the end");
+    let (_, frame) = FrameHead::mut_from_suffix(rest).expect("a frame");
+    end.chain = chain;
+    end.digest = Digest::default().value(&[0, 0, OLD_ROWS, 0, 0]).into();
+    frame.checksum = frame_checksum(end.frames.get(), frame.section.get(), end.as_bytes()).into();
+    bytes
+}
+
+/// Two of three rise, the others are scattered.
+fn id(nth: u64) -> U128 {
+    let scattered = nth.wrapping_mul(0x9E37_79B9_7F4A_7C15);
+    u128::from(if nth.is_multiple_of(3) {
+        scattered
+    } else {
+        nth
+    })
+    .into()
+}
+
+/// Reservations that stay, expire, are posted by the next batch, and again by the one after it; chains that break; repetitions.
+fn transfer(nth: u64) -> Transfer {
+    let (flags, timeout, pending_id) = match nth % 10 {
+        0 => (TransferFlags::PENDING, nth as u32 % 3, U128::ZERO),
+        1 => (
+            TransferFlags::POST_PENDING_TRANSFER,
+            0,
+            id(nth.saturating_sub(BATCH + 1)),
+        ),
+        2 => (TransferFlags::LINKED, 0, U128::ZERO),
+        3 => (
+            TransferFlags::VOID_PENDING_TRANSFER,
+            0,
+            id(nth.saturating_sub(2 * BATCH + 3)),
+        ),
+        _ => (TransferFlags::NONE, 0, U128::ZERO),
+    };
+    Transfer {
+        id: id(if nth % 10 == 4 { nth / 2 } else { nth }),
+        debit_account_id: 1.into(),
+        credit_account_id: 2.into(),
+        amount: 1.into(),
+        pending_id,
+        timeout: timeout.into(),
+        ledger: 1.into(),
+        code: 1.into(),
+        flags: flags.0.into(),
+        ..Transfer::default()
+    }
+}
+
+/// The reply of both.
+fn apply(both: &mut [Ledger; 2], time: u64, operation: u8, payload: &[u8]) -> Vec<u8> {
+    let [old, young] = both.each_mut().map(|ledger| {
+        let (index, mut reply) = (Index(1), Vec::new());
+        ledger.apply(
+            Command {
+                index,
+                time,
+                operation,
+                payload,
+            },
+            &mut reply,
+        );
+        reply
+    });
+    assert!(
+        old == young && !old.is_empty(),
+        "operation {operation} at {time}"
+    );
+    old
+}
+
+fn read(both: &mut [Ledger; 2], since: u64) {
+    let (account_id, timestamp_min, limit) = (1.into(), since.into(), 2_000.into());
+    let changes = ChangeEventsFilter {
+        timestamp_min,
+        limit,
+        ..FromZeros::new_zeroed()
+    };
+    apply(
+        both,
+        since,
+        operation::GET_CHANGE_EVENTS,
+        changes.as_bytes(),
+    );
+    let debits = AccountFilter {
+        account_id,
+        timestamp_min,
+        limit,
+        flags: 1.into(),
+        ..FromZeros::new_zeroed()
+    };
+    apply(
+        both,
+        since,
+        operation::GET_ACCOUNT_TRANSFERS,
+        debits.as_bytes(),
+    );
+    let limits = CreditLimitFilter {
+        account_id,
+        limit,
+        ..FromZeros::new_zeroed()
+    };
+    apply(both, since, operation::GET_CREDIT_LIMITS, limits.as_bytes());
+}
+
+#[test]
+fn a_group_goes_on_beyond_four_billion_rows() {
+    let (mut chapters, chain) = old_chapters();
+    let mut both = [
+        restored(&old_snapshot(chapters.len(), chain), &chapters),
+        raised(),
+    ];
+    let accounts = [1, 2].map(|id| Account {
+        id: id.into(),
+        ledger: 1.into(),
+        code: 1.into(),
+        flags: AccountFlags::DEBITS_MUST_NOT_EXCEED_CREDITS.0.into(),
+        ..Account::default()
+    });
+    apply(
+        &mut both,
+        1,
+        operation::CREATE_ACCOUNTS,
+        accounts.as_bytes(),
+    );
+    for batch in 1..=56 {
+        let time = batch * 3 * SECOND / 2;
+        let limit = CreditLimit {
+            id: (u128::from(batch) << 64).into(),
+            account_id: 1.into(),
+            amount: u128::from(batch * BATCH).into(),
+            ledger: 1.into(),
+            ..CreditLimit::default()
+        };
+        apply(
+            &mut both,
+            time,
+            operation::SET_CREDIT_LIMITS,
+            limit.as_bytes(),
+        );
+        let transfers: Vec<Transfer> = (batch * BATCH..(batch + 1) * BATCH).map(transfer).collect();
+        apply(
+            &mut both,
+            time,
+            operation::CREATE_TRANSFERS,
+            transfers.as_bytes(),
+        );
+        read(&mut both, time);
+        read(&mut both, time / 2);
+        while let Some(due) = both[0].due_chapter() {
+            let mut bytes = Vec::new();
+            while !both[0].next_chapter_piece(1 << 20, &mut bytes) {}
+            let bytes = Arc::new(bytes);
+            chapters.push(Arc::clone(&bytes));
+            both[0].attach_chapter(due, bytes).expect("its own chapter");
+        }
+        if batch % 17 == 0 {
+            both[0] = restored(&snapshot(&mut both[0]), &chapters);
+        }
+    }
+    let (filter, mut reply) = (
+        ChangesFilter {
+            number_min: (OLD_ROWS + 140_000).into(),
+            limit: 1.into(),
+            ..FromZeros::new_zeroed()
+        },
+        Vec::new(),
+    );
+    both[0].query(operation::GET_CHANGES, filter.as_bytes(), &mut reply);
+    let change = Change::read_from_bytes(&reply).expect("a change beyond the next chapter");
+    assert_eq!(change.number, filter.number_min);
+    assert!(both[0].bytes() < 200 << 20, "{}", both[0].bytes());
+}
