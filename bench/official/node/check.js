@@ -146,7 +146,7 @@ async function killedLeader() {
 
 (async () => {
   await everything(1);
-  await everything(3);
+  await everything(4);
   await rules();
   await killedLeader();
   console.log('node: create, look up, query, two-phase, linked, errors, limits, balancing, closing, imports, expiry, history, many at once, a killed leader: ok');

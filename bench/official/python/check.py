@@ -180,7 +180,7 @@ if __name__ == "__main__":
         too_old(sys.argv[1])
     else:
         everything(sys.argv[1], 1)
-        everything(sys.argv[1], 3)
+        everything(sys.argv[1], 4)
         rules(sys.argv[1])
         killed_leader(sys.argv[1])
         print("python: create, look up, query, two-phase, linked, errors, limits, balancing, closing, imports, expiry, history,"

@@ -245,8 +245,8 @@ fn everything_in_one_group() {
 }
 
 #[test]
-fn everything_in_three_groups() {
-    everything(3);
+fn everything_in_four_groups() {
+    everything(4);
 }
 
 #[test]
