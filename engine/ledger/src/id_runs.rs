@@ -396,7 +396,8 @@ mod tests {
             assert_eq!(runs.find(id_of(row) + 1, id_of), None);
         }
         assert_eq!(runs.find(id_of(100), id_of), None);
-        assert!(runs.bytes() < 300_000, "{} bytes", runs.bytes());
+        // Three chunks of the seven.
+        assert!(runs.bytes() < 450_000, "{} bytes", runs.bytes());
         runs.release_before(u64::MAX);
         assert_eq!(runs.record(id_of(100_000), 100_000), Recorded::InRun);
         assert_eq!(runs.find(id_of(100_000), id_of), Some(100_000));

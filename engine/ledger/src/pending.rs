@@ -505,7 +505,7 @@ mod tests {
     use crate::transfer_table::TransferRow;
     use std::collections::BTreeSet;
 
-    fn reservation(row: u32, timeout: u32) -> Reservation {
+    fn reservation(row: u64, timeout: u32) -> Reservation {
         Reservation {
             transfer: Transfer {
                 id: u128::from(row).into(),
@@ -518,16 +518,16 @@ mod tests {
         }
     }
 
-    fn hash(row: u32) -> u64 {
+    fn hash(row: u64) -> u64 {
         id_hash(u128::from(row))
     }
 
     #[test]
     fn expires_in_order_whatever_is_taken_out_between() {
         let mut pendings = Pendings::new(10_000);
-        let mut model: BTreeSet<(u64, u32)> = BTreeSet::new();
+        let mut model: BTreeSet<(u64, u64)> = BTreeSet::new();
         let mut dice = 7_u64;
-        for row in 0..5_000_u32 {
+        for row in (1 << 32) - 2_500..(1 << 32) + 2_500 {
             dice = dice.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
             let timeout = 1 + (dice >> 33) as u32 % 700;
             pendings.open(&reservation(row, timeout), hash(row));

@@ -269,7 +269,7 @@ fn nothing_shows_of_history_out_of_memory() {
     }
 }
 
-/// A machine with a past, its chapters and its snapshot.
+/// A machine with a past, its chapters and its snapshot: of level 2 for seeds below 5, else of level 1.
 fn with_snapshot(seed: u64) -> (Ledger, Vec<Arc<Vec<u8>>>, Vec<u8>) {
     let mut ledger = Ledger::new(LIMITS).expect("the limits are sound");
     let mut past = Past::new(seed, false);
@@ -283,7 +283,14 @@ fn with_snapshot(seed: u64) -> (Ledger, Vec<Arc<Vec<u8>>>, Vec<u8>) {
             payload,
         };
         // Some chapters are from before.
-        raise(ledger, time.saturating_sub(5_000_000_000));
+        raise(
+            ledger,
+            time.saturating_sub(if seed < 5 {
+                5_000_000_000
+            } else {
+                10_000_000_000
+            }),
+        );
         ledger.apply(command, &mut Vec::new());
     };
     apply(&mut ledger, operation::CREATE_ACCOUNTS, &Past::accounts());

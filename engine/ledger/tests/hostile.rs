@@ -91,7 +91,7 @@ pub(crate) fn sample() -> (Ledger, Vec<Vec<u8>>, Vec<u8>) {
 /// A request: its first byte is the operation.
 pub(crate) fn check_instruction(input: &[u8]) {
     let (mut ledger, _, _) = sample();
-    ledger.raise(1);
+    ledger.raise(u8::MAX);
     let Some((operation, body)) = input.split_first() else {
         return;
     };

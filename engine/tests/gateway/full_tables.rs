@@ -33,8 +33,10 @@ fn requests_wait_whole_at_a_full_table_until_its_limit_is_raised() {
             accounts: accounts.into(),
             ..TableRows::default()
         };
-        let reply = operator.request(GroupId(0), RAISE_LIMITS, most.as_bytes().to_vec());
-        let capacity = Capacity::read_from_bytes(&reply.expect("an answer"));
+        let reply = operator
+            .request(GroupId(0), RAISE_LIMITS, most.as_bytes().to_vec())
+            .expect("an answer");
+        let capacity = Capacity::read_from_bytes(&reply);
         capacity.expect("the limits").used.accounts.get()
     };
     let repeated = bank.count(0, "parts_again");

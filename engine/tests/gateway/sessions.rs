@@ -8,7 +8,7 @@ use ledger::transfer::{Transfer, TransferFlags};
 use net::tigerbeetle::Release;
 use net::tigerbeetle::message::Reason;
 use net::tigerbeetle::operation::{
-    CREATE_ACCOUNTS, CREATE_TRANSFERS, LOOKUP_ACCOUNTS, LOOKUP_TRANSFERS, QUERY_TRANSFERS, REGISTER,
+    CREATE_TRANSFERS, LOOKUP_ACCOUNTS, LOOKUP_TRANSFERS, QUERY_TRANSFERS, REGISTER,
 };
 use zerocopy::{FromBytes, FromZeros, IntoBytes};
 

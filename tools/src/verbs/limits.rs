@@ -4,12 +4,12 @@ use std::fmt::Write;
 use std::time::Duration;
 
 use clap::{Args, value_parser};
+use engine::GroupId;
 use engine::client::ClientError;
 use ledger::capacity::{Capacity, TableRows};
 use ledger::instruction::operation;
 use ledger::limits::{ROWS_MAX, TRANSFERS_MAX};
 use net::request::Status;
-use raft::ids::GroupId;
 use serde::Serialize;
 use zerocopy::{FromBytes, IntoBytes};
 

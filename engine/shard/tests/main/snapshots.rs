@@ -7,7 +7,7 @@ use shard::setup::RetentionOptions;
 use wal::archive::FileKind;
 use wal::device::memory::Crash;
 
-use crate::tally::be_older;
+use crate::tally::{OVERTAKING, be_older, let_wait};
 use crate::world::{SECOND, Terms, World};
 
 /// A small log, small snapshots, small chapters.
@@ -113,6 +113,24 @@ fn a_restart_reads_the_snapshot_the_chapters_and_the_tail() {
             0,
             "nobody needs another's state"
         );
+    }
+}
+
+#[test]
+fn chapters_are_made_during_a_snapshot_when_memory_runs_short() {
+    for (most, overtakes) in [(10_000, false), (40, true)] {
+        let_wait(most);
+        let mut world = World::with(1, 1, SMALL);
+        for life in 1..=8 {
+            world.elect();
+            world.stores[0].set_latency_ns(SECOND / 100, SECOND / 50);
+            add_many(&mut world, (life - 1) * 70..life * 70, 3_000);
+            assert_eq!(numbers(&world.settle(0)), count_to(life * 70));
+            world.kill(1, Crash::Nothing);
+            world.start(1);
+            assert!(world.shard(1).faults().is_empty());
+        }
+        assert_eq!(OVERTAKING.take() > 0, overtakes);
     }
 }
 

@@ -25,6 +25,8 @@ thread_local! {
     static IS_OLDER: Cell<bool> = const { Cell::new(false) };
     /// Payloads that may wait for their chapter; 0: any number.
     static WAITING_MAX: Cell<u64> = const { Cell::new(0) };
+    /// Chapters that this thread's machines handed over during a snapshot.
+    pub(crate) static OVERTAKING: Cell<u64> = const { Cell::new(0) };
 }
 
 /// From here on so many payloads may wait for their chapter in this thread's machines.
@@ -261,6 +263,7 @@ impl StateMachine for Tally {
             given: 0,
         };
         self.handed += 1;
+        OVERTAKING.set(OVERTAKING.get() + u64::from(self.snapshot.is_some()));
         Handover::Ready(Box::new(work))
     }
 
