@@ -206,12 +206,18 @@ fn check_restore(chapters: &[Vec<u8>], snapshot: &[u8], cut: usize) {
     assert_eq!(ledger.digest(), whole.digest());
 }
 
-/// A snapshot: the first byte cuts it into pieces, the others change it.
+/// A snapshot: the first byte chooses its version and cuts it into pieces, the others change it.
 pub(crate) fn check_snapshot(input: &[u8]) {
     let Some((cut, edits)) = input.split_first() else {
         return;
     };
-    let (_, chapters, mut snapshot) = sample();
+    let (mut ledger, chapters, mut snapshot) = sample();
+    if cut % 2 == 1 {
+        ledger.raise(u8::MAX);
+        ledger.begin_snapshot();
+        snapshot.clear();
+        while !ledger.next_snapshot_piece(4_096, &mut snapshot) {}
+    }
     edit(&mut snapshot, edits);
     seal_snapshot(&mut snapshot);
     check_restore(&chapters, &snapshot, usize::from(*cut));
