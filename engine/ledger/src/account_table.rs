@@ -282,7 +282,7 @@ impl AccountTable {
     }
 
     /// Fetches the row that an id with this hash most likely has, and names it for [`Self::confirm`].
-    #[inline]
+    #[inline(always)]
     pub(crate) fn guess(&self, hash: u64) -> Option<AccountRow> {
         let row = self.index.find(hash, |row| {
             prefetch(self.rows.get(row as usize));
@@ -292,7 +292,7 @@ impl AccountTable {
     }
 
     /// The row of an id, given the result of [`Self::guess`] for the same table.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn confirm(
         &self,
         id: u128,

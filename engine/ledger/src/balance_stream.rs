@@ -40,7 +40,14 @@ pub(crate) fn append_lines(
             let start = u32::try_from(end).expect("a chapter's balances are below 4 GiB");
             starts.extend_from_slice(&start.to_le_bytes());
         }
-        for number in line {
+        // Mostly nothing is pending, and half of the numbers need no work.
+        let is_settled = line.iter().step_by(2).fold(0, |all, pending| all | pending) == 0;
+        for (nth, number) in line.iter().enumerate() {
+            if is_settled && nth % 2 == 0 {
+                numbers[end] = 0;
+                end += 1;
+                continue;
+            }
             let mut rest = *number;
             while rest >> 56 != 0 {
                 numbers[end] = rest as u8 | 0x80;

@@ -167,7 +167,7 @@ impl EventRows {
     }
 
     /// The accounts of the newest row, as they are after it.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn settle(&mut self, debit: &AccountState, credit: &AccountState) {
         let mut flags = TransferFlags::NONE;
         if self.balances.push(&Both::of(debit, credit)) {

@@ -206,7 +206,7 @@ impl IdIndex {
     }
 
     /// Hints that this hash will be looked for soon.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn prefetch(&self, hash: u64) {
         if self.len == 0 {
             return;
@@ -217,7 +217,7 @@ impl IdIndex {
     }
 
     /// The row with this hash for which `is_it` is true.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn find(&self, hash: u64, mut is_it: impl FnMut(u32) -> bool) -> Option<u32> {
         if self.len == 0 {
             return None;

@@ -177,7 +177,7 @@ impl<T: FromBytes + IntoBytes + Immutable + KnownLayout> Pages<T> {
         T::mut_from_bytes(bytes).expect("chunks are page-aligned and rows a power of two")
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn push(&mut self, row: T) {
         if self.len < self.head_rows {
             self.head.push(row);
