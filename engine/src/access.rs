@@ -28,9 +28,12 @@ pub fn allows(holder: &Holder, operation: u8) -> bool {
         // The gateway of that node has checked the rights of its clients.
         Holder::Node(_) => true,
         // The log contains the requests of other clients.
-        Holder::Client(_) => !matches!(operation, ENTRIES | ORDER),
+        Holder::Client(_) => !matches!(operation, ENTRIES | ORDER | operation::RAISE_LIMITS),
         Holder::Auditor(_) => reads(operation),
-        Holder::Operator(_) => matches!(operation, NODES | ORDER),
+        Holder::Operator(_) => matches!(
+            operation,
+            NODES | ORDER | operation::RAISE_LIMITS | operation::GET_LIMITS
+        ),
         Holder::Region(_) => false,
     }
 }
@@ -52,6 +55,8 @@ fn nobody_but_clients_and_nodes_moves_money() {
     }
     assert!(allows(&Holder::Auditor(label), operation::LOOKUP_ACCOUNTS));
     assert!(!allows(&Holder::Client(label), ENTRIES));
+    assert!(!allows(&Holder::Client(label), operation::RAISE_LIMITS));
+    assert!(allows(&Holder::Operator(label), operation::RAISE_LIMITS));
     for holder in [Holder::Client, Holder::Auditor, Holder::Region] {
         assert!(!allows(&holder(label), ORDER));
     }
