@@ -42,6 +42,8 @@ pub(crate) struct Rosters {
     orders: u64,
     /// Rosters that were brought about.
     done: u64,
+    /// When the last one was.
+    pub(crate) done_at: u64,
 }
 
 impl Rosters {
@@ -193,6 +195,7 @@ impl World {
                 .is_some_and(|first| voters(first).is_disjoint(&wanted));
             goals.into_iter().for_each(|goal| self.grant(scope, goal));
             self.rosters.done += 1;
+            self.rosters.done_at = self.now;
             sometimes!(self.coverage, true => Redrawn, self.now);
             sometimes!(self.coverage, has_moved => Moved, self.now);
             return;

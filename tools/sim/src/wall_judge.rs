@@ -4,6 +4,7 @@
 //! - Checked after the faults, when all nodes can reach each other; clocks stay as wrong as the faults left them.
 //! - If only clocks go wrong, checked all the time until half of them were wrong.
 //! - Where no majority of clocks agrees nothing is asked, nor of a group that was given a time to come before.
+//! - Where nodes come and go, the members that agree must outnumber all nodes that do not, and the last change be over.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -46,7 +47,14 @@ pub(crate) fn judge(world: &World, from: u64) -> Result<(), Broken> {
             ahead.sort_unstable();
             let median = ahead[ahead.len() / 2];
             let alike = |one: &&i64| one.abs_diff(median) < ALIKE_NS;
-            if 2 * ahead.iter().filter(alike).count() > ahead.len() {
+            let members = world.members_of(*scope).unwrap_or_default();
+            let members = nodes.iter().filter(|node| members.contains(&node.id));
+            let agreeing = members
+                .map(|node| &node.clock.wall_ahead_ns)
+                .filter(alike)
+                .count();
+            if agreeing + ahead.iter().filter(alike).count() > ahead.len() {
+                let from = from.max(world.rosters.done_at + SECOND);
                 entries(*scope, group, from..u64::MAX, median)?;
             }
         }

@@ -295,6 +295,8 @@ fn status<D: Device, T: Transport, M: StateMachine>(
             .cluster
             .peers
             .iter()
+            // A core without groups needs no peers, and does not learn who they are.
+            .filter(|peer| peer.connection.is_some() || !shard.groups.replicas.is_empty())
             .map(|peer| PeerStatus {
                 node: peer.node.0,
                 connected: peer.connection.is_some(),
