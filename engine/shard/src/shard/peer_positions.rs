@@ -10,11 +10,13 @@
 //! - Until that is known, the replicas here store entries, but neither vote nor count. If the log is incomplete, every
 //!   replica of the core recovers as one that may have forgotten votes (`raft::recovery`).
 //! - As many peers must answer as it takes to elect a leader, which is impossible without them anyway.
+//! - A peer whose own disk is younger than the cluster cannot tell a new log from the successor of a lost one, and abstains.
+//!   If too few are left, the log counts as incomplete.
 //! - A copied log and its marks may be old even if they match: then an original peer decides. If all nodes are copies, all
 //!   must agree.
 //! - Nodes send each other their log positions a few times a second, and record them in the marks beside the log.
 
-use std::cmp::Ordering;
+mod found_log;
 
 use net::fetch::{FetchHead, PartHead, PartStatus};
 use net::frame::Kind;
@@ -25,6 +27,7 @@ use raft::state_machine::StateMachine;
 use wal::Device;
 use wal::marks::{PeerMark, Trust};
 
+pub(crate) use self::found_log::FoundLog;
 use crate::mutants::{Mutant, is_planted};
 use crate::peers::question::POSITION;
 use crate::shard::Shard;
@@ -37,15 +40,19 @@ const TOLD_EVERY_NS: u64 = 250_000_000;
 const IS_COPY: u64 = 1;
 /// The sender knows that its log is complete.
 const IS_SURE: u64 = 2;
+/// In an answer: the sender's disk is younger than the cluster.
+const IS_YOUNG: u64 = 2;
 
 /// A node of the cluster, in the order of its layout; those that came later follow.
 #[derive(Clone, Copy, Debug)]
 struct PeerPosition {
     node: NodeId,
-    /// The log position that it reported.
+    /// The log position that it reported. This node has one only if its disk is younger than the cluster.
     said: Option<PeerMark>,
     /// It answered what it saw of this log: no more than there is, or the votes are lost.
     has_answered: bool,
+    /// Its answer proves nothing.
+    abstains: bool,
     /// The number of requests sent to it: an answer may take longer than the interval between requests, and all of them
     /// look the same.
     asked: u64,
@@ -59,31 +66,9 @@ impl PeerPosition {
             node,
             said: None,
             has_answered: false,
+            abstains: false,
             asked: 0,
             told: 0,
-        }
-    }
-}
-
-/// A log as it was found.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct FoundLog {
-    /// When it was made.
-    pub(crate) birth: u64,
-    /// The last record in it.
-    pub(crate) upto: u64,
-    /// This node was sure at some time that its log is complete, whatever logs it had before.
-    pub(crate) was_settled: bool,
-}
-
-impl FoundLog {
-    /// Whether the log lacks what this peer remembers. A peer with an old state of its own may remember an earlier log of
-    /// this node.
-    fn lacks(&self, birth: u64, upto: u64) -> bool {
-        match birth.cmp(&self.birth) {
-            Ordering::Less => !self.was_settled,
-            Ordering::Equal => upto > self.upto,
-            Ordering::Greater => true,
         }
     }
 }
@@ -154,7 +139,13 @@ impl PeerPositions {
 
     fn agrees(&self, node: NodeId) -> bool {
         let mut all = self.peers.iter();
-        all.any(|one| one.node == node && one.has_answered)
+        all.any(|one| one.node == node && one.has_answered && !one.abstains)
+    }
+
+    /// Whether it is better to recover from this leader than to wait for more answers.
+    fn gives_up(&self, leader: NodeId) -> bool {
+        let all = || self.peers.iter();
+        all().any(|one| one.abstains) && all().any(|one| one.node == leader && one.has_answered)
     }
 }
 
@@ -170,6 +161,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             return;
         };
         let is_copy = self.peer_positions.trust == Trust::Copied && !self.peer_positions.is_sure;
+        let is_young = self.note_youth();
         let Some((place, peer)) = self.peer_positions.at(node) else {
             return;
         };
@@ -188,13 +180,32 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         self.peer_told_levels(node, head.group);
         let answer = PartHead {
             id: head.id,
-            group: u64::from(is_copy) * IS_COPY,
+            group: (u64::from(is_copy) * IS_COPY) | (u64::from(is_young) * IS_YOUNG),
             number: before.map_or(0, |before| before.lsn),
             total: before.map_or(0, |before| before.birth),
             status: before.map_or(PartStatus::Missing, |_| PartStatus::Ok),
         };
         // If it cannot be sent now, the peer asks again.
         let _ = (self.io.transport).send(connection, Outgoing::bare(Kind::PART, &answer.encode()));
+    }
+
+    /// Whether this node's disk is younger than the cluster: it lost its votes before it was ever sure. The marks keep that.
+    fn note_youth(&mut self) -> bool {
+        let (node, found) = (self.setup.node, self.peer_positions.found);
+        let mut replicas = self.groups.replicas.iter();
+        let is_young = !found.was_settled
+            && !self.peer_positions.is_sure
+            && replicas.any(|one| one.raft.damage() == Damage::Votes);
+        let Some((place, own)) = self.peer_positions.at(node) else {
+            return false;
+        };
+        if is_young && own.said.is_none() {
+            let (node, birth, lsn) = (node.0.into(), found.birth, found.upto);
+            self.io
+                .wal
+                .mark_peer(place, own.said.insert(PeerMark { node, birth, lsn }));
+        }
+        own.said.is_some()
     }
 
     /// Nodes that the layout lacks may have other places in the marks than before the start.
@@ -222,11 +233,13 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         let saw_more = is_known && found.lacks(head.total, head.number);
         let is_copy = head.group & IS_COPY > 0;
         peer.has_answered = true;
+        peer.abstains = head.group & IS_YOUNG > 0 && !found.was_settled;
         if saw_more || peer_positions.trust == Trust::Copied && !is_copy {
             self.lose_votes_everywhere(now);
         } else {
             self.confirm_replicas(now);
         }
+        self.note_youth();
         true
     }
 
@@ -260,8 +273,16 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             };
             if is_enough {
                 replica.raft.confirm_memory(now);
-                decide::carry(replica, slot, &mut self.turn, now);
+            } else if replica
+                .raft
+                .leader()
+                .is_some_and(|leader| peer_positions.gives_up(leader))
+            {
+                replica.raft.lose_votes(now);
+            } else {
+                continue;
             }
+            decide::carry(replica, slot, &mut self.turn, now);
         }
     }
 
@@ -337,29 +358,6 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             && let Some((_, peer)) = self.peer_positions.at(node)
         {
             peer.told = upto;
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::FoundLog;
-
-    #[test]
-    fn an_older_log_is_no_reason_for_doubt_once_the_newer_one_was_settled() {
-        let found = |was_settled| FoundLog {
-            birth: 5,
-            upto: 100,
-            was_settled,
-        };
-        for (birth, upto, is_lacking, is_lacking_though_settled) in [
-            (5, 100, false, false),
-            (5, 101, true, true),
-            (4, 1, true, false),
-            (6, 1, true, true),
-        ] {
-            assert_eq!(found(false).lacks(birth, upto), is_lacking);
-            assert_eq!(found(true).lacks(birth, upto), is_lacking_though_settled);
         }
     }
 }

@@ -126,6 +126,37 @@ fn a_group_that_goes_on_takes_the_node_back_without_a_word() {
     }
 }
 
+#[test]
+fn peers_with_younger_disks_do_not_vouch_for_a_new_one() {
+    let mut world = World::new(5, 1);
+    world.elect();
+    world.add(0, &payload(0));
+    world.run_for(SECOND);
+    let renew = |world: &mut World, node: u32| {
+        world.kill(node, Crash::Everything);
+        world.disks[node as usize - 1].exchange(Default::default());
+        world.stores[node as usize - 1].exchange(&MemoryStore::new(0));
+    };
+    renew(&mut world, 5);
+    for node in [4, 3, 2, 1] {
+        renew(&mut world, node);
+        world.start(node);
+        world.run_until(20 * SECOND, "it is whole", |world| {
+            world.shard(node).remembers_all()
+        });
+    }
+    (1..=4).for_each(|node| world.kill(node, Crash::Everything));
+    (3..=5).for_each(|node| world.start(node));
+    world.run_for(20 * ELECTION_NS);
+    assert!(!whole(&world, 5), "nobody here knows what it has promised");
+    world.start(2);
+    world.run_until(20 * SECOND, "a leader proves itself", |world| {
+        whole(world, 5)
+    });
+    world.start(1);
+    assert_eq!(world.settle(0), [payload(0)]);
+}
+
 /// All idle nodes are copied to other machines: no original is left, and all copies agree.
 #[test]
 fn a_cluster_that_was_moved_as_copies_goes_on() {

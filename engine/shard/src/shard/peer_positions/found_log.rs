@@ -1,0 +1,49 @@
+//! Compares this node's log, as it was found at the start, with what a peer remembers of it.
+
+use std::cmp::Ordering;
+
+/// A log as it was found.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct FoundLog {
+    /// When it was made.
+    pub(crate) birth: u64,
+    /// The last record in it.
+    pub(crate) upto: u64,
+    /// This node was sure at some time that its log is complete, whatever logs it had before.
+    pub(crate) was_settled: bool,
+}
+
+impl FoundLog {
+    /// Whether the log lacks what this peer remembers. A peer with an old state of its own may remember an earlier log of
+    /// this node.
+    pub(super) fn lacks(&self, birth: u64, upto: u64) -> bool {
+        match birth.cmp(&self.birth) {
+            Ordering::Less => !self.was_settled,
+            Ordering::Equal => upto > self.upto,
+            Ordering::Greater => true,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::FoundLog;
+
+    #[test]
+    fn an_older_log_is_no_reason_for_doubt_once_the_newer_one_was_settled() {
+        let found = |was_settled| FoundLog {
+            birth: 5,
+            upto: 100,
+            was_settled,
+        };
+        for (birth, upto, is_lacking, is_lacking_though_settled) in [
+            (5, 100, false, false),
+            (5, 101, true, true),
+            (4, 1, true, false),
+            (6, 1, true, true),
+        ] {
+            assert_eq!(found(false).lacks(birth, upto), is_lacking);
+            assert_eq!(found(true).lacks(birth, upto), is_lacking_though_settled);
+        }
+    }
+}
