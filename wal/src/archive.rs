@@ -10,6 +10,7 @@
 //! | [`folder`] | a folder per core, made, written and read by two side threads of the node, mapped into memory |
 //! | [`memory`] | memory, with a clock, crashes and faults, for tests and the simulator |
 
+pub mod encrypting;
 pub mod folder;
 mod leaving;
 pub mod memory;
@@ -31,7 +32,7 @@ pub const READS_MAX: usize = 32;
 /// Largest piece, written or read, in bytes.
 pub const PIECE_BYTES_MAX: usize = 1 << 20;
 
-/// What a file holds; the archive itself does not look into it.
+/// What a file holds; the archive itself does not look into it. Encrypted files store the variant's number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum FileKind {
     /// The list of everything that makes up a group's state at an index; its number is that index.

@@ -338,13 +338,13 @@ pub fn check(bytes: &[u8]) -> usize {
             "a header that passes is canonical"
         );
     }
-    let loose = Seeds::of(0);
-    let _ = record::decode(bytes, loose, 0);
+    let _ = record::decode(bytes, Seeds::of(0), 0);
     let Ok((header, _)) = BlockHeader::ref_from_prefix(bytes) else {
         return 0;
     };
-    // Bypasses the checksum, so that fuzzing reaches the parser; lengths are limited by the bytes that are there.
+    // Bypasses the checksum, so that fuzzing reaches the parser; lengths and offset are limited as a segment does.
     let mut header = *header;
+    header.offset &= u32::MAX >> 1;
     header.body_bytes = header.body_bytes.get().min(bytes.len() as u32).into();
     let mut records = Records::new(&header, header.seeds(&life), bytes);
     let intact = records.by_ref().filter(|found| found.intact).count();

@@ -25,6 +25,7 @@ use std::fmt;
 use thiserror::Error;
 
 use crate::block::buffer::Buffer;
+use crate::cipher::log::LogKeys;
 use crate::marks::MarkStore;
 
 /// Every offset, length and buffer address given to a device is a multiple of this many bytes.
@@ -217,6 +218,11 @@ pub trait Device: Source {
 
     /// The place for the marks of this log; called once, while opening. `None`: the device keeps none.
     fn marks(&mut self) -> Option<Box<dyn MarkStore>> {
+        None
+    }
+
+    /// What the log on it is encrypted with; called once, while opening. `None`: it is not encrypted.
+    fn keys(&mut self) -> Option<LogKeys> {
         None
     }
 

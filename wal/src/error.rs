@@ -2,7 +2,7 @@
 
 use thiserror::Error;
 
-use crate::device::DeviceError;
+use crate::device::{Action, DeviceError};
 use crate::identity::Identity;
 use crate::limits::SEGMENTS_MIN;
 
@@ -62,6 +62,12 @@ pub enum WalError {
         /// The largest size.
         most: u64,
     },
+}
+
+impl WalError {
+    /// The log has intact records whose data key was not given. Nothing was written.
+    pub const KEY_MISSING: Self =
+        Self::Device(DeviceError::from_errno(Action::Read, None, libc::ENOKEY));
 }
 
 /// The reasons why a record was not appended. Nothing of it was.

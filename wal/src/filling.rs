@@ -8,6 +8,7 @@ use crate::block::buffer::Buffer;
 use crate::block::chain::Chain;
 use crate::block::tally::Tally;
 use crate::block::{BLOCK_HEADER_BYTES, BLOCK_MAGIC, BLOCK_VERSION, BlockHeader};
+use crate::cipher::log::LogCipher;
 use crate::device::ALIGNMENT;
 use crate::identity::Seeds;
 use crate::index::Position;
@@ -128,12 +129,21 @@ impl Filling {
     /// Copies a record into the block. Inlined: a place that comes back through memory is stored in three parts and loaded
     /// in two, which waits until all that was copied has left the processor's store buffer.
     #[inline(always)]
-    pub(crate) fn push(&mut self, record: &Record<'_>, flags: u8) -> Position {
-        let bytes = record::record_bytes(record.head.len(), record.payload.len());
+    pub(crate) fn push(
+        &mut self,
+        record: &Record<'_>,
+        flags: u8,
+        cipher: &mut LogCipher,
+    ) -> Position {
+        let bytes =
+            record::record_bytes(record.head.len(), record.payload.len()) + cipher.overhead();
         assert!(self.fits(bytes), "the caller asked before");
         let offset = self.place.offset + (self.cursor - self.base) as u32;
         let into = &mut self.buffer[self.cursor..self.cursor + bytes];
-        let crc = record::encode(record, flags, self.place.seeds, offset, into);
+        let crc = match cipher.writing(self.place.segment) {
+            None => record::encode(record, flags, self.place.seeds, offset, into),
+            Some(key) => key.encode(record, flags, self.place.seeds, offset, into),
+        };
         self.chain.add(crc);
         self.cursor += bytes;
         self.records += 1;

@@ -1,6 +1,6 @@
 //! Examines a stopped log without writing: its files, its records, and what opening would report.
 //!
-//! It uses the code that opens a log, so the result is what opening would do.
+//! It uses the code that opens a log, so the result is what opening would do. Encrypted payloads are shown as stored.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -229,6 +229,13 @@ fn shown(
 ) -> Result<Opening, InspectError> {
     let options = Options::new(identity);
     let marks = Marks::default();
-    let recovery = recovery::recover(&mut source, &options, 0, &marks, &mut ShownOnly(visit))?;
+    let recovery = recovery::recover(
+        &mut source,
+        &options,
+        0,
+        &marks,
+        None,
+        &mut ShownOnly(visit),
+    )?;
     Ok(recovery.opening)
 }

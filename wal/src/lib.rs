@@ -21,12 +21,14 @@
 //! | `repair` | rewriting corrupt blocks in place |
 //! | `device` | the disk interface and its three implementations: io_uring, plain threads, memory |
 //! | `archive` | the interface to immutable files beside the log: snapshots, chapters, sealed segments |
+//! | `cipher` | encryption of records and files, and the keyring |
 //! | `mapping` | files read in place on disks that may fail |
 //!
 //! The log knows nothing of Raft, the network or the meaning of a group.
 
 pub mod archive;
 pub mod block;
+pub mod cipher;
 pub mod damage;
 pub mod device;
 pub mod error;

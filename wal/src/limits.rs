@@ -1,6 +1,7 @@
 //! Every bound of the log, and the relations between the bounds.
 
 use crate::block::BLOCK_HEADER_BYTES;
+use crate::cipher::log::OVERHEAD_BYTES;
 use crate::device::ALIGNMENT;
 use crate::identity::Identity;
 use crate::record::RECORD_HEADER_BYTES;
@@ -49,7 +50,8 @@ pub(crate) const GAP_ENTRIES_MAX: u64 = 1 << 24;
 
 const _: () = assert!(
     BLOCK_BYTES_MAX
-        >= record_block_bytes(HEAD_BYTES_MAX, RECORD_PAYLOAD_MAX) + SEGMENT_HEADER_BYTES,
+        >= record_block_bytes(HEAD_BYTES_MAX, RECORD_PAYLOAD_MAX + OVERHEAD_BYTES)
+            + SEGMENT_HEADER_BYTES,
     "a largest record fits the first block of a segment"
 );
 const _: () = assert!(

@@ -5,10 +5,13 @@
 //! - A page that can still be read is copied first: nothing is lost, and it is in memory from then on ([`pages_moved`]).
 //! - A page that cannot be read is filled with zeros, and its mapping counts as damaged. Callers check this before a
 //!   decision based on mapped data leaves the node ([`Watch::has_lost`]), unless the data has its own checksum.
+//! - The same handler brings in the pages of encrypted files ([`decrypted`]).
 //! - A SIGBUS for another address goes to the handler that was there before.
 //!
 //! Only Linux reports the cause and address reliably; on other systems a failed page ends the process.
 #![expect(unsafe_code, reason = "mappings and signal handlers have no safe form")]
+
+pub mod decrypted;
 
 use std::fs::File;
 use std::io;
@@ -16,10 +19,12 @@ use std::mem::zeroed;
 use std::ptr::null_mut;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, AtomicUsize};
-use std::sync::{Mutex, Once, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, Once, OnceLock, PoisonError};
 
 use libc::{c_int, c_void, siginfo_t};
 use memmap2::{Mmap, MmapMut};
+
+use crate::cipher::file::Decryptor;
 
 /// Mappings of one row of the register.
 const ROW: usize = 128;
@@ -134,16 +139,18 @@ impl MappedRange {
 const PART_BYTES: usize = 8 << 20;
 
 /// A finished file, read in place.
-#[derive(Debug)]
 pub struct Mapping {
     map: Mmap,
+    /// Of the file; the mapping of an encrypted one is longer.
+    bytes: usize,
+    encrypted: Option<Arc<Decryptor>>,
     place: &'static MappedRange,
 }
 
-impl std::fmt::Debug for MappedRange {
+impl std::fmt::Debug for Mapping {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("MappedRange")
-            .field("has_lost", &self.has_lost)
+        f.debug_struct("Mapping")
+            .field("has_lost", &self.place.has_lost)
             .finish_non_exhaustive()
     }
 }
@@ -162,6 +169,9 @@ impl Mapping {
     /// # Errors
     /// As `read_through`.
     pub fn read_on(&self, has_read: &mut dyn FnMut(u64)) -> io::Result<()> {
+        if let Some(file) = &self.encrypted {
+            return file.verify(has_read);
+        }
         for start in (0..self.map.len()).step_by(PART_BYTES) {
             let bytes = PART_BYTES.min(self.map.len() - start);
             #[cfg(target_os = "linux")]
@@ -183,6 +193,10 @@ impl Mapping {
     /// # Errors
     /// When the system refuses.
     pub fn cool(&self) -> io::Result<()> {
+        if self.encrypted.is_some() {
+            decrypted::cool(&self.map);
+            return Ok(());
+        }
         // SAFETY: the mapping is of a file, shared and never written: a dropped page comes back with the same bytes.
         unsafe {
             self.map
@@ -193,12 +207,15 @@ impl Mapping {
 
 impl AsRef<[u8]> for Mapping {
     fn as_ref(&self) -> &[u8] {
-        &self.map
+        &self.map[..self.bytes]
     }
 }
 
 impl Drop for Mapping {
     fn drop(&mut self) {
+        if self.encrypted.is_some() {
+            decrypted::forget(&self.map);
+        }
         self.place.leave(self.map.as_ptr() as usize);
     }
 }
@@ -258,10 +275,34 @@ pub fn map(file: &File, owner: Option<usize>) -> io::Result<Mapping> {
     // SAFETY: the caller's file is finished: none of our processes writes to it, and it is truncated only when no mapping
     // is left. Damage by the disk changes bytes, which every reader expects, and never ends the process.
     let map = unsafe { Mmap::map(file) }?;
+    Ok(register(map.len(), map, None, owner))
+}
+
+/// As [`map`], for the clear bytes of an encrypted file. A chunk that fails its tag is lost like one that cannot be read.
+///
+/// # Errors
+/// When the system does not map it.
+pub fn map_encrypted(file: Decryptor, owner: Option<usize>) -> io::Result<Mapping> {
+    let file = Arc::new(file);
+    let map = decrypted::reserve(Arc::clone(&file))?;
+    Ok(register(file.bytes() as usize, map, Some(file), owner))
+}
+
+fn register(
+    bytes: usize,
+    map: Mmap,
+    encrypted: Option<Arc<Decryptor>>,
+    owner: Option<usize>,
+) -> Mapping {
     // No owner has this number.
     let owner = owner.unwrap_or(usize::MAX);
     let place = MappedRange::enter(map.as_ptr() as usize, map.len(), owner, false);
-    Ok(Mapping { map, place })
+    Mapping {
+        map,
+        bytes,
+        encrypted,
+        place,
+    }
 }
 
 /// Guards a writable mapping as long as it exists. All owners are notified of its losses.
@@ -304,7 +345,8 @@ fn install() {
             let mut action: libc::sigaction = zeroed();
             action.sa_sigaction =
                 on_bus_error as extern "C" fn(c_int, *mut siginfo_t, *mut c_void) as usize;
-            action.sa_flags = libc::SA_SIGINFO | libc::SA_ONSTACK;
+            // On the thread's own stack: the one for signals is too small to decrypt on.
+            action.sa_flags = libc::SA_SIGINFO;
             libc::sigemptyset(&raw mut action.sa_mask);
             // If the system refuses, everything works except that a failing disk ends the process.
             libc::sigaction(libc::SIGBUS, &raw const action, null_mut());
@@ -312,7 +354,8 @@ fn install() {
     });
 }
 
-/// Runs on the thread that touched the page, at any point of its work: it takes no lock, allocates nothing and calls the kernel alone.
+/// Runs on the thread that touched the page, at any point of its work: it allocates nothing, and takes no lock but that
+/// of [`decrypted`].
 extern "C" fn on_bus_error(signal: c_int, info: *mut siginfo_t, context: *mut c_void) {
     // SAFETY: the kernel hands over a valid description of the signal, with an address when it comes from the kernel itself.
     let address = unsafe {
@@ -323,8 +366,9 @@ extern "C" fn on_bus_error(signal: c_int, info: *mut siginfo_t, context: *mut c_
         }
     };
     let failed_before = io::Error::last_os_error().raw_os_error();
-    let place = places().find(|place| place.holds(address));
-    if !place.is_some_and(|place| put_memory(place, address)) {
+    let is_brought = address != 0 && decrypted::bring(address).is_some();
+    let place = || places().find(|place| place.holds(address));
+    if !is_brought && !place().is_some_and(|place| put_memory(place, address)) {
         pass_on(signal, info, context);
     }
     #[cfg(target_os = "linux")]

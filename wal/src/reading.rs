@@ -7,6 +7,7 @@
 use std::collections::VecDeque;
 
 use crate::block::buffer::Buffer;
+use crate::cipher::log::LogCipher;
 use crate::device::{ALIGNMENT, Device, DeviceError, Operation};
 use crate::error::ReadError;
 use crate::identity::Life;
@@ -173,6 +174,7 @@ impl Reading {
         sight: &Sight<'_>,
         operation: Operation,
         result: Result<(), DeviceError>,
+        cipher: &mut LogCipher,
     ) -> Option<u64> {
         let at = self
             .active
@@ -185,7 +187,7 @@ impl Reading {
             .swap_remove(at.expect("only reads in flight complete"));
         let outcome = result
             .map_err(ReadError::Device)
-            .and_then(|()| gather(sight, &mut request, upto, &operation));
+            .and_then(|()| gather(sight, &mut request, upto, &operation, cipher));
         self.buffers.push(operation.buffer);
         let stumbled = outcome.is_err().then(|| {
             let place = sight.index.group(request.group)?.position(request.next)?;
@@ -271,6 +273,7 @@ fn gather(
     request: &mut Request,
     upto: u64,
     operation: &Operation,
+    cipher: &mut LogCipher,
 ) -> Result<(), ReadError> {
     while request.next <= upto && (request.records.is_empty() || request.bytes_left > 0) {
         let damaged = ReadError::Damaged {
@@ -293,19 +296,20 @@ fn gather(
         let incarnation = segment.incarnation(position.offset).ok_or(damaged)?;
         let seeds = sight.life.seeds(segment.sequence, incarnation);
         let bytes = &operation.buffer[start as usize..operation.bytes];
-        let found = record::decode(bytes, seeds, position.offset)
-            .filter(|found| found.intact)
+        let found = record::decode(bytes, seeds, position.offset).ok_or(damaged)?;
+        let record = cipher
+            .open(&found, bytes, segment.sequence)
             .ok_or(damaged)?;
-        if found.record.group != request.group || found.record.index != request.next {
+        if record.group != request.group || record.index != request.next {
             return Err(damaged);
         }
-        let payload_bytes = found.record.payload.len() as u64;
+        let payload_bytes = record.payload.len() as u64;
         if !request.records.is_empty() && payload_bytes > request.bytes_left {
             request.bytes_left = 0;
             return Ok(());
         }
         request.bytes_left = request.bytes_left.saturating_sub(payload_bytes);
-        request.records.push(found.record.to_owned_record());
+        request.records.push(record.to_owned_record());
         request.next += 1;
     }
     Ok(())

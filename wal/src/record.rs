@@ -9,13 +9,14 @@
 //!
 //! - Every length is under `header_crc`, so a record that passes is framed right.
 //! - `payload_crc` is the CRC-32 (IEEE) of the payload alone, computed by the payload's author and passed on unchanged
-//!   from the client to the reader.
+//!   from the client to the reader. Of an encrypted payload it is that of the stored bytes ([`crate::cipher::log`]).
 
 use bytes::Bytes;
 use crc32fast::Hasher;
 use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
+use crate::cipher::log::OVERHEAD_BYTES;
 use crate::identity::Seeds;
 use crate::limits::{HEAD_BYTES_MAX, RECORD_PAYLOAD_MAX};
 use crate::mutants::{Mutant, is_planted};
@@ -38,6 +39,9 @@ pub(crate) const FLAG_RESTART: u8 = 1;
 /// Flag: entries of the group at this index and above were superseded by it.
 pub(crate) const FLAG_SUPERSEDES: u8 = 2;
 
+/// Flag: the payload is encrypted.
+pub(crate) const FLAG_ENCRYPTED: u8 = 4;
+
 /// What a record is to the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Kind {
@@ -48,7 +52,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    const fn code(self) -> u8 {
+    pub(crate) const fn code(self) -> u8 {
         match self {
             Self::Entry => 1,
             Self::Meta => 2,
@@ -152,6 +156,22 @@ pub(crate) fn encode(
     offset: u32,
     into: &mut [u8],
 ) -> u32 {
+    let (front, rest) = into.split_at_mut(record_bytes(record.head.len(), 0));
+    let crc = encode_header(record, flags, seeds, offset, front);
+    let padded = record.payload.len().next_multiple_of(8);
+    fill(&mut rest[..padded], record.payload);
+    crc
+}
+
+/// Writes a record's header and head, which fill `into`, and returns its `header_crc`.
+#[inline(always)]
+pub(crate) fn encode_header(
+    record: &Record<'_>,
+    flags: u8,
+    seeds: Seeds,
+    offset: u32,
+    into: &mut [u8],
+) -> u32 {
     let (head, payload) = (record.head, record.payload);
     let mut header = RecordHeader {
         group: record.group.into(),
@@ -168,17 +188,17 @@ pub(crate) fn encode(
     header.header_crc = crc.into();
     let (fixed, rest) = into.split_at_mut(RECORD_HEADER_BYTES);
     fixed.copy_from_slice(header.as_bytes());
-    let (head_into, payload_into) = rest.split_at_mut(head.len().next_multiple_of(8));
-    fill(head_into, head);
-    fill(
-        &mut payload_into[..payload.len().next_multiple_of(8)],
-        payload,
-    );
+    fill(rest, head);
     crc
 }
 
+/// Whether the record at the start of `from` has an encrypted payload.
+pub(crate) fn is_encrypted(from: &[u8]) -> bool {
+    RecordHeader::ref_from_prefix(from).is_ok_and(|(header, _)| header.flags & FLAG_ENCRYPTED != 0)
+}
+
 /// Copies `from` and clears the padding behind it.
-fn fill(into: &mut [u8], from: &[u8]) {
+pub(crate) fn fill(into: &mut [u8], from: &[u8]) {
     let (body, padding) = into.split_at_mut(from.len());
     // In pieces that are copied by vector registers: the string instruction that large copies are made of crawls
     // on some machines when source and target lie unluckily.
@@ -294,7 +314,7 @@ impl<'a> Frame<'a> {
         let (header, rest) = RecordHeader::ref_from_prefix(from).ok()?;
         let head_bytes = usize::from(header.head_bytes.get());
         let payload_bytes = header.payload_bytes.get() as usize;
-        if head_bytes > HEAD_BYTES_MAX || payload_bytes > RECORD_PAYLOAD_MAX {
+        if head_bytes > HEAD_BYTES_MAX || payload_bytes > RECORD_PAYLOAD_MAX + OVERHEAD_BYTES {
             return None;
         }
         let bytes = record_bytes(head_bytes, payload_bytes);

@@ -21,6 +21,7 @@ pub(crate) mod window;
 use std::collections::VecDeque;
 
 use crate::block::tally::Tally;
+use crate::cipher::log::{LogCipher, LogKeys};
 use crate::damage::{Damage, DamageKind};
 use crate::device::Source;
 use crate::error::WalError;
@@ -147,6 +148,7 @@ pub struct Opening {
 /// The state from which the log continues.
 pub(crate) struct Recovery {
     pub(crate) life: Life,
+    pub(crate) cipher: LogCipher,
     pub(crate) incarnation: u32,
     pub(crate) index: Index,
     pub(crate) space: Space,
@@ -167,6 +169,7 @@ pub(crate) fn recover<D: Source>(
     options: &Options,
     now_ns: u64,
     marks: &Marks,
+    keys: Option<LogKeys>,
     visit: &mut dyn Visit,
 ) -> Result<Recovery, WalError> {
     let slots = device.slots_now()?;
@@ -197,6 +200,7 @@ pub(crate) fn recover<D: Source>(
         mark,
         has_seen_all: mark.is_some_and(|mark| marks.saw_all(&mark)),
         visit,
+        cipher: LogCipher::new(keys, life),
         space: Space::new(VecDeque::new(), VecDeque::new(), 0, 0),
     };
     walk.window
@@ -210,16 +214,13 @@ pub(crate) fn recover<D: Source>(
         walk.visit.lost(Lost::End);
     }
     walk.judge_missing_files(survey.missing.len());
-    walk.window.finish();
-    walk.opening.is_marked = walk.has_seen_all;
-    walk.opening.trust = walk.trust(marks);
-    walk.opening.incarnation = walk.next_incarnation();
-    walk.opening.bytes_read = walk.window.bytes_read;
+    walk.finish(marks);
     let free = walk.free_with(survey.free);
     let used = std::mem::take(&mut walk.space.used);
     walk.opening.segments = used.len() as u64;
     Ok(Recovery {
         life,
+        cipher: walk.cipher,
         incarnation: walk.opening.incarnation,
         index: walk.index,
         space: Space::new(used, free, survey.next_slot, options.segments_max),
@@ -243,6 +244,15 @@ fn new_life(options: &Options, now_ns: u64, marks: &Marks) -> Life {
 }
 
 impl<D: Source> Walk<'_, D> {
+    /// Ends the reading and completes the report.
+    fn finish(&mut self, marks: &Marks) {
+        self.window.finish();
+        self.opening.is_marked = self.has_seen_all;
+        self.opening.trust = self.trust(marks);
+        self.opening.incarnation = self.next_incarnation();
+        self.opening.bytes_read = self.window.bytes_read;
+    }
+
     /// No earlier life of the log had it.
     fn next_incarnation(&self) -> u32 {
         let marked = self.mark.map_or(0, |mark| mark.incarnation);

@@ -11,6 +11,7 @@ use std::collections::VecDeque;
 
 use crate::block::buffer::Buffer;
 use crate::block::{self, BLOCK_HEADER_BYTES, BlockHeader};
+use crate::cipher::log::{LogCipher, OVERHEAD_BYTES};
 use crate::device::{Device, DeviceError, Operation};
 use crate::identity::Life;
 use crate::index::{Index, Position};
@@ -176,10 +177,11 @@ impl Repair {
         mut operation: Operation,
         is_read: bool,
         sight: &mut Sight<'_>,
+        cipher: &LogCipher,
     ) {
         let job = self.job.as_mut().expect("only what is worked on completes");
         let bytes = &mut operation.buffer[..operation.bytes];
-        match is_read.then(|| patch(job, bytes, sight)).flatten() {
+        match is_read.then(|| patch(job, bytes, sight, cipher)).flatten() {
             Some(Patched::WasWhole) => self.end(operation, true, sight),
             Some(Patched::IsWhole) => job.stage = RepairStage::Patched(operation),
             None => self.end(operation, false, sight),
@@ -225,7 +227,7 @@ enum Patched {
 }
 
 /// Puts the records into the block; `None` if it is still incomplete.
-fn patch(job: &Job, bytes: &mut [u8], sight: &Sight<'_>) -> Option<Patched> {
+fn patch(job: &Job, bytes: &mut [u8], sight: &Sight<'_>, cipher: &LogCipher) -> Option<Patched> {
     let corrupt = &job.corrupt;
     let header = block::decode_header(bytes, sight.life, corrupt.offset as u32, usize::MAX)?;
     if header.segment.get() != corrupt.segment || header.block_bytes() as u64 != corrupt.bytes {
@@ -235,9 +237,12 @@ fn patch(job: &Job, bytes: &mut [u8], sight: &Sight<'_>) -> Option<Patched> {
     if block::is_intact(&header, seeds, bytes) {
         return Some(Patched::WasWhole);
     }
+    // One opening wrote all of a block.
+    let key = cipher.written(corrupt.segment, (corrupt.offset + corrupt.bytes - 1) as u32);
+    let overhead = key.as_ref().map_or(0, |_| OVERHEAD_BYTES);
     let mut places = Vec::with_capacity(job.records.len());
     for record in &job.records {
-        let offset = place(record, &header, bytes.len(), sight.index)?;
+        let offset = place(record, overhead, &header, bytes.len(), sight.index)?;
         let from = (offset - header.offset.get()) as usize;
         let known = record::decode(&bytes[from..], seeds, offset).map(|found| found.flags());
         places.push((record, offset, from, known));
@@ -248,7 +253,11 @@ fn patch(job: &Job, bytes: &mut [u8], sight: &Sight<'_>) -> Option<Patched> {
         for (nth, &(record, offset, from, known)) in places.iter().enumerate() {
             let guess = if nameless == Some(nth) { first } else { 0 };
             let flags = known.unwrap_or(guess);
-            record::encode(&record.lent(), flags, seeds, offset, &mut bytes[from..]);
+            let (record, into) = (record.lent(), &mut bytes[from..]);
+            match &key {
+                None => record::encode(&record, flags, seeds, offset, into),
+                Some(key) => key.encode(&record, flags, seeds, offset, into),
+            };
         }
         if block::is_intact(&header, seeds, bytes) {
             return Some(Patched::IsWhole);
@@ -263,6 +272,7 @@ fn patch(job: &Job, bytes: &mut [u8], sight: &Sight<'_>) -> Option<Patched> {
 /// The offset of a record that is in this block and is as long as this one.
 fn place(
     record: &OwnedRecord,
+    overhead: usize,
     header: &BlockHeader,
     block_bytes: usize,
     index: &Index,
@@ -272,7 +282,7 @@ fn place(
         Kind::Entry => group.position(record.index)?,
         Kind::Meta => group.meta.as_ref()?.position,
     };
-    let needed = record::record_bytes(record.head.len(), record.payload.len());
+    let needed = record::record_bytes(record.head.len(), record.payload.len()) + overhead;
     let from = position.offset.checked_sub(header.offset.get())? as usize;
     let is_inside = from >= BLOCK_HEADER_BYTES && from + needed <= block_bytes;
     let is_there = position.segment == header.segment.get() as u32;

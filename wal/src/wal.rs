@@ -10,6 +10,7 @@ use std::collections::VecDeque;
 use crate::block::BLOCK_HEADER_BYTES;
 use crate::block::buffer::Buffer;
 use crate::block::tally::Tally;
+use crate::cipher::log::LogCipher;
 use crate::damage::Damage;
 use crate::device::{ALIGNMENT, Completion, Device, DeviceError, Operation};
 use crate::error::{AppendError, Failure, ReadError, WalError};
@@ -25,7 +26,7 @@ use crate::marks::{GroupMark, Marks, PeerMark, Trust};
 use crate::mutants::{Mutant, is_planted};
 use crate::reading::Reading;
 use crate::record::{self, FLAG_RESTART, FLAG_SUPERSEDES, Kind, OwnedRecord, Record};
-use crate::recovery::{self, Opening, Recovered, ShownOnly, Visit};
+use crate::recovery::{self, Opening, Recovered, Recovery, ShownOnly, Visit};
 use crate::repair::{self, CorruptBlock, REPAIR_TOKEN, Repair};
 use crate::scrub::{SCRUB_TOKEN, Scrub};
 use crate::segment::{SEGMENT_HEADER_BYTES, SegmentHeader};
@@ -46,6 +47,7 @@ pub struct Wal<D: Device> {
     pub(crate) reading: Reading,
     pub(crate) scrub: Scrub,
     repair: Repair,
+    cipher: LogCipher,
     incarnation: u32,
     origin: u64,
     place: Place,
@@ -104,7 +106,7 @@ impl<D: Device> Wal<D> {
     /// and everything after it; one marked `restart` drops all before it. The log is ready when this returns.
     ///
     /// # Errors
-    /// When the disk fails, or what it holds is not this log. Damage is no error: it is in the report.
+    /// When the disk fails, what it holds is not this log, or its keys are missing. Damage is no error: it is in the report.
     pub fn open(
         device: D,
         options: Options,
@@ -125,8 +127,23 @@ impl<D: Device> Wal<D> {
         visit: &mut dyn Visit,
     ) -> Result<(Self, Opening), WalError> {
         check_sizes(device.segment_bytes(), &options)?;
-        let mut marks = Marks::open(device.marks());
-        let recovered = recovery::recover(&mut device, &options, now_ns, &marks, visit)?;
+        let marks = Marks::open(device.marks());
+        let keys = device.keys();
+        let recovered = recovery::recover(&mut device, &options, now_ns, &marks, keys, visit)?;
+        if recovered.cipher.lacks_key {
+            return Err(WalError::KEY_MISSING);
+        }
+        Self::continue_from(recovered, device, options, marks, now_ns)
+    }
+
+    /// Makes the log ready behind what was recovered.
+    fn continue_from(
+        recovered: Recovery,
+        mut device: D,
+        options: Options,
+        mut marks: Marks,
+        now_ns: u64,
+    ) -> Result<(Self, Opening), WalError> {
         let is_settled = recovered.opening.trust == Trust::Proven;
         marks.begin(recovered.life.birth, recovered.incarnation, is_settled);
         let scrubbers = usize::from(options.scrub_bytes_per_second > 0);
@@ -141,6 +158,7 @@ impl<D: Device> Wal<D> {
             reading: Reading::new(reads, options.reads_queued_max),
             scrub: Scrub::new(scrubs, options.scrub_bytes_per_second),
             repair: Repair::default(),
+            cipher: recovered.cipher,
             life: recovered.life,
             index: recovered.index,
             space: recovered.space,
@@ -176,6 +194,7 @@ impl<D: Device> Wal<D> {
             options,
         };
         wal.resume(recovered.tail_is_sound)?;
+        wal.cipher.begin(wal.place.segment, wal.place.offset);
         (wal.marks).put_log(wal.durable_block, wal.next_lsn, wal.tally);
         wal.marks.settle();
         Ok((wal, recovered.opening))
@@ -380,7 +399,8 @@ impl<D: Device> Wal<D> {
             return Err(AppendError::Failed(failure));
         }
         let size = |entry: &Record<'_>| record::record_bytes(entry.head.len(), entry.payload.len());
-        let bytes = entries.iter().map(size).sum();
+        let bytes =
+            entries.iter().map(size).sum::<usize>() + entries.len() * self.cipher.overhead();
         let most = self.again_room();
         if bytes > most {
             return Err(AppendError::TooLarge { bytes, most });
@@ -486,9 +506,10 @@ impl<D: Device> Wal<D> {
         if record.head.len() > HEAD_BYTES_MAX {
             return too_large(record.head.len(), HEAD_BYTES_MAX);
         }
-        let most = payload_max.min(self.options.payload_bytes_max());
-        let block =
-            record_block_bytes(record.head.len(), record.payload.len()) + SEGMENT_HEADER_BYTES;
+        let overhead = self.cipher.overhead();
+        let most = payload_max.min(self.options.payload_bytes_max().saturating_sub(overhead));
+        let block = record_block_bytes(record.head.len(), record.payload.len() + overhead)
+            + SEGMENT_HEADER_BYTES;
         if record.payload.len() > payload_max || block > self.options.block_bytes_max {
             return too_large(record.payload.len(), most);
         }
@@ -500,7 +521,8 @@ impl<D: Device> Wal<D> {
         record: &Record<'_>,
         may_use_reserve: bool,
     ) -> Result<Lsn, AppendError> {
-        let bytes = record::record_bytes(record.head.len(), record.payload.len());
+        let bytes =
+            record::record_bytes(record.head.len(), record.payload.len()) + self.cipher.overhead();
         if !may_use_reserve && !self.space.has_reserve() {
             return Err(self.refuse());
         }
@@ -532,14 +554,14 @@ impl<D: Device> Wal<D> {
                     0
                 };
                 self.tally.count(Kind::Entry, flags != 0);
-                let position = filling.push(record, flags);
+                let position = filling.push(record, flags, &mut self.cipher);
                 let killed = &mut |position| space.died(position, false, lsn);
                 group.put_entry(record.index, position, restarts, killed);
                 space.born(position, false);
             }
             Kind::Meta => {
                 self.tally.count(Kind::Meta, false);
-                let position = filling.push(record, 0);
+                let position = filling.push(record, 0, &mut self.cipher);
                 self.index.put_meta(record, position, &mut |position| {
                     space.died(position, true, lsn)
                 });
@@ -1164,7 +1186,8 @@ impl<D: Device> Wal<D> {
             life: &self.life,
             buffers: &mut self.reading.buffers,
         };
-        self.repair.have_read(operation, is_read, &mut sight);
+        self.repair
+            .have_read(operation, is_read, &mut sight, &self.cipher);
     }
 
     fn repair_written(&mut self, operation: Operation, result: Result<(), DeviceError>) {
@@ -1202,7 +1225,10 @@ impl<D: Device> Wal<D> {
             life: &self.life,
             durable_end: self.durable_end,
         };
-        if let Some(segment) = self.reading.have_read(&sight, operation, result) {
+        if let Some(segment) = self
+            .reading
+            .have_read(&sight, operation, result, &mut self.cipher)
+        {
             self.scrub.hurry(segment);
         }
     }

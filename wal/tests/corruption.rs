@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use wal::device::memory::{Crash, Fault, MemoryDevice, MemoryDisk};
 use wal::{Damage, DamageKind, Identity, Kind, Lost, Options, ReadError, WalError};
 
-use crate::support::{Made, Opened, identity, put, settle, tell, try_open};
+use crate::support::{Made, Opened, identity, payload_place, put, settle, tell, try_open};
 
 const SEGMENT_BYTES: u64 = 24 << 10;
 const PAGE: usize = 4096;
@@ -56,17 +56,9 @@ fn sample() -> (MemoryDisk, BTreeMap<u64, Made>) {
 /// Where each record's payload lies: slot and offset.
 fn places(disk: &MemoryDisk, appended: &BTreeMap<u64, Made>) -> BTreeMap<u64, (u32, u64)> {
     let image = disk.image();
-    let place = |made: &Made| {
-        image.iter().find_map(|(&slot, bytes)| {
-            let found = bytes
-                .windows(made.payload.len())
-                .position(|window| window == made.payload);
-            found.map(|offset| (slot, offset as u64))
-        })
-    };
     appended
         .iter()
-        .map(|(&lsn, made)| (lsn, place(made).expect("every payload is on the disk")))
+        .map(|(&lsn, made)| (lsn, payload_place(&image, made)))
         .collect()
 }
 

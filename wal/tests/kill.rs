@@ -21,7 +21,7 @@ fn made(group: u64, index: u64) -> Made {
 }
 
 /// Appends without end to three groups in turn, releases old entries, and prints what is durable.
-fn append_for_ever<D: Device>(device: D) {
+fn append_for_ever<D: Device + 'static>(device: D) {
     let mut opened = try_open(device, options()).expect("the log opens");
     let wal = &mut opened.wal;
     let mut next: Vec<u64> = (0..3)
@@ -77,7 +77,7 @@ fn child() {
 
 /// The kernel removes a killed process's ring after the process. Until its writes have ended the folder stays locked, so
 /// that none of them lands in a log that another process has read.
-fn open_patiently<D: Device>(open: impl Fn() -> Result<D, DeviceError>) -> D {
+fn open_patiently<D: Device + 'static>(open: impl Fn() -> Result<D, DeviceError>) -> D {
     for _ in 0..200_000 {
         match open() {
             Err(DeviceError::Locked) => std::thread::yield_now(),
@@ -87,7 +87,10 @@ fn open_patiently<D: Device>(open: impl Fn() -> Result<D, DeviceError>) -> D {
     panic!("the folder stays locked");
 }
 
-fn kill_again_and_again<D: Device>(device: &str, open: impl Fn(&Path) -> Result<D, DeviceError>) {
+fn kill_again_and_again<D: Device + 'static>(
+    device: &str,
+    open: impl Fn(&Path) -> Result<D, DeviceError>,
+) {
     let folder = TempDir::new().expect("a temporary folder");
     let mut ends = [0; 3];
     for round in 0..8 {

@@ -3,7 +3,9 @@
 use wal::device::memory::{Crash, Fault, MemoryDevice, MemoryDisk};
 use wal::{CorruptBlock, Options, OwnedRecord, Record};
 
-use crate::support::{Made, Opened, SEGMENT_BYTES, open, options, put, settle, try_open};
+use crate::support::{
+    Made, Opened, SEGMENT_BYTES, open, options, payload_place, put, settle, try_open,
+};
 
 const BYTES: usize = 2_000;
 const COUNT: u64 = 60;
@@ -32,14 +34,7 @@ fn filled(disk: &MemoryDisk) -> Opened<MemoryDevice> {
 
 /// Where the payload lies.
 fn place_of(disk: &MemoryDisk, made: &Made) -> (u32, u64) {
-    let found = disk.image().into_iter().find_map(|(slot, bytes)| {
-        let mut windows = bytes.windows(made.payload.len());
-        Some((
-            slot,
-            windows.position(|window| window == made.payload)? as u64,
-        ))
-    });
-    found.expect("it is on the disk")
+    payload_place(&disk.image(), made)
 }
 
 /// Where the record lies: its header, its head, its payload.

@@ -1,10 +1,15 @@
 //! Shared helpers: disks that can be opened again, records made from numbers, and a loop that polls a log until it is
 //! idle.
 
+use std::any::Any;
+use std::collections::BTreeMap;
 use std::io::Write;
 use std::path::PathBuf;
+use std::sync::LazyLock;
 
 use tempfile::TempDir;
+use wal::cipher::DataKeys;
+use wal::cipher::log::{LogKeys, OVERHEAD_BYTES};
 use wal::device::file::FileDevice;
 use wal::device::memory::{MemoryDevice, MemoryDisk};
 use wal::device::uring::UringDevice;
@@ -30,7 +35,7 @@ pub(crate) fn options() -> Options {
 
 /// A disk that can be opened again and again.
 pub(crate) trait Disk {
-    type Device: Device;
+    type Device: Device + 'static;
     fn device(&self) -> Result<Self::Device, DeviceError>;
 }
 
@@ -182,7 +187,39 @@ impl Visit for Notes {
     }
 }
 
-pub(crate) fn try_open<D: Device>(device: D, options: Options) -> Result<Opened<D>, WalError> {
+/// The keys of all logs in memory, if the environment asks for them.
+static KEYS: LazyLock<Option<DataKeys>> =
+    LazyLock::new(|| std::env::var_os("QUORATE_LOG_KEYS").map(|_| DataKeys::new(&[1; _], &[])));
+
+pub(crate) fn try_open<D: Device + 'static>(
+    device: D,
+    options: Options,
+) -> Result<Opened<D>, WalError> {
+    let mut device = Some(device);
+    if let Some(memory) = (&mut device as &mut dyn Any).downcast_mut::<Option<MemoryDevice>>() {
+        let keys = KEYS
+            .clone()
+            .map(|keys| LogKeys::new(keys, wal::cipher::random().expect("a salt")));
+        *memory = memory.take().map(|memory| memory.with_keys(keys));
+    }
+    open_as_it_is(device.expect("it was put back"), options)
+}
+
+/// Where a record's payload lies, found by its header: slot and offset.
+pub(crate) fn payload_place(image: &BTreeMap<u32, Vec<u8>>, made: &Made) -> (u32, u64) {
+    let stored = made.payload.len() + KEYS.as_ref().map_or(0, |_| OVERHEAD_BYTES);
+    let header = [made.group, made.index, made.term, stored as u64].map(u64::to_le_bytes);
+    let found = image.iter().find_map(|(&slot, bytes)| {
+        let at = bytes
+            .windows(28)
+            .position(|it| *it == header.as_flattened()[..28])?;
+        Some((slot, (at + 40 + made.head.len().next_multiple_of(8)) as u64))
+    });
+    found.expect("it is on the disk")
+}
+
+/// Opens the log with the keys that its device has.
+pub(crate) fn open_as_it_is<D: Device>(device: D, options: Options) -> Result<Opened<D>, WalError> {
     let mut notes = Notes::default();
     let (wal, report) = Wal::open_with(device, options, 1_000, &mut notes)?;
     let Notes { shown, lost } = notes;

@@ -10,6 +10,7 @@
 //!   time (`unchanged.rs`).
 //! - The disk is asked for little at a time, both to write and to give back (`leaving.rs`): what clients wait
 //!   for goes to the same disk.
+//! - With keys every file is encrypted; callers see clear bytes and clear lengths.
 //! - The threads end when the last folder and the last handle are gone.
 
 mod making;
@@ -34,6 +35,8 @@ use crate::archive::{
     Archive, ArchiveError, Completion, Contents, FileKind, Maker, Name, PIECE_BYTES_MAX, Place,
     QUEUE_BYTES_MAX, READS_MAX,
 };
+use crate::cipher::DataKeys;
+use crate::cipher::file::{Decryptor, EncryptedFile, Encryptor, clear_bytes};
 use crate::device::Errno;
 use crate::device::file::Waker;
 use crate::mapping::{self, Mapping, Watch};
@@ -133,6 +136,7 @@ struct FolderState {
     /// The core that is notified when a chapter can no longer be read.
     owner: usize,
     unchanged: Mutex<Unchanged>,
+    keys: Option<DataKeys>,
 }
 
 type Readers<'a> = MutexGuard<'a, FxHashMap<Name, Weak<Mapping>>>;
@@ -169,16 +173,26 @@ impl FolderState {
         self.path.join(format!("{name}-{number}.{UNFINISHED}"))
     }
 
+    /// Opens the file if the folder is encrypted.
+    fn decryptor(&self, name: Name) -> io::Result<Option<Decryptor>> {
+        let open = |keys| {
+            EncryptedFile::open(File::open(self.path_of(name))?, Some(name))?.with_keys(keys)
+        };
+        self.keys.as_ref().map(open).transpose()
+    }
+
     /// Maps the file; all readers share one mapping.
     fn open(&self, name: Name) -> io::Result<Arc<Mapping>> {
         let mut readers = self.readers();
         if let Some(map) = readers.get(&name).and_then(Weak::upgrade) {
             return Ok(map);
         }
-        let file = File::open(self.path_of(name))?;
         // Readers of the other kinds verify what they read, each time.
         let owner = (name.kind == FileKind::Chapter).then_some(self.owner);
-        let map = Arc::new(mapping::map(&file, owner)?);
+        let map = Arc::new(match self.decryptor(name)? {
+            Some(file) => mapping::map_encrypted(file, owner)?,
+            None => mapping::map(&File::open(self.path_of(name))?, owner)?,
+        });
         readers.insert(name, Arc::downgrade(&map));
         Ok(map)
     }
@@ -229,6 +243,19 @@ impl FolderArchive {
         archive_thread: ArchiveThread,
         wake: Option<Waker>,
     ) -> Result<Self, ArchiveError> {
+        Self::open_with_keys(path, archive_thread, wake, None)
+    }
+
+    /// The same for a folder whose files are all encrypted, if there are keys.
+    ///
+    /// # Errors
+    /// When the folder cannot be made.
+    pub fn open_with_keys(
+        path: &Path,
+        archive_thread: ArchiveThread,
+        wake: Option<Waker>,
+        keys: Option<DataKeys>,
+    ) -> Result<Self, ArchiveError> {
         if !path.is_dir() {
             fs::create_dir_all(path).map_err(|error| fault(&error))?;
             if let Some(parent) = path.parent() {
@@ -246,6 +273,7 @@ impl FolderArchive {
             gone: AtomicU64::new(0),
             owner: watch.owner(),
             unchanged: Mutex::new(Unchanged::of(path)),
+            keys,
         };
         Ok(Self {
             archive_thread,
@@ -295,7 +323,9 @@ impl Archive for FolderArchive {
             let text = entry.file_name();
             let Some(text) = text.to_str() else { continue };
             if let Some(name) = Name::parse(text) {
-                found.push((name, entry.metadata().map_err(failed)?.len()));
+                let stored = entry.metadata().map_err(failed)?.len();
+                let clear = self.state.keys.as_ref().and(clear_bytes(stored));
+                found.push((name, clear.unwrap_or(stored)));
             } else if text.ends_with(UNFINISHED) {
                 fs::remove_file(entry.path()).map_err(failed)?;
             }
@@ -316,8 +346,11 @@ impl Archive for FolderArchive {
         let failed = |error: io::Error| fault(&error);
         if name.kind == FileKind::Manifest {
             // It is small, and read once.
-            let bytes = fs::read(self.state.path_of(name)).map_err(failed)?;
-            return Ok(Arc::new(bytes));
+            let bytes = match self.state.decryptor(name).map_err(failed)? {
+                Some(file) => file.read(0, file.bytes() as usize),
+                None => fs::read(self.state.path_of(name)),
+            };
+            return Ok(Arc::new(bytes.map_err(failed)?));
         }
         let map = self.state.open(name).map_err(failed)?;
         if name.kind != FileKind::Sealed {
@@ -413,6 +446,7 @@ impl Archive for FolderArchive {
 /// A file being made.
 struct Partial {
     file: File,
+    encryptor: Option<Encryptor>,
     written: u64,
     /// Of it, not handed to the disk yet.
     unflushed: u64,
@@ -512,7 +546,7 @@ fn perform(
             None
         }
         Command::Read(name, offset, bytes, token) => {
-            let read = read(&state.path_of(name), offset, bytes);
+            let read = read(state, name, offset, bytes);
             Some(Completion::Read(token, read.map_err(|error| fault(&error))))
         }
     }
@@ -543,7 +577,9 @@ fn partial_path(state: &FolderState, name: Name) -> PathBuf {
 
 /// A new file.
 fn begin(state: &FolderState, name: Name, is_made: bool) -> io::Result<Partial> {
+    let encryptor = state.keys.as_ref().map(|keys| Encryptor::new(keys, name));
     Ok(Partial {
+        encryptor: encryptor.transpose()?,
         file: File::create(partial_path(state, name))?,
         written: 0,
         unflushed: 0,
@@ -565,9 +601,12 @@ fn write(
         // The file was discarded, and its writer has been told or did it.
         return Ok(None);
     };
-    partial.file.write_all(piece)?;
-    partial.written += piece.len() as u64;
-    partial.unflushed += piece.len() as u64;
+    let bytes = match &mut partial.encryptor {
+        Some(encryptor) => encryptor.write(piece, place.is_last, &partial.file)?,
+        None => partial.file.write_all(piece).map(|()| piece.len())?,
+    };
+    partial.written += bytes as u64;
+    partial.unflushed += bytes as u64;
     if partial.unflushed >= FLUSH_BYTES {
         hand_over(
             &partial.file,
@@ -674,9 +713,12 @@ fn unless_missing(removed: io::Result<()>) -> Result<(), ArchiveError> {
     }
 }
 
-fn read(path: &Path, offset: u64, bytes: usize) -> io::Result<Bytes> {
+fn read(state: &FolderState, name: Name, offset: u64, bytes: usize) -> io::Result<Bytes> {
+    if let Some(file) = state.decryptor(name)? {
+        return file.read(offset, bytes).map(Bytes::from);
+    }
     let mut buffer = vec![0; bytes];
-    File::open(path)?.read_exact_at(&mut buffer, offset)?;
+    File::open(state.path_of(name))?.read_exact_at(&mut buffer, offset)?;
     Ok(Bytes::from(buffer))
 }
 

@@ -9,6 +9,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 
 use crate::block::buffer::Buffer;
+use crate::cipher::log::LogKeys;
 use crate::device::ahead::{self, Ahead};
 use crate::device::filler::Filler;
 pub use crate::device::filler::Waker;
@@ -54,9 +55,17 @@ pub struct FileDevice {
     taken: usize,
     /// Completed reads ahead that were not requested yet.
     landed: Vec<Completion>,
+    keys: Option<LogKeys>,
 }
 
 impl FileDevice {
+    /// The log on it is encrypted, if there are keys.
+    #[must_use]
+    pub fn with_keys(mut self, keys: Option<LogKeys>) -> Self {
+        self.keys = keys;
+        self
+    }
+
     /// Opens or makes the folder with segments of this size, `threads` workers, and a function to call
     /// from another thread when something has completed.
     ///
@@ -78,6 +87,7 @@ impl FileDevice {
             filler,
             taken: 0,
             landed: Vec::new(),
+            keys: None,
         };
         for number in 0..threads.max(1) {
             let (shared, waker) = (Arc::clone(&device.shared), waker.clone());
@@ -194,6 +204,10 @@ impl Ahead for FileDevice {
 }
 
 impl Device for FileDevice {
+    fn keys(&mut self) -> Option<LogKeys> {
+        self.keys.take()
+    }
+
     fn traits(&self) -> Traits {
         Traits {
             name: "threads",

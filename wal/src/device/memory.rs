@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::block::buffer::Buffer;
+use crate::cipher::log::LogKeys;
 use crate::device::sparse::Sparse;
 use crate::device::{
     ALIGNMENT, Action, Completion, Device, DeviceError, Errno, Operation, Source, Traits,
@@ -182,6 +183,7 @@ impl MemoryDisk {
         MemoryDevice {
             disk: self.clone(),
             life,
+            keys: None,
             segment_bytes,
         }
     }
@@ -689,10 +691,18 @@ fn next_random(state: &mut u64) -> u64 {
 pub struct MemoryDevice {
     disk: MemoryDisk,
     life: u64,
+    keys: Option<LogKeys>,
     segment_bytes: u64,
 }
 
 impl MemoryDevice {
+    /// The log on it is encrypted, if there are keys.
+    #[must_use]
+    pub fn with_keys(mut self, keys: Option<LogKeys>) -> Self {
+        self.keys = keys;
+        self
+    }
+
     fn begin(
         &mut self,
         now_ns: u64,
@@ -818,6 +828,10 @@ impl Source for MemoryDevice {
 }
 
 impl Device for MemoryDevice {
+    fn keys(&mut self) -> Option<LogKeys> {
+        self.keys.take()
+    }
+
     fn traits(&self) -> Traits {
         Traits {
             name: "memory",

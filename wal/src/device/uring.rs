@@ -18,6 +18,7 @@ use io_uring::squeue::{self, Flags};
 use io_uring::{IoUring, opcode, types};
 
 use crate::block::buffer::Buffer;
+use crate::cipher::log::LogKeys;
 use crate::device::ahead::{self, Ahead};
 use crate::device::filler::{Filler, Waker};
 use crate::device::folder::{self, Folder};
@@ -55,6 +56,7 @@ pub struct UringDevice {
     buffers_registered: bool,
     /// Completed reads ahead that were not requested yet.
     landed: Vec<Completion>,
+    keys: Option<LogKeys>,
 }
 
 fn barred(error: &io::Error) -> DeviceError {
@@ -84,6 +86,13 @@ fn register_places(ring: &IoUring, lock: RawFd) -> io::Result<u32> {
 }
 
 impl UringDevice {
+    /// The log on it is encrypted, if there are keys.
+    #[must_use]
+    pub fn with_keys(mut self, keys: Option<LogKeys>) -> Self {
+        self.keys = keys;
+        self
+    }
+
     /// Opens or makes the folder with segments of this size. One byte is sent on `notify`, one end of a
     /// socket pair, after each completion; its reader may sleep until then.
     ///
@@ -125,6 +134,7 @@ impl UringDevice {
             files_registered: places > 1,
             buffers_registered: false,
             landed: Vec::new(),
+            keys: None,
         };
         for slot in device.folder.slots() {
             device.register_file(slot);
@@ -330,6 +340,10 @@ impl Ahead for UringDevice {
 }
 
 impl Device for UringDevice {
+    fn keys(&mut self) -> Option<LogKeys> {
+        self.keys.take()
+    }
+
     fn traits(&self) -> Traits {
         Traits {
             name: "uring",

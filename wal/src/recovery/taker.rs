@@ -5,6 +5,7 @@
 
 use crate::block::tally::Tally;
 use crate::block::{BlockHeader, Records};
+use crate::cipher::log::LogCipher;
 use crate::damage::{Damage, DamageKind};
 use crate::index::{Fit, Index, Position};
 use crate::limits::GAP_ENTRIES_MAX;
@@ -56,9 +57,18 @@ pub(crate) struct Taker<'a> {
 }
 
 impl Taker<'_> {
+    /// Takes a record of the block at this offset.
     #[inline]
-    pub(crate) fn take(&mut self, found: &Found<'_>, lsn: u64) {
-        let record = found.record;
+    pub(crate) fn take(
+        &mut self,
+        found: &Found<'_>,
+        lsn: u64,
+        (block, offset): (&[u8], u64),
+        cipher: &mut LogCipher,
+    ) {
+        let stored = &block[found.offset as usize - offset as usize..];
+        let opened = cipher.open(found, stored, self.candidate.segment);
+        let (is_intact, record) = (opened.is_some(), opened.unwrap_or(found.record));
         let segment = self.candidate.segment as u32;
         let position = Position {
             segment,
@@ -67,7 +77,7 @@ impl Taker<'_> {
         };
         let space = &mut *self.space;
         if record.kind == Kind::Meta {
-            if !found.intact {
+            if !is_intact {
                 let group = record.group;
                 self.visit.lost(Lost::Metadata { group });
                 return self.damaged(found, DamageKind::Metadata);
@@ -88,14 +98,10 @@ impl Taker<'_> {
                 }
             }
             let space = &mut *self.space;
-            let position = if found.intact {
-                position
-            } else {
-                Position::LOST
-            };
+            let position = if is_intact { position } else { Position::LOST };
             let killed = &mut |position| space.died(position, false, lsn);
             group.put_entry(record.index, position, restarts, killed);
-            if !found.intact {
+            if !is_intact {
                 let (group, index) = (record.group, record.index);
                 self.visit.lost(Lost::Entry { group, index });
                 return self.damaged(found, DamageKind::Payload);

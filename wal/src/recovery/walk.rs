@@ -2,6 +2,7 @@
 
 use crate::block::tally::Tally;
 use crate::block::{self, BLOCK_HEADER_BYTES, BlockHeader, Records};
+use crate::cipher::log::LogCipher;
 use crate::damage::{Damage, DamageKind};
 use crate::device::{ALIGNMENT, Source};
 use crate::filling::Place;
@@ -29,6 +30,7 @@ const COUNTED_RECORDS_MAX: u64 = u16::MAX as u64;
 pub(crate) struct Walk<'a, D: Source> {
     pub(crate) window: Window<'a, D>,
     pub(crate) life: Life,
+    pub(crate) cipher: LogCipher,
     pub(crate) segments: Vec<Candidate>,
     pub(crate) origins: Origins,
     pub(crate) index: Index,
@@ -545,7 +547,7 @@ impl<D: Source> Walk<'_, D> {
         let mut tally = Tally::default();
         for (found, lsn) in Records::trusting(header, seeds, block).zip(header.first_lsn.get()..) {
             tally.count(found.record.kind, found.turn);
-            taker.take(&found, lsn);
+            taker.take(&found, lsn, (block, offset), &mut self.cipher);
         }
         Seen {
             tally,
@@ -577,7 +579,7 @@ impl<D: Source> Walk<'_, D> {
         let mut lsn = header.first_lsn.get();
         loop {
             for found in records.by_ref() {
-                taker.take(&found, lsn);
+                taker.take(&found, lsn, (block, offset), &mut self.cipher);
                 lsn += 1;
             }
             let from = records.offset();

@@ -1,0 +1,10 @@
+//! Encrypted records, files and keyrings, changed behind right checksums: nothing is read but what was written.
+
+#![no_main]
+
+use libfuzzer_sys::fuzz_target;
+
+fuzz_target!(|input: (Vec<(u32, u8)>, u8, &[u8])| {
+    let (edits, cut, clear) = input;
+    wal::cipher::fuzz::check(clear, &edits, cut);
+});

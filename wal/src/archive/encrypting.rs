@@ -1,0 +1,53 @@
+//! Encrypts the files that an archive's folder had before its node got keys.
+//!
+//! - A file is replaced whole, by a rename. Work that was interrupted is simply repeated.
+
+use std::fs::{self, File};
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+
+use crate::archive::folder::UNFINISHED;
+use crate::archive::{Name, PIECE_BYTES_MAX};
+use crate::cipher::DataKeys;
+use crate::cipher::file::{EncryptedFile, Encryptor};
+
+/// The finished files of an archive's folder, in order; none if there is no folder yet.
+///
+/// # Errors
+/// When the folder cannot be read.
+pub fn files(folder: &Path) -> io::Result<Vec<(Name, PathBuf)>> {
+    let mut found = Vec::new();
+    if folder.try_exists()? {
+        for entry in fs::read_dir(folder)? {
+            let entry = entry?;
+            let name = entry.file_name().to_str().and_then(Name::parse);
+            found.extend(name.map(|name| (name, entry.path())));
+        }
+    }
+    found.sort_unstable();
+    Ok(found)
+}
+
+/// Encrypts a file unless these keys did so before. Sync its folder afterwards.
+///
+/// # Errors
+/// The disk's; the file is as it was then.
+pub fn encrypt(path: &Path, name: Name, keys: &DataKeys) -> io::Result<()> {
+    let mut clear = File::open(path)?;
+    // Clients choose the first bytes of a chapter, but cannot know the id of a key that is younger than the file.
+    match EncryptedFile::open(clear.try_clone()?, Some(name)).and_then(|it| it.with_keys(keys)) {
+        Err(error) if matches!(error.raw_os_error(), Some(libc::EBADMSG | libc::ENOKEY)) => {}
+        other => return other.map(drop),
+    }
+    let aside = path.with_extension(UNFINISHED);
+    let (file, mut encryptor) = (File::create(&aside)?, Encryptor::new(keys, name)?);
+    let mut piece = vec![0; PIECE_BYTES_MAX];
+    loop {
+        let bytes = clear.read(&mut piece)?;
+        encryptor.write(&piece[..bytes], bytes == 0, &file)?;
+        if bytes == 0 {
+            file.sync_all()?;
+            return fs::rename(aside, path);
+        }
+    }
+}

@@ -1,0 +1,275 @@
+//! Encrypts the payloads of a log, each by itself: a flipped bit costs one record, as without keys.
+//!
+//! ```text
+//! stored payload   payload and its u32 CRC-32, encrypted | 4 B key id | 12 B salt | 12 B nonce | 16 B tag
+//! ```
+//!
+//! - The key is of one segment and one opening, whose salt is new: a place that is written anew after a crash, in a restored
+//!   image or in a copy has another key.
+//! - The tag also covers the record's offset, header and head.
+//! - The nonce is an HMAC of those and of the payload's checksum. So a repair makes the same bytes again, and clones of a
+//!   running process that write different records to one place use different nonces.
+//! - Hot: nothing is allocated for an append.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use ring::aead::{Aad, LessSafeKey, NONCE_LEN, Nonce};
+use ring::hmac;
+use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
+
+use crate::cipher::{DataKeys, Derivation, SALT_BYTES, TAG_BYTES, derive, expand};
+use crate::identity::{Life, Seeds};
+use crate::limits::HEAD_BYTES_MAX;
+use crate::record::{self, FLAG_ENCRYPTED, Found, Record};
+
+const CRC_BYTES: usize = 4;
+
+/// Bytes by which encryption makes a payload longer.
+pub const OVERHEAD_BYTES: usize = CRC_BYTES + size_of::<Trailer>();
+
+const _: () = assert!(OVERHEAD_BYTES.is_multiple_of(8), "padding stays the same");
+
+#[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
+#[repr(C)]
+struct Trailer {
+    derivation: Derivation,
+    nonce: [u8; NONCE_LEN],
+    tag: [u8; TAG_BYTES],
+}
+
+/// What one opening of a log encrypts with.
+#[derive(Debug, Clone)]
+pub struct LogKeys {
+    keys: DataKeys,
+    own: Derivation,
+    /// Counts records from before encryption, if they are accepted.
+    clear: Option<Arc<AtomicU64>>,
+}
+
+impl LogKeys {
+    /// `salt` is random and serves one opening. Records that are not encrypted count as damaged.
+    #[must_use]
+    pub fn new(keys: DataKeys, salt: [u8; SALT_BYTES]) -> Self {
+        Self {
+            own: keys.newest(salt),
+            keys,
+            clear: None,
+        }
+    }
+
+    /// Accepts clear records before the first encrypted one, and adds their number to `count`.
+    #[must_use]
+    pub fn accepting_clear(mut self, count: Arc<AtomicU64>) -> Self {
+        self.clear = Some(count);
+        self
+    }
+}
+
+/// The key of one segment in one opening.
+pub(crate) struct SegmentKey {
+    segment: u64,
+    derivation: Derivation,
+    cipher: LessSafeKey,
+    nonces: hmac::Key,
+}
+
+/// What a record's tag covers beside its payload.
+fn associated<'a>(
+    record: &Record<'_>,
+    flags: u8,
+    offset: u32,
+    room: &'a mut [u8; 32 + HEAD_BYTES_MAX],
+) -> &'a [u8] {
+    let end = 32 + record.head.len();
+    room[..8].copy_from_slice(&record.group.to_le_bytes());
+    room[8..16].copy_from_slice(&record.index.to_le_bytes());
+    room[16..24].copy_from_slice(&record.term.to_le_bytes());
+    room[24..28].copy_from_slice(&offset.to_le_bytes());
+    room[28..32].copy_from_slice(&[record.kind.code(), flags, 0, 0]);
+    room[32..end].copy_from_slice(record.head);
+    &room[..end]
+}
+
+impl SegmentKey {
+    /// `None` without the data key.
+    fn new(keys: &DataKeys, life: &Life, segment: u64, derivation: Derivation) -> Option<Self> {
+        let key = keys.find(&derivation)?;
+        let mut place: [&[u8]; 7] = [
+            b"log",
+            &derivation.salt,
+            &life.identity.cluster.to_le_bytes(),
+            &life.identity.node.to_le_bytes(),
+            &life.identity.log.to_le_bytes(),
+            &life.birth.to_le_bytes(),
+            &segment.to_le_bytes(),
+        ];
+        let cipher = derive(key, &place);
+        place[0] = b"nonce";
+        Some(Self {
+            segment,
+            derivation,
+            cipher,
+            nonces: expand(key, &place, hmac::HMAC_SHA256).into(),
+        })
+    }
+
+    /// As [`record::encode`], with the payload encrypted where it was copied to.
+    #[inline(never)]
+    pub(crate) fn encode(
+        &self,
+        record: &Record<'_>,
+        flags: u8,
+        seeds: Seeds,
+        offset: u32,
+        into: &mut [u8],
+    ) -> u32 {
+        let mut room = [0; _];
+        let associated = associated(record, flags, offset, &mut room);
+        let crc = record.payload_crc.to_le_bytes();
+        let mut mac = hmac::Context::with_key(&self.nonces);
+        mac.update(associated);
+        mac.update(&crc);
+        let mut nonce = [0; NONCE_LEN];
+        nonce.copy_from_slice(&mac.sign().as_ref()[..NONCE_LEN]);
+
+        let (front, rest) = into.split_at_mut(record::record_bytes(record.head.len(), 0));
+        let (clear, stored) = (record.payload.len(), record.payload.len() + OVERHEAD_BYTES);
+        record::fill(&mut rest[..stored.next_multiple_of(8)], record.payload);
+        let (secret, end) = rest[..stored].split_at_mut(clear + CRC_BYTES);
+        secret[clear..].copy_from_slice(&crc);
+        let unique = Nonce::assume_unique_for_key(nonce);
+        let tag = (self.cipher).seal_in_place_separate_tag(unique, Aad::from(associated), secret);
+        let tag = tag.expect("a record is far below the cipher's bound");
+        let trailer = Trailer {
+            derivation: self.derivation,
+            nonce,
+            tag: tag.as_ref().try_into().expect("a tag has 16 bytes"),
+        };
+        end.copy_from_slice(trailer.as_bytes());
+        let record = Record {
+            payload: &rest[..stored],
+            payload_crc: crc32fast::hash(&rest[..stored]),
+            ..*record
+        };
+        record::encode_header(&record, flags | FLAG_ENCRYPTED, seeds, offset, front)
+    }
+}
+
+/// Encrypts and decrypts for one open log. Without keys it shows records as they are stored.
+pub(crate) struct LogCipher {
+    keys: Option<LogKeys>,
+    life: Life,
+    writing: Option<Box<SegmentKey>>,
+    reading: Option<Box<SegmentKey>>,
+    /// From which segment and offset on records have which derivation, one for each opening, in order.
+    openings: Vec<((u64, u32), Derivation)>,
+    /// The payload that was decrypted last.
+    payload: Vec<u8>,
+    /// An intact record was found whose data key is not here.
+    pub(crate) lacks_key: bool,
+}
+
+impl LogCipher {
+    pub(crate) const fn new(keys: Option<LogKeys>, life: Life) -> Self {
+        Self {
+            keys,
+            life,
+            writing: None,
+            reading: None,
+            openings: Vec::new(),
+            payload: Vec::new(),
+            lacks_key: false,
+        }
+    }
+
+    /// Bytes that each appended record takes more.
+    #[inline]
+    pub(crate) const fn overhead(&self) -> usize {
+        if self.keys.is_some() {
+            OVERHEAD_BYTES
+        } else {
+            0
+        }
+    }
+
+    /// This opening appends from here on.
+    pub(crate) fn begin(&mut self, segment: u64, offset: u32) {
+        let own = self.keys.as_ref().map(|keys| ((segment, offset), keys.own));
+        self.openings.extend(own);
+    }
+
+    /// The key for appends to this segment.
+    #[inline]
+    pub(crate) fn writing(&mut self, segment: u64) -> Option<&SegmentKey> {
+        let keys = self.keys.as_ref()?;
+        if (self.writing.as_ref()).is_none_or(|key| key.segment != segment) {
+            let key = SegmentKey::new(&keys.keys, &self.life, segment, keys.own);
+            self.writing = Some(Box::new(key.expect("the newest key is there")));
+        }
+        self.writing.as_deref()
+    }
+
+    fn derivation_at(&self, place: (u64, u32)) -> Option<Derivation> {
+        let found = self.openings.iter().rfind(|(from, _)| *from <= place);
+        found.map(|(_, derivation)| *derivation)
+    }
+
+    /// The key that the record at this place was written with; `None` if it is clear.
+    pub(crate) fn written(&self, segment: u64, offset: u32) -> Option<SegmentKey> {
+        let derivation = self.derivation_at((segment, offset))?;
+        SegmentKey::new(&self.keys.as_ref()?.keys, &self.life, segment, derivation)
+    }
+
+    /// The record as it was appended; `None` if it is damaged or forged. `stored` begins with it.
+    #[inline]
+    pub(crate) fn open<'a>(
+        &'a mut self,
+        found: &Found<'a>,
+        stored: &[u8],
+        segment: u64,
+    ) -> Option<Record<'a>> {
+        if !found.intact {
+            return None;
+        }
+        let is_encrypted = record::is_encrypted(stored);
+        match &self.keys {
+            None => self.lacks_key |= is_encrypted,
+            Some(_) if is_encrypted => return self.decrypt(found, segment),
+            Some(_) if self.derivation_at((segment, found.offset)).is_some() => return None,
+            Some(keys) => drop(keys.clear.as_ref()?.fetch_add(1, Ordering::Relaxed)),
+        }
+        Some(found.record)
+    }
+
+    fn decrypt<'a>(&'a mut self, found: &Found<'a>, segment: u64) -> Option<Record<'a>> {
+        let (secret, trailer) = Trailer::ref_from_suffix(found.record.payload).ok()?;
+        let derivation = trailer.derivation;
+        let known = self.reading.as_ref();
+        if known.is_none_or(|key| (key.segment, key.derivation) != (segment, derivation)) {
+            let key = SegmentKey::new(&self.keys.as_ref()?.keys, &self.life, segment, derivation);
+            self.lacks_key |= key.is_none();
+            self.reading = key.map(Box::new);
+        }
+        let cipher = &self.reading.as_ref()?.cipher;
+        self.payload.clear();
+        self.payload.extend_from_slice(secret);
+        self.payload.extend_from_slice(&trailer.tag);
+        let mut room = [0; _];
+        let associated = associated(&found.record, found.flags(), found.offset, &mut room);
+        let nonce = Nonce::assume_unique_for_key(trailer.nonce);
+        let clear = cipher.open_in_place(nonce, Aad::from(associated), &mut self.payload);
+        let (payload, crc) = clear.ok()?.split_last_chunk::<CRC_BYTES>()?;
+        let place = (segment, found.offset);
+        if (self.openings.last()).is_none_or(|last| last.0 < place && last.1 != derivation) {
+            self.openings.push((place, derivation));
+        }
+        let payload_crc = u32::from_le_bytes(*crc);
+        // The author's checksum also covers the way from the client to the cipher.
+        (crc32fast::hash(payload) == payload_crc).then_some(Record {
+            payload,
+            payload_crc,
+            ..found.record
+        })
+    }
+}
