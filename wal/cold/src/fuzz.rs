@@ -3,11 +3,12 @@
 //! - No reader may panic, whatever the bytes are, also behind right checksums: [`reseal_object`] and [`reseal_text`] make
 //!   the checksums right, so that contradictions are met that chance would never reach.
 
-use crate::key::DataKey;
+use crate::key::{DataKey, FileKeeper, KeyKeeper, WrappedKey, command, text_of};
 use crate::limits::{CHUNK_BYTES, WRAPPED_KEY_BYTES_MAX};
 use crate::manifest::{Edit, Manifest};
 use crate::name::ContentHash;
 use crate::object::{Decoder, HEAD_BYTES, read_head};
+use crate::rewrap;
 
 const CRC_BYTES: usize = 4;
 
@@ -42,9 +43,11 @@ pub fn manifest(bytes: &[u8], group: u64, number: u64) {
 
 /// Calls every function on bytes as an object, in pieces of this size, with this key.
 pub fn object(bytes: &[u8], piece: usize, key: Option<&DataKey>) {
-    if read_head(bytes).is_err() {
+    let Ok(headed) = read_head(bytes) else {
         return;
-    }
+    };
+    let mut keyless = Decoder::without_key(headed, bytes);
+    let _ = keyless.take(bytes).and_then(|()| keyless.finish());
     let Ok(mut decoder) = Decoder::new(bytes, key, true) else {
         return;
     };
@@ -54,6 +57,41 @@ pub fn object(bytes: &[u8], piece: usize, key: Option<&DataKey>) {
     if whole && let Ok(Some(file)) = decoder.finish() {
         assert!(file.len() <= bytes.len(), "nothing comes of nothing");
     }
+}
+
+/// Reads bytes as a key file, a wrapped key, a key program's output, and as changes to a rewrapped key.
+pub fn keys(bytes: &[u8]) {
+    let parsed = text_of(bytes.to_vec()).and_then(|text| FileKeeper::parse(&text).ok());
+    let usual = || FileKeeper::parse(&format!("k {:064}", 7)).expect("a key");
+    let (mut keeper, original) = (parsed.unwrap_or_else(usual), WrappedKey(bytes.to_vec()));
+    let _ = (
+        keeper.open(&original),
+        rewrap::open(bytes, &original, &mut keeper),
+    );
+    let _ = command::key_of(bytes.to_vec());
+    if let Some(line) = command::line_of(bytes.to_vec()) {
+        assert_eq!(command::line_of(line.0.clone()), Some(line));
+    }
+    let (key, under) = (DataKey([9; 32]), keeper.generate().expect("random bytes"));
+    let stored = rewrap::encode(&key, &original, &under);
+    assert_eq!(rewrap::open(&stored, &original, &mut keeper), Ok(key));
+    let mut changed = stored.clone();
+    for [at, bits] in bytes.as_chunks().0 {
+        changed[usize::from(*at) % stored.len()] ^= bits;
+    }
+    assert_eq!(
+        rewrap::open(&changed, &original, &mut keeper).is_ok(),
+        changed == stored
+    );
+}
+
+/// Reads a text as the address of a store and as the name of an object.
+pub fn names(text: &str) {
+    let _ = text
+        .parse::<crate::location::Location>()
+        .map(|location| location.to_string());
+    let _ = crate::name::last_of(1, &(crate::name::segments_of(1) + text));
+    let _ = crate::name::number_of_edit(1, &(crate::name::edits_of(1) + text));
 }
 
 /// Puts the right hash at the end of an edit or a snapshot, so that fuzzing reaches the parser.

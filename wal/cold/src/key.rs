@@ -2,10 +2,14 @@
 //!
 //! - Destroying the provider's key makes everything that was encrypted under it unreadable, copies included.
 //! - A new provider key changes no stored object: each names the key that wrapped its own.
-//! - The provider is a trait. A file implements it; a key management service could, too.
+//! - The provider is a trait. A file implements it; [`command`] reaches a key service.
+
+pub mod command;
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::fs::File;
+use std::io::Read;
 use std::path::Path;
 
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
@@ -73,12 +77,22 @@ pub trait KeyKeeper: Send {
 /// Keys in a text file: one `name hexkey` a line, the last one is used for what is new.
 ///
 /// A wrapped key is `name length u8 | name | nonce 12 B | 32 B + tag 16 B`.
-#[derive(Debug)]
+#[derive(Clone)]
 pub struct FileKeeper {
     keys: BTreeMap<String, [u8; 32]>,
     newest: String,
     random: SystemRandom,
 }
+
+/// Prints no keys.
+impl fmt::Debug for FileKeeper {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "FileKeeper({} keys)", self.keys.len())
+    }
+}
+
+/// A longer file is none of keys.
+const FILE_BYTES_MAX: u64 = 16 << 20;
 
 impl FileKeeper {
     /// Reads a file of keys.
@@ -86,7 +100,12 @@ impl FileKeeper {
     /// # Errors
     /// When it cannot be read, or is not such a file.
     pub fn open(path: &Path) -> Result<Self, KeyError> {
-        let bytes = std::fs::read(path).map_err(|error| KeyError::File(error.to_string()))?;
+        let mut bytes = Vec::new();
+        let read =
+            File::open(path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes));
+        if read.map_err(|error| KeyError::File(error.to_string()))? as u64 == FILE_BYTES_MAX {
+            return Err(KeyError::File("it has 16 MiB or more".into()));
+        }
         let text = text_of(bytes);
         let text = text.ok_or_else(|| KeyError::File("it is no text in UTF-8".into()))?;
         Self::parse(&text)
@@ -137,7 +156,7 @@ impl FileKeeper {
 }
 
 /// Decodes a text file in UTF-8, or in UTF-16 with its mark, as the shell of Windows writes it.
-fn text_of(bytes: Vec<u8>) -> Option<String> {
+pub(crate) fn text_of(bytes: Vec<u8>) -> Option<String> {
     let wide = |unit: fn([u8; 2]) -> u16| {
         let units = bytes[2..].chunks_exact(2);
         let units: Vec<u16> = units.map(|pair| unit([pair[0], pair[1]])).collect();

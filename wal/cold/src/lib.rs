@@ -50,6 +50,7 @@ pub mod offload;
 pub mod prefetch;
 pub mod reader;
 pub mod retry;
+pub mod rewrap;
 pub mod scheduler;
 pub mod store;
 pub mod tier;

@@ -297,11 +297,20 @@ impl Decoder {
         if headed.key.is_some() != key.is_some() {
             return Err(ObjectError::Secret { at: 0 });
         }
+        Ok(Self::of(headed, start, key, keep))
+    }
+
+    /// Verifies without a key: of an encrypted object, that is its length and checksums.
+    pub(crate) fn without_key(headed: Headed, start: &[u8]) -> Self {
+        Self::of(headed, start, None, false)
+    }
+
+    fn of(headed: Headed, start: &[u8], key: Option<&DataKey>, keep: bool) -> Self {
         let key_bytes = headed.key.as_ref().map_or(0, |key| key.0.len());
         let mut signed = [0; SIGNED_BYTES];
         signed.copy_from_slice(&start[..SIGNED_BYTES]);
         let capacity = usize::try_from(headed.segment.bytes).unwrap_or(0);
-        Ok(Self {
+        Self {
             signed,
             cipher: key.map(|key| cipher(&key.0)),
             skip: HEAD_BYTES + key_bytes,
@@ -311,7 +320,7 @@ impl Decoder {
             file: keep.then(|| Vec::with_capacity(capacity)),
             plain_bytes: 0,
             headed,
-        })
+        }
     }
 
     /// The object's head.
@@ -323,7 +332,13 @@ impl Decoder {
     fn chunk_bytes(&self) -> usize {
         let rest = self.headed.segment.bytes - self.plain_bytes;
         let plain = usize::try_from(rest).unwrap_or(usize::MAX).min(CHUNK_BYTES);
-        CRC_BYTES + plain + if self.cipher.is_some() { TAG_BYTES } else { 0 }
+        CRC_BYTES
+            + plain
+            + if self.headed.key.is_some() {
+                TAG_BYTES
+            } else {
+                0
+            }
     }
 
     /// Takes the next bytes of the object, its head included.
@@ -360,6 +375,7 @@ impl Decoder {
             return Err(ObjectError::Chunk { at });
         }
         let plain = match &self.cipher {
+            None if self.headed.key.is_some() => &stored[..stored.len() - TAG_BYTES],
             None => &*stored,
             Some(cipher) => cipher
                 .open_in_place(
@@ -393,7 +409,8 @@ impl Decoder {
         if self.seen != self.headed.object_bytes {
             return Err(self.wrong_length());
         }
-        if *self.hasher.finalize().as_bytes() != self.headed.segment.hash.0 {
+        let is_read = self.headed.key.is_some() == self.cipher.is_some();
+        if is_read && *self.hasher.finalize().as_bytes() != self.headed.segment.hash.0 {
             return Err(ObjectError::Hash);
         }
         Ok(self.file)

@@ -229,6 +229,15 @@ impl<S: ObjectStore> Tier<S> {
         )
     }
 
+    /// As `verify`; of an encrypted file only length and checksums, which need no key.
+    ///
+    /// # Errors
+    /// When the tier is busy.
+    pub fn verify_without_keys(&mut self, segment: Segment) -> Result<JobId, TierBusy> {
+        let download = Box::new(Download::without_keys(segment));
+        self.begin(Kind::Download(download, false), 0)
+    }
+
     /// Reads until when the store locks a file.
     ///
     /// # Errors

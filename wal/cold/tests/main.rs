@@ -6,6 +6,7 @@ mod folder;
 mod nonsense;
 mod offloads;
 mod reads;
+mod rewrapping;
 mod s3;
 mod schedulers;
 mod served;

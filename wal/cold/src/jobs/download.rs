@@ -24,6 +24,7 @@ pub struct Download {
     state: DownloadState,
     wrapped: Option<crate::key::WrappedKey>,
     is_second: bool,
+    has_keys: bool,
 }
 
 impl Download {
@@ -36,6 +37,15 @@ impl Download {
             state: DownloadState::Head,
             wrapped: None,
             is_second: false,
+            has_keys: true,
+        }
+    }
+
+    /// Verifies as far as that needs no keys.
+    pub(crate) fn without_keys(segment: Segment) -> Self {
+        Self {
+            has_keys: false,
+            ..Self::new(segment, false)
         }
     }
 
@@ -59,6 +69,9 @@ impl Download {
     fn headed(&mut self, start: Vec<u8>) -> DownloadState {
         match read_head(&start) {
             Ok(headed) if !headed.is_of(&self.segment) => self.object_error(ObjectError::Hash),
+            Ok(headed) if !self.has_keys => {
+                DownloadState::Body(Box::new(Decoder::without_key(headed, &start)), 0)
+            }
             Ok(Headed { key: Some(key), .. }) => {
                 self.wrapped = Some(key);
                 DownloadState::Key(start)

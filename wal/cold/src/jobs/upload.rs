@@ -287,6 +287,11 @@ impl Job for Upload {
                 self.begin_encoding();
                 return;
             }
+            // The key of the parts may have been destroyed since.
+            (UploadState::OpenKey, Err(StoreError::Key(_))) => {
+                self.resume = None;
+                UploadState::Key
+            }
             (UploadState::Put, Ok(Outcome::Done)) => self.verify(),
             // If the store has no locks, only Quorate itself protects locked files.
             (UploadState::Lock(_), Ok(Outcome::Done) | Err(StoreError::Unsupported)) => {

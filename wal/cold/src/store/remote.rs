@@ -36,9 +36,10 @@ use super::lock::Locks;
 use super::noted::{self, Noting};
 use super::settings::{self, Settings};
 use super::{Busy, Ended, Listed, ObjectStore, Outcome, StoreError, Task};
-use crate::key::{KeyError, KeyKeeper};
+use crate::key::{KeyError, KeyKeeper, WrappedKey};
 use crate::limits::{LIST_MAX, TASKS_MAX};
 use crate::location::{Bucket, Location};
+use crate::rewrap;
 
 /// The empty object that is created twice to test a bucket.
 const PROBE: &str = "created-once";
@@ -174,10 +175,8 @@ impl Side {
     ) {
         while let Some((token, task)) = inbox.recv().await {
             let result = match task {
-                Task::NewKey => with_keeper(&mut keeper, |keeper| keeper.generate()),
-                Task::OpenKey(wrapped) => {
-                    with_keeper(&mut keeper, |keeper| Ok((keeper.open(&wrapped)?, wrapped)))
-                }
+                Task::NewKey => new_key(&mut keeper),
+                Task::OpenKey(wrapped) => self.open_key(&mut keeper, wrapped).await,
                 task => {
                     let (backend, outbox, wake) = (
                         Arc::clone(&self.backend),
@@ -199,16 +198,41 @@ impl Side {
             (self.wake)();
         }
     }
+
+    /// Opens an object's key, or else one of its newer wrappings.
+    async fn open_key(
+        &self,
+        keeper: &mut Option<Box<dyn KeyKeeper>>,
+        wrapped: WrappedKey,
+    ) -> Result<Outcome, StoreError> {
+        let keeper = keeper.as_mut().ok_or(KeyError::NoKeeper)?.as_mut();
+        let mut failed = match keeper.open(&wrapped) {
+            Ok(key) => return Ok(Outcome::Key(key, wrapped)),
+            Err(error) => error,
+        };
+        let (prefix, after) = (rewrap::prefix(&wrapped), String::new());
+        let list = self.backend.perform_in_time(Task::List { prefix, after });
+        let Outcome::Listed(mut listed, _) = list.await? else {
+            return Err(failed.into());
+        };
+        listed.sort_by_key(|object| std::cmp::Reverse(object.written));
+        for object in listed {
+            let get = rewrap::beginning(&object.name, rewrap::BYTES_MAX);
+            if let Outcome::Bytes(bytes) = self.backend.perform_in_time(get).await? {
+                match rewrap::open(&bytes, &wrapped, keeper) {
+                    Ok(key) => return Ok(Outcome::Key(key, wrapped)),
+                    Err(KeyError::Unavailable) => failed = KeyError::Unavailable,
+                    Err(_) => {}
+                }
+            }
+        }
+        Err(failed.into())
+    }
 }
 
-fn with_keeper(
-    keeper: &mut Option<Box<dyn KeyKeeper>>,
-    act: impl FnOnce(
-        &mut dyn KeyKeeper,
-    ) -> Result<(crate::key::DataKey, crate::key::WrappedKey), KeyError>,
-) -> Result<Outcome, StoreError> {
+fn new_key(keeper: &mut Option<Box<dyn KeyKeeper>>) -> Result<Outcome, StoreError> {
     let keeper = keeper.as_mut().ok_or(KeyError::NoKeeper)?;
-    let (key, wrapped) = act(keeper.as_mut())?;
+    let (key, wrapped) = keeper.generate()?;
     Ok(Outcome::Key(key, wrapped))
 }
 

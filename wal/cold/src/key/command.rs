@@ -1,0 +1,167 @@
+//! A program as key provider, so that any key service can be used through its maker's own client.
+//!
+//! | argument | reads a line | prints a line |
+//! |---|---|---|
+//! | `wrap` | a key in base64 | the wrapped key: printable ASCII, 512 bytes at most |
+//! | `open` | what `wrap` printed | the key in base64 |
+//!
+//! - Exit code 65 says that the key does not open, for good. Any other failure may pass.
+//! - It runs without a shell. What it prints may hold keys, so none of it reaches a log or an error.
+
+use std::io::{self, Read, Write};
+use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
+use std::process::{Command, ExitStatus, Stdio};
+use std::sync::mpsc::channel;
+use std::thread;
+use std::time::Duration;
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use ring::rand::{SecureRandom, SystemRandom};
+use rustix::process::{Pid, Signal, kill_process_group};
+
+use crate::key::{DataKey, KeyError, WrappedKey, text_of};
+use crate::limits::WRAPPED_KEY_BYTES_MAX;
+
+/// `EX_DATAERR` of `sysexits.h`.
+const REFUSED: i32 = 65;
+const OUTPUT_BYTES_MAX: u64 = 64 << 10;
+
+/// Why the program gave no key.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum CommandError {
+    /// It is not there, or not executable.
+    #[error("the program cannot be run: {0}")]
+    Start(#[from] io::Error),
+    /// It did not end in time, and was killed.
+    #[error("the program did not answer within {0:?}")]
+    Silent(Duration),
+    /// It failed.
+    #[error("the program failed ({0})")]
+    Failed(ExitStatus),
+    /// It ended with code 65.
+    #[error("the program refuses the key (exit status: 65)")]
+    Refused,
+    /// It printed something else than it should.
+    #[error("{0}")]
+    Answer(&'static str),
+}
+
+impl CommandError {
+    /// Whether asking again later may help.
+    #[must_use]
+    pub const fn is_passing(&self) -> bool {
+        matches!(self, Self::Silent(_) | Self::Failed(_))
+    }
+}
+
+impl From<CommandError> for KeyError {
+    fn from(error: CommandError) -> Self {
+        match error {
+            CommandError::Refused => Self::Missing("that the program was asked for".to_owned()),
+            _ => Self::Unavailable,
+        }
+    }
+}
+
+/// The program.
+#[derive(Clone, Debug)]
+pub struct KeyCommand {
+    program: PathBuf,
+    patience: Duration,
+}
+
+/// The one line of an output, as a wrapped key.
+pub(crate) fn line_of(output: Vec<u8>) -> Option<WrappedKey> {
+    let text = text_of(output)?;
+    let line = text.trim_start_matches('\u{feff}').trim();
+    let is_line = line.bytes().all(|byte| (b' '..=b'~').contains(&byte));
+    (is_line && (1..=WRAPPED_KEY_BYTES_MAX).contains(&line.len())).then(|| WrappedKey(line.into()))
+}
+
+/// The one line of an output, as a key.
+pub(crate) fn key_of(output: Vec<u8>) -> Option<DataKey> {
+    let key = BASE64_STANDARD.decode(line_of(output)?.0).ok()?;
+    key.try_into().ok().map(DataKey)
+}
+
+impl KeyCommand {
+    /// A run that takes longer than `patience` is killed.
+    #[must_use]
+    pub const fn new(program: PathBuf, patience: Duration) -> Self {
+        Self { program, patience }
+    }
+
+    /// A new key, open and wrapped. It was opened once, so nothing gets encrypted with a key that does not come back.
+    ///
+    /// # Errors
+    /// When the program fails, or does not keep to the protocol.
+    pub fn generate(&self) -> Result<(DataKey, WrappedKey), CommandError> {
+        let mut key = DataKey([0; 32]);
+        let filled = SystemRandom::new().fill(&mut key.0);
+        filled.map_err(|_| io::Error::other("the system gives no random bytes"))?;
+        let text = BASE64_STANDARD.encode(key.0);
+        let wrapped = line_of(self.run("wrap", text.as_bytes())?).ok_or(CommandError::Answer(
+            "`wrap` did not print one line of 1 to 512 ASCII characters",
+        ))?;
+        if String::from_utf8_lossy(&wrapped.0).contains(&text) {
+            return Err(CommandError::Answer("`wrap` printed the key itself"));
+        }
+        if self.open(&wrapped)? != key {
+            return Err(CommandError::Answer(
+                "`open` printed another key than `wrap` was given",
+            ));
+        }
+        Ok((key, wrapped))
+    }
+
+    /// Opens a key that the program wrapped.
+    ///
+    /// # Errors
+    /// As `generate`.
+    pub fn open(&self, wrapped: &WrappedKey) -> Result<DataKey, CommandError> {
+        // These bytes come from a disk or a store: the program is given nothing but a line.
+        if line_of(wrapped.0.clone()).as_ref() != Some(wrapped) {
+            return Err(CommandError::Answer("the key was not wrapped by a program"));
+        }
+        let key = key_of(self.run("open", &wrapped.0)?);
+        key.ok_or(CommandError::Answer(
+            "`open` did not print one line with 32 bytes in base64",
+        ))
+    }
+
+    fn run(&self, verb: &str, line: &[u8]) -> Result<Vec<u8>, CommandError> {
+        let (input, mut writer) = io::pipe()?;
+        // A line fits any pipe.
+        writer.write_all(&[line, b"\n"].concat())?;
+        drop(writer);
+        let mut command = Command::new(&self.program);
+        command.arg(verb).process_group(0).stdin(input);
+        let mut child = command
+            .stdout(Stdio::piped())
+            .stderr(Stdio::null())
+            .spawn()?;
+        let (group, (sender, ended)) = (Pid::from_child(&child), channel());
+        let wait = move || {
+            let mut output = Vec::new();
+            let stdout = child.stdout.take().expect("it is piped");
+            let read = stdout.take(OUTPUT_BYTES_MAX).read_to_end(&mut output);
+            // After the time is up nobody listens.
+            let _ = sender.send(read.and(child.wait()).map(|status| (status, output)));
+        };
+        thread::Builder::new()
+            .name("key-command".to_owned())
+            .spawn(wait)?;
+        let Ok(ended) = ended.recv_timeout(self.patience) else {
+            // With all that it started; it may have ended just now.
+            let _ = kill_process_group(group, Signal::KILL);
+            return Err(CommandError::Silent(self.patience));
+        };
+        match ended? {
+            (status, output) if status.success() => Ok(output),
+            (status, _) if status.code() == Some(REFUSED) => Err(CommandError::Refused),
+            (status, _) => Err(CommandError::Failed(status)),
+        }
+    }
+}

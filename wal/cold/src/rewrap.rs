@@ -1,0 +1,173 @@
+//! Rewrapping: puts the keys of stored objects under the provider's newest key, so that older ones can be destroyed.
+//!
+//! ```text
+//! keys/{hash of the object's wrapped key}/{own hash}   "QRTWRAP1" | 12 B nonce | the object's key, encrypted | 16 B tag
+//!                                                      | the wrapped key that it is encrypted with
+//! ```
+//!
+//! - Objects may be locked, so they stay as they are. A reader looks for a rewrapped key when an object's own does not open.
+//! - Nothing is overwritten or deleted: rewrapping may be interrupted, repeated, and run beside nodes.
+
+use ring::aead::{Aad, NONCE_LEN, Nonce};
+
+use crate::key::{DataKey, KeyError, KeyKeeper, WrappedKey, cipher};
+use crate::limits::WRAPPED_KEY_BYTES_MAX;
+use crate::name::ContentHash;
+use crate::object::{HEAD_BYTES_MAX, read_head};
+use crate::store::{Outcome, StoreError, Task};
+
+const MAGIC: &[u8; 8] = b"QRTWRAP1";
+const SECRET_BYTES: usize = 32 + 16;
+
+/// Bytes of a rewrapped key, at most.
+pub(crate) const BYTES_MAX: usize = MAGIC.len() + NONCE_LEN + SECRET_BYTES + WRAPPED_KEY_BYTES_MAX;
+
+/// Has a store do a task, and waits for it.
+pub type Perform<'a> = &'a mut dyn FnMut(Task) -> Result<Outcome, StoreError>;
+
+/// What the names of a key's newer wrappings begin with.
+pub(crate) fn prefix(original: &WrappedKey) -> String {
+    format!("keys/{}/", ContentHash::of(&original.0))
+}
+
+/// An object's key under another key.
+pub(crate) fn encode(
+    key: &DataKey,
+    original: &WrappedKey,
+    under: &(DataKey, WrappedKey),
+) -> Vec<u8> {
+    // One wrapped key is of one key, so a nonce repeats only with the same text.
+    let mut nonce = [0; NONCE_LEN];
+    nonce.copy_from_slice(&ContentHash::of(&original.0).0[..NONCE_LEN]);
+    let mut secret = key.0.to_vec();
+    cipher(&under.0.0)
+        .seal_in_place_append_tag(
+            Nonce::assume_unique_for_key(nonce),
+            Aad::from(&original.0),
+            &mut secret,
+        )
+        .expect("a key is far below the cipher's bound");
+    [&MAGIC[..], &nonce, &secret, &under.1.0].concat()
+}
+
+/// Opens a newer wrapping of `original`.
+pub(crate) fn open(
+    bytes: &[u8],
+    original: &WrappedKey,
+    keeper: &mut dyn KeyKeeper,
+) -> Result<DataKey, KeyError> {
+    let rest = bytes.strip_prefix(MAGIC).ok_or(KeyError::Damaged)?;
+    let (nonce, rest) = rest.split_first_chunk().ok_or(KeyError::Damaged)?;
+    let (secret, wrapped) = rest
+        .split_at_checked(SECRET_BYTES)
+        .ok_or(KeyError::Damaged)?;
+    let under = keeper.open(&WrappedKey(wrapped.to_vec()))?;
+    let (nonce, mut secret) = (Nonce::assume_unique_for_key(*nonce), secret.to_vec());
+    let key = cipher(&under.0).open_in_place(nonce, Aad::from(&original.0), &mut secret);
+    let key = key.ok().and_then(|key| key.try_into().ok());
+    key.map(DataKey).ok_or(KeyError::Damaged)
+}
+
+/// The objects of a store, by their keys.
+#[derive(Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Objects {
+    /// Those whose keys opened.
+    pub opened: u64,
+    /// Those that are not encrypted.
+    pub clear: u64,
+    /// The others, each with its name and why.
+    pub unreadable: Vec<String>,
+}
+
+/// Opens the key of every object.
+///
+/// # Errors
+/// When the store or the key provider cannot be reached.
+pub fn check(perform: Perform<'_>) -> Result<Objects, StoreError> {
+    each_key(perform, &mut |_, _, _, _| Ok(()))
+}
+
+/// Stores the key of every object under the provider's newest key, locked as long as the object is after `second`.
+///
+/// # Errors
+/// When the store or the key provider cannot be reached, or refuses.
+pub fn rewrap(perform: Perform<'_>, second: u64) -> Result<Objects, StoreError> {
+    let Outcome::Key(key, wrapped) = perform(Task::NewKey)? else {
+        return Err(StoreError::Unsupported);
+    };
+    let under = (key, wrapped);
+    each_key(perform, &mut |perform, object, key, original| {
+        let bytes = encode(key, original, &under);
+        let name = format!("{}{}", prefix(original), ContentHash::of(&bytes));
+        let pieces = vec![bytes.clone().into()];
+        match perform(Task::Create {
+            name: name.clone(),
+            pieces,
+        }) {
+            Ok(_) | Err(StoreError::Exists) => {}
+            Err(error) => return Err(error),
+        }
+        if perform(beginning(&name, BYTES_MAX))? != Outcome::Bytes(bytes.into()) {
+            return Err(StoreError::Unknown(format!(
+                "{name} is not as it was written"
+            )));
+        }
+        match perform(Task::LockOf {
+            name: object.to_owned(),
+        }) {
+            Ok(Outcome::LockedUntil(until)) if until > second => {
+                perform(Task::Lock { name, until }).map(drop)
+            }
+            Err(error) if error.is_passing() => Err(error),
+            // Who uses no locks needs no right to read them.
+            _ => Ok(()),
+        }
+    })
+}
+
+/// The task that reads the beginning of an object.
+pub(crate) fn beginning(name: &str, bytes: usize) -> Task {
+    Task::Get {
+        name: name.to_owned(),
+        range: 0..bytes as u64,
+    }
+}
+
+fn each_key(
+    perform: Perform<'_>,
+    visit: &mut impl FnMut(Perform<'_>, &str, &DataKey, &WrappedKey) -> Result<(), StoreError>,
+) -> Result<Objects, StoreError> {
+    let (mut objects, mut after) = (Objects::default(), String::new());
+    loop {
+        let prefix = "v1/".to_owned();
+        let Outcome::Listed(listed, has_more) = perform(Task::List { prefix, after })? else {
+            return Err(StoreError::Unsupported);
+        };
+        let names = listed.iter().map(|object| &object.name);
+        for name in names.filter(|name| name.contains("/segments/")) {
+            let head = match perform(beginning(name, HEAD_BYTES_MAX)) {
+                Ok(Outcome::Bytes(start)) => read_head(&start),
+                // It has expired or was merged since the listing.
+                Err(StoreError::NotFound) => continue,
+                other => return other.and(Err(StoreError::Unsupported)),
+            };
+            match head.map(|head| head.key.map(|key| perform(Task::OpenKey(key)))) {
+                Ok(None) => objects.clear += 1,
+                Ok(Some(Ok(Outcome::Key(key, original)))) => {
+                    visit(perform, name, &key, &original)?;
+                    objects.opened += 1;
+                }
+                Ok(Some(Err(error))) if !error.is_passing() => {
+                    objects.unreadable.push(format!("{name}: {error}"))
+                }
+                Ok(Some(other)) => return other.and(Err(StoreError::Unsupported)),
+                Err(error) => objects.unreadable.push(format!("{name}: {error}")),
+            }
+        }
+        match listed.last().filter(|_| has_more) {
+            Some(last) => after = last.name.clone(),
+            None => return Ok(objects),
+        }
+    }
+}
