@@ -200,3 +200,51 @@ fn a_goodbye_ends_the_connection_at_once() {
     tls.send_close_notify();
     assert_eq!(carry(&mut wire, &mut tls).expect("an end"), 0);
 }
+
+#[test]
+fn who_sends_on_after_a_fault_does_not_keep_the_core() {
+    let (mut wire, _) = greeted();
+    wire.socket_mut().came.extend(vec![1; 8 * MIB]);
+    assert!(wire.read(&mut [0; 100]).is_err());
+    assert_eq!(wire.read(&mut [0; 100]).expect("an end"), 0);
+    assert!(wire.socket().came.len() > 4 * MIB);
+}
+
+#[test]
+fn session_tickets_of_a_foreign_server_are_passed_over() {
+    let authorities = Authorities::new();
+    let files = authorities.files("node/1");
+    let chain = vec![PemObject::from_pem_slice(&files.certificate).expect("a certificate")];
+    let key = PrivateKeyDer::from_pem_slice(&files.key).expect("a key");
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let config =
+        rustls::ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
+    let config = config
+        .expect("TLS 1.3")
+        .with_no_client_auth()
+        .with_single_cert(chain, key);
+    let mut server =
+        rustls::ServerConnection::new(Arc::new(config.expect("they fit"))).expect("a server");
+    server
+        .writer()
+        .write_all(b"hello")
+        .expect("memory takes it");
+    let client = authorities.credentials("client/a");
+    let mut wire = Wire::dialled(Pipe::default(), &client, Protocol::Quorate).expect("a client");
+    while server.is_handshaking() {
+        assert!(is_waiting(&wire.read(&mut [0; 100])));
+        let flight = std::mem::take(&mut wire.socket_mut().left);
+        assert!(server.read_tls(&mut &flight[..]).expect("memory gives it") > 0);
+        server.process_new_packets().expect("the client is sound");
+        while server.wants_write() {
+            server
+                .write_tls(&mut wire.socket_mut().came)
+                .expect("memory takes it");
+        }
+    }
+    assert!(
+        wire.socket().came.len() > 100,
+        "tickets come before the data"
+    );
+    assert_eq!(wire.read(&mut [0; 100]).expect("the data"), 5);
+}

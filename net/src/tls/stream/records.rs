@@ -40,6 +40,7 @@ const RECORDS_PER_KEY: u64 = if cfg!(debug_assertions) {
 const ALERT: u8 = 21;
 const HANDSHAKE: u8 = 22;
 const DATA: u8 = 23;
+const TICKET: u8 = 4;
 const KEY_UPDATE: u8 = 24;
 const CLOSE_NOTIFY: u8 = 0;
 const BAD_RECORD: u8 = 20;
@@ -141,6 +142,18 @@ pub(super) fn record_bytes(bytes: &[u8]) -> Result<Option<usize>, Fault> {
         (true, false) => Err(Fault::Broken),
         (true, true) => Ok(Some(HEADER_BYTES + sealed)),
     }
+}
+
+/// Whether these are one or more whole session tickets.
+fn are_tickets(mut messages: &[u8]) -> bool {
+    while let [TICKET, 0, high, low, rest @ ..] = messages {
+        match rest.get(usize::from(u16::from_be_bytes([*high, *low]))..) {
+            Some([]) => return true,
+            Some(next) => messages = next,
+            None => break,
+        }
+    }
+    false
 }
 
 impl Records {
@@ -273,6 +286,12 @@ impl Records {
                     self.exchange_ours(out)?;
                     self.is_answered = true;
                 }
+                Ok(Content::Nothing)
+            }
+            // Other servers, such as a proxy in front of a node, send them unasked; no session is resumed.
+            (HANDSHAKE, messages)
+                if matches!(self.keys, Keys::Client(_)) && are_tickets(messages) =>
+            {
                 Ok(Content::Nothing)
             }
             _ => Err(Fault::Broken),

@@ -16,6 +16,9 @@ use crate::tls::stream::buffers::{self, BUFFER_BYTES};
 use crate::tls::stream::greeting::Greeting;
 use crate::tls::stream::records::{Content, RECORD_BYTES_MAX, Records, record_bytes};
 
+/// Bytes that one read discards after a fault. Who sends more would keep the core here, so that counts as the end.
+const DISCARDED_BYTES_MAX: usize = 2 << 20;
+
 const _: () = assert!(RECORD_BYTES_MAX <= BUFFER_BYTES);
 
 #[derive(Debug)]
@@ -252,7 +255,11 @@ impl Secured {
         }
         if given == 0 && matches!(self.stage, Stage::Over) {
             let mut rest = [0; 4096];
-            while socket.read(&mut rest)? > 0 {}
+            for _ in 0..DISCARDED_BYTES_MAX / rest.len() {
+                if socket.read(&mut rest)? == 0 {
+                    break;
+                }
+            }
         }
         Ok(given)
     }
