@@ -166,23 +166,14 @@ fn a_block_that_is_larger_than_others_is_repaired_like_them() {
     opened.wal.release(1, 40);
     let held: Vec<Made> = (41..=COUNT).map(made).collect();
     let records: Vec<Record<'_>> = held.iter().map(Made::record).collect();
-    let places = |disk: &MemoryDisk| -> Vec<(u32, u64)> {
-        let files = disk.image().into_iter();
-        let found = files.flat_map(|(slot, bytes)| {
-            let mut windows = bytes.windows(BYTES);
-            let at = windows.position(|window| window == made(50).payload)?;
-            Some((slot, at as u64))
-        });
-        found.collect()
-    };
-    let old = places(&disk);
+    let old = opened.wal.place_of(1, 50);
     opened
         .wal
         .append_again(&records)
         .expect("they fit a segment");
     settle(&mut opened.wal);
-    let new = places(&disk).into_iter().find(|place| !old.contains(place));
-    let (slot, at) = new.expect("it was written again");
+    let new = opened.wal.place_of(1, 50).filter(|new| Some(*new) != old);
+    let (slot, at, _) = new.expect("it was written again");
     let before = disk.image();
     disk.flip(slot, at + 1_000, 4);
     let (found, corrupt) = scrubbed(&mut opened, 10_000_000_000);

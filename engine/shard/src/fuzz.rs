@@ -10,6 +10,8 @@ use xxhash_rust::xxh3::xxh3_128;
 use crate::group::entry::EntryHead;
 use crate::group::hard_state::HardStateRecord;
 use crate::group::manifest::Manifest;
+use crate::group::packing::Packed;
+use crate::group::receipt::Receipt;
 use crate::limits::SESSIONS_MAX;
 use crate::peers::packet;
 use crate::sessions::snapshot::{self, Restoring};
@@ -20,6 +22,7 @@ use crate::sessions::table::Table;
 /// # Panics
 /// If a manifest that was accepted is written in another way.
 pub fn check_record(bytes: &[u8], bulk: &[u8]) {
+    check_payload(bulk);
     let _ = EntryHead::parse(bytes);
     let _ = HardStateRecord::parse(bytes);
     let _ = packet::decode(bytes, &Bytes::copy_from_slice(bulk), &mut VecDeque::new());
@@ -28,6 +31,13 @@ pub fn check_record(bytes: &[u8], bulk: &[u8]) {
     if let Ok((manifest, digest)) = Manifest::parse(&sealed) {
         assert_eq!(manifest.encode(), (sealed, digest));
     }
+}
+
+/// Reads some bytes as packed rows, a receipt, and an answer about history.
+pub fn check_payload(bytes: &[u8]) {
+    let _ = Packed::parse(bytes).map(|packed| packed.unpack(&mut Vec::new()).len());
+    let _ = Receipt::parse(bytes);
+    let _ = crate::history::parse(bytes);
 }
 
 /// Parses bytes as the sessions of a snapshot, in pieces, after a valid head.

@@ -1,0 +1,14 @@
+//! Any text as a layout, options, an address and a size.
+
+#![no_main]
+
+use libfuzzer_sys::fuzz_target;
+
+fuzz_target!(|text: &str| {
+    if let Ok(layout) = engine::Layout::parse(text) {
+        assert_eq!(engine::Layout::parse(&layout.to_toml()).ok(), Some(layout));
+    }
+    let _ = engine::Options::parse(text);
+    let _ = text.parse::<engine::addresses::place::Place>();
+    let _ = text.parse::<engine::ByteSize>();
+});
