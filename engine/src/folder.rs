@@ -24,11 +24,15 @@ use rustix::fs::{FlockOperation, flock};
 use crate::config::{ConfigError, Layout};
 use crate::error::EngineError;
 
-/// The format that `format` writes and the newest that `Folder::open` reads.
+/// The format that `format` writes.
 pub const FORMAT_VERSION: u64 = 1;
+/// The format of an encrypted folder, and the newest that `Folder::open` reads.
+const FORMAT_ENCRYPTED: u64 = 2;
 
 const DESCRIPTION: &str = "quorate.toml";
 const DESCRIPTION_ASIDE: &str = "quorate.toml.partial";
+/// Folder of snapshots and chapters in a core's folder.
+pub(crate) const ARCHIVE: &str = "archive";
 const LOCK: &str = "LOCK";
 const VERSION_LINE: &str = "# quorate data folder, format ";
 const NODE_LINE: &str = "# node ";
@@ -164,6 +168,39 @@ impl Folder {
     pub fn core_dir(&self, core: u16) -> PathBuf {
         core_dir(&self.dir, core)
     }
+
+    /// Where a core keeps its snapshots, chapters and sealed segments.
+    #[must_use]
+    pub fn archive_dir(&self, core: u16) -> PathBuf {
+        self.core_dir(core).join(ARCHIVE)
+    }
+
+    /// Gives the folder the format that programs without encryption refuse.
+    pub(crate) fn mark_encrypted(&self) -> Result<(), EngineError> {
+        if is_marked_encrypted(&self.dir) {
+            return Ok(());
+        }
+        let text = read_description(&self.dir.join(DESCRIPTION))?;
+        let (from, to) = (text.find('\n'), text.rfind(CHECKSUM_LINE));
+        let body = &text[from.unwrap_or(0)..to.unwrap_or(text.len())];
+        write_description(
+            &self.dir,
+            &guarded(format!("{VERSION_LINE}{FORMAT_ENCRYPTED}{body}")),
+        )
+    }
+}
+
+/// Whether the folder has the format of encrypted ones.
+pub(crate) fn is_marked_encrypted(dir: &Path) -> bool {
+    let line = format!("{VERSION_LINE}{FORMAT_ENCRYPTED}\n");
+    read_description(&dir.join(DESCRIPTION)).is_ok_and(|text| text.starts_with(&line))
+}
+
+/// The cluster and the node of a folder that may be in use.
+pub(crate) fn owner(dir: &Path) -> Result<(u64, u32), EngineError> {
+    let path = dir.join(DESCRIPTION);
+    let (node, layout) = undescribe(dir, &path, &read_description(&path)?)?;
+    Ok((layout.cluster, node.0))
 }
 
 fn core_dir(dir: &Path, core: u16) -> PathBuf {
@@ -234,11 +271,16 @@ fn lock(dir: &Path) -> Result<File, EngineError> {
 }
 
 fn describe(layout: &Layout, node: u32) -> String {
-    let mut text = format!(
+    let text = format!(
         "{VERSION_LINE}{FORMAT_VERSION}\n# Written by format; the last line guards every byte above it.\n\
          {NODE_LINE}{node}\n\n{}\n",
         layout.to_toml()
     );
+    guarded(text)
+}
+
+/// Appends the line with the checksum.
+fn guarded(mut text: String) -> String {
     let crc = crc32fast::hash(text.as_bytes());
     text.push_str(&format!("{CHECKSUM_LINE}{crc:08x}\n"));
     text
@@ -255,7 +297,7 @@ fn write_description(dir: &Path, text: &str) -> Result<(), EngineError> {
     sync_dir(dir)
 }
 
-fn sync_dir(dir: &Path) -> Result<(), EngineError> {
+pub(crate) fn sync_dir(dir: &Path) -> Result<(), EngineError> {
     File::open(dir)
         .and_then(|file| file.sync_all())
         .map_err(EngineError::file("sync", dir))
@@ -288,8 +330,8 @@ fn undescribe(dir: &Path, path: &Path, text: &str) -> Result<(NodeId, Layout), E
     let found: u64 = version
         .and_then(|version| version.parse().ok())
         .ok_or_else(malformed)?;
-    if found > FORMAT_VERSION {
-        let supported = FORMAT_VERSION;
+    if found > FORMAT_ENCRYPTED {
+        let supported = FORMAT_ENCRYPTED;
         return Err(EngineError::FolderNewer {
             dir: dir.to_owned(),
             found,
@@ -329,7 +371,7 @@ mod tests {
 
     use raft::ids::NodeId;
 
-    use super::{FORMAT_VERSION, Folder, FormatOptions, format_with};
+    use super::{FORMAT_ENCRYPTED, Folder, FormatOptions, format_with};
     use crate::config::{ConfigError, Layout, NodeAddress};
     use crate::error::EngineError;
 
@@ -469,11 +511,11 @@ mod tests {
     #[test]
     fn a_newer_format_is_refused_before_its_checksum_is_judged() {
         let dir = formatted();
-        edit(dir.path(), "format 1\n", "format 2\n", false);
+        edit(dir.path(), "format 1\n", "format 9\n", false);
         match Folder::open(dir.path(), None) {
             Err(EngineError::FolderNewer {
-                found: 2,
-                supported: FORMAT_VERSION,
+                found: 9,
+                supported: FORMAT_ENCRYPTED,
                 ..
             }) => {}
             other => panic!("a newer format was expected: {other:?}"),

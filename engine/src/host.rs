@@ -22,14 +22,13 @@ use crate::core::patiently;
 use crate::driver::wake::Wake;
 use crate::driver::{Build, CoreIo, Turn};
 use crate::error::EngineError;
+use crate::folder::ARCHIVE;
+use crate::keys::FolderKeys;
 use crate::log;
 use crate::losses::Losses;
 use crate::notices::{Notice, Notices};
 use crate::offload_thread::OffloadThread;
 use crate::security::Report;
-
-/// Folder of snapshots and chapters in a core's folder.
-const ARCHIVE: &str = "archive";
 
 /// What is known of a core before its thread runs.
 #[derive(Clone, Debug)]
@@ -44,6 +43,8 @@ pub(crate) struct Host<F> {
     pub(crate) path: PathBuf,
     /// Writes and reads them.
     pub(crate) archive_thread: ArchiveThread,
+    /// What log and files are encrypted with.
+    pub(crate) keys: Option<FolderKeys>,
     /// Gives sealed segments to the object store.
     pub(crate) offload_thread: Option<OffloadThread>,
     /// Makes the empty state machine of a group.
@@ -149,15 +150,18 @@ where
             source: source.into(),
         };
         let (core, notices, lookup) = (self.core, self.notices.clone(), self.lookup.clone());
+        let keys = self.keys.as_ref().map(FolderKeys::of_log).transpose()?;
         let shard = match self.options.io {
             Io::Glommio => {
                 let device = patiently(|| log::ring(&self.path, bytes, &io.wake), is_locked)
-                    .map_err(failed)?;
+                    .map_err(failed)?
+                    .with_keys(keys);
                 OnDisk::Ring(Box::new(self.open(device, io.transport, &io.wake)?))
             }
             Io::Threads => {
                 let device = patiently(|| log::threads(&self.path, bytes, &io.wake), is_locked)
-                    .map_err(failed)?;
+                    .map_err(failed)?
+                    .with_keys(keys);
                 OnDisk::Threads(Box::new(self.open(device, io.transport, &io.wake)?))
             }
         };
@@ -216,7 +220,9 @@ where
         let core = self.core;
         let machine = |group| (self.machine)(group, self.layout.limits);
         let path = self.path.join(ARCHIVE);
-        let archive = FolderArchive::open(&path, self.archive_thread, Some(wake.function()));
+        let keys = self.keys.as_ref().map(FolderKeys::of_files);
+        let archive =
+            FolderArchive::open_with_keys(&path, self.archive_thread, Some(wake.function()), keys);
         let archive = archive.map_err(|error| EngineError::Open {
             core,
             source: OpenError::Archive(error),

@@ -16,6 +16,7 @@ pub mod error;
 pub mod folder;
 pub mod gateway;
 mod host;
+pub mod keys;
 pub mod ledger_client;
 pub mod log;
 pub mod log_reader;

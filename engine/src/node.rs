@@ -97,8 +97,10 @@ impl Node {
         let archive_thread = ArchiveThread::start(slice::ask).map_err(failed)?;
         let cold = options.history.as_ref();
         let cold = cold.and_then(|history| Some((history, history.cold.as_ref()?)));
-        let offload_thread =
-            cold.map(|(history, cold)| OffloadThread::start(history, cold, dir, notices.clone()));
+        let keys = security.keys().cloned();
+        let offload_thread = cold.map(|(history, cold)| {
+            OffloadThread::start(history, cold, keys.as_ref(), dir, notices.clone())
+        });
         let offload_thread = offload_thread.transpose()?;
         let counters = Arc::<Counters>::default();
         let reception = security.reception();
@@ -110,9 +112,10 @@ impl Node {
             counters,
             writer,
         };
-        start.begin(|folder, (lookup, report), core| Host {
+        let node = start.begin(|folder, (lookup, report), core| Host {
             archive_thread: archive_thread.clone(),
             offload_thread: offload_thread.clone(),
+            keys: keys.clone(),
             node: folder.node(),
             core,
             layout: folder.layout().clone(),
@@ -124,7 +127,11 @@ impl Node {
             report: (core == 0).then(|| report.clone()),
             notices: notices.clone(),
             lookup: lookup.map(|lookup| lookup.of_core(core)),
-        })
+        })?;
+        if let Some(keys) = keys {
+            keys.opened();
+        }
+        Ok(node)
     }
 
     /// Opens the folder at `dir` and starts one core of the layout after the other; `build` makes what

@@ -36,6 +36,7 @@ use crate::archive::{ArchiveOptions, ColdOptions, Retention};
 use crate::clock::SystemClock;
 use crate::driver::wake::Wake;
 use crate::error::EngineError;
+use crate::keys::FolderKeys;
 use crate::notices::{Notices, Severity};
 use crate::uploads;
 
@@ -133,6 +134,7 @@ impl OffloadThread {
     pub(crate) fn start(
         history: &ArchiveOptions,
         options: &ColdOptions,
+        keys: Option<&FolderKeys>,
         dir: &Path,
         notices: Notices,
     ) -> Result<Self, EngineError> {
@@ -148,7 +150,9 @@ impl OffloadThread {
             })?;
             Ok::<_, EngineError>(Box::new(keeper) as Box<dyn KeyKeeper>)
         });
-        let keeper = keeper.transpose()?;
+        let keeper = keeper
+            .transpose()?
+            .or_else(|| Some(Box::new(keys?.provider())));
         let is_secret = keeper.is_some();
         let (orders, inbox) = channel();
         let woken = orders.clone();

@@ -20,6 +20,7 @@ use crate::config::Layout;
 use crate::error::EngineError;
 use crate::gateway::counters::Counters;
 use crate::gateway::{GatewayOptions, GatewaySecurity};
+use crate::keys::FolderKeys;
 use crate::notices::{Notices, Severity};
 use crate::region::Region;
 use crate::region::abroad::Abroad;
@@ -34,13 +35,14 @@ const DAY: u64 = 86_400;
 const ENDS_SOON: u64 = 30 * DAY;
 const ENDS_NOW: u64 = 7 * DAY;
 
-/// How a node's network is secured; not at all by default.
+/// How a node's network and disk are secured; not at all by default.
 #[derive(Clone, Debug, Default)]
 pub struct Security {
     tls: Option<Tls>,
     takes_plain: bool,
     trusts_network: bool,
     region: Option<Region>,
+    keys: Option<FolderKeys>,
 }
 
 impl Security {
@@ -72,6 +74,17 @@ impl Security {
     pub fn in_region(mut self, region: Region) -> Self {
         self.region = Some(region);
         self
+    }
+
+    /// Log, files and stored objects are encrypted with these keys.
+    #[must_use]
+    pub fn with_keys(mut self, keys: FolderKeys) -> Self {
+        self.keys = Some(keys);
+        self
+    }
+
+    pub(crate) fn keys(&self) -> Option<&FolderKeys> {
+        self.keys.as_ref()
     }
 
     /// The map of regions, if there is one.
@@ -133,6 +146,7 @@ impl Security {
         layout: &Layout,
         node: NodeId,
     ) -> Result<(), EngineError> {
+        FolderKeys::check(self.keys(), dir)?;
         let path = dir.join(MARK);
         let Some(tls) = &self.tls else {
             return match path.exists() && !self.trusts_network {
@@ -223,7 +237,10 @@ impl Report {
     /// False for a node without gateway, certificates or problems.
     pub(crate) fn has_news(&self) -> bool {
         let has_security = self.security.tls.is_some() || self.security.region.is_some();
-        self.gateway.is_some() || has_security || !self.open.is_empty()
+        self.gateway.is_some()
+            || has_security
+            || self.security.keys.is_some()
+            || !self.open.is_empty()
     }
 
     pub(crate) fn to_json(&self) -> Value {
@@ -242,6 +259,9 @@ impl Report {
                 "plain_open": tally.plain(),
                 "takes_plain": self.security.takes_plain,
             });
+        }
+        if let Some(keys) = &self.security.keys {
+            told["keys"] = json!({ "clear_records": keys.has_clear_records() });
         }
         if let Some(map) = &self.map {
             told["map"] = json!(map);
@@ -355,46 +375,4 @@ impl Trouble {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::config::NodeAddress;
-
-    fn troubles(address: &str, security: &Security) -> Vec<String> {
-        let address: SocketAddr = address.parse().expect("an address");
-        let nodes = (1..=3).map(|id| NodeAddress { id, address }).collect();
-        let layout = Layout::new(7, nodes, 1, 1);
-        let gateway = GatewayOptions {
-            address: SocketAddr::from(([10, 0, 0, 1], 3000)),
-            anywhere: true,
-        };
-        let gateway = Some(&gateway).filter(|_| !address.ip().is_loopback());
-        let report = Report::new(security, &layout, address, gateway, &Arc::default());
-        let told = report.to_json();
-        let told = told["troubles"].as_array().cloned().unwrap_or_default();
-        told.iter().map(ToString::to_string).collect()
-    }
-
-    #[test]
-    fn a_clock_before_the_own_certificate_is_told() {
-        let told = clock_behind(1_800_000_000, 1_700_000_000).expect("it is behind");
-        assert!(told.text.contains("2027-01-15T08:00:00Z"), "{}", told.text);
-        assert!(clock_behind(1_800_000_000, 1_800_000_000).is_none());
-    }
-
-    #[test]
-    fn ports_that_others_reach_are_told_with_the_command_that_closes_them() {
-        let open = troubles("10.0.0.1:4000", &Security::default());
-        assert_eq!(open.len(), 1);
-        for part in [
-            "open_port",
-            "10.0.0.1:4000 and 10.0.0.1:3000",
-            "quorate cert new --domain bank.example --cluster 7 --nodes 3 --out tls",
-        ] {
-            assert!(open[0].contains(part), "{part}: {}", open[0]);
-        }
-        let none: [String; 0] = [];
-        assert_eq!(troubles("127.0.0.1:4000", &Security::default()), none);
-        let trusting = Security::default().trusting_network(true);
-        assert_eq!(troubles("10.0.0.1:4000", &trusting), none);
-    }
-}
+mod tests;

@@ -12,8 +12,9 @@
     reason = "mapping a file is unsafe because others might change it"
 )]
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -56,6 +57,31 @@ pub fn source(folder: &Path) -> io::Result<ChunkSource> {
     }))
 }
 
+/// Whether the kernel encrypts what is written to this folder: its device is of dm-crypt, or lies on such devices alone.
+#[must_use]
+pub fn is_on_encrypted_volume(folder: &Path) -> bool {
+    fs::metadata(folder).is_ok_and(|about| {
+        let (major, minor) = (
+            rustix::fs::major(about.dev()),
+            rustix::fs::minor(about.dev()),
+        );
+        is_encrypted(Path::new(&format!("/sys/dev/block/{major}:{minor}")))
+    })
+}
+
+fn is_encrypted(device: &Path) -> bool {
+    // cryptsetup also names devices that only verify: CRYPT-INTEGRITY, CRYPT-VERITY.
+    let uuid = fs::read_to_string(device.join("dm/uuid")).unwrap_or_default();
+    if uuid.starts_with("CRYPT-LUKS") || uuid.starts_with("CRYPT-PLAIN") {
+        return true;
+    }
+    let mut lower = fs::read_dir(device.join("slaves"))
+        .into_iter()
+        .flatten()
+        .peekable();
+    lower.peek().is_some() && lower.all(|one| one.is_ok_and(|one| is_encrypted(&one.path())))
+}
+
 fn chunk(folder: &Path, bytes: usize) -> io::Result<MmapMut> {
     let flags = OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC | OFlags::EXCL;
     let file: File = rustix::fs::open(folder, flags, Mode::RUSR | Mode::WUSR)?.into();
@@ -81,7 +107,21 @@ fn chunk(folder: &Path, bytes: usize) -> io::Result<MmapMut> {
 
 #[cfg(test)]
 mod tests {
-    use super::source;
+    use super::{is_encrypted, source};
+
+    #[test]
+    fn a_volume_is_encrypted_if_all_that_it_lies_on_is() {
+        let volume = tempfile::tempdir().expect("a temporary folder");
+        let add = |device: &str, uuid: &str| {
+            let folder = volume.path().join(device).join("dm");
+            std::fs::create_dir_all(&folder).expect("room");
+            std::fs::write(folder.join("uuid"), uuid).expect("room");
+            is_encrypted(volume.path())
+        };
+        assert!(!add("", "LVM-a"));
+        assert!(add("slaves/dm-0", "CRYPT-LUKS2-b"));
+        assert!(!add("slaves/dm-1", "CRYPT-INTEGRITY-c"));
+    }
 
     #[test]
     fn a_chunk_is_of_zeroes_keeps_what_is_written_and_leaves_no_name() {

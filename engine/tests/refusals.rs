@@ -255,12 +255,12 @@ fn a_folder_of_a_newer_format_is_refused(io: Io) {
     let mut cluster = Cluster::new(io, 1, 1, 1);
     let path = cluster.dir(1).join("quorate.toml");
     let text = std::fs::read_to_string(&path).expect("the description");
-    let newer = text.replacen("format 1", "format 2", 1);
+    let newer = text.replacen("format 1", "format 9", 1);
     assert_ne!(text, newer, "the description names its format");
     std::fs::write(&path, newer).expect("ours");
     let started = cluster.start(1);
     assert!(
-        matches!(started, Err(EngineError::FolderNewer { found: 2, .. })),
+        matches!(started, Err(EngineError::FolderNewer { found: 9, .. })),
         "{started:?}"
     );
 }

@@ -40,6 +40,7 @@ Run:
 Care:
   inspect     Examine the data folder of a stopped node
   cert        Make, renew and list certificates for TLS
+  keys        Make, rotate and check keys for encrypted disks
   cold        List, verify and fetch segments in the object store
   completion  Print a completion script for your shell
 help        Explain a command
@@ -108,6 +109,8 @@ pub(crate) enum Verb {
     Inspect(inspect::Arguments),
     /// Make, renew and list certificates for TLS
     Cert(cert::Arguments),
+    /// Make, rotate and check keys for encrypted disks
+    Keys(crate::verbs::keys::Arguments),
     /// List, verify and fetch segments in the object store
     Cold(cold::Arguments),
     /// Tell what accounts hold, held at any moment, or moved in a period

@@ -15,6 +15,7 @@ mod doctor;
 mod ending;
 mod failure;
 mod json;
+mod keys;
 mod logger;
 mod moment;
 mod nodes;

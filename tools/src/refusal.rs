@@ -4,6 +4,7 @@ use std::io;
 
 use bench::BenchError;
 use engine::error::{EngineError, OpenError};
+use engine::keys::KeysError;
 use wal::inspect::InspectError;
 use wal::{DeviceError, WalError};
 
@@ -59,7 +60,20 @@ pub(crate) fn of_engine(error: &EngineError, place: &str) -> Failure {
     }
 }
 
+/// The entry for an error of keys.
+pub(crate) fn of_keys(error: &KeysError) -> &'static Entry {
+    match error {
+        KeysError::Forgotten => &disk::KEYS_FORGOTTEN,
+        KeysError::Keyring(_) | KeysError::UnknownKey(_) => &disk::KEYRING_UNUSABLE,
+        _ if error.is_passing() => &disk::KEY_PROVIDER_AWAY,
+        _ => &disk::KEYS_WRONG,
+    }
+}
+
 fn of_io(error: &io::Error) -> &'static Entry {
+    if let Some(error) = error.get_ref().and_then(|inner| inner.downcast_ref()) {
+        return of_keys(error);
+    }
     match error.raw_os_error() {
         Some(ENOSPC) => &disk::DISK_FULL,
         _ => &disk::FOLDER_UNUSABLE,
@@ -71,6 +85,7 @@ fn of_log(error: &WalError) -> &'static Entry {
         WalError::Device(DeviceError::Full) => &disk::DISK_FULL,
         WalError::Device(DeviceError::Locked) => &disk::FOLDER_IN_USE,
         WalError::Device(DeviceError::Barred(errno)) => doctor::ring_refused(errno.0),
+        _ if *error == WalError::KEY_MISSING => &disk::KEYRING_UNUSABLE,
         WalError::Device(_) => &disk::DISK_FAILED,
         WalError::NewerFormat { .. } => &disk::FOLDER_TOO_NEW,
         WalError::WrongIdentity { .. } => &disk::FOLDER_OF_ANOTHER,

@@ -14,6 +14,7 @@ pub(crate) mod format;
 pub(crate) mod history;
 pub(crate) mod import;
 pub(crate) mod inspect;
+pub(crate) mod keys;
 pub(crate) mod proxy;
 pub(crate) mod start;
 pub(crate) mod status;
@@ -37,6 +38,7 @@ pub(crate) fn run(verb: &Verb, output: Output) -> Result<Answer, Failure> {
         Verb::Status(arguments) => status::run(arguments, output),
         Verb::Import(arguments) => import::run(arguments, output),
         Verb::Inspect(arguments) => inspect::run(arguments, output),
+        Verb::Keys(arguments) => keys::run(arguments, output),
         Verb::Cold(arguments) => cold::run(arguments, output),
         Verb::Changes(arguments) => changes::run(arguments),
         Verb::Credit(arguments) => credit::run(arguments, output),

@@ -19,6 +19,7 @@ mod history;
 mod import;
 mod inspecting;
 mod interrupted;
+mod keys;
 mod kill;
 mod log_lines;
 mod mixed_load;

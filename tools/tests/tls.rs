@@ -183,10 +183,19 @@ fn a_cluster_changes_over_to_tls_node_by_node_and_no_request_fails() {
     for (round, more) in [&["--plain-too"][..], &[]].into_iter().enumerate() {
         let mut secured = secured(base, &layout, 2);
         for node in 0..3 {
-            signal(nodes[node].pid(1), "-TERM");
-            nodes[node].end().for_each(drop);
-            nodes[node] = start_one(base, &folders[node], node + 1, "threads", more);
             let client = if round == 0 { &mut plain } else { &mut secured };
+            std::thread::scope(|scope| {
+                let restart = scope.spawn(|| {
+                    signal(nodes[node].pid(1), "-TERM");
+                    nodes[node].end().for_each(drop);
+                    nodes[node] = start_one(base, &folders[node], node + 1, "threads", more);
+                });
+                // No more than one lookup reads back.
+                for _ in (0..1_000).take_while(|_| !restart.is_finished()) {
+                    id += 1;
+                    transfer(client, id);
+                }
+            });
             for _ in 0..20 {
                 id += 1;
                 transfer(client, id);
@@ -249,7 +258,7 @@ fn copy(from: &Path, to: &Path) {
 }
 
 /// A process that ends with its test.
-struct Ends(Child);
+pub(crate) struct Ends(pub(crate) Child);
 
 impl Drop for Ends {
     fn drop(&mut self) {
@@ -317,4 +326,39 @@ fn renewed_certificates_are_taken_up_and_bad_ones_are_told() {
     transfer(&mut client, 2);
     assert_eq!(told()["nodes"][0]["beside"]["tls"]["serial"], *serial);
     drop(nodes);
+}
+
+#[test]
+fn a_node_that_others_reach_without_certificates_starts_and_says_so() {
+    let base = tempfile::tempdir().expect("a temporary folder");
+    let script = r#"ip link set lo up || exit
+        "$0" format --data-dir n --cluster 7 --node 1 --nodes 1=127.0.0.1:4000 --segment 4MiB
+        "$0" start --data-dir n --listen 0.0.0.0:4000 --reserve-transfers 0 2>log &
+        for _ in $(seq 600); do "$0" status --cluster 7 --addresses 127.0.0.1:4000 >status && break; sleep 0.1; done
+        kill $!; wait"#;
+    // In a network of its own, where nobody does reach it.
+    let mut command = std::process::Command::new("unshare");
+    command.args([
+        "--user",
+        "--map-root-user",
+        "--net",
+        "sh",
+        "-c",
+        script,
+        env!("CARGO_BIN_EXE_quorate"),
+    ]);
+    let output = command
+        .env_remove("QUORATE_TIGERBEETLE")
+        .current_dir(&base)
+        .output();
+    if !base.path().join("status").exists() {
+        return println!("SKIPPED: no network of its own: {output:?}");
+    }
+    for file in ["log", "status"] {
+        let said = std::fs::read_to_string(base.path().join(file)).expect("text");
+        assert!(
+            said.contains("0.0.0.0:4000 can read") && said.contains("quorate cert new"),
+            "{said}"
+        );
+    }
 }

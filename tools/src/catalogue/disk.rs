@@ -65,4 +65,29 @@ entries! {
               "quorate inspect integrity <folder> finds the sealed segments below a folder"],
         explanation: "A sealed segment begins with QUORSEG and ends with an envelope of its own. This file has neither: it is \
             another file, or both its ends are lost." }
+    KEYS_WRONG { code: "E3050", title: "the keys cannot be used", exit: Usage,
+        fix: ["a file that only its owner may read, made by quorate keys new:  --keys file:<path>",
+              "a program that asks a key service, as in docs/security.md:  --keys command:<program>",
+              "an encrypted folder needs the key that was the newest at its first start or last rotation"],
+        explanation: "The key provider is wrongly named, does not keep to its format, or lacks the key that wrapped this node's \
+            keyring. Nothing was changed. If the key was destroyed on purpose, to erase data, this error is expected." }
+    KEYS_FORGOTTEN { code: "E3051", title: "the data folder is encrypted", exit: Usage,
+        fix: ["start the node with the keys that it had:  --keys file:<path>  or  --keys command:<program>"],
+        explanation: "A folder that was once started with --keys stays encrypted. To do without keys, format an empty folder \
+            with the node's number and let its peers fill it, one node after the other." }
+    KEY_PROVIDER_AWAY { code: "E3052", title: "the key provider does not answer", exit: Failed,
+        fix: ["see what the program says, as the node's user:  head -c 32 /dev/urandom | base64 | <program> wrap"],
+        explanation: "The program of --keys command: failed, or took more than ten seconds. Its output is not shown, because it \
+            may hold keys. A starting node asks again until it answers. A running node needs it only for the object store." }
+    KEYRING_UNUSABLE { code: "E3053", title: "the node's keyring is lost or does not fit its data", exit: Unhealthy,
+        fix: ["restore the file keyring from a backup of this node that was made after its last rotation",
+              "remove files that were copied from another node: each node has its own data keys",
+              "or format a new folder with the node's number: its peers fill it"],
+        explanation: "The files keyring and keyring.copy hold the node's data keys, wrapped by the key provider. Either of them \
+            is enough. Without the right one, log and snapshots cannot be read, so the node does not start." }
+    ACCOUNTS_IN_CLEAR { code: "E3054", title: "accounts would reach a disk unencrypted", exit: Usage,
+        fix: ["put --accounts-dir on a volume that cryptsetup encrypts; a random key at each boot will do",
+              "or leave --accounts-dir out: then accounts stay in memory"],
+        explanation: "The kernel writes the pages of --accounts-dir by itself, as it does with swap, so --keys cannot encrypt \
+            them. Nothing there is needed after a restart, so the volume's key need not be kept." }
 }

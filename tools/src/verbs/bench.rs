@@ -65,6 +65,10 @@ pub(crate) struct Arguments {
     #[arg(long, help_heading = "Cluster")]
     pub(crate) tls: bool,
 
+    /// Encrypt the replicas' disks with the keys of file:PATH or command:PROGRAM, as `quorate start --keys` does
+    #[arg(long, value_name = "PROVIDER", help_heading = "Cluster")]
+    pub(crate) keys: Option<String>,
+
     /// Where to make the temporary folder of the run, removed at the end [default: the system's]
     #[arg(
         long,
@@ -219,7 +223,7 @@ fn measure(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
         hlog: arguments.hlog.clone(),
         repeats: arguments.repeats,
         reserve: arguments.reserve_transfers,
-        start_flags: arguments.start_flags.clone(),
+        start_flags: start_flags(arguments)?,
         preallocate: arguments.preallocate,
         unprepared_too: arguments.unprepared_too,
         argv: std::env::args().collect(),
@@ -245,6 +249,16 @@ fn measure(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
         Exit::Failed
     };
     Ok(Answer { text, exit })
+}
+
+/// What the replicas are started with.
+fn start_flags(arguments: &Arguments) -> Result<Vec<String>, Failure> {
+    let mut flags = arguments.start_flags.clone();
+    if let Some(keys) = &arguments.keys {
+        crate::keys::provider(keys)?;
+        flags.extend(["--keys".to_owned(), keys.clone()]);
+    }
+    Ok(flags)
 }
 
 /// Why a run has no report.

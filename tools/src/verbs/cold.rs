@@ -15,7 +15,7 @@ use cold::manifest::{Manifest, Retention, Stored};
 use cold::name;
 use cold::offload::GRACE;
 use cold::store::remote::Remote;
-use cold::store::{Listed, StoreError};
+use cold::store::{Listed, ObjectStore, Outcome, StoreError, Task};
 use cold::tier::{Finished, JobId, Tier, TierBusy};
 use engine::clock::SystemClock;
 use indicatif::{ProgressBar, ProgressStyle};
@@ -50,6 +50,16 @@ pub(crate) struct Arguments {
     #[arg(long, global = true, value_name = "FILE", env = "QUORATE_COLD_KEYS")]
     pub(crate) cold_keys: Option<PathBuf>,
 
+    /// The nodes' key provider, file:PATH or command:PROGRAM, unless they have --cold-keys
+    #[arg(
+        long,
+        global = true,
+        value_name = "PROVIDER",
+        env = "QUORATE_KEYS",
+        hide_env_values = true
+    )]
+    pub(crate) keys: Option<String>,
+
     /// This group only [default: all]
     #[arg(long, global = true, value_name = "N")]
     pub(crate) group: Option<u64>,
@@ -61,7 +71,11 @@ pub(crate) enum Action {
     /// List the segments that the manifests name
     Ls,
     /// Read every segment and compare it with its checksums and its name
-    Verify,
+    Verify {
+        /// Check encrypted segments by their checksums alone: that finds damage, but no forgery
+        #[arg(long)]
+        without_keys: bool,
+    },
     /// Download one segment as the file that it was
     Fetch {
         /// An index of the group's log that the segment holds
@@ -77,7 +91,7 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
     let mut session = Session::open(arguments)?;
     match &arguments.action {
         Action::Ls => session.list(arguments.group, output),
-        Action::Verify => session.verify(arguments.group, output),
+        Action::Verify { without_keys } => session.verify(arguments.group, *without_keys, output),
         Action::Fetch { index, to } => {
             let group = arguments.group.ok_or_else(|| {
                 Failure::new(
@@ -150,15 +164,32 @@ struct Line {
 }
 
 /// The store, and the patience to wait for it.
-struct Session {
+pub(super) struct Session {
     tier: Tier<Remote>,
     woken: Receiver<()>,
-    place: String,
+    pub(super) place: String,
 }
 
 impl Session {
     fn open(arguments: &Arguments) -> Result<Self, Failure> {
-        let address = arguments.cold.as_deref().unwrap_or_default();
+        let keeper = match &arguments.cold_keys {
+            None => {
+                let provider = arguments.keys.as_deref().map(crate::keys::provider);
+                provider
+                    .transpose()?
+                    .map(|provider| Box::new(provider) as _)
+            }
+            Some(path) => {
+                let place = path.display().to_string();
+                let keeper = FileKeeper::open(path)
+                    .map_err(|error| Failure::new(&entries::COLD_KEY, error.to_string(), place))?;
+                Some(Box::new(keeper) as Box<dyn KeyKeeper>)
+            }
+        };
+        Self::at(arguments.cold.as_deref().unwrap_or_default(), keeper)
+    }
+
+    pub(super) fn at(address: &str, keeper: Option<Box<dyn KeyKeeper>>) -> Result<Self, Failure> {
         let wrong = |cause: String| Failure::new(&entries::COLD_ADDRESS, cause, "--cold");
         let location: Location = address
             .parse()
@@ -168,15 +199,6 @@ impl Session {
         {
             return Err(wrong(format!("there is no folder {}", folder.display())));
         }
-        let keeper = match &arguments.cold_keys {
-            None => None,
-            Some(path) => {
-                let place = path.display().to_string();
-                let keeper = FileKeeper::open(path)
-                    .map_err(|error| Failure::new(&entries::COLD_KEY, error.to_string(), place))?;
-                Some(Box::new(keeper) as Box<dyn KeyKeeper>)
-            }
-        };
         let (wake, woken) = channel();
         let wake = Arc::new(move || {
             // The receiver may have finished.
@@ -189,6 +211,26 @@ impl Session {
             woken,
             place: location.to_string(),
         })
+    }
+
+    /// Has the store do one task; tries again a few times after failures that may pass.
+    pub(super) fn perform(&mut self, task: &Task) -> Result<Outcome, StoreError> {
+        let (mut ended, mut failures) = (Vec::new(), 0);
+        loop {
+            let submitted = self.tier.store().submit(0, task.clone());
+            submitted.map_err(|busy| StoreError::Unavailable(busy.to_string()))?;
+            while ended.is_empty() && self.woken.recv().is_ok() {
+                self.tier.store().poll(&mut ended);
+            }
+            match ended.pop().ok_or(StoreError::Unsupported)?.result {
+                Err(error) if error.is_passing() && failures < 4 => failures += 1,
+                result => return result,
+            }
+            // Nothing is under way, so this is the pause.
+            let _ = self
+                .woken
+                .recv_timeout(Duration::from_nanos(cold::retry::wait(failures, 0)));
+        }
     }
 
     fn finish(&mut self, job: Result<JobId, TierBusy>) -> Result<Finished, JobError> {
@@ -205,7 +247,7 @@ impl Session {
         }
     }
 
-    fn failure(&self, error: &JobError) -> Failure {
+    pub(super) fn failure(&self, error: &JobError) -> Failure {
         let entry: &'static Entry = match error {
             JobError::Store(StoreError::Key(_)) => &entries::COLD_KEY,
             JobError::Object { .. } | JobError::Manifest { .. } => &entries::COLD_DAMAGED,
@@ -308,7 +350,12 @@ impl Session {
         Ok(stored)
     }
 
-    fn verify(&mut self, group: Option<u64>, output: Output) -> Result<Answer, Failure> {
+    fn verify(
+        &mut self,
+        group: Option<u64>,
+        without_keys: bool,
+        output: Output,
+    ) -> Result<Answer, Failure> {
         let mut report = self.report();
         let mut stored = Vec::new();
         for group in self.groups(group)? {
@@ -321,7 +368,10 @@ impl Session {
                 .expect("the template is valid"),
         );
         for stored in &stored {
-            let job = self.tier.verify(stored.segment);
+            let job = match without_keys {
+                true => self.tier.verify_without_keys(stored.segment),
+                false => self.tier.verify(stored.segment),
+            };
             let damage = match self.finish(job) {
                 Ok(_) => None,
                 Err(error @ (JobError::Object { .. } | JobError::Store(StoreError::NotFound))) => {

@@ -8,6 +8,7 @@ use crate::answer::Answer;
 use crate::arguments::Output;
 use crate::failure::Failure;
 
+mod encrypted;
 mod integrity;
 mod log;
 mod manifest;

@@ -173,6 +173,15 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "DIR", env = "QUORATE_TLS")]
     pub(crate) tls: Option<PathBuf>,
 
+    /// Encrypt log, files and stored objects, for good, with the keys of file:PATH or command:PROGRAM
+    #[arg(
+        long,
+        value_name = "PROVIDER",
+        env = "QUORATE_KEYS",
+        hide_env_values = true
+    )]
+    pub(crate) keys: Option<String>,
+
     /// Also accept connections without TLS, while the nodes of a cluster get their certificates one by one
     #[arg(long, requires = "tls")]
     pub(crate) plain_too: bool,
@@ -233,6 +242,7 @@ fn serve(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
     let options = options(arguments)?;
     let security = security(arguments)?;
     let accounts = accounts(arguments)?;
+    let security = options::with_keys(arguments, security)?;
     let waiting_max = waiting_max(arguments);
     let prefault = prefault(arguments, waiting_max);
     let machine = move |group, limits| {

@@ -16,10 +16,11 @@ use crate::verbs::start;
 /// Payments a second in each region, unless `--rate` says otherwise.
 const RATE: f64 = 100.0;
 /// Flags that a world does not heed.
-const UNHEEDED: [&str; 19] = [
+const UNHEEDED: [&str; 20] = [
     "cores",
     "groups",
     "tls",
+    "keys",
     "clients",
     "connections",
     "window",

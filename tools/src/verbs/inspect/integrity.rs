@@ -93,12 +93,21 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
         bar.inc(bytes);
     }
     bar.finish_and_clear();
+    let is_encrypted = is_node && engine::keys::is_encrypted(folder);
+    if is_encrypted {
+        for path in engine::keys::damaged_keyrings(folder) {
+            let why = "missing or damaged; a start restores it from the other copy";
+            report.note_unreadable(&path, &io::Error::other(why));
+        }
+    }
     if let Some(node) = &node {
         for core in 0..node.layout().cores {
             let found = log::look_at_core(node, core)?;
             report.records += found.records;
             report.log_damage.extend(found.damage);
-            report.manifests.extend(manifest::of_core(node, core)?);
+            report
+                .manifests
+                .extend(manifest::of_core(node, core, is_encrypted)?);
         }
     }
     report.intact = report.damaged.is_empty()
@@ -169,7 +178,8 @@ fn is_sealed(path: &Path) -> io::Result<Option<u64>> {
     file.by_ref().take(ENDS as u64).read_to_end(&mut first)?;
     file.seek(SeekFrom::Start(bytes.saturating_sub(ENDS as u64)))?;
     file.take(ENDS as u64).read_to_end(&mut last)?;
-    Ok(sealed::is_sealed(&first, &last).then_some(bytes))
+    let is_sealed = sealed::is_sealed(&first, &last) || super::encrypted::is_sealed(path);
+    Ok(is_sealed.then_some(bytes))
 }
 
 fn render(report: &Report) -> String {

@@ -8,14 +8,12 @@ use engine::manifest::{FileId, Manifest};
 use serde::Serialize;
 use wal::archive::{FileKind, Name};
 
+use super::encrypted;
 use super::log::{self, Arguments};
 use crate::answer::{Answer, SCHEMA_VERSION, to_json};
 use crate::arguments::Output;
 use crate::catalogue::disk;
 use crate::failure::Failure;
-
-/// Folder of snapshots, chapters and sealed segments in a core's folder.
-const ARCHIVE: &str = "archive";
 
 #[derive(Debug, Serialize)]
 struct Report {
@@ -32,6 +30,8 @@ pub(super) struct Line {
     core: u16,
     group: u64,
     index: u64,
+    /// Then term and digest are not known, and sizes are those of the files that are there.
+    encrypted: bool,
     term: u64,
     digest: String,
     image_bytes: u64,
@@ -44,7 +44,7 @@ pub(super) struct Line {
 #[derive(Debug, Serialize)]
 pub(super) struct Damage {
     file: String,
-    /// Where: only a whole file's hash is known, so from its beginning.
+    /// Where: of a clear file only the whole's hash is known, so from its beginning.
     offset: u64,
     group: u64,
     /// The state that cannot be read without it: all entries up to here.
@@ -67,9 +67,10 @@ const REMEDY: &str = "start the node: it uses an older intact state, or gets the
 pub(super) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
     let folder = log::open(&arguments.data_dir)?;
     let cores = 0..folder.layout().cores;
+    let is_encrypted = engine::keys::is_encrypted(&arguments.data_dir);
     let mut manifests = Vec::new();
     for core in cores.filter(|core| arguments.core.is_none_or(|only| only == *core)) {
-        manifests.extend(of_core(&folder, core)?);
+        manifests.extend(of_core(&folder, core, is_encrypted)?);
     }
     let report = Report {
         schema_version: SCHEMA_VERSION,
@@ -85,8 +86,12 @@ pub(super) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
 }
 
 /// The manifests of a core's groups, each with what is wrong with its files.
-pub(super) fn of_core(folder: &Folder, core: u16) -> Result<Vec<Line>, Failure> {
-    let archive = folder.core_dir(core).join(ARCHIVE);
+pub(super) fn of_core(
+    folder: &Folder,
+    core: u16,
+    is_encrypted: bool,
+) -> Result<Vec<Line>, Failure> {
+    let archive = folder.archive_dir(core);
     if !archive.is_dir() {
         return Ok(Vec::new());
     }
@@ -101,16 +106,59 @@ pub(super) fn of_core(folder: &Folder, core: u16) -> Result<Vec<Line>, Failure> 
     }
     names.sort_unstable();
     let manifests = names.iter().filter(|name| name.kind == FileKind::Manifest);
-    Ok(manifests.map(|name| read(&archive, core, *name)).collect())
+    let encrypted = is_encrypted.then_some(&names[..]);
+    Ok(manifests
+        .map(|name| read(&archive, core, *name, encrypted))
+        .collect())
 }
 
-fn read(archive: &Path, core: u16, name: Name) -> Line {
+/// Checks the files that an encrypted manifest must name: its snapshot, and the group's chapters up to the last one that is there.
+fn check_encrypted(archive: &Path, manifest: Name, all: &[Name], line: &mut Line) {
+    let of = |kind, number| Name {
+        kind,
+        number,
+        ..manifest
+    };
+    let mut files = vec![manifest, of(FileKind::Snapshot, manifest.number)];
+    let mut next = 0;
+    for name in all
+        .iter()
+        .filter(|name| **name == of(FileKind::Chapter, name.number))
+    {
+        files.extend((name.number > next).then(|| of(FileKind::Chapter, next)));
+        files.push(*name);
+        (next, line.chapters) = (name.number.saturating_add(1), line.chapters + 1);
+    }
+    for name in files {
+        let path = archive.join(name.to_string());
+        let bytes = fs::metadata(&path).map_or(0, |file| file.len());
+        match name.kind {
+            FileKind::Snapshot => line.image_bytes = bytes,
+            FileKind::Chapter => line.chapter_bytes += bytes,
+            _ => {}
+        }
+        for (offset, what) in encrypted::damage(&path) {
+            line.damage.push(Damage {
+                file: path.display().to_string(),
+                offset,
+                group: manifest.group,
+                index: manifest.number,
+                what,
+                what_to_do: REMEDY,
+            });
+        }
+    }
+}
+
+/// `encrypted` has all files of the archive, if they are encrypted.
+fn read(archive: &Path, core: u16, name: Name, encrypted: Option<&[Name]>) -> Line {
     let path = archive.join(name.to_string());
     let mut line = Line {
         file: path.display().to_string(),
         core,
         group: name.group,
         index: name.number,
+        encrypted: encrypted.is_some(),
         term: 0,
         digest: String::new(),
         image_bytes: 0,
@@ -118,6 +166,10 @@ fn read(archive: &Path, core: u16, name: Name) -> Line {
         chapter_bytes: 0,
         damage: Vec::new(),
     };
+    if let Some(all) = encrypted {
+        check_encrypted(archive, name, all, &mut line);
+        return line;
+    }
     let damage = |file: &Path, what: String| Damage {
         file: file.display().to_string(),
         offset: 0,
@@ -173,15 +225,22 @@ fn render(report: &Report) -> String {
         report.node
     )];
     for line in &report.manifests {
+        let known = |text: String| {
+            if line.encrypted {
+                "(encrypted)".to_owned()
+            } else {
+                text
+            }
+        };
         lines.push(format!(
             "  group {:<6} state at entry {} of term {}: snapshot of {} bytes, {} chapter(s) of {} bytes, digest {}",
             line.group,
             line.index,
-            line.term,
+            known(line.term.to_string()),
             line.image_bytes,
             line.chapters,
             line.chapter_bytes,
-            line.digest
+            known(line.digest.clone())
         ));
         lines.extend(
             line.damage

@@ -11,7 +11,9 @@ use clap::Args;
 use sealed::{Codec, Damage, Part, SegmentReader, is_sealed};
 use serde::Serialize;
 use wal::archive::{FileKind as ArchiveKind, Name};
+use wal::cipher::file::STORED_CHUNK_BYTES;
 
+use super::encrypted;
 use crate::answer::{Answer, SCHEMA_VERSION, to_json};
 use crate::arguments::Output;
 use crate::catalogue::disk;
@@ -169,7 +171,7 @@ pub(super) fn look(path: &Path) -> io::Result<Option<Report>> {
     let mut bytes = Vec::new();
     File::open(path)?.read_to_end(&mut bytes)?;
     if !is_sealed(&bytes, &bytes) {
-        return Ok(None);
+        return Ok(encrypted::is_sealed(path).then(|| look_at_encrypted(path, bytes.len() as u64)));
     }
     let mut damage = Vec::new();
     let content = look_at_segment(&bytes, &mut damage);
@@ -182,6 +184,31 @@ pub(super) fn look(path: &Path) -> io::Result<Option<Report>> {
         content,
         damage: damage.iter().map(DamageLine::new).collect(),
     }))
+}
+
+fn look_at_encrypted(path: &Path, bytes: u64) -> Report {
+    let name = encrypted::name_of(path);
+    let line = |(offset, problem)| DamageLine {
+        part: "the encrypted file".to_owned(),
+        offset,
+        bytes: bytes.saturating_sub(offset).min(STORED_CHUNK_BYTES as u64),
+        problem,
+        group: name.map(|name| name.group),
+        first: name.map(|name| name.number),
+        last: None,
+        fix: "remove it: the node takes these entries from the object store or its peers"
+            .to_owned(),
+    };
+    let damage: Vec<_> = encrypted::damage(path).into_iter().map(line).collect();
+    Report {
+        schema_version: SCHEMA_VERSION,
+        file: path.display().to_string(),
+        bytes,
+        intact: damage.is_empty(),
+        kind: "encrypted segment",
+        content: None,
+        damage,
+    }
 }
 
 /// Checks all blocks; reports a damaged one and continues behind it.

@@ -15,6 +15,7 @@ use crate::catalogue::{cluster, environment};
 use crate::certificates;
 use crate::doctor;
 use crate::failure::Failure;
+use crate::keys;
 use crate::refusal;
 
 /// All options of the engine.
@@ -70,6 +71,18 @@ pub(super) fn security(arguments: &Arguments) -> Result<Security, Failure> {
         None => security,
         Some(region) => security.in_region(region),
     })
+}
+
+/// Adds the folder's keys, if there are any.
+pub(super) fn with_keys(arguments: &Arguments, security: Security) -> Result<Security, Failure> {
+    let Some(provider) = &arguments.keys else {
+        return Ok(security);
+    };
+    if let Some(dir) = &arguments.accounts_dir {
+        keys::check_accounts_dir(dir)?;
+    }
+    let keys = keys::open(provider, &arguments.data_dir, arguments.cluster)?;
+    Ok(security.with_keys(keys))
 }
 
 /// The map of regions, if there is one.

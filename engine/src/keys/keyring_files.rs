@@ -1,0 +1,126 @@
+//! The two copies of a node's keyring in its data folder.
+//!
+//! - Each is replaced whole, one after the other; the sound one with the higher edition counts.
+//! - A key is used only when both copies have it.
+//! - Whoever reads or changes them locks the folder itself, which a running node does not: keys are rotated beside it.
+
+use std::fs::{self, File};
+use std::io::{ErrorKind, Read, Write};
+use std::os::unix::fs::{MetadataExt, fchown};
+use std::path::{Path, PathBuf};
+
+use cold::key::WrappedKey;
+use wal::cipher::keyring::{Keyring, StoredKeyring};
+
+use crate::error::EngineError;
+use crate::folder;
+use crate::keys::error::KeysError;
+use crate::keys::provider::Provider;
+
+const NAMES: [&str; 2] = ["keyring", "keyring.copy"];
+/// Enough for a rotation every hour of fifty years.
+const BYTES_MAX: u64 = 16 << 20;
+
+/// Whether the folder has a keyring, sound or not.
+pub(crate) fn exist(dir: &Path) -> bool {
+    NAMES.iter().any(|name| dir.join(name).exists())
+}
+
+fn read(path: &Path) -> std::io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    File::open(path)?.take(BYTES_MAX).read_to_end(&mut bytes)?;
+    Ok(bytes)
+}
+
+/// The copies of an encrypted folder's keyring that are missing or damaged. Needs no keys.
+#[must_use]
+pub fn damaged_keyrings(dir: &Path) -> Vec<PathBuf> {
+    let is_sound =
+        |path: &Path| read(path).is_ok_and(|bytes| StoredKeyring::parse(&bytes).is_some());
+    let paths = NAMES.iter().map(|name| dir.join(name));
+    paths.filter(|path| !is_sound(path)).collect()
+}
+
+/// The copies, locked.
+pub(crate) struct KeyringFiles<'a> {
+    dir: &'a Path,
+    /// The cluster and the node.
+    owner: (u64, u32),
+    lock: File,
+}
+
+impl<'a> KeyringFiles<'a> {
+    pub(crate) fn lock(dir: &'a Path) -> Result<Self, EngineError> {
+        let owner = folder::owner(dir)?;
+        let lock = File::open(dir).and_then(|lock| lock.lock().map(|()| lock));
+        let lock = lock.map_err(EngineError::file("lock", dir))?;
+        Ok(Self { dir, owner, lock })
+    }
+
+    fn unusable(&self) -> KeysError {
+        KeysError::Keyring(self.dir.join(NAMES[0]))
+    }
+
+    /// The copy that counts.
+    fn newest(&self) -> Result<Vec<u8>, KeysError> {
+        let mut copies = Vec::new();
+        for path in NAMES.map(|name| self.dir.join(name)) {
+            match read(&path) {
+                Err(error) if error.kind() == ErrorKind::PermissionDenied => {
+                    return Err(EngineError::file("open", path)(error).into());
+                }
+                other => copies.extend(other),
+            }
+        }
+        let edition = |bytes: &Vec<u8>| StoredKeyring::parse(bytes).map(|it| it.edition());
+        copies
+            .into_iter()
+            .max_by_key(edition)
+            .ok_or_else(|| self.unusable())
+    }
+
+    /// Has the provider open the keyring.
+    pub(crate) fn open(&self, provider: &mut Provider) -> Result<Keyring, KeysError> {
+        let bytes = self.newest()?;
+        let stored = StoredKeyring::parse(&bytes).ok_or_else(|| self.unusable())?;
+        let key = provider.open_key(&WrappedKey(stored.wrapped().to_vec()))?;
+        stored
+            .open(key.0, self.owner)
+            .ok_or_else(|| self.unusable())
+    }
+
+    /// Opens it without the provider, unless it was rotated since `known` was read.
+    pub(crate) fn reopen(&self, known: &Keyring) -> Option<Keyring> {
+        known.reopen(&StoredKeyring::parse(&self.newest().ok()?)?, self.owner)
+    }
+
+    /// Replaces a copy that is missing, damaged or older.
+    pub(crate) fn repair(&self) -> Result<(), KeysError> {
+        Ok(self.replace(&self.newest()?)?)
+    }
+
+    pub(crate) fn write(&self, keyring: &Keyring) -> Result<(), EngineError> {
+        let nonce = wal::cipher::random().map_err(EngineError::file("encrypt", self.dir))?;
+        self.replace(&keyring.encode(self.owner, nonce))
+    }
+
+    fn replace(&self, bytes: &[u8]) -> Result<(), EngineError> {
+        let aside = self.dir.join("keyring.partial");
+        let write = |path: &Path| {
+            if !read(path).is_ok_and(|there| there == bytes) {
+                let (mut file, folder) = (File::create(&aside)?, self.lock.metadata()?);
+                // Root may rotate the keys of another user's node; others cannot give a file away, and need not.
+                let _ = fchown(&file, Some(folder.uid()), Some(folder.gid()));
+                file.write_all(bytes)?;
+                file.sync_all()?;
+                fs::rename(&aside, path)?;
+            }
+            // Also for a rename by a process that was killed behind it.
+            self.lock.sync_all()
+        };
+        for path in NAMES.map(|name| self.dir.join(name)) {
+            write(&path).map_err(EngineError::file("write", &path))?;
+        }
+        Ok(())
+    }
+}

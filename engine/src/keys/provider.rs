@@ -1,0 +1,116 @@
+//! The key provider: a file or a program that has the region's keys, and wraps data keys with them.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use cold::key::command::KeyCommand;
+use cold::key::{DataKey, FileKeeper, KeyError, KeyKeeper, WrappedKey};
+
+use crate::keys::error::KeysError;
+
+/// How long a program may take.
+const PATIENCE: Duration = Duration::from_secs(10);
+
+/// A key provider.
+#[derive(Clone, Debug)]
+pub struct Provider {
+    path: PathBuf,
+    source: Source,
+}
+
+#[derive(Clone, Debug)]
+enum Source {
+    File(FileKeeper),
+    Command(KeyCommand),
+}
+
+impl Provider {
+    /// From `file:PATH`, which is read at once, or `command:PROGRAM`.
+    ///
+    /// # Errors
+    /// `Provider`, `File`, `OpenFile`.
+    pub fn new(text: &str) -> Result<Self, KeysError> {
+        let parts = text.split_once(':').filter(|(_, path)| !path.is_empty());
+        let (kind, path) = parts.ok_or(KeysError::Provider)?;
+        let path = PathBuf::from(path);
+        let source = match kind {
+            "file" => Source::File(read(&path)?),
+            "command" => Source::Command(KeyCommand::new(path.clone(), PATIENCE)),
+            _ => return Err(KeysError::Provider),
+        };
+        Ok(Self { path, source })
+    }
+
+    /// Refuses a key file within this folder.
+    pub(crate) fn check_apart(&self, dir: &Path) -> Result<(), KeysError> {
+        match (&self.source, self.path.canonicalize(), dir.canonicalize()) {
+            (Source::File(_), Ok(file), Ok(dir)) if file.starts_with(&dir) => {
+                Err(KeysError::FileInFolder(file))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Reads the key file again, so that a running node learns of rotations. While it is away, the keys of before serve.
+    fn refresh(&mut self) {
+        if let Source::File(keeper) = &mut self.source
+            && self.path.is_file()
+            && let Ok(newer) = FileKeeper::open(&self.path)
+        {
+            *keeper = newer;
+        }
+    }
+
+    pub(crate) fn new_key(&mut self) -> Result<(DataKey, WrappedKey), KeysError> {
+        self.refresh();
+        let path = self.path.clone();
+        match &mut self.source {
+            Source::File(file) => file.generate().map_err(|why| KeysError::File(path, why)),
+            Source::Command(program) => program
+                .generate()
+                .map_err(|why| KeysError::Command(path, why)),
+        }
+    }
+
+    pub(crate) fn open_key(&mut self, wrapped: &WrappedKey) -> Result<DataKey, KeysError> {
+        self.refresh();
+        let path = self.path.clone();
+        match &mut self.source {
+            Source::File(file) => file.open(wrapped).map_err(|why| match why {
+                KeyError::Damaged => KeysError::WrongKey(path),
+                why => KeysError::File(path, why),
+            }),
+            Source::Command(program) => program
+                .open(wrapped)
+                .map_err(|why| KeysError::Command(path, why)),
+        }
+    }
+}
+
+fn read(path: &Path) -> Result<FileKeeper, KeysError> {
+    let keeper = FileKeeper::open(path).map_err(|why| KeysError::File(path.to_owned(), why))?;
+    match fs::metadata(path).map(|about| about.permissions().mode() & 0o777) {
+        Ok(mode) if mode & 0o077 != 0 => Err(KeysError::OpenFile(path.to_owned(), mode)),
+        _ => Ok(keeper),
+    }
+}
+
+fn for_store(error: KeysError) -> KeyError {
+    match error {
+        KeysError::File(_, why) => why,
+        KeysError::Command(_, why) => why.into(),
+        _ => KeyError::Damaged,
+    }
+}
+
+impl KeyKeeper for Provider {
+    fn generate(&mut self) -> Result<(DataKey, WrappedKey), KeyError> {
+        self.new_key().map_err(for_store)
+    }
+
+    fn open(&mut self, wrapped: &WrappedKey) -> Result<DataKey, KeyError> {
+        self.open_key(wrapped).map_err(for_store)
+    }
+}

@@ -1,0 +1,66 @@
+//! Opens what `--keys` names, for the commands that take it.
+
+use std::path::Path;
+use std::time::Duration;
+
+use engine::keys::{FolderKeys, KeysError, Provider};
+use rustix::process::{Resource, Rlimit, setrlimit};
+
+use crate::catalogue::disk;
+use crate::failure::Failure;
+use crate::refusal;
+
+/// The first pause before a key provider is asked again, and the longest.
+const PAUSES: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(10));
+
+/// Translates an error of keys.
+pub(crate) fn failure(error: &KeysError, place: &str) -> Failure {
+    match error {
+        KeysError::Engine(error) => refusal::of_engine(error, place),
+        _ => Failure::new(refusal::of_keys(error), error.to_string(), place),
+    }
+}
+
+/// The key provider. From here on the process dumps no core, which would put keys on a disk.
+pub(crate) fn provider(text: &str) -> Result<Provider, Failure> {
+    let none = Rlimit {
+        current: Some(0),
+        maximum: Some(0),
+    };
+    // Lowering a limit is always allowed.
+    let _ = setrlimit(Resource::Core, none);
+    Provider::new(text).map_err(|error| failure(&error, "--keys"))
+}
+
+/// The keys of a folder; waits for as long as the provider is away.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "a key service tells nobody when it is back"
+)]
+pub(crate) fn open(text: &str, dir: &Path, cluster: Option<u64>) -> Result<FolderKeys, Failure> {
+    let (provider, mut pause) = (provider(text)?, PAUSES.0);
+    loop {
+        match FolderKeys::open(dir, cluster, provider.clone()) {
+            Err(error) if error.is_passing() => {
+                let code = disk::KEY_PROVIDER_AWAY.code;
+                log::warn!("waits for the key provider ({code}): {error}");
+                std::thread::sleep(pause);
+                pause = PAUSES.1.min(pause * 2);
+            }
+            other => return other.map_err(|error| failure(&error, &dir.display().to_string())),
+        }
+    }
+}
+
+/// Refuses a folder for accounts, whose pages the kernel writes as they are, unless the kernel encrypts it.
+pub(crate) fn check_accounts_dir(dir: &Path) -> Result<(), Failure> {
+    if engine::spill::is_on_encrypted_volume(dir) {
+        return Ok(());
+    }
+    let cause = format!("{} is not on a dm-crypt volume", dir.display());
+    Err(Failure::new(
+        &disk::ACCOUNTS_IN_CLEAR,
+        cause,
+        "--accounts-dir",
+    ))
+}

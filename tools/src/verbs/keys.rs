@@ -1,0 +1,178 @@
+//! `quorate keys`: makes keys for encryption at rest, rotates them, and checks what they open.
+
+use std::fmt::Write as _;
+use std::fs::File;
+use std::io::{self, Read, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+use clap::{ArgGroup, Args, Subcommand};
+use cold::key::FileKeeper;
+use cold::rewrap;
+use engine::clock::SystemClock;
+use net::tls::fault::Date;
+use serde_json::json;
+
+use crate::answer::{Answer, SCHEMA_VERSION, to_json};
+use crate::arguments::Output;
+use crate::catalogue::disk;
+use crate::failure::Failure;
+use crate::keys;
+use crate::verbs::cold::Session;
+
+const EXAMPLES: &str = "\
+Examples:
+  quorate keys new /run/keys/region
+  quorate keys rotate --keys file:/run/keys/region --data-dir /var/lib/quorate
+  quorate keys rotate --keys command:/usr/local/bin/kms --cold s3://ledger/eu
+  quorate keys check --keys file:newest-only --data-dir /var/lib/quorate --cold s3://ledger/eu
+
+Nodes may run meanwhile. Exit code 3: some stored objects do not open.";
+
+/// Flags of `quorate keys`.
+#[derive(Clone, Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct Arguments {
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(Clone, Debug, Subcommand)]
+enum Action {
+    /// Add a random key to a key file, which is made if it is missing
+    New {
+        /// The key file; keep it off the disks that it protects
+        file: PathBuf,
+    },
+    /// Put everything under the provider's newest key, without rewriting data
+    Rotate(Targets),
+    /// Check that the provider's keys open everything, before others are destroyed
+    Check(Targets),
+}
+
+#[derive(Clone, Debug, Args)]
+#[command(group(ArgGroup::new("target").required(true).multiple(true)))]
+struct Targets {
+    /// The key provider: file:PATH or command:PROGRAM
+    #[arg(
+        long,
+        value_name = "PROVIDER",
+        env = "QUORATE_KEYS",
+        hide_env_values = true
+    )]
+    keys: String,
+
+    /// A node's data folder
+    #[arg(long, group = "target", value_name = "DIR", env = "QUORATE_DATA_DIR")]
+    data_dir: Option<PathBuf>,
+
+    /// The cluster's object store
+    #[arg(long, group = "target", value_name = "ADDRESS", env = "QUORATE_COLD")]
+    cold: Option<String>,
+}
+
+pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
+    match &arguments.action {
+        Action::New { file } => {
+            let place = file.display().to_string();
+            let name = add_key(file)
+                .map_err(|why| Failure::new(&disk::KEYS_WRONG, why.to_string(), &*place))?;
+            Ok(Answer::done(match output {
+                Output::Text => format!(
+                    "{place}: added the key {name}. Keep a copy: without it the data is lost.\n"
+                ),
+                Output::Json => {
+                    to_json(&json!({"schema_version": SCHEMA_VERSION, "file": place, "name": name}))
+                }
+            }))
+        }
+        Action::Rotate(targets) => visit(targets, true, output),
+        Action::Check(targets) => visit(targets, false, output),
+    }
+}
+
+/// Appends a key in the file's own encoding; returns its name.
+fn add_key(path: &Path) -> io::Result<String> {
+    let mut options = File::options();
+    let mut file = options
+        .read(true)
+        .append(true)
+        .create(true)
+        .mode(0o600)
+        .open(path)?;
+    let mut before = Vec::new();
+    if file.metadata()?.len() > 0 {
+        FileKeeper::open(path).map_err(io::Error::other)?;
+        file.read_to_end(&mut before)?;
+    }
+    let (now, random) = (
+        Date(SystemClock.wall() / 1_000_000_000),
+        wal::cipher::random()?,
+    );
+    let name = format!("{now}-{:08x}", u32::from_le_bytes(random));
+    let is_ended = before.is_empty() || before.ends_with(b"\n");
+    let mut line = format!("{}{name} ", if is_ended { "" } else { "\n" });
+    for byte in wal::cipher::random::<32>()? {
+        let _ = write!(line, "{byte:02x}");
+    }
+    line.push('\n');
+    let wide = |unit: fn(u16) -> [u8; 2]| line.encode_utf16().flat_map(unit).collect();
+    let bytes: Vec<u8> = match before[..] {
+        [0xff, 0xfe, ..] => wide(u16::to_le_bytes),
+        [0xfe, 0xff, ..] => wide(u16::to_be_bytes),
+        _ => line.into_bytes(),
+    };
+    // Half a line, on a full disk, would make the older keys unreadable too.
+    file.write_all(&bytes)
+        .inspect_err(|_| drop(file.set_len(before.len() as u64)))?;
+    file.sync_all()?;
+    File::open(path.canonicalize()?.with_file_name(""))?.sync_all()?;
+    Ok(name)
+}
+
+/// Opens all keys of the targets, and rewraps them if asked to.
+fn visit(targets: &Targets, rotates: bool, output: Output) -> Result<Answer, Failure> {
+    let mut provider = keys::provider(&targets.keys)?;
+    let done = if rotates {
+        "put under the newest key"
+    } else {
+        "opened"
+    };
+    let mut report = json!({"schema_version": SCHEMA_VERSION, "rotated": rotates});
+    let (mut text, mut is_whole) = (String::new(), true);
+    if let Some(dir) = &targets.data_dir {
+        let place = dir.display().to_string();
+        let act = if rotates {
+            engine::keys::rotate
+        } else {
+            engine::keys::check
+        };
+        act(dir, &mut provider).map_err(|error| keys::failure(&error, &place))?;
+        let _ = writeln!(text, "{place}: keyring {done}");
+        report["data_dir"] = json!(place);
+    }
+    if let Some(address) = &targets.cold {
+        let mut session = Session::at(address, Some(Box::new(provider)))?;
+        let perform = &mut |task| session.perform(&task);
+        let objects = match rotates {
+            true => rewrap::rewrap(perform, SystemClock.wall() / 1_000_000_000),
+            false => rewrap::check(perform),
+        };
+        let objects = objects.map_err(|error| session.failure(&error.into()))?;
+        let (opened, clear, unreadable) = (objects.opened, objects.clear, objects.unreadable);
+        let _ = writeln!(
+            text,
+            "{}: {opened} object(s) {done}, {clear} not encrypted",
+            session.place
+        );
+        for line in &unreadable {
+            let _ = writeln!(text, "  UNREADABLE {line}");
+        }
+        is_whole = unreadable.is_empty();
+        report["objects"] = json!({"opened": opened, "clear": clear, "unreadable": unreadable});
+    }
+    if output == Output::Json {
+        text = to_json(&report);
+    }
+    Ok(Answer::looked(text, is_whole))
+}

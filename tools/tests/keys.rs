@@ -1,0 +1,258 @@
+//! Encryption at rest with real processes: what shows in files, rotation, destruction, and a key service that is away.
+
+mod bank;
+mod refusals;
+
+use std::fs;
+use std::path::Path;
+
+use engine::GroupId;
+
+use self::bank::{Bank, MARK, files};
+use crate::processes::{Nodes, client, create_accounts, layout, try_status, until};
+
+const KINDS: [&str; 5] = [
+    "/segment-",
+    "/image-",
+    "/chapter-",
+    "/sealed-",
+    "/segments/",
+];
+
+/// The kinds of files that hold the known value; a file of no known kind stands for itself.
+fn leaks(base: &Path) -> Vec<String> {
+    let mark = MARK.to_le_bytes();
+    let mut found = Vec::new();
+    for (path, bytes) in files(base) {
+        if bytes.windows(16).any(|it| it[0] == mark[0] && it == mark) {
+            let kind = KINDS.into_iter().find(|kind| path.contains(kind));
+            found.push(kind.map_or(path, str::to_owned));
+        }
+    }
+    found.sort();
+    found.dedup();
+    found
+}
+
+#[test]
+fn known_values_are_in_no_file_and_everything_is_read_with_a_new_key_alone() {
+    let mut bank = Bank::new();
+    let node = bank.start(Some("file:k"));
+    bank.fill();
+    let old = bank.read("k");
+    bank.run("keys new k");
+    bank.write("new", &bank.read("k")[old.len()..]);
+    let cold = bank.cold();
+    bank.fails(
+        "keys check --keys file:new --data-dir n",
+        &["E3050", "is missing"],
+    );
+    bank.fails(
+        &format!("keys check --keys file:new {cold}"),
+        &["UNREADABLE v1/"],
+    );
+    bank.run("keys rotate --keys file:k --data-dir n");
+    drop(node);
+    assert_eq!(leaks(bank.path()), [""; 0]);
+
+    let before = files(bank.path());
+    bank.run(&format!("keys rotate --keys file:k --data-dir n {cold}"));
+    let after = files(bank.path());
+    assert!(
+        before
+            .iter()
+            .all(|(path, bytes)| path.contains("/keyring") || after[path] == *bytes)
+    );
+    bank.run(&format!("keys check --keys file:new --data-dir n {cold}"));
+    bank.run(&format!("cold verify --keys file:new {cold}"));
+    let node = bank.start(Some("file:new"));
+    bank.check();
+    bank.pay();
+    drop(node);
+    bank.write("old", &old);
+    bank.fails(
+        "start --data-dir n --keys file:old",
+        &["E3050", "is missing"],
+    );
+
+    bank.run("inspect integrity n");
+    bank.run(&format!("cold verify --without-keys {cold}"));
+    for (path, mut bytes) in files(bank.path()) {
+        if KINDS[1..].iter().any(|kind| path.contains(kind)) && bytes.len() > 300 {
+            bytes[300] ^= 1;
+            fs::write(path, bytes).expect("it is ours");
+        }
+    }
+    bank.fails(
+        "inspect integrity n",
+        &["/image-", "/chapter-", "fails its checksum"],
+    );
+    bank.fails(
+        &format!("cold verify --without-keys {cold}"),
+        &["is damaged at byte 0"],
+    );
+}
+
+#[test]
+fn without_keys_they_are_in_all_files_until_the_node_gets_keys() {
+    let mut bank = Bank::new();
+    let node = bank.start(None);
+    bank.fill();
+    drop(node);
+    let found = leaks(bank.path());
+    // Sealed segments leave the node when they are stored.
+    assert!(
+        KINDS
+            .iter()
+            .all(|kind| found.iter().any(|it| it == kind) || *kind == "/sealed-"),
+        "{found:?}"
+    );
+    let node = bank.start(Some("file:k"));
+    bank.check();
+    drop(node);
+    assert_eq!(leaks(&bank.path().join("n")), ["/segment-"]);
+}
+
+#[test]
+fn a_folder_of_the_first_release_opens_without_and_with_keys() {
+    let bank = Bank::new();
+    bank.unpack("folder-3cd7a42");
+    let digest = String::from_utf8(bank.read("digest")).expect("text");
+    for keys in [None, Some("file:k"), Some("file:k")] {
+        let _node = bank.start_with(keys, "--keep-history 1GiB");
+        let entries = bank
+            .client()
+            .history(GroupId(0), 1)
+            .expect("it is kept")
+            .entries;
+        assert_eq!(entries[0].index, 1);
+        until("it has the digest that the first release had", || {
+            bank.status()["groups"][0]["digest"] == digest.trim()
+        });
+        assert_eq!(
+            bank.status()["beside"]["keys"]["clear_records"].as_bool(),
+            keys.map(|_| true)
+        );
+    }
+    let sealed = "n/core-000/archive/sealed-00000000-00000000000000000001";
+    assert!(bank.read(sealed).starts_with(b"QRTCIPH1"));
+    bank.run(&format!("inspect segment {sealed}"));
+    bank.write(sealed, &bank.read(sealed)[1..]);
+    bank.fails("inspect integrity n", &[sealed, "its header or length"]);
+    // That release refuses every format but 1 before it reads anything else.
+    assert!(
+        bank.read("n/quorate.toml")
+            .starts_with(b"# quorate data folder, format 2\n")
+    );
+}
+
+#[test]
+fn a_folder_and_a_store_of_the_first_encrypted_format_open() {
+    let bank = Bank::new();
+    // Both were rotated, and only the newer key is left.
+    bank.unpack("folder-encrypted");
+    bank.run(&format!("cold verify --keys file:k {}", bank.cold()));
+    let digest = String::from_utf8(bank.read("digest")).expect("text");
+    let _node = bank.start(Some("file:k"));
+    bank.client().history(GroupId(0), 1).expect("it is kept");
+    until("it has the digest that it had", || {
+        bank.status()["groups"][0]["digest"] == digest.trim()
+    });
+}
+
+/// A key service that is careless with what it prints, and notes the keys that it wraps.
+const SERVICE: &str = r#"read -r line; echo "$line" >&2
+[ -e away ] && { echo "$line"; echo >> away; exit 1; }
+[ "$1" = wrap ] && echo "$line" >> wrapped
+echo "$line" | tr A-Za-z N-ZA-Mn-za-m"#;
+
+#[test]
+fn a_start_waits_for_the_key_service_a_running_node_does_without_and_no_key_shows() {
+    let mut bank = Bank::new();
+    bank.program("kms", SERVICE);
+    bank.write("away", b"");
+    let node = bank.start(Some("command:./kms"));
+    until("it has asked twice", || bank.read("away").len() >= 2);
+    bank.shell("rm away");
+    bank.open_accounts();
+    bank.write("away", b"");
+    until("an upload has asked in vain", || {
+        bank.pay();
+        !bank.read("away").is_empty()
+    });
+    // Minutes, for who wants to see it last.
+    let seconds = std::env::var("QUORATE_KEYS_AWAY").map_or(0, |it| it.parse().expect("seconds"));
+    bank.pay_for(seconds);
+    let mut said = bank.fails("keys rotate --keys command:./kms --data-dir n", &["E3052"]);
+    bank.shell("rm away");
+    until("it is stored after all", || bank.has("/manifest/"));
+    bank.check();
+    said += &bank.run(&format!(
+        "keys rotate --keys command:./kms --data-dir n {}",
+        bank.cold()
+    ));
+    said += &bank.status().to_string();
+    drop(node);
+    said += &String::from_utf8_lossy(&bank.read("log"));
+    assert!(
+        said.contains("waits for the key provider (E3052)"),
+        "{said}"
+    );
+
+    bank.shell("while read -r key; do echo $key | base64 -d; done < wrapped > raw");
+    let (raw, texts) = (
+        bank.read("raw"),
+        String::from_utf8(bank.read("wrapped")).expect("base64"),
+    );
+    assert!(raw.len() >= 4 * 32);
+    for (key, text) in raw.chunks(32).zip(texts.lines()) {
+        assert!(!said.contains(text) && !bank::shows(&said, key));
+        assert!(!bank.read("n/keyring").windows(32).any(|it| it == key));
+    }
+}
+
+#[test]
+fn peers_replace_a_damaged_chapter_each_under_its_own_keys() {
+    let bank = Bank::new();
+    let (layout, folders) = layout(bank.path());
+    let keys = format!("file:{}/k", bank.path().display());
+    let flags = [
+        "--keys",
+        &keys,
+        "--scrub-rate",
+        "32MiB",
+        "--snapshot-after",
+        "1MiB",
+    ];
+    let _nodes = Nodes::start(&folders, "threads", &flags);
+    let mut client = client(&layout, 1);
+    create_accounts(&mut client);
+    (0..10).for_each(|nth| bank::pay(&mut client, nth * bank::BATCH, bank::BATCH));
+    let chapter = |node| format!("node-{node}/core-000/archive/chapter-00000000-{:020}", 0);
+    until("all have a chapter", || {
+        (1..=3).all(|node| bank.path().join(chapter(node)).exists())
+    });
+    let before = bank.read(&chapter(3));
+    assert!(before[100..200] != bank.read(&chapter(1))[100..200]);
+    bank.shell(&format!(
+        "printf damage | dd of={} bs=1 seek=70000 conv=notrunc status=none",
+        chapter(3)
+    ));
+    until("it is replaced", || {
+        bank.read(&chapter(3))[..48] != before[..48]
+    });
+    until("the replicas agree", || {
+        let digest =
+            |at: usize| Some(try_status(layout.nodes[at].address)?["groups"][0]["digest"].clone());
+        digest(0).is_some() && digest(0) == digest(2)
+    });
+}
+
+#[test]
+fn the_benchmark_proves_its_run_with_keys() {
+    let load = "--clients 2 --batch 500 --accounts 100 --duration 500ms --warmup 0s --data-dir . --replicas 1";
+    let bank = Bank::new();
+    bank.program("kms", SERVICE);
+    bank.run(&format!("bench --keys command:./kms {load}"));
+    assert!(!bank.read("wrapped").is_empty());
+}

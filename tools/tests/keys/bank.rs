@@ -1,0 +1,275 @@
+//! One node in a folder of its own: its data folder `n`, its object store `cold`, a key file `k` and its `log`.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use engine::clock::SystemClock;
+use engine::{Client, GroupId, Layout, NodeAddress};
+use ledger::account::Account;
+use ledger::instruction::operation;
+use serde_json::Value;
+use zerocopy::IntoBytes;
+
+use crate::ports::free_address;
+use crate::processes::{CLUSTER, client, large_transfers, quorate, status, until};
+use crate::tls::Ends;
+
+/// A value that all accounts and transfers carry.
+pub(super) const MARK: u128 = u128::from_le_bytes(*b"a secret of ours");
+pub(super) const BATCH: u128 = 8_000;
+
+pub(super) struct Bank {
+    base: tempfile::TempDir,
+    layout: Layout,
+    transfers: u128,
+}
+
+fn paths(folder: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+    let below = |path: PathBuf| {
+        if path.is_dir() {
+            paths(&path)
+        } else {
+            vec![path]
+        }
+    };
+    entries.map(|entry| entry.path()).flat_map(below).collect()
+}
+
+/// All files below a folder, but locks.
+pub(super) fn files(folder: &Path) -> BTreeMap<String, Vec<u8>> {
+    let read = |path: PathBuf| {
+        (
+            path.display().to_string(),
+            fs::read(path).expect("it is ours"),
+        )
+    };
+    paths(folder)
+        .into_iter()
+        .filter(|path| !path.ends_with("LOCK"))
+        .map(read)
+        .collect()
+}
+
+/// Whether a text has a key in one of the ways in which programs print bytes.
+pub(super) fn shows(text: &str, key: &[u8]) -> bool {
+    let hex: String = key[..8].iter().map(|byte| format!("{byte:02x}")).collect();
+    text.to_lowercase().contains(&hex)
+        || text.contains(format!("{:?}", &key[..8]).trim_matches(['[', ']']))
+        || text.contains(&*String::from_utf8_lossy(key))
+}
+
+/// Creates the transfers behind this id.
+pub(super) fn pay(client: &mut Client, after: u128, count: u128) {
+    let mut transfers = large_transfers(after + 1, count);
+    // Among values that differ in every byte it is stored whole.
+    transfers
+        .iter_mut()
+        .step_by(2)
+        .for_each(|it| it.user_data_128 = MARK.into());
+    let body = transfers.as_bytes().to_vec();
+    client
+        .request(GroupId(0), operation::CREATE_TRANSFERS, body)
+        .expect("no request fails");
+}
+
+impl Bank {
+    pub(super) fn new() -> Self {
+        let address = free_address(1);
+        let bank = Self {
+            base: tempfile::tempdir().expect("a temporary folder"),
+            layout: Layout::new(CLUSTER, vec![NodeAddress { id: 1, address }], 1, 1),
+            transfers: 0,
+        };
+        bank.run(&format!(
+            "format --data-dir n --cluster {CLUSTER} --node 1 --nodes 1={address} --segment 4MiB"
+        ));
+        bank.run("keys new k");
+        bank
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        self.base.path()
+    }
+
+    pub(super) fn cold(&self) -> String {
+        format!("--cold file://{}/cold", self.path().display())
+    }
+
+    pub(super) fn read(&self, name: &str) -> Vec<u8> {
+        fs::read(self.path().join(name)).expect(name)
+    }
+
+    pub(super) fn write(&self, name: &str, bytes: &[u8]) {
+        let path = self.path().join(name);
+        fs::write(&path, bytes).expect("room");
+        fs::set_permissions(path, PermissionsExt::from_mode(0o600)).expect("it is ours");
+    }
+
+    /// Made by another process: a file that a sibling thread's child has open for writing cannot be run.
+    pub(super) fn program(&self, name: &str, script: &str) {
+        self.shell(&format!(
+            "cat > {name} <<'END'\n#!/bin/sh\n{script}\nEND\nchmod +x {name}"
+        ));
+    }
+
+    pub(super) fn shell(&self, script: &str) {
+        let ended = Command::new("sh")
+            .args(["-ec", script])
+            .current_dir(self.path())
+            .status();
+        assert!(ended.expect("a shell").success(), "{script}");
+    }
+
+    /// Replaces the data folder by one that an earlier program wrote; `digest` has the state that it held.
+    pub(super) fn unpack(&self, name: &str) {
+        let packed = format!("{}/tests/keys/{name}.tar.gz", env!("CARGO_MANIFEST_DIR"));
+        self.shell(&format!("rm -r n && tar -xzf '{packed}' --no-same-owner"));
+    }
+
+    fn command(&self, line: &str) -> Command {
+        let mut command = quorate(&line.split_whitespace().collect::<Vec<_>>());
+        command.current_dir(self.path()).args(["--log", "trace"]);
+        command
+    }
+
+    fn said(&self, line: &str, succeeds: bool) -> String {
+        let output = self
+            .command(line)
+            .stdout(Stdio::piped())
+            .output()
+            .expect("the binary runs");
+        let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        assert_eq!(output.status.success(), succeeds, "{line}: {said}");
+        said
+    }
+
+    /// Runs a command that must succeed; returns all its output.
+    pub(super) fn run(&self, line: &str) -> String {
+        self.said(line, true)
+    }
+
+    /// Runs a command that must fail with these words.
+    pub(super) fn fails(&self, line: &str, parts: &[&str]) -> String {
+        let said = self.said(line, false);
+        let words = said.split_whitespace().collect::<Vec<_>>().join(" ");
+        assert!(
+            parts.iter().all(|part| words.contains(part)),
+            "{line}: {parts:?}: {said}"
+        );
+        said
+    }
+
+    /// Starts the node so that it soon has files of all kinds.
+    pub(super) fn start(&self, keys: Option<&str>) -> Ends {
+        self.start_with(
+            keys,
+            &format!(
+                "{} --cold-compression none --snapshot-after 2MiB --log-keep 2MiB",
+                self.cold()
+            ),
+        )
+    }
+
+    pub(super) fn start_with(&self, keys: Option<&str>, flags: &str) -> Ends {
+        let (keys, address) = (
+            keys.map(|keys| format!("--keys={keys}")),
+            self.layout.nodes[0].address,
+        );
+        let mut command = self.command(&format!(
+            "start --data-dir n --nodes 1={address} --reserve-transfers 0 {flags}"
+        ));
+        let log = File::options()
+            .append(true)
+            .create(true)
+            .open(self.path().join("log"));
+        Ends(
+            command
+                .args(keys)
+                .stderr(log.expect("a log"))
+                .spawn()
+                .expect("the binary runs"),
+        )
+    }
+
+    pub(super) fn client(&self) -> Client {
+        client(&self.layout, SystemClock.wall().into())
+    }
+
+    pub(super) fn status(&self) -> Value {
+        status(self.layout.nodes[0].address)
+    }
+
+    /// Whether a finished file has this in its path.
+    pub(super) fn has(&self, part: &str) -> bool {
+        let is_it =
+            |path: &PathBuf| path.extension().is_none() && path.to_string_lossy().contains(part);
+        paths(self.path()).iter().any(is_it)
+    }
+
+    pub(super) fn open_accounts(&self) {
+        let accounts = [1_u128, 2].map(|id| Account {
+            id: id.into(),
+            user_data_128: MARK.into(),
+            ledger: 1.into(),
+            code: 1.into(),
+            ..Account::default()
+        });
+        let body = accounts.as_bytes().to_vec();
+        self.client()
+            .request(GroupId(0), operation::CREATE_ACCOUNTS, body)
+            .expect("two accounts");
+    }
+
+    pub(super) fn pay(&mut self) {
+        pay(&mut self.client(), self.transfers, BATCH);
+        self.transfers += BATCH;
+    }
+
+    /// Single transfers, for at least so long.
+    #[expect(clippy::disallowed_methods, reason = "it paces a load")]
+    pub(super) fn pay_for(&mut self, seconds: u64) {
+        for _ in 0..=seconds * 10 {
+            pay(&mut self.client(), self.transfers, 1);
+            self.transfers += 1;
+            std::thread::sleep(std::time::Duration::from_millis(100));
+        }
+    }
+
+    /// Pays until there are files of all kinds.
+    pub(super) fn fill(&mut self) {
+        self.open_accounts();
+        until("there is a sealed segment", || {
+            self.pay();
+            self.transfers > 70_000 && (self.has("/sealed-") || self.has("/segments/"))
+        });
+        until("it is stored", || {
+            ["/manifest-", "/chapter-", "/manifest/"]
+                .iter()
+                .all(|it| self.has(it))
+        });
+    }
+
+    /// Transfers of all ages are found, and the history has no gap.
+    pub(super) fn check(&self) {
+        let (mut client, ids): (_, Vec<u128>) =
+            (self.client(), (1..=self.transfers).step_by(997).collect());
+        let found = client.request(
+            GroupId(0),
+            operation::LOOKUP_TRANSFERS,
+            ids.as_bytes().to_vec(),
+        );
+        assert_eq!(found.expect("a read").len(), ids.len() * 128);
+        let mut next = 1;
+        loop {
+            let told = client.history(GroupId(0), next).expect("it is kept");
+            if told.entries.is_empty() {
+                return assert!(next > told.applied, "entry {next} is kept nowhere");
+            }
+            next = told.next;
+        }
+    }
+}

@@ -1,0 +1,129 @@
+//! Wrong keys and keyrings, and rotations that are interrupted.
+
+use engine::keys::{FolderKeys, Provider};
+
+use super::bank::{Bank, files, shows};
+
+/// A node that has accounts under the key file `k`, and is stopped.
+fn encrypted() -> Bank {
+    let bank = Bank::new();
+    let _node = bank.start(Some("file:k"));
+    bank.open_accounts();
+    bank
+}
+
+#[test]
+fn wrong_providers_are_refused_with_their_cause_and_change_nothing() {
+    let bank = Bank::new();
+    bank.shell("cp k open; chmod 644 open; cp -p k n/inside; head -c 70 k > short");
+    bank.program("same", "cat");
+    bank.program("silent", "true");
+    bank.program("endless", "head -c 9999 /dev/zero");
+    bank.program("lossy", "head -c 32 /dev/urandom | base64");
+    bank.program("refuses", "exit 65");
+    let (before, mut said) = (files(&bank.path().join("n")), String::new());
+    let line = String::from_utf8(bank.read("k")).expect("text");
+    let hex = line.split_whitespace().last().expect("a key");
+    for (provider, cause) in [
+        (hex, "neither file:PATH nor command:PROGRAM"),
+        ("file:gone", "gone: the key file cannot be read"),
+        ("file:short", "short: line 1"),
+        ("file:/dev/zero", "16 MiB"),
+        ("file:open", "chmod 600"),
+        ("file:n/inside", "in the data folder"),
+        ("command:./gone", "cannot be run"),
+        ("command:./same", "printed the key itself"),
+        ("command:./silent", "did not print one line"),
+        ("command:./endless", "did not print one line"),
+        ("command:./lossy", "another key"),
+        ("command:./refuses", "refuses the key"),
+    ] {
+        said += &bank.fails(
+            &format!("start --data-dir n --keys {provider}"),
+            &["E3050", cause],
+        );
+    }
+    said += &bank.fails("keys new short", &["E3050", "line 1"]);
+    bank.fails(
+        "keys rotate --keys file:k --data-dir n",
+        &["is not encrypted"],
+    );
+    bank.fails(
+        "start --data-dir n --keys file:k --accounts-dir /dev/shm",
+        &["E3054"],
+    );
+    assert!(files(&bank.path().join("n")) == before);
+
+    let provider = Provider::new(&format!("file:{}/k", bank.path().display())).expect("a key");
+    said += &format!(
+        "{:?}",
+        FolderKeys::open(&bank.path().join("n"), None, provider).expect("it opens")
+    );
+    let key = (0..32).map(|at| u8::from_str_radix(&hex[2 * at..][..2], 16).expect("hex"));
+    let key: Vec<u8> = key.collect();
+    assert!(shows(&line, &key) && !shows(&said, &key), "{said}");
+}
+
+#[test]
+fn an_encrypted_folder_starts_only_with_its_own_keys_and_keyring() {
+    let bank = encrypted();
+    let logs = || files(&bank.path().join("n/core-000"));
+    let before = logs();
+    bank.fails("start --data-dir n", &["E3051"]);
+    bank.shell(&format!(
+        "cp -p k other; sed -i 's/ .*/ {:064}/' other; mv n/keyring n/keyring.copy .",
+        1
+    ));
+    bank.fails("start --data-dir n", &["E3051"]);
+    bank.fails("start --data-dir n --keys file:k", &["E3053", "n/keyring"]);
+    bank.shell("cp keyring.copy n; head -c 50 keyring > n/keyring");
+    bank.fails(
+        "start --data-dir n --keys file:other",
+        &["E3050", "none of its keys"],
+    );
+    bank.fails("inspect integrity n", &["n/keyring: missing or damaged"]);
+    assert!(logs() == before);
+
+    bank.run("keys rotate --keys file:k --data-dir n");
+    let node = bank.start(Some("file:k"));
+    bank.open_accounts();
+    drop(node);
+    bank.shell("cp keyring keyring.copy n");
+    let before = logs();
+    bank.fails("start --data-dir n --keys file:k", &["E3053"]);
+    assert!(logs() == before, "an old keyring harms no data");
+}
+
+#[test]
+fn a_rotation_that_is_killed_at_any_step_is_repeated() {
+    let mut bank = encrypted();
+    let old = bank.read("n/keyring");
+    // As PowerShell saves it.
+    let text = format!(
+        "\u{feff}{}",
+        String::from_utf8_lossy(&bank.read("k")).trim()
+    );
+    let wide: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    bank.write("k", &wide);
+    bank.run("keys new k");
+    bank.write("new", &[&wide[..2], &bank.read("k")[wide.len()..]].concat());
+    bank.run("keys rotate --keys file:k --data-dir n");
+    let new = bank.read("n/keyring");
+    // All that two writes and two renames can leave.
+    for first in [&old, &new] {
+        for aside in [&new[..0], &new[..50], &new] {
+            bank.write("n/keyring", first);
+            bank.write("n/keyring.copy", &old);
+            bank.write("n/keyring.partial", aside);
+            bank.run("keys rotate --keys file:k --data-dir n");
+            bank.run("keys check --keys file:new --data-dir n");
+        }
+    }
+    bank.write("n/keyring.copy", &old);
+    let _node = bank.start(Some("file:new"));
+    bank.pay();
+    bank.check();
+    crate::processes::until("both copies are the newer one", || {
+        bank.read("n/keyring") == bank.read("n/keyring.copy")
+    });
+}
