@@ -14,4 +14,5 @@ mod pressure;
 mod repairing;
 mod scrubbing;
 mod support;
+mod torn_segment;
 mod waking;
