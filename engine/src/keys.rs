@@ -168,6 +168,7 @@ pub fn check(dir: &Path, provider: &mut Provider) -> Result<(), KeysError> {
 /// # Errors
 /// When the keyring cannot be opened or written. The folder still opens with the provider's keys then.
 pub fn rotate(dir: &Path, provider: &mut Provider) -> Result<(), KeysError> {
+    provider.check_apart(dir)?;
     let (files, mut keyring) = open_keyring(dir, provider)?;
     loop {
         let (key, wrapped) = provider.new_key()?;

@@ -193,12 +193,16 @@ fn a_start_waits_for_the_key_service_a_running_node_does_without_and_no_key_show
     ));
     said += &bank.status().to_string();
     drop(node);
+    let everything = format!("--keys file:k --data-dir n {}", bank.cold());
+    said += &bank.run(&format!("keys rotate --from command:./kms {everything}"));
+    said += &bank.run(&format!("keys check {everything}"));
     said += &String::from_utf8_lossy(&bank.read("log"));
     assert!(
         said.contains("waits for the key provider (E3052)"),
         "{said}"
     );
 
+    assert!(!said.contains(&bank::AMOUNT.to_string()) && !said.contains(&MARK.to_string()));
     bank.shell("while read -r key; do echo $key | base64 -d; done < wrapped > raw");
     let (raw, texts) = (
         bank.read("raw"),

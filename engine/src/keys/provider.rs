@@ -18,6 +18,7 @@ const PATIENCE: Duration = Duration::from_secs(10);
 pub struct Provider {
     path: PathBuf,
     source: Source,
+    former: Option<Box<Self>>,
 }
 
 #[derive(Clone, Debug)]
@@ -40,7 +41,18 @@ impl Provider {
             "command" => Source::Command(KeyCommand::new(path.clone(), PATIENCE)),
             _ => return Err(KeysError::Provider),
         };
-        Ok(Self { path, source })
+        Ok(Self {
+            path,
+            source,
+            former: None,
+        })
+    }
+
+    /// Also opens what another provider wrapped: for a rotation from that one to this one.
+    #[must_use]
+    pub fn replacing(mut self, former: Self) -> Self {
+        self.former = Some(Box::new(former));
+        self
     }
 
     /// Refuses a key file within this folder.
@@ -75,6 +87,13 @@ impl Provider {
     }
 
     pub(crate) fn open_key(&mut self, wrapped: &WrappedKey) -> Result<DataKey, KeysError> {
+        match self.former.as_mut().map(|former| former.open_key(wrapped)) {
+            Some(opened) => opened.or_else(|error| self.open_own(wrapped).map_err(|_| error)),
+            None => self.open_own(wrapped),
+        }
+    }
+
+    fn open_own(&mut self, wrapped: &WrappedKey) -> Result<DataKey, KeysError> {
         self.refresh();
         let path = self.path.clone();
         match &mut self.source {

@@ -10,6 +10,7 @@ use clap::{ArgGroup, Args, Subcommand};
 use cold::key::FileKeeper;
 use cold::rewrap;
 use engine::clock::SystemClock;
+use engine::keys::Provider;
 use net::tls::fault::Date;
 use serde_json::json;
 
@@ -24,7 +25,7 @@ const EXAMPLES: &str = "\
 Examples:
   quorate keys new /run/keys/region
   quorate keys rotate --keys file:/run/keys/region --data-dir /var/lib/quorate
-  quorate keys rotate --keys command:/usr/local/bin/kms --cold s3://ledger/eu
+  quorate keys rotate --keys command:/usr/local/bin/kms --from file:/run/keys/region --cold s3://ledger/eu
   quorate keys check --keys file:newest-only --data-dir /var/lib/quorate --cold s3://ledger/eu
 
 Nodes may run meanwhile. Exit code 3: some stored objects do not open.";
@@ -45,7 +46,14 @@ enum Action {
         file: PathBuf,
     },
     /// Put everything under the provider's newest key, without rewriting data
-    Rotate(Targets),
+    Rotate {
+        #[command(flatten)]
+        targets: Targets,
+
+        /// The former provider, if --keys names another one
+        #[arg(long, value_name = "PROVIDER")]
+        from: Option<String>,
+    },
     /// Check that the provider's keys open everything, before others are destroyed
     Check(Targets),
 }
@@ -86,8 +94,14 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
                 }
             }))
         }
-        Action::Rotate(targets) => visit(targets, true, output),
-        Action::Check(targets) => visit(targets, false, output),
+        Action::Rotate { targets, from } => {
+            let mut provider = keys::provider(&targets.keys)?;
+            if let Some(former) = from {
+                provider = provider.replacing(keys::provider(former)?);
+            }
+            visit(targets, provider, true, output)
+        }
+        Action::Check(targets) => visit(targets, keys::provider(&targets.keys)?, false, output),
     }
 }
 
@@ -131,8 +145,12 @@ fn add_key(path: &Path) -> io::Result<String> {
 }
 
 /// Opens all keys of the targets, and rewraps them if asked to.
-fn visit(targets: &Targets, rotates: bool, output: Output) -> Result<Answer, Failure> {
-    let mut provider = keys::provider(&targets.keys)?;
+fn visit(
+    targets: &Targets,
+    mut provider: Provider,
+    rotates: bool,
+    output: Output,
+) -> Result<Answer, Failure> {
     let done = if rotates {
         "put under the newest key"
     } else {

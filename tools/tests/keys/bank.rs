@@ -19,6 +19,7 @@ use crate::tls::Ends;
 
 /// A value that all accounts and transfers carry.
 pub(super) const MARK: u128 = u128::from_le_bytes(*b"a secret of ours");
+pub(super) const AMOUNT: u128 = 765_432_198_713;
 pub(super) const BATCH: u128 = 8_000;
 
 pub(super) struct Bank {
@@ -69,7 +70,7 @@ pub(super) fn pay(client: &mut Client, after: u128, count: u128) {
     transfers
         .iter_mut()
         .step_by(2)
-        .for_each(|it| it.user_data_128 = MARK.into());
+        .for_each(|it| (it.user_data_128, it.amount) = (MARK.into(), AMOUNT.into()));
     let body = transfers.as_bytes().to_vec();
     client
         .request(GroupId(0), operation::CREATE_TRANSFERS, body)
