@@ -19,6 +19,7 @@ mod keys;
 mod logger;
 mod moment;
 mod nodes;
+mod orders;
 mod panics;
 mod quantity;
 mod refusal;

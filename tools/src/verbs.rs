@@ -15,9 +15,12 @@ pub(crate) mod history;
 pub(crate) mod import;
 pub(crate) mod inspect;
 pub(crate) mod keys;
+pub(crate) mod limits;
+pub(crate) mod members;
 pub(crate) mod proxy;
 pub(crate) mod start;
 pub(crate) mod status;
+pub(crate) mod upgrade;
 
 use crate::answer::Answer;
 use crate::arguments::{Output, Verb};
@@ -33,6 +36,8 @@ pub(crate) fn run(verb: &Verb, output: Output) -> Result<Answer, Failure> {
         Verb::Examples(arguments) => examples::run(arguments, output),
         Verb::Explain(arguments) => explain::run(arguments, output),
         Verb::Format(arguments) => format::run(arguments, output),
+        Verb::Members(arguments) => members::run(arguments, output),
+        Verb::Upgrade(arguments) => upgrade::run(arguments, output),
         Verb::Proxy(arguments) => proxy::run(arguments, output),
         Verb::Start(arguments) => start::run(arguments, output),
         Verb::Status(arguments) => status::run(arguments, output),
@@ -41,6 +46,7 @@ pub(crate) fn run(verb: &Verb, output: Output) -> Result<Answer, Failure> {
         Verb::Keys(arguments) => keys::run(arguments, output),
         Verb::Cold(arguments) => cold::run(arguments, output),
         Verb::Changes(arguments) => changes::run(arguments),
+        Verb::Limits(arguments) => limits::run(arguments, output),
         Verb::Credit(arguments) => credit::run(arguments, output),
         Verb::History(arguments) => history::run(arguments, output),
         Verb::Completion(arguments) => Ok(completion::run(arguments)),

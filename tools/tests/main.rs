@@ -22,6 +22,7 @@ mod interrupted;
 mod keys;
 mod kill;
 mod log_lines;
+mod members;
 mod mixed_load;
 mod old_flags;
 mod operator;

@@ -8,17 +8,19 @@
 
 use bytes::Bytes;
 use net::checksum::crc;
-use net::placement;
+
 use net::request::{Consistency, ReplyHead, RequestHead, Status};
 use net::tigerbeetle::message::Reason;
 use raft::ids::{GroupId, Time};
-use shard::sessions;
+use shard::sessions::{self, Once};
+use shard::shard::orders::CORE;
 use transaction::address;
 
 use crate::gateway::coordinator::client_request::{SubRequest, SubRequestState};
 use crate::gateway::coordinator::plan::{self, Ask};
 use crate::gateway::coordinator::{Coordinator, Effect};
 use crate::gateway::limits;
+use crate::gateway::once::LEDGER_ONCE;
 use crate::region::abroad::Abroad;
 
 /// In place of a client request: a keep-alive, whose answer is ignored.
@@ -41,6 +43,9 @@ impl Coordinator {
         out: &mut Vec<Effect>,
     ) {
         let is_abroad = from != 0;
+        if !is_abroad && head.group == CORE {
+            return self.roster.told(&body);
+        }
         // Leaders and indexes of other regions mean nothing here.
         let head = &ReplyHead {
             index: if is_abroad { 0 } else { head.index },
@@ -67,6 +72,17 @@ impl Coordinator {
         if sub_request.in_flight == SIGN && is_refused {
             self.sub_requests.remove(&head.id);
             return;
+        }
+        // Requests that were admitted together may have taken the room.
+        let is_once = |once: &Once| [once.operation, once.told].contains(&sub_request.operation);
+        let lacks_room = sessions::lacks_room(&body) && LEDGER_ONCE.iter().any(is_once);
+        if !is_abroad && (lacks_room || head.status == Status::StateFull) {
+            let text = format!(
+                "clients wait: a table of group {} is full; `quorate limits` raises its limit",
+                head.group
+            );
+            self.say("table full", text);
+            return self.ask_later(head.id, now);
         }
         match head.status {
             Status::Ok => {
@@ -146,22 +162,16 @@ impl Coordinator {
     }
 
     fn note_leader(&mut self, head: &ReplyHead) {
-        let place = self
-            .layout
-            .nodes
-            .iter()
-            .position(|node| node.id == head.leader);
-        let Some(place) = place else {
+        let Some(place) = self.roster.place_of_leader(head.leader) else {
             if head.status == Status::NotLeader {
                 self.leaders.remove(&head.group);
             }
             return;
         };
         self.leaders.insert(head.group, place);
-        if head.group == 0 {
-            let nodes = self.layout.nodes.len() as u64;
-            let view = head.term.saturating_mul(nodes).saturating_add(place as u64);
-            self.view = self.view.max(u32::try_from(view).unwrap_or(u32::MAX));
+        if head.group == 0 && head.term >= self.term {
+            self.term = head.term;
+            self.view = self.roster.view(head.term, place, self.view);
         }
     }
 
@@ -281,10 +291,7 @@ impl Coordinator {
         if let Some(place) = way {
             return place;
         }
-        let nodes = self.layout.nodes.len();
-        let tries = sub_request.tries as usize % nodes;
-        let mut ranks = placement::ranks_of(sub_request.group, nodes);
-        ranks.nth(tries).expect("below the number of nodes")
+        self.roster.candidate(sub_request.group, sub_request.tries)
     }
 
     /// The core of a group; a peering port counts as one.
