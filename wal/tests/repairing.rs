@@ -3,7 +3,9 @@
 use wal::device::memory::{Crash, Fault, MemoryDevice, MemoryDisk};
 use wal::{CorruptBlock, Options, OwnedRecord, Record};
 
-use crate::support::{Made, Opened, SEGMENT_BYTES, open, options, put, settle, try_open};
+use crate::support::{
+    Made, Opened, SEGMENT_BYTES, open, options, payload_place, put, settle, try_open,
+};
 
 const BYTES: usize = 2_000;
 const COUNT: u64 = 60;
@@ -32,14 +34,7 @@ fn filled(disk: &MemoryDisk) -> Opened<MemoryDevice> {
 
 /// Where the payload lies.
 fn place_of(disk: &MemoryDisk, made: &Made) -> (u32, u64) {
-    let found = disk.image().into_iter().find_map(|(slot, bytes)| {
-        let mut windows = bytes.windows(made.payload.len());
-        Some((
-            slot,
-            windows.position(|window| window == made.payload)? as u64,
-        ))
-    });
-    found.expect("it is on the disk")
+    payload_place(&disk.image(), made)
 }
 
 /// Where the record lies: its header, its head, its payload.
@@ -171,23 +166,14 @@ fn a_block_that_is_larger_than_others_is_repaired_like_them() {
     opened.wal.release(1, 40);
     let held: Vec<Made> = (41..=COUNT).map(made).collect();
     let records: Vec<Record<'_>> = held.iter().map(Made::record).collect();
-    let places = |disk: &MemoryDisk| -> Vec<(u32, u64)> {
-        let files = disk.image().into_iter();
-        let found = files.flat_map(|(slot, bytes)| {
-            let mut windows = bytes.windows(BYTES);
-            let at = windows.position(|window| window == made(50).payload)?;
-            Some((slot, at as u64))
-        });
-        found.collect()
-    };
-    let old = places(&disk);
+    let old = opened.wal.place_of(1, 50);
     opened
         .wal
         .append_again(&records)
         .expect("they fit a segment");
     settle(&mut opened.wal);
-    let new = places(&disk).into_iter().find(|place| !old.contains(place));
-    let (slot, at) = new.expect("it was written again");
+    let new = opened.wal.place_of(1, 50).filter(|new| Some(*new) != old);
+    let (slot, at, _) = new.expect("it was written again");
     let before = disk.image();
     disk.flip(slot, at + 1_000, 4);
     let (found, corrupt) = scrubbed(&mut opened, 10_000_000_000);
