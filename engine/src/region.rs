@@ -8,6 +8,7 @@
 
 pub(crate) mod abroad;
 pub(crate) mod foreign;
+pub(crate) mod host_name;
 pub mod peering_port;
 
 use std::io;
@@ -63,6 +64,9 @@ pub enum RegionError {
         /// The region's cluster.
         cluster: u64,
     },
+    /// The node's own peering address is a name that leads nowhere.
+    #[error("{0}")]
+    Name(#[source] io::Error),
     /// The map has no peering address for the node.
     #[error("region {region} has {count} peering addresses, and this is its node in place {place}")]
     NoAddress {
@@ -85,7 +89,8 @@ impl RegionError {
             Self::NotThere { cluster } => {
                 format!("add a [[region]] with  cluster = {cluster} , or start without --map")
             }
-            Self::Groups { found, .. } => format!("write  groups = {found}"),
+            Self::Name(_) => "correct peering in the map, or give the address to listen on with --peering".to_owned(),
+Self::Groups { found, .. } => format!("write  groups = {found}"),
             Self::Certificate { region, .. } => {
                 format!("give --region-tls the folder region-{region} that `quorate cert` made")
             }
@@ -192,15 +197,24 @@ impl Region {
         let region = &self.map.all[self.place_of(layout)?];
         let place = layout.nodes.iter().position(|known| known.id == node.0);
         let place = place.expect("a folder's node is in its layout");
-        let told = region.peering.get(place).copied();
-        self.listen.or(told).ok_or_else(|| EngineError::Region {
+        if let Some(address) = self.listen {
+            return Ok(address);
+        }
+        let told = |source| EngineError::Region {
             path: self.path.clone(),
-            source: RegionError::NoAddress {
+            source,
+        };
+        let peering = region.peering.get(place).ok_or_else(|| {
+            told(RegionError::NoAddress {
                 region: region.name.clone(),
                 count: region.peering.len(),
                 place: place + 1,
-            },
-        })
+            })
+        })?;
+        let found = host_name::place(peering).resolve();
+        let found = found.map_err(|error| told(RegionError::Name(error)))?;
+        let outward = found.iter().find(|address| !address.ip().is_loopback());
+        Ok(*outward.unwrap_or(&found[0]))
     }
 
     /// The own region, for the resolver of one of its groups.

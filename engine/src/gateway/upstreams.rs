@@ -30,6 +30,7 @@ use crate::config::Layout;
 use crate::driver::gateway_channel::GatewayChannel;
 use crate::gateway::limits;
 use crate::region::abroad::Abroad;
+use crate::region::host_name::HostName;
 
 /// A certificate was refused by either side, so the next connection would fail as well.
 const NOT_SECURED: SessionError = SessionError::ToldOff(Refusal::NotAllowed(0));
@@ -108,6 +109,8 @@ pub struct Upstreams {
     reception: Option<Reception>,
     /// The same for connections to other regions.
     abroad: Option<Reception>,
+    /// The hosts of their peering ports, by upstream.
+    hosts: FxHashMap<usize, HostName>,
 }
 
 impl Upstreams {
@@ -157,6 +160,7 @@ impl Upstreams {
             pool: Pool::new(limits::UPSTREAM_POOL_BYTES),
             reception: None,
             abroad: None,
+            hosts: FxHashMap::default(),
         }
     }
 
@@ -167,12 +171,18 @@ impl Upstreams {
             return self;
         };
         let nodes = self.upstreams.last().map_or(0, |last| last.place + 1);
+        let hosts = abroad
+            .ways()
+            .iter()
+            .map(|way| HostName::new(way.place.clone()));
+        self.hosts = (self.upstreams.len()..).zip(hosts).collect();
         let ways = (nodes..).zip(abroad.ways());
         self.upstreams.extend(ways.map(|(place, way)| Upstream {
             place,
             core: 0,
             node: NodeId(0),
-            address: way.address,
+            // Set at every dial.
+            address: SocketAddr::from(([0; 4], 0)),
             connection: None,
             channel: None,
             redial_at: Time(0),
@@ -278,11 +288,20 @@ impl Upstreams {
         let upstream = &mut self.upstreams[at];
         let is_there = upstream.channel.is_some() || upstream.connection.is_some();
         if !is_there {
+            let mut codec = Codec::None;
+            if let Some(host) = self.hosts.get_mut(&at)
+                && now >= upstream.redial_at
+            {
+                let Some(address) = host.address(now) else {
+                    return false;
+                };
+                (upstream.address, codec) = (address, Codec::Lz4);
+            }
             let (cluster, reception) = match upstream.region {
                 Some((cluster, _)) => (cluster, self.abroad.as_ref()),
                 None => (self.cluster, self.reception.as_ref()),
             };
-            let session = Session::new(cluster, Codec::None, self.pool.clone());
+            let session = Session::new(cluster, codec, self.pool.clone());
             if !upstream.dial(session, reception, token, registry, now) {
                 return false;
             }

@@ -1,16 +1,15 @@
 //! Other regions, as a gateway uses them: their ledgers, the deciders, and their peering ports.
 
-use std::net::SocketAddr;
-
 use net::tls::name::Label;
 use net::tls::stream::Reception;
 use raft::ids::Time;
 use transaction::address;
 use transaction::carrier::Across;
 
+use crate::addresses::place::Place;
 use crate::config::Layout;
 use crate::error::EngineError;
-use crate::region::Region;
+use crate::region::{Region, host_name};
 
 /// How long a cluster that did not answer gets no new decisions, if there is another one.
 const SHUNNED_NS: u64 = 10_000_000_000;
@@ -23,7 +22,7 @@ pub(crate) struct Way {
     /// Its name, which its certificate must prove.
     pub(crate) region: Label,
     /// The port.
-    pub(crate) address: SocketAddr,
+    pub(crate) place: Place,
 }
 
 /// One per gateway.
@@ -49,10 +48,10 @@ impl Abroad {
             .iter()
             .filter(|other| other.cluster != layout.cluster);
         let ways = others.flat_map(|other| {
-            other.peering.iter().map(|&address| Way {
+            other.peering.iter().map(|peering| Way {
                 cluster: other.cluster,
                 region: Label::new(&other.name).expect("the map was checked"),
-                address,
+                place: host_name::place(peering),
             })
         });
         let deciders = region.map.all.iter().filter(|other| other.decides);

@@ -15,7 +15,7 @@ use raft::ids::Time;
 use transaction::{Ask, address};
 
 use crate::clock::SystemClock;
-use crate::region::Region;
+use crate::region::{Region, host_name};
 
 /// Timeout for one port.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -57,7 +57,9 @@ impl Foreign {
             let map = self.region.map().clone();
             let region = map.of_cluster(cluster)?;
             let expected = Label::new(&region.name).map(Holder::Region);
-            region.peering.iter().find_map(|&address| {
+            let places = region.peering.iter().map(host_name::place);
+            let mut addresses = places.flat_map(|place| place.resolve().unwrap_or_default());
+            addresses.find_map(|address| {
                 let options = ClientOptions {
                     timeout: PATIENCE,
                     clock: || SystemClock.now().0,

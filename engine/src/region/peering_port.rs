@@ -34,7 +34,7 @@ use net::tls::name::Holder;
 use net::transport::tcp::TcpTransport;
 use net::transport::{ConnectionId, Event, Frame, Outgoing, Transport};
 use raft::ids::{NodeId, Time};
-use transaction::border::{Border, Reason, Verdict};
+use transaction::border::{Border, Reason, Verdict, passed};
 use transaction::regions::Regions;
 
 use crate::clock::SystemClock;
@@ -271,6 +271,8 @@ impl Port {
             connection,
             from,
             head: *head,
+            passed: passed(&verdicts),
+            decides: border.own.decides,
             verdicts,
         };
         let worker = (head.group % self.workers.len() as u64) as usize;

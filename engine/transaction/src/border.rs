@@ -5,19 +5,24 @@
 //! | reserve | the region that began the transaction; debits only from accounts that the map names for it |
 //! | post, void | the region that began it |
 //! | how did it end? | every region |
-//! | void it if it is undecided | every region, at a cluster that records decisions |
+//! | void it if it is undecided | every region, at a cluster that records decisions, once the map has lost the one that began it |
 //!
 //! - So a malicious region can take no more than the limits of the accounts that others keep for it.
+//! - Numbers of transactions can be guessed, so knowing one gives no right.
 //! - Refused requests get an answer like a ledger's and reach no group.
 
 use ledger::instruction::operation;
 use ledger::status::CreateTransferStatus;
 use ledger::transaction::{Answer, Reserve, Resolve, State, TELL, reserves, resolves};
 use ledger::transfer::Transfer;
-use zerocopy::IntoBytes;
+use zerocopy::{FromBytes, IntoBytes};
 
+use crate::mutants::{Mutant, is_planted};
 use crate::regions::{Region, Regions};
 use crate::{address, decisions};
+
+/// The ids of a transaction's own rows are multiples of this.
+const ROW_IDS_APART: u128 = 16;
 
 /// The result of checking one request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,6 +48,9 @@ pub enum Reason {
     /// The map does not allow the region to debit this account.
     #[error("it may not debit account {0}: the map does not name it in accounts_of")]
     NotItsAccount(u128),
+    /// A transaction of another region may need this id for a row of its own.
+    #[error("transfer id {0} is kept for the payments of another region")]
+    NotItsId(u128),
     /// A cluster that decides accepts nothing else.
     #[error("this cluster only writes decisions")]
     NoDecision,
@@ -137,15 +145,30 @@ impl Border<'_> {
         if !is_kept || u64::from(ledger) % self.own.groups != group {
             return Some(Reason::NotKeptHere(ledger));
         }
+        let id = event.id.get();
+        if id.is_multiple_of(ROW_IDS_APART)
+            && self.is_anothers(from, id)
+            && !is_planted(Mutant::AnyIdPasses)
+        {
+            return Some(Reason::NotItsId(id));
+        }
         let accounts = self.own.accounts_of.get(&from.name);
         let is_its = accounts.is_some_and(|accounts| accounts.contains(&debited));
         (!is_its).then_some(Reason::NotItsAccount(debited))
     }
 
-    /// A region that did not begin the transaction may ask for its outcome; a cluster that records decisions then ends it.
+    /// Whether a third region of the map gives such numbers to its transactions.
+    fn is_anothers(&self, from: &Region, number: u128) -> bool {
+        let owner = self.regions.of_cluster(address::owner(number));
+        owner.is_some_and(|owner| owner.cluster != from.cluster)
+    }
+
+    /// A region that did not begin the transaction may ask for its outcome.
     fn resolve(&self, from: &Region, asked: &Resolve) -> Vec<u8> {
         let is_its = address::owner(asked.number.get()) == from.cluster as u32;
-        let voids = asked.posts.get() == 0 && self.own.decides;
+        let is_guarded =
+            self.is_anothers(from, asked.number.get()) && !is_planted(Mutant::AnybodyVoids);
+        let voids = asked.posts.get() == 0 && self.own.decides && !is_guarded;
         let posts = match is_its || voids {
             true => asked.posts.get(),
             false => TELL,
@@ -157,4 +180,41 @@ impl Border<'_> {
         };
         asked.as_bytes().to_vec()
     }
+}
+
+/// The body for the group: the requests that have passed.
+#[must_use]
+pub fn passed(verdicts: &[Verdict]) -> Vec<u8> {
+    let mut body = Vec::new();
+    for verdict in verdicts {
+        if let Verdict::Passes(request) = verdict {
+            body.extend_from_slice(request);
+        }
+    }
+    body
+}
+
+/// The reply to the other region. Takes the group's answers to what has passed from the front of `answers`; `decides` is
+/// true at a cluster that records decisions.
+pub fn reply(verdicts: &[Verdict], answers: &mut &[u8], decides: bool) -> Vec<u8> {
+    let mut body = Vec::new();
+    for verdict in verdicts {
+        let mut answer = match (verdict, Answer::read_from_prefix(answers)) {
+            (Verdict::Refused(answer, _), _) => *answer,
+            (Verdict::Passes(_), Ok((answer, rest))) => {
+                *answers = rest;
+                answer
+            }
+            (Verdict::Passes(_), Err(_)) => break,
+        };
+        // Resolvers take "unknown" for an end, but here the transaction may still arrive.
+        if decides
+            && answer.state.get() == State::Unknown as u32
+            && !is_planted(Mutant::UnknownIsAnEnd)
+        {
+            answer.state = (State::Busy as u32).into();
+        }
+        body.extend_from_slice(answer.as_bytes());
+    }
+    body
 }

@@ -22,6 +22,12 @@ pub enum Mutant {
     SilenceIsConsent,
     /// The decider that a group waits for is not checked.
     DeciderForgotten,
+    /// A cluster that decides lets every region void every transaction.
+    AnybodyVoids,
+    /// A region may take the ids that transactions of others need.
+    AnyIdPasses,
+    /// A cluster that decides says that it does not know a transaction, which may still arrive.
+    UnknownIsAnEnd,
 }
 
 #[cfg(feature = "mutants")]

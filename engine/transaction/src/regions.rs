@@ -22,15 +22,16 @@
 
 mod between;
 pub mod fault;
+pub mod peering;
 mod read;
 mod text;
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::regions::fault::MapError;
+use crate::regions::peering::Peering;
 
 /// Maximum number of regions in a map.
 pub const REGIONS_MAX: usize = 256;
@@ -51,7 +52,7 @@ pub struct Region {
     /// Ranges of its ledgers, first and last.
     pub ledgers: Vec<(u32, u32)>,
     /// Addresses of its nodes for other regions, in the order of the nodes.
-    pub peering: Vec<SocketAddr>,
+    pub peering: Vec<Peering>,
     /// By region: accounts here that payments from that region may debit.
     pub accounts_of: BTreeMap<String, Vec<u128>>,
     /// It keeps no ledgers, but records decisions for other regions.

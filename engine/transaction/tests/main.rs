@@ -1,6 +1,7 @@
 //! Chains over real ledgers, sent by processes that may fail at any moment.
 
 mod carrying;
+mod guessing;
 mod judges;
 mod maps;
 mod world;

@@ -10,7 +10,7 @@ use raft::ids::Index;
 use raft::state_machine::{Command, StateMachine};
 use rand_chacha::ChaCha8Rng;
 use rand_core::{RngCore, SeedableRng};
-use transaction::border::{Border, Verdict};
+use transaction::border::{Border, passed, reply};
 use transaction::regions::{PATIENCE_NS_DEFAULT, Regions};
 use transaction::resolver::{Home, PATIENCE_NS, Resolver};
 use transaction::{Ask, address, decisions};
@@ -80,17 +80,13 @@ impl World {
         };
         let group = address::group(ask.group);
         let verdicts = border.judge(region(home), group, ask.operation, &ask.body);
-        let mut reply = Vec::new();
-        for verdict in verdicts.expect("questions that pass a border") {
-            match verdict {
-                Verdict::Refused(answer, _) => reply.extend_from_slice(answer.as_bytes()),
-                Verdict::Passes(body) => {
-                    let ask = Ask { body, ..*ask };
-                    reply.extend_from_slice(&self.ask(&ask));
-                }
-            }
-        }
-        reply
+        let verdicts = verdicts.expect("questions that pass a border");
+        let body = passed(&verdicts);
+        let answers = match body.is_empty() {
+            true => Vec::new(),
+            false => self.ask(&Ask { body, ..*ask }),
+        };
+        reply(&verdicts, &mut &answers[..], border.own.decides)
     }
 
     pub(crate) fn ask(&mut self, ask: &Ask) -> Vec<u8> {
@@ -350,7 +346,7 @@ impl World {
     }
 }
 
-fn transfer(id: u128, sides: (u128, u128), amount: u128, ledger: u32) -> Transfer {
+pub(crate) fn transfer(id: u128, sides: (u128, u128), amount: u128, ledger: u32) -> Transfer {
     Transfer {
         id: id.into(),
         debit_account_id: sides.0.into(),

@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ledger::instruction::operation;
-use ledger::transaction::Answer;
+
 use mio::Waker;
 use net::request::{RequestHead, Status};
 use net::transport::ConnectionId;
 use raft::ids::GroupId;
-use transaction::border::Verdict;
+use transaction::border::{self, Verdict};
 use transaction::decisions;
 use transaction::regions::Regions;
 use zerocopy::IntoBytes;
@@ -35,6 +35,10 @@ pub(super) struct Question {
     pub(super) from: usize,
     pub(super) head: RequestHead,
     pub(super) verdicts: Vec<Verdict>,
+    /// The body for the group.
+    pub(super) passed: Vec<u8>,
+    /// This cluster records decisions.
+    pub(super) decides: bool,
 }
 
 /// Its answer.
@@ -44,19 +48,6 @@ pub(super) struct Done {
     pub(super) head: RequestHead,
     pub(super) status: Status,
     pub(super) body: Bytes,
-}
-
-impl Question {
-    fn asked(&self) -> impl Iterator<Item = &Vec<u8>> {
-        self.verdicts.iter().filter_map(|verdict| match verdict {
-            Verdict::Passes(body) => Some(body),
-            Verdict::Refused(..) => None,
-        })
-    }
-
-    fn bytes(&self) -> usize {
-        self.asked().map(Vec::len).sum()
-    }
 }
 
 pub(super) struct Worker {
@@ -112,10 +103,10 @@ impl Worker {
                     Err(RecvTimeoutError::Disconnected) => return,
                 },
             };
-            let (mut bytes, mut together) = (first.bytes(), vec![first]);
+            let (mut bytes, mut together) = (first.passed.len(), vec![first]);
             while let Ok(next) = questions.try_recv() {
                 let (one, other) = (&together[0].head, &next.head);
-                bytes += next.bytes();
+                bytes += next.passed.len();
                 if (one.group, one.operation) != (other.group, other.operation)
                     || bytes > TOGETHER_BYTES_MAX
                 {
@@ -132,8 +123,7 @@ impl Worker {
         let head = together[0].head;
         let body: Vec<u8> = together
             .iter()
-            .flat_map(Question::asked)
-            .flatten()
+            .flat_map(|question| &question.passed)
             .copied()
             .collect();
         let answered = match body.is_empty() {
@@ -142,22 +132,17 @@ impl Worker {
                 .client
                 .request(GroupId(head.group), head.operation, body),
         };
-        let (status, mut answers) = match answered {
+        let (status, answers) = match answered {
             Ok(answers) => (Status::Ok, answers),
             Err(ClientError::Refused(status)) => (status, Bytes::new()),
             Err(_) => (Status::Unavailable, Bytes::new()),
         };
+        let mut answers = &answers[..];
         for question in together {
-            let mut body = Vec::new();
-            for verdict in question.verdicts.iter().filter(|_| status == Status::Ok) {
-                match verdict {
-                    Verdict::Refused(answer, _) => body.extend_from_slice(answer.as_bytes()),
-                    Verdict::Passes(_) => {
-                        let next = answers.split_to(answers.len().min(size_of::<Answer>()));
-                        body.extend_from_slice(&next);
-                    }
-                }
-            }
+            let body = match status {
+                Status::Ok => border::reply(&question.verdicts, &mut answers, question.decides),
+                _ => Vec::new(),
+            };
             let Question {
                 connection,
                 from,

@@ -53,7 +53,11 @@ impl Source<'_> {
             cluster,
             groups: draft.groups.unwrap_or(1),
             ledgers: draft.ledgers.iter().map(|(ledgers, _)| *ledgers).collect(),
-            peering: draft.peering.iter().map(|(address, _)| *address).collect(),
+            peering: draft
+                .peering
+                .iter()
+                .map(|(address, _)| address.clone())
+                .collect(),
             accounts_of: accounts_of
                 .map(|(name, (accounts, _))| (name.clone(), accounts.clone()))
                 .collect(),
@@ -83,11 +87,11 @@ impl Source<'_> {
                 ));
             }
         }
-        for (place, &(address, at)) in draft.peering.iter().enumerate() {
-            let own = region.peering[..place].contains(&address).then_some(region);
-            let other = before.iter().find(|other| other.peering.contains(&address));
+        for (place, (address, at)) in draft.peering.iter().enumerate() {
+            let own = region.peering[..place].contains(address).then_some(region);
+            let other = before.iter().find(|other| other.peering.contains(address));
             if let Some(other) = own.or(other) {
-                return Err(twice("peering", address.to_string(), other, at));
+                return Err(twice("peering", address.to_string(), other, *at));
             }
         }
         for (place, &((from, to), at)) in draft.ledgers.iter().enumerate() {

@@ -1,13 +1,13 @@
 //! Parses a map of regions and reports errors with their place.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::ops::Range;
 
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use crate::regions::fault::{Fault, MapError};
+use crate::regions::peering::Peering;
 use crate::regions::text::decode;
 use crate::regions::{PATIENCE_NS_DEFAULT, REGIONS_MAX, Regions};
 
@@ -38,7 +38,7 @@ pub(super) struct Draft {
     pub(super) cluster: Option<(u64, usize)>,
     pub(super) groups: Option<u64>,
     pub(super) ledgers: Placed<(u32, u32)>,
-    pub(super) peering: Placed<SocketAddr>,
+    pub(super) peering: Placed<Peering>,
     pub(super) accounts_of: BTreeMap<String, (Vec<u128>, usize)>,
     pub(super) decides: bool,
 }
@@ -263,22 +263,15 @@ impl Source<'_> {
             .collect()
     }
 
-    fn peering(&self, value: &Value<'_>) -> Result<Placed<SocketAddr>, MapError> {
-        const EXPECTED: &str = "[\"203.0.113.7:4900\"], addresses with ports";
+    fn peering(&self, value: &Value<'_>) -> Result<Placed<Peering>, MapError> {
+        const EXPECTED: &str = "[\"203.0.113.7:4900\"], host names or addresses with ports";
         let one = |item: &Value<'_>| {
             let address = match item.get_ref() {
-                DeValue::String(text) => text.trim().parse::<SocketAddr>().ok(),
+                DeValue::String(text) => Peering::parse(text.trim()),
                 _ => None,
             };
-            let is_some =
-                |address: &SocketAddr| address.port() > 0 && !address.ip().is_unspecified();
-            let address = address.filter(is_some);
             let address = address.ok_or_else(|| self.wrong(item, "peering", EXPECTED))?;
-            // Scope and flow label have a meaning only on this machine.
-            Ok((
-                SocketAddr::new(address.ip(), address.port()),
-                item.span().start,
-            ))
+            Ok((address, item.span().start))
         };
         self.list(value, "peering", EXPECTED)?
             .iter()

@@ -1,0 +1,142 @@
+//! Region 1 pays region 2, a cluster decides, and region 3 knows the payment's number.
+
+use ledger::instruction::operation::{RESERVE, RESOLVE};
+use ledger::transaction::{Reserve, Resolve, number};
+use transaction::carrier::{Across, Carrier, Chain};
+use transaction::mutants::{Mutant, plant};
+use transaction::regions::{PATIENCE_NS_DEFAULT, Regions};
+use transaction::{Ask, address};
+use zerocopy::IntoBytes;
+
+use crate::world::{World, transfer};
+
+const PAYER: u64 = address::of(1, 0);
+const PAYEE: u64 = address::of(2, 0);
+const DECIDER: u64 = address::of(8, 0);
+
+fn begin() -> (World, Carrier) {
+    let has = |world: &World, group| world.sites.iter().any(|site| site.address == group);
+    let fits = |world: &World| has(world, DECIDER) && has(world, address::of(3, 0));
+    let world = (0..100)
+        .map(World::of_regions)
+        .find(fits)
+        .expect("some seed has both");
+    let chain = Chain {
+        number: number(1, 1, 1, 0),
+        events: vec![
+            (PAYER, transfer(7, (1, 2), 5, 1000)),
+            (PAYEE, transfer(7, (1, 2), 5, 2000)),
+        ],
+        across: Some(Across {
+            home: 1,
+            decider: Some(DECIDER),
+        }),
+    };
+    (world, Carrier::new(vec![chain], 0))
+}
+
+/// Whether payer and payee have the payment in the end, if `meanwhile` happens before each of its requests.
+fn pay(fault: Option<Mutant>, meanwhile: impl Fn(&mut World, &Ask)) -> [bool; 2] {
+    plant(fault);
+    let (mut world, mut carrier) = begin();
+    let mut asks = carrier.asks();
+    while !asks.is_empty() {
+        let answer = |ask: &Ask| {
+            meanwhile(&mut world, ask);
+            world.ask_from(1, ask)
+        };
+        let answers: Vec<Vec<u8>> = asks.iter().map(answer).collect();
+        carrier.answered(&answers).expect("answers");
+        asks = carrier.asks();
+    }
+    world.settle().expect("nothing stays reserved");
+    plant(None);
+    [PAYER, PAYEE].map(|group| world.groups[world.at(group)].transfer(7).is_some())
+}
+
+fn resolve_as_third(world: &mut World, group: u64, number: u128, posts: u32) {
+    let resolve = Resolve {
+        number: number.into(),
+        posts: posts.into(),
+        ..Resolve::default()
+    };
+    let body = resolve.as_bytes().to_vec();
+    world.ask_from(
+        3,
+        &Ask {
+            group,
+            operation: RESOLVE,
+            body,
+        },
+    );
+}
+
+#[test]
+fn a_third_region_cannot_void_a_payment_before_or_while_it_runs() {
+    let voids =
+        |world: &mut World, ask: &Ask| resolve_as_third(world, ask.group, number(1, 1, 1, 0), 0);
+    assert_eq!(pay(None, voids), [true, true]);
+    assert_eq!(pay(Some(Mutant::AnybodyVoids), voids), [false, false]);
+}
+
+#[test]
+fn a_third_region_cannot_take_the_ids_of_a_payments_rows() {
+    for row in [0, 16, 32] {
+        let takes = |world: &mut World, _: &Ask| {
+            let own = number(3, 1, 1, 0);
+            let head = Reserve {
+                number: own.into(),
+                first_group: DECIDER.into(),
+                events: 1.into(),
+                ..Reserve::default()
+            };
+            let event = transfer(number(1, 1, 1, 0) + row, (1, 2), 1, 2000);
+            let body = [head.as_bytes(), event.as_bytes()].concat();
+            world.ask_from(
+                3,
+                &Ask {
+                    group: PAYEE,
+                    operation: RESERVE,
+                    body,
+                },
+            );
+            resolve_as_third(world, PAYEE, own, 1);
+        };
+        assert_eq!(pay(None, takes), [true, true]);
+        assert_eq!(pay(Some(Mutant::AnyIdPasses), takes), [false, false]);
+    }
+}
+
+/// The payee's resolver runs, long after its reservation.
+fn payee_asks(world: &mut World) {
+    world.now += 2 * PATIENCE_NS_DEFAULT;
+    world.resolve(world.at(PAYEE), false);
+}
+
+#[test]
+fn a_payment_that_reaches_its_decider_late_is_not_halved() {
+    let is_late = |world: &mut World, ask: &Ask| {
+        if ask.group == DECIDER {
+            payee_asks(world);
+        }
+    };
+    assert_eq!(pay(None, is_late), [true, true]);
+    assert_eq!(pay(Some(Mutant::UnknownIsAnEnd), is_late), [true, false]);
+}
+
+#[test]
+fn what_a_lost_region_never_told_the_decider_ends_when_the_map_loses_it() {
+    let (mut world, mut carrier) = begin();
+    let at_home = world.ask_from(1, &carrier.asks()[0]);
+    carrier.answered(&[at_home]).expect("an answer");
+    world.ask_from(1, &carrier.asks()[0]);
+    let reserved = |world: &mut World| {
+        payee_asks(world);
+        let account = world.groups[world.at(PAYEE)].account(1);
+        account.expect("it was created").debits_pending.get()
+    };
+    assert_eq!(reserved(&mut world), 5);
+    let map = world.map.as_ref().expect("a map").to_toml();
+    world.map = Regions::parse(map.replace("cluster = 1\n", "cluster = 11\n").as_bytes()).ok();
+    assert_eq!(reserved(&mut world), 0);
+}
