@@ -16,7 +16,10 @@
 //! - The queue is limited: a full one returns `Busy` at once, and `room` says how much is left.
 
 mod calls;
+pub mod choices;
+mod demands;
 mod discovery;
+mod gateways;
 mod slot;
 mod worker;
 
@@ -39,7 +42,7 @@ use zerocopy::{Immutable, IntoBytes};
 use crate::config::Layout;
 use crate::gateway::shapes::shape_of;
 pub use crate::ledger_client::slot::Pending;
-use crate::ledger_client::worker::{Ask, Worker};
+use crate::ledger_client::worker::{Ask, Route, Worker};
 use crate::tls::Tls;
 
 /// Bytes of calls that may wait to be sent; beyond, the answer is `Busy`.
@@ -81,6 +84,10 @@ pub enum LedgerClientError {
 #[derive(Clone, Debug)]
 pub struct LedgerClient {
     worker: Arc<Worker>,
+    /// Takes the reads; mostly the same one.
+    reader: Arc<Worker>,
+    /// What further workers need; `None` if gateways are used.
+    cluster: Option<Arc<(Layout, Option<Tls>)>>,
 }
 
 impl LedgerClient {
@@ -116,16 +123,20 @@ impl LedgerClient {
     }
 
     fn over(layout: Layout, tls: Option<Tls>) -> Result<Self, LedgerClientError> {
-        let worker = Worker::start(layout, tls).map_err(LedgerClientError::Thread)?;
+        let cluster = Some(Arc::new((layout.clone(), tls.clone())));
+        let worker = Worker::start(layout, tls, Route::Leaders);
+        let worker = Arc::new(worker.map_err(LedgerClientError::Thread)?);
         Ok(Self {
-            worker: Arc::new(worker),
+            reader: Arc::clone(&worker),
+            worker,
+            cluster,
         })
     }
 
     /// Bytes of requests that still fit before the answer is `Busy`; each event counts with its own size.
     #[must_use]
     pub fn room(&self) -> usize {
-        self.worker.room()
+        self.worker.room().min(self.reader.room())
     }
 
     /// Creates accounts; a result for each, in order.
@@ -279,7 +290,10 @@ impl LedgerClient {
             return Err(LedgerClientError::TooMuch);
         }
         let (ask, pending) = Ask::new(operation, elements.as_bytes().to_vec());
-        self.worker.take(ask)?;
+        match Operation::find(operation).is_some_and(|row| row.writes) {
+            true => self.worker.take(ask)?,
+            false => self.reader.take(ask)?,
+        }
         Ok(pending)
     }
 }

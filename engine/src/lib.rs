@@ -33,6 +33,7 @@ pub mod spill;
 pub mod tls;
 mod uploads;
 
+pub use net::demand::{Durability, Freshness};
 pub use raft::ids::{GroupId, NodeId};
 pub use shard::manifest;
 

@@ -2,6 +2,7 @@
 
 mod asking;
 mod bad_streams;
+mod choices;
 mod clusters;
 mod counter;
 mod credit_limits;

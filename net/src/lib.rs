@@ -28,6 +28,7 @@ pub mod config;
 pub mod connection;
 pub mod counters;
 mod crowd;
+pub mod demand;
 pub mod dialer;
 pub mod dice;
 pub mod ended;

@@ -179,3 +179,25 @@ fn wrong_maps_and_expired_certificates_are_told_and_reserve_nothing_for_ever() {
         assert!(!output.status.success());
     }
 }
+
+#[test]
+fn the_rust_client_pays_a_region_that_the_map_gives_by_name() {
+    let base = tempfile::tempdir().expect("a temporary folder");
+    let mut bank = Bank::open(base.path(), &[("de", 49), ("us", 1)], &[]);
+    let map = bank.map().replace("127.0.0.1", "localhost");
+    assert_ne!(map, bank.map());
+    std::fs::write(base.path().join("names.toml"), map).expect("writable");
+    (0..2).for_each(|at| bank.start(at, "names.toml"));
+    let client = engine::LedgerClient::connect_to_gateways(49, &[bank.regions[0].gateway], None);
+    let (client, mut sent) = (client.expect("it answers"), Vec::new());
+    until("a payment goes through", || {
+        let payment = bank.payment(1 + sent.len() as u128, 0, &[1], 5);
+        let results = client.create_transfers(&payment).expect("room").wait();
+        sent.push(payment);
+        results
+            .expect("an answer")
+            .iter()
+            .all(|result| result.status.get() == CREATED)
+    });
+    assert_eq!(bank.check(&sent), 1);
+}

@@ -386,6 +386,41 @@ QuorateStatus quorate_find_transfers(const QuorateClient *client,
                                      size_t *found,
                                      uint64_t timeout_ms);
 
+// As `quorate_connect_tls`, for a client whose chains may reach other regions. `addresses` are those that the nodes of its
+// own region were given with `--tigerbeetle`. `certificates` is null for a connection without TLS.
+//
+// # Safety
+// As `quorate_connect_tls`.
+QuorateStatus quorate_connect_to_gateways(uint64_t cluster,
+                                          const char *addresses,
+                                          const char *certificates,
+                                          QuorateClient **client);
+
+// Writes another client to `*chosen`, whose reads go to the nearest node and see every write that was answered `age_ms`
+// before; with 0 a quorum confirms each read. Each of the two clients has to be closed.
+//
+// # Safety
+// `client` is null or not closed yet; `chosen` is null or valid for writing a pointer.
+QuorateStatus quorate_with_freshness(const QuorateClient *client,
+                                     uint32_t age_ms,
+                                     QuorateClient **chosen);
+
+// Writes another client to `*chosen`, whose writes are answered when they are durable on this many nodes.
+//
+// # Safety
+// `client` is null or not closed yet; `chosen` is null or valid for writing a pointer.
+QuorateStatus quorate_with_copies(const QuorateClient *client,
+                                  uint32_t copies,
+                                  QuorateClient **chosen);
+
+// Writes another client to `*chosen`, whose writes are answered when they are durable on this node, too.
+//
+// # Safety
+// `client` is null or not closed yet; `chosen` is null or valid for writing a pointer.
+QuorateStatus quorate_with_copy_on(const QuorateClient *client,
+                                   uint32_t node,
+                                   QuorateClient **chosen);
+
 // As `quorate_connect`, over TLS. `certificates` is the folder that `quorate cert add client NAME` made, with `cert.pem`,
 // `key.pem` and `nodes.pem`; files that are exchanged in it later are taken up. `Invalid` if they cannot be used:
 // `quorate_last_error` says why.

@@ -7,6 +7,7 @@
 #![expect(unsafe_code, reason = "C hands over pointers and sizes")]
 
 mod calls;
+pub mod choices;
 pub mod records;
 pub mod secured;
 

@@ -29,10 +29,9 @@ pub unsafe extern "C" fn quorate_connect_tls(
         return invalid("a pointer is null: the folder of the certificates");
     }
     // SAFETY: it is not null, and the caller says that it ends with a zero.
-    let folder = unsafe { CStr::from_ptr(certificates) };
-    let tls = match Tls::open(Path::new(OsStr::from_bytes(folder.to_bytes()))) {
+    let tls = match open(unsafe { CStr::from_ptr(certificates) }) {
         Ok(tls) => tls,
-        Err(error) => return invalid(&error.to_string()),
+        Err(status) => return status,
     };
     // SAFETY: handed on, with the caller's words.
     unsafe {
@@ -40,4 +39,10 @@ pub unsafe extern "C" fn quorate_connect_tls(
             LedgerClient::connect_with_tls(cluster, addresses, tls)
         })
     }
+}
+
+/// The certificates in a folder.
+pub(crate) fn open(folder: &CStr) -> Result<Tls, QuorateStatus> {
+    let opened = Tls::open(Path::new(OsStr::from_bytes(folder.to_bytes())));
+    opened.map_err(|error| invalid(&error.to_string()))
 }

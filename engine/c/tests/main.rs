@@ -10,7 +10,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use engine::gateway::with_sessions;
+use engine::gateway::{GatewayOptions, with_sessions};
 use engine::security::Security;
 use engine::tls::Tls;
 use engine::{FormatOptions, Io, Layout, Node, NodeAddress, Options, format};
@@ -64,6 +64,10 @@ fn node(dir: &Path, security: &Security) -> (Node, SocketAddr) {
         format(&dir, &options).expect("an empty folder");
         let options = Options {
             io: Io::Threads,
+            tigerbeetle: Some(GatewayOptions {
+                address: SocketAddr::new(address.ip(), 0),
+                anywhere: false,
+            }),
             ..Options::default()
         };
         let machine = |group, _| {
@@ -201,10 +205,19 @@ fn a_program_in_c_moves_money_over_tls() {
     let tls = Tls::open(&own).expect("good certificates");
     let (node, address) = node(folder.path(), &Security::default().with_tls(tls));
     let client = certificates(&authorities, "client/payments", folder.path());
-    let run = program.args(["5", &address.to_string()]).arg(client);
+    let run = program.args(["5", &address.to_string()]).arg(&client);
     let run = run.output().expect("it can be run");
     let err = String::from_utf8_lossy(&run.stderr);
     assert_eq!(String::from_utf8_lossy(&run.stdout), "moved 42\n", "{err}");
+
+    let gateway = node.gateway().expect("it has one").address();
+    let mut program = compile("tests/choices.c", folder.path());
+    let run = program
+        .args([address.to_string(), gateway.to_string()])
+        .arg(client)
+        .output();
+    let run = run.expect("it can be run");
+    assert!(run.status.success(), "{run:?}");
     node.stop().expect("it stops in order");
 }
 

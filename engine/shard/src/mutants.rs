@@ -52,6 +52,12 @@ pub enum Mutant {
     OwnClockBelieved,
     /// Now and then returns an entry of a group's history with a changed byte.
     HistoryToldOtherwise,
+    /// A quorum read does not wait for the entries that the other voters have.
+    QuorumReadTooEarly,
+    /// A state that was confirmed once counts as fresh for ever.
+    FreshForEver,
+    /// A write is answered at its commit, wherever it was to be stored.
+    CopiesNotAwaited,
 }
 
 #[cfg(feature = "mutants")]

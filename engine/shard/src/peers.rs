@@ -9,6 +9,7 @@ pub mod balance;
 pub mod catch_up;
 pub(crate) mod cluster;
 pub(crate) mod cluster_time;
+pub(crate) mod inquiry;
 pub mod packet;
 pub(crate) mod peer_fetch;
 pub(crate) mod question;

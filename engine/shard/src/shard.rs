@@ -8,6 +8,7 @@ mod admin;
 mod background;
 mod between_turns;
 mod condition;
+mod demands;
 mod inbox;
 pub(crate) mod inspect;
 pub(crate) mod leaving;
@@ -158,6 +159,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         // Requests of peers are served before this core's own work and maintenance.
         self.io.transport.flush();
         let left = self.apply(clock);
+        self.meet_demands(now);
         if self.io.archive.has_lost() {
             // Messages that depend on bytes that the disk could not read must not leave.
             return NextTurn::Stop;

@@ -2,6 +2,8 @@
 
 pub mod apply;
 pub mod decide;
+pub(crate) mod fresh_reads;
+pub(crate) mod held_replies;
 pub mod persist;
 pub(crate) mod pulse;
 pub mod receive;
@@ -9,7 +11,7 @@ pub mod replicate;
 pub mod reply;
 pub mod timers;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use net::transport::Event;
 use raft::effects::{Effects, Install};
@@ -19,6 +21,7 @@ use wal::Lsn;
 
 use crate::group::entry::Entry;
 use crate::metrics::notice::Notices;
+use crate::turn::fresh_reads::FreshReads;
 use crate::turn::persist::{Persisted, WriteQueue};
 use crate::turn::pulse::Pulses;
 use crate::turn::receive::Waiting;
@@ -35,6 +38,8 @@ pub struct Turn {
     pub(crate) replies: Replies,
     pub(crate) timers: Timers,
     pub(crate) pulses: Pulses,
+    /// Of groups that are read without their leader.
+    pub(crate) fresh_reads: BTreeMap<u32, FreshReads>,
     /// Reused for every drain of a group's core.
     pub(crate) effects: Effects,
     /// Entries in progress: the ones just proposed, or just received.
@@ -77,6 +82,7 @@ impl Turn {
             outbound: Vec::new(),
             timers: Timers::new(groups),
             pulses: Pulses::new(groups),
+            fresh_reads: BTreeMap::new(),
             effects: Effects::default(),
             stash: VecDeque::new(),
             waiting: Waiting {

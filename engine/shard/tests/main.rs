@@ -14,6 +14,8 @@ mod crashes;
 mod cut_off;
 #[path = "main/damage.rs"]
 mod damage;
+#[path = "main/demands.rs"]
+mod demands;
 #[path = "main/disks.rs"]
 mod disks;
 #[path = "main/every_crash.rs"]

@@ -17,6 +17,7 @@ mod crossing;
 pub(crate) mod notes;
 mod plan;
 mod presence;
+mod readers;
 #[cfg(test)]
 mod strangers;
 mod sub_requests;

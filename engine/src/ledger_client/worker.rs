@@ -31,6 +31,8 @@ use crate::gateway::coordinator::{ClientConnectionId, Coordinator, Effect};
 use crate::gateway::counters::Counters;
 use crate::gateway::shapes::shape_of;
 use crate::gateway::upstreams::{Question, Upstreams};
+use crate::ledger_client::demands::Demands;
+use crate::ledger_client::gateways::Gateways;
 use crate::ledger_client::slot::{Pending, Slot};
 use crate::ledger_client::{LedgerClientError, QUEUE_BYTES_MAX, events_max};
 use crate::tls::Tls;
@@ -41,6 +43,16 @@ const EVENTS: usize = 256;
 const LANES: usize = 4;
 /// How often the worker checks whether a request in flight has to be repeated.
 const LOOK: Duration = Duration::from_millis(50);
+
+/// How a worker's requests reach their groups.
+pub(super) enum Route {
+    /// It asks the leaders.
+    Leaders,
+    /// It asks the cores, with a demand.
+    Demanding(Demands),
+    /// A gateway asks for it.
+    Gateways(Box<Gateways>),
+}
 
 /// One call.
 #[derive(Debug)]
@@ -94,12 +106,12 @@ pub(super) struct Worker {
 }
 
 impl Worker {
-    pub(super) fn start(layout: Layout, tls: Option<Tls>) -> io::Result<Self> {
+    pub(super) fn start(layout: Layout, tls: Option<Tls>, route: Route) -> io::Result<Self> {
         let poll = Poll::new()?;
         let waker = Arc::new(Waker::new(poll.registry(), WAKER)?);
         let shared = Arc::new(Shared::default());
         let identity = identity()?;
-        let work = Work::new(poll, (layout, tls), identity, Arc::clone(&shared));
+        let work = Work::new(poll, (layout, tls), route, identity, Arc::clone(&shared));
         let thread = thread::Builder::new().name("quorate-ledger".to_owned());
         Ok(Self {
             shared,
@@ -179,6 +191,7 @@ struct Work {
     poll: Poll,
     coordinator: Coordinator,
     upstreams: Upstreams,
+    route: Route,
     lanes: Vec<Lane>,
     cluster: u128,
     shared: Arc<Shared>,
@@ -193,6 +206,7 @@ impl Work {
     fn new(
         poll: Poll,
         (layout, tls): (Layout, Option<Tls>),
+        route: Route,
         identity: u128,
         shared: Arc<Shared>,
     ) -> Self {
@@ -217,6 +231,7 @@ impl Work {
         };
         Self {
             upstreams,
+            route,
             cluster: layout.cluster.into(),
             coordinator: Coordinator::of_client(layout, Arc::<Counters>::default()),
             lanes: (0..LANES).map(lane).collect(),
@@ -246,11 +261,31 @@ impl Work {
             self.coordinator.sweep(now);
             self.send(now);
             self.act(now);
+            self.exchange(now);
         }
         for ask in self.lanes.iter_mut().flat_map(|lane| lane.asks.drain(..)) {
             ask.slot.put(Err(LedgerClientError::Closed));
         }
         close(&self.shared);
+    }
+
+    /// Sends to the gateway and takes its answers, if one is used.
+    fn exchange(&mut self, now: Time) {
+        let Route::Gateways(gateways) = &mut self.route else {
+            return;
+        };
+        match gateways.turn(self.poll.registry(), now) {
+            Ok(answers) => {
+                for (client, message, body) in answers {
+                    let lane = self.lanes.iter().position(|lane| lane.client == client);
+                    self.told(lane.expect("a lane has asked"), message, &body);
+                }
+            }
+            Err(error) => self.fail_waiting(|| {
+                let cause = io::Error::new(error.kind(), error.to_string());
+                LedgerClientError::NoNode(Some(cause.into()))
+            }),
+        }
     }
 
     fn timeout(&self) -> Option<Duration> {
@@ -269,7 +304,10 @@ impl Work {
     fn read(&mut self, upstream: usize, now: Time) {
         let mut answers: Vec<(ReplyHead, bytes::Bytes)> = Vec::new();
         let lives = self.upstreams.read(upstream, now, &mut answers);
-        for (head, body) in answers {
+        for (mut head, body) in answers {
+            if let Route::Demanding(demands) = &mut self.route {
+                demands.answered(&mut head, self.upstreams.end_of(upstream).0, now);
+            }
             self.coordinator
                 .answer(0, &head, body, now, &mut self.effects);
         }
@@ -283,6 +321,11 @@ impl Work {
         let (place, core) = self.upstreams.end_of(upstream);
         self.upstreams.lose(upstream, now);
         self.coordinator.upstream_lost(place, core, now);
+        if let Route::Demanding(demands) = &mut self.route {
+            for id in demands.lost(place) {
+                self.coordinator.unreachable(id, now);
+            }
+        }
         if let Some(refusal) = self.upstreams.take_refusal() {
             for lane in &mut self.lanes {
                 self.coordinator.gone(lane.id);
@@ -315,6 +358,11 @@ impl Work {
         }
     }
 
+    /// Then its lanes have no sessions.
+    fn only_reads(&self) -> bool {
+        matches!(&self.route, Route::Demanding(demands) if demands.only_reads())
+    }
+
     /// Gives the lanes that are free what waits.
     fn send(&mut self, now: Time) {
         for at in 0..self.lanes.len() {
@@ -324,7 +372,9 @@ impl Work {
             if self.shared.queue().asks.is_empty() {
                 return;
             }
-            if self.lanes[at].session == 0 {
+            if self.only_reads() {
+                self.coordinator.admit_reader(self.lanes[at].client, now);
+            } else if self.lanes[at].session == 0 {
                 self.request(at, REGISTER, vec![0; REGISTER_BYTES], now);
                 continue;
             }
@@ -399,6 +449,9 @@ impl Work {
             latency: 0,
             checksum: 0,
         };
+        if let Route::Gateways(gateways) = &mut self.route {
+            return gateways.request(request, &body, now);
+        }
         let envelope = Envelope {
             cluster: self.cluster,
             view: 0,
@@ -418,12 +471,15 @@ impl Work {
             for effect in std::mem::take(&mut self.effects) {
                 match effect {
                     Effect::Ask {
-                        place,
+                        mut place,
                         core,
-                        head,
+                        mut head,
                         body,
                         crc,
                     } => {
+                        if let Route::Demanding(demands) = &mut self.route {
+                            place = demands.route(&mut head, place, now);
+                        }
                         let upstream = self.upstreams.of(place, core);
                         let question = Question { head, body, crc };
                         if self
@@ -439,7 +495,11 @@ impl Work {
                         guest: connection,
                         header,
                         body,
-                    } => self.told(connection.place as usize, &header, &body),
+                    } => {
+                        let said = Announced::parse(&header)
+                            .expect("the coordinator writes what it means");
+                        self.told(connection.place as usize, said.message, &body);
+                    }
                     Effect::Close(_) => {}
                 }
             }
@@ -452,17 +512,22 @@ impl Work {
     }
 
     /// A lane's request is answered.
-    fn told(&mut self, at: usize, header: &[u8; 256], body: &[u8]) {
-        let announced = Announced::parse(header).expect("the coordinator writes what it means");
+    fn told(&mut self, at: usize, message: Message, body: &[u8]) {
         let lane = &mut self.lanes[at];
         lane.busy = false;
         let asks = std::mem::take(&mut lane.asks);
-        match announced.message {
+        match message {
             Message::Reply(reply) if reply.operation == REGISTER => lane.session = reply.commit,
             Message::Reply(reply) => {
                 let shape = shape_of(reply.operation).expect("a call was one of these");
                 let results = Batches::parse(body, shape.result_bytes);
-                let results = results.expect("the coordinator writes lists of batches");
+                let Some(results) = results.ok().filter(|results| results.len() == asks.len())
+                else {
+                    // Nothing tells what became of these calls.
+                    return asks
+                        .iter()
+                        .for_each(|ask| ask.slot.put(Err(LedgerClientError::Forgotten)));
+                };
                 for (ask, rows) in asks.into_iter().zip(results.iter()) {
                     ask.slot.put(Ok(rows.to_vec()));
                 }
@@ -470,7 +535,7 @@ impl Work {
             Message::Eviction(eviction) => {
                 // Another identity: the old one is spent.
                 self.identity = self.identity.wrapping_add(1).max(1);
-                let had_none = lane.session == 0;
+                let had_none = asks.is_empty();
                 let is_untouched = self.coordinator.take_untouched(lane.client);
                 (lane.client, lane.session, lane.number) = (self.identity, 0, 0);
                 if had_none {

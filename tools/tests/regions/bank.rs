@@ -26,7 +26,7 @@ pub(super) struct Region {
     pub(super) node: Option<Nodes>,
     pub(super) folder: String,
     listen: SocketAddr,
-    gateway: SocketAddr,
+    pub(super) gateway: SocketAddr,
     peering: SocketAddr,
 }
 

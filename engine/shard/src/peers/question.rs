@@ -27,6 +27,9 @@ pub(crate) const LEADING_TO: u8 = 7;
 /// Kind: the reading of the asked node's wall clock.
 pub(crate) const CLOCK: u8 = 8;
 
+/// Kind: where the log of the group in `number` ends, for a quorum read.
+pub(crate) const LOG_END: u8 = 16;
+
 /// The kind of file with this number.
 pub(crate) fn kind_of(number: u8) -> Option<FileKind> {
     FileKind::ALL

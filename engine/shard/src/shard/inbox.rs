@@ -19,7 +19,7 @@ use crate::peers::Peer;
 use crate::peers::balance::Standing;
 use crate::peers::cluster_time::AgreedClock;
 use crate::peers::packet;
-use crate::peers::question::{CLOCK, POSITION};
+use crate::peers::question::{CLOCK, LOG_END, POSITION};
 use crate::shard::Shard;
 use crate::shard::inspect;
 use crate::shard::unfinished::UNFINISHED;
@@ -115,7 +115,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                 self.turn
                     .replies
                     .redirect(connection, &head, self.setup.core_of(group));
-            } else {
+            } else if !self.demanded(connection, head, frame, now) {
                 self.metrics.counts.unknown_group += 1;
                 self.turn
                     .replies
@@ -165,6 +165,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         match head.kind {
             POSITION => self.peer_told_position(connection, &head),
             CLOCK => self.tell_clock(connection, &head, clock.own_wall()),
+            LOG_END => self.tell_log_end(connection, &head),
             _ => self.snapshots.asked_for(connection, node, head),
         }
         true
@@ -177,7 +178,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         };
         let (head, bulk) = (&head, &frame.bulk);
         let wall = (head.status == PartStatus::Ok).then_some(head.total);
-        if self.cluster.time.answered(head.id, wall, now) {
+        if self.cluster.time.answered(head.id, wall, now) || self.log_end_came(head, bulk) {
             return true;
         }
         let (mut context, snapshots, history, log_space) = self.lend();

@@ -3,16 +3,17 @@
 //! - One turn applies a bounded number of bytes and entries; the rest waits for the next turn.
 //! - The outcome of an entry goes to the client that proposed it here, if it still waits.
 
-use raft::ids::Time;
+use net::demand::Demand;
+use raft::ids::{GroupId, Time};
 use raft::state_machine::{Command, StateMachine};
 
 use crate::clock::Clock;
 use crate::group::entry::EntryKind;
 use crate::group::receipt::Receipt;
-use crate::group::replica::{Replica, Stamps};
+use crate::group::replica::{Asked, Replica, Stamps};
 use crate::limits;
 use crate::mutants::{Mutant, is_planted};
-use crate::turn::reply::{Position, Replies};
+use crate::turn::reply::{Held, Position, Replies};
 
 /// What one turn may still apply.
 #[derive(Debug)]
@@ -85,18 +86,32 @@ pub fn apply<M: StateMachine>(
                 term: replica.raft.term(),
                 leader: replica.raft.leader(),
             };
-            replies.answer(
-                asked.connection,
-                &asked.head,
+            answer(
+                replies,
+                Asked { stamps, ..asked },
                 position,
                 std::mem::take(scratch),
-                stamps,
             );
         }
     }
     replica.raft.applied(replica.applied);
     answer_reads(replica, replies, clock.now());
     replica.applied < replica.commit && replica.window.get(replica.applied.next()).is_some()
+}
+
+/// Answers a write, unless it demands more copies.
+#[inline]
+fn answer(replies: &mut Replies, asked: Asked, position: Position, body: Vec<u8>) {
+    match Demand::decode(asked.head.group) {
+        Some((Demand::Durable(durability), group)) => replies.held.push(Held {
+            group: GroupId(group),
+            durability,
+            asked,
+            position,
+            body,
+        }),
+        _ => replies.answer(asked.connection, &asked.head, position, body, asked.stamps),
+    }
 }
 
 /// Informs a state machine if an entry has a higher level than all before.

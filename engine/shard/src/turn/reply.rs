@@ -4,20 +4,22 @@
 //! - A request counts against its connection until its reply is handed to the transport.
 
 use bytes::Bytes;
+use net::demand::Durability;
 use net::frame::Kind;
 pub use net::request::Status;
 use net::request::{ReplyHead, RequestHead};
 use net::transport::{ConnectionId, Outgoing, SendError, Transport};
-use raft::ids::{Index, NodeId, Term, Time};
+use raft::ids::{GroupId, Index, NodeId, Term, Time};
 use rustc_hash::FxHashMap;
 
-use crate::group::replica::Stamps;
+use crate::group::replica::{Asked, Stamps};
 use crate::metrics::stopwatch::{Stage, Stopwatch};
 
 /// Replies in progress; one per shard.
 #[derive(Debug, Default)]
 pub struct Replies {
     queue: Vec<(ConnectionId, Outgoing)>,
+    pub(crate) held: Vec<Held>,
     /// Requests unanswered, by connection.
     pub open: FxHashMap<ConnectionId, u32>,
     /// Times of requests whose reply is in the transport and not yet in the kernel.
@@ -27,6 +29,16 @@ pub struct Replies {
     core: u16,
     /// Replies sent, by being well or refused.
     pub counts: ReplyCounts,
+}
+
+/// A reply that waits for more copies of its entry.
+#[derive(Debug)]
+pub(crate) struct Held {
+    pub(crate) group: GroupId,
+    pub(crate) durability: Durability,
+    pub(crate) asked: Asked,
+    pub(crate) position: Position,
+    pub(crate) body: Vec<u8>,
 }
 
 /// How many replies of which kind.

@@ -1,0 +1,42 @@
+//! The frames of questions that a peer answers at once, from memory.
+
+use bytes::Bytes;
+use net::fetch::{FetchHead, PartHead, PartStatus};
+use net::frame::Kind;
+use net::transport::Outgoing;
+use raft::ids::NodeId;
+
+/// A question of this kind. It names no group, so older programs answer that there is no such file.
+pub(crate) fn ask(kind: u8, id: u64, number: u64) -> Outgoing {
+    let head = FetchHead {
+        id,
+        group: u64::MAX,
+        number,
+        offset: 0,
+        bytes: 0,
+        kind,
+    };
+    Outgoing::bare(Kind::FETCH, &head.encode())
+}
+
+/// The answer of a node: a number and a bulk, if it has any.
+pub(crate) fn answer(asked: &FetchHead, node: NodeId, told: Option<(u64, Vec<u8>)>) -> Outgoing {
+    let status = if told.is_some() {
+        PartStatus::Ok
+    } else {
+        PartStatus::Missing
+    };
+    let (total, bulk) = told.unwrap_or_default();
+    let head = PartHead {
+        id: asked.id,
+        group: asked.group,
+        number: node.0.into(),
+        total,
+        status,
+    };
+    Outgoing {
+        bulk_crc: crc32fast::hash(&bulk),
+        bulk: vec![Bytes::from(bulk)],
+        ..Outgoing::bare(Kind::PART, &head.encode())
+    }
+}

@@ -1,0 +1,170 @@
+//! Requests with a demand ([`net::demand`]): reads without the leader, and writes that wait for more copies.
+//!
+//! - A read that no quorum confirms, as among older programs, is passed to the leader: that meets every demand.
+
+use bytes::Bytes;
+use net::demand::{Demand, Freshness};
+use net::fetch::{FetchHead, PartHead, PartStatus};
+use net::request::{Consistency, RequestHead, Status};
+use net::transport::{ConnectionId, Frame, Transport};
+use raft::effects::Role;
+use raft::ids::{GroupId, Index, NodeId, Time};
+use raft::membership::Membership;
+use raft::quorum_read::ReadAnswer;
+use raft::state_machine::StateMachine;
+use wal::Device;
+
+use crate::peers::inquiry;
+use crate::peers::question::LOG_END;
+use crate::shard::Shard;
+use crate::turn::receive::{self, Received};
+use crate::turn::{apply, decide, held_replies};
+
+impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
+    /// Takes a request with a demand. False if it has none, or no group of the cluster.
+    pub(crate) fn demanded(
+        &mut self,
+        connection: ConnectionId,
+        mut head: RequestHead,
+        frame: Frame,
+        now: Time,
+    ) -> bool {
+        let decoded = Demand::decode(head.group);
+        let Some((demand, group)) = decoded.filter(|(_, group)| *group < self.setup.groups) else {
+            return false;
+        };
+        let (group, turn) = (GroupId(group), &mut self.turn);
+        let Some(&slot) = self.groups.slots.get(&group) else {
+            turn.replies
+                .redirect(connection, &head, self.setup.core_of(group));
+            return true;
+        };
+        let replica = &mut self.groups.replicas[slot as usize];
+        match demand {
+            Demand::Fresh(_) => head.consistency = Consistency::Linearizable,
+            Demand::Durable(durability) => {
+                // What cannot be answered now is better not carried out.
+                let raft = &replica.raft;
+                let live = raft
+                    .peers()
+                    .filter(|peer| peer.live)
+                    .map(|peer| peer.node.0);
+                if raft.role() == Role::Leader && !durability.is_met_by(live) {
+                    turn.replies
+                        .refuse(connection, &head, Status::Busy, raft.leader());
+                    return true;
+                }
+            }
+        }
+        let (replies, waiting) = (&mut turn.replies, &mut turn.waiting);
+        match (
+            receive::receive(replica, replies, waiting, connection, head, frame, now),
+            demand,
+        ) {
+            (Received::Confirm, Demand::Fresh(freshness)) => self.read_fresh(slot, freshness, now),
+            (Received::Done, _) => {}
+            _ if replica.is_asking => {}
+            _ => {
+                replica.is_asking = true;
+                turn.asking.push(slot);
+            }
+        }
+        true
+    }
+
+    /// Takes over the read that was just received.
+    fn read_fresh(&mut self, slot: u32, freshness: Freshness, now: Time) {
+        let replica = &mut self.groups.replicas[slot as usize];
+        let read = replica.waiting_reads.pop().expect("it was just received");
+        let (fresh, replies) = (
+            self.turn.fresh_reads.entry(slot).or_default(),
+            &mut self.turn.replies,
+        );
+        if let Freshness::WithinMs(age) = freshness
+            && fresh.is_within(replica, u64::from(age) * 1_000_000, now)
+        {
+            apply::read(replica, replies, &read, now);
+        } else if fresh.has_room() {
+            fresh.push(read);
+        } else {
+            replies.refuse(read.connection, &read.head, Status::Busy, None);
+        }
+    }
+
+    /// Answers what has waited for its demand, and begins rounds. Call it after entries were applied.
+    pub(crate) fn meet_demands(&mut self, now: Time) {
+        let patience = self.setup.patience();
+        if !self.turn.replies.held.is_empty() {
+            held_replies::release(&mut self.turn.replies, &self.groups, patience, now);
+        }
+        if self.turn.fresh_reads.is_empty() {
+            return;
+        }
+        let mut all = std::mem::take(&mut self.turn.fresh_reads);
+        all.retain(|&slot, fresh| {
+            if fresh.is_due(now) {
+                let id = self.cluster.peer_fetch.next_id();
+                fresh.begin(id, 1 + self.ask_voters(slot, id), now);
+                fresh.answered(id, || {
+                    self.groups.replicas[slot as usize].raft.read_answer()
+                });
+            }
+            let replica = &mut self.groups.replicas[slot as usize];
+            let (ready, mut failed) = fresh.settle(replica, patience / 2, now);
+            for read in &ready {
+                apply::read(replica, &mut self.turn.replies, read, now);
+            }
+            if !failed.is_empty() {
+                replica.waiting_reads.append(&mut failed);
+                decide::confirm_reads(replica, slot, &mut self.turn, now);
+            }
+            !fresh.is_idle()
+        });
+        self.turn.fresh_reads = all;
+    }
+
+    /// Asks the other voters where their logs end; returns how many were asked.
+    fn ask_voters(&mut self, slot: u32, id: u64) -> usize {
+        let replica = &self.groups.replicas[slot as usize];
+        let peers = self.cluster.peers.iter();
+        let voters =
+            peers.filter(|peer| peer.alive && replica.raft.membership().is_voter(peer.node));
+        let mut asked = 0;
+        for connection in voters.filter_map(|peer| peer.connection) {
+            let question = inquiry::ask(LOG_END, id, replica.group.0);
+            asked += usize::from(self.io.transport.send(connection, question).is_ok());
+        }
+        asked
+    }
+
+    /// Tells a peer where a group's log ends here, and its members.
+    pub(crate) fn tell_log_end(&mut self, connection: ConnectionId, head: &FetchHead) {
+        let answer = self
+            .replica(GroupId(head.number))
+            .and_then(|replica| replica.raft.read_answer());
+        let told = answer.map(|answer| {
+            let mut members = Vec::new();
+            answer.membership.encode(&mut members);
+            (answer.last.0, members)
+        });
+        // If it cannot be sent, the round goes on without it.
+        let _ = self
+            .io
+            .transport
+            .send(connection, inquiry::answer(head, self.setup.node, told));
+    }
+
+    /// Takes a voter's answer. False if no round has asked for it.
+    pub(crate) fn log_end_came(&mut self, head: &PartHead, bulk: &Bytes) -> bool {
+        let answer = || {
+            let membership = Membership::decode(bulk).ok();
+            Some(ReadAnswer {
+                node: NodeId(u32::try_from(head.number).ok()?),
+                last: Index(head.total),
+                membership: membership.filter(|_| head.status == PartStatus::Ok)?,
+            })
+        };
+        let mut all = self.turn.fresh_reads.values_mut();
+        all.any(|fresh| fresh.answered(head.id, answer))
+    }
+}

@@ -1,0 +1,72 @@
+//! Reads without the leader, and writes that wait for more copies.
+
+use net::demand::{Demand, Durability, Freshness};
+use net::request::Status;
+use wal::device::memory::Crash;
+
+use crate::tally::ADD;
+use crate::world::{ELECTION_NS, SECOND, World};
+
+/// Three nodes with one payload; the first leads.
+fn settled() -> World {
+    let mut world = World::new(3, 1);
+    world.run_for(3 * SECOND);
+    world.add(0, b"x");
+    world.settle(0);
+    assert_eq!(world.leader(0), Some(1));
+    world
+}
+
+fn read(world: &mut World, node: u32, freshness: Freshness) -> Option<u64> {
+    let (status, count) = world.look(node, Demand::Fresh(freshness).encode(0), false)?;
+    (status == Status::Ok).then_some(count)
+}
+
+#[test]
+fn a_quorum_answers_while_nobody_leads_and_a_minority_does_not() {
+    let mut world = settled();
+    world.kill(1, Crash::Everything);
+    assert_eq!(read(&mut world, 3, Freshness::Quorum), Some(1));
+    assert_eq!(world.leader(0), None);
+    world.kill(2, Crash::Everything);
+    assert_eq!(read(&mut world, 3, Freshness::Quorum), None);
+}
+
+#[test]
+fn a_node_that_is_cut_off_answers_until_its_state_is_too_old() {
+    let mut world = settled();
+    let two_seconds = Freshness::WithinMs(2_000);
+    assert_eq!(read(&mut world, 3, two_seconds), Some(1));
+    // Rounds run ahead of the next read.
+    world.run_for(5 * SECOND);
+    world.wire.cut(3, 1);
+    world.wire.cut(3, 2);
+    world.ask(1, 0, ADD, b"y", false);
+    world.run_for(SECOND);
+    assert_eq!(read(&mut world, 3, two_seconds), Some(1));
+    world.run_for(SECOND);
+    assert_eq!(read(&mut world, 3, two_seconds), None);
+    assert_eq!(read(&mut world, 2, two_seconds), Some(2));
+}
+
+#[test]
+fn a_write_waits_for_its_copy_and_others_do_not() {
+    for durability in [Durability::CopyOn(3), Durability::Copies(3)] {
+        let mut world = settled();
+        let group = Demand::Durable(durability).encode(0);
+        let status = |world: &World, id| world.reply(id).map(|(head, _)| head.status);
+        world.disks[2].set_latency_ns(SECOND / 4, SECOND / 4);
+        let asked = [group, 0].map(|group| world.ask(1, group, ADD, b"y", false));
+        world.run_for(SECOND / 5);
+        assert_eq!(asked.map(|id| status(&world, id)), [None, Some(Status::Ok)]);
+        world.run_for(SECOND);
+        assert_eq!(status(&world, asked[0]), Some(Status::Ok));
+
+        world.kill(3, Crash::Everything);
+        for refusal in [Status::Unavailable, Status::Busy] {
+            let id = world.ask(1, group, ADD, b"z", false);
+            world.run_for(SECOND + ELECTION_NS);
+            assert_eq!(status(&world, id), Some(refusal));
+        }
+    }
+}

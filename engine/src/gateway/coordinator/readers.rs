@@ -1,0 +1,20 @@
+//! Ledger clients that only read need no session, which only a leader could give them.
+
+use net::tigerbeetle::Release;
+use raft::ids::Time;
+
+use crate::gateway::coordinator::{Coordinator, Known};
+
+impl Coordinator {
+    /// Lets the next request of this client, a read with the session 0, begin without asking for its session.
+    pub(crate) fn admit_reader(&mut self, client: u128, now: Time) {
+        let known = Known {
+            session: 0,
+            origin: 0,
+            release: Release::MAX,
+            checked_at: now,
+            number: 0,
+        };
+        self.known.insert(client, known);
+    }
+}

@@ -1,0 +1,108 @@
+//! Ledger clients for other needs: payments to other regions, reads without the leader, writes with more copies.
+//!
+//! Each has a thread and a queue of its own, so that its calls and the others never wait for each other. Make it once
+//! and clone it.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use net::demand::{Demand, Durability, Freshness};
+
+use crate::config::Layout;
+use crate::ledger_client::demands::Demands;
+use crate::ledger_client::gateways::Gateways;
+use crate::ledger_client::worker::{Route, Worker};
+use crate::ledger_client::{LedgerClient, LedgerClientError};
+use crate::tls::Tls;
+
+/// How long connecting may take, for each gateway.
+const PATIENCE: Duration = Duration::from_secs(15);
+
+/// Why a client cannot have a demand.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum DemandError {
+    /// The cluster has too few nodes, or not that one.
+    #[error("{durability:?} cannot be met: choose among the cluster's nodes, {nodes:?}")]
+    Impossible {
+        /// The demand.
+        durability: Durability,
+        /// The ids of the nodes.
+        nodes: Vec<u32>,
+    },
+    /// The client uses gateways.
+    #[error("gateways take no demands: use a client that is connected to the nodes")]
+    Gateways,
+    /// The operating system refuses a thread or a poll.
+    #[error("the client's thread cannot be started")]
+    Thread(#[source] std::io::Error),
+}
+
+impl LedgerClient {
+    /// A client whose chains may reach other regions. It sends its calls to the gateways of its own region: the addresses
+    /// that its nodes were given with `--tigerbeetle`.
+    ///
+    /// # Errors
+    /// `NoNode`, `Refused`, `Thread`; `TimedOut` while the cluster has no leader.
+    pub fn connect_to_gateways(
+        cluster: u64,
+        addresses: &[SocketAddr],
+        tls: Option<Tls>,
+    ) -> Result<Self, LedgerClientError> {
+        if addresses.is_empty() {
+            return Err(LedgerClientError::NoNode(None));
+        }
+        let route = Route::Gateways(Box::new(Gateways::new(cluster, addresses, tls)));
+        let worker = Worker::start(Layout::new(cluster, Vec::new(), 1, 1), None, route);
+        let worker = Arc::new(worker.map_err(LedgerClientError::Thread)?);
+        let client = Self {
+            reader: Arc::clone(&worker),
+            worker,
+            cluster: None,
+        };
+        client
+            .lookup_accounts(&[])?
+            .wait_for(PATIENCE.saturating_mul(addresses.len() as u32))?;
+        Ok(client)
+    }
+
+    /// A client whose reads are answered by the nearest node, and are this fresh. Queries over several groups in order
+    /// of time still ask the leaders.
+    ///
+    /// # Errors
+    /// `Gateways`, `Thread`.
+    pub fn with_freshness(&self, freshness: Freshness) -> Result<Self, DemandError> {
+        let reader = self.demanding(Demand::Fresh(freshness))?;
+        Ok(Self {
+            reader,
+            ..self.clone()
+        })
+    }
+
+    /// A client whose writes are answered only when they have these copies. They wait while that is not possible, or
+    /// while an older program leads.
+    ///
+    /// # Errors
+    /// `Impossible`, `Gateways`, `Thread`.
+    pub fn with_durability(&self, durability: Durability) -> Result<Self, DemandError> {
+        let worker = self.demanding(Demand::Durable(durability))?;
+        Ok(Self {
+            worker,
+            ..self.clone()
+        })
+    }
+
+    fn demanding(&self, demand: Demand) -> Result<Arc<Worker>, DemandError> {
+        let (layout, tls) = self.cluster.as_deref().ok_or(DemandError::Gateways)?;
+        let nodes: Vec<u32> = layout.nodes.iter().map(|node| node.id).collect();
+        if let Demand::Durable(durability) = demand
+            && !durability.is_met_by(nodes.iter().copied())
+        {
+            return Err(DemandError::Impossible { durability, nodes });
+        }
+        let route = Route::Demanding(Demands::new(demand, nodes.len()));
+        let worker = Worker::start(layout.clone(), tls.clone(), route);
+        worker.map(Arc::new).map_err(DemandError::Thread)
+    }
+}

@@ -1,0 +1,136 @@
+//! Adds a client's demand to its sub-requests, and sends reads that need no leader to the nearest node.
+//!
+//! - Each node is tried once; then the one with the shortest round trip is used, as long as it answers.
+
+use std::collections::BTreeMap;
+
+use ledger::instruction::operation::CLOSE_TIME;
+use net::demand::Demand;
+use net::request::{ReplyHead, RequestHead, Status};
+use raft::ids::Time;
+use shard::sessions::{REGISTER, SESSION_OF};
+
+/// How long a node that has failed comes after all others.
+const SHUNNED_NS: u64 = 30_000_000_000;
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Node {
+    round_trip: Option<u64>,
+    failed_at: Option<Time>,
+    /// Its program knows no demands: it asks the leader, which is as fresh as can be.
+    is_older: bool,
+}
+
+/// One per worker that has a demand.
+#[derive(Debug)]
+pub(super) struct Demands {
+    demand: Demand,
+    /// By place in the layout.
+    nodes: BTreeMap<usize, Node>,
+    /// The place of each read in flight, by id.
+    asked: BTreeMap<u64, usize>,
+    /// By client: the last request that closed the groups' time. Its reads must see all up to that time.
+    closing: BTreeMap<u128, u64>,
+}
+
+impl Demands {
+    pub(super) fn new(demand: Demand, nodes: usize) -> Self {
+        Self {
+            demand,
+            nodes: (0..nodes).map(|place| (place, Node::default())).collect(),
+            asked: BTreeMap::new(),
+            closing: BTreeMap::new(),
+        }
+    }
+
+    pub(super) const fn only_reads(&self) -> bool {
+        matches!(self.demand, Demand::Fresh(_))
+    }
+
+    /// Adds the demand to a sub-request for the node at `leader`; returns the place to send it to.
+    pub(super) fn route(&mut self, head: &mut RequestHead, leader: usize, now: Time) -> usize {
+        if head.operation == CLOSE_TIME {
+            self.closing.insert(head.client, head.number);
+        }
+        if matches!(head.operation, REGISTER | SESSION_OF)
+            || self.closing.get(&head.client) == Some(&head.number)
+        {
+            return leader;
+        }
+        if !self.only_reads() {
+            head.group = self.demand.encode(head.group);
+            return leader;
+        }
+        if let Some(silent) = self.asked.remove(&head.id) {
+            self.failed(silent, now);
+        }
+        let nearest = self.nodes.iter().min_by_key(|(_, node)| {
+            let shunned = node.failed_at.filter(|at| now.since(*at) < SHUNNED_NS);
+            (shunned, node.round_trip)
+        });
+        let (&place, node) = nearest.expect("a layout has nodes");
+        if !node.is_older {
+            head.group = self.demand.encode(head.group);
+        }
+        self.asked.insert(head.id, place);
+        place
+    }
+
+    /// Takes the demand out of a reply from the node at `place`, and learns from it.
+    pub(super) fn answered(&mut self, head: &mut ReplyHead, place: usize, now: Time) {
+        head.group = Demand::decode(head.group).map_or(head.group, |(_, group)| group);
+        if self.asked.remove(&head.id).is_none() {
+            return;
+        }
+        let node = self.nodes.entry(place).or_default();
+        match head.status {
+            Status::Ok => {
+                let inside = head.replied_at.saturating_sub(head.arrived_at);
+                let way = now.since(Time(head.sent_at)).saturating_sub(inside);
+                node.round_trip = Some(node.round_trip.map_or(way, |least| least.min(way)));
+            }
+            Status::UnknownGroup if !node.is_older => node.is_older = true,
+            _ => self.failed(place, now),
+        }
+    }
+
+    /// A connection to this node is lost: returns the reads that are to be sent again.
+    pub(super) fn lost(&mut self, place: usize) -> Vec<u64> {
+        self.nodes.entry(place).or_default().is_older = false;
+        let there = self.asked.iter().filter(|(_, at)| **at == place);
+        there.map(|(id, _)| *id).collect()
+    }
+
+    fn failed(&mut self, place: usize, now: Time) {
+        let node = self.nodes.entry(place).or_default();
+        node.failed_at = Some(now);
+        node.round_trip.get_or_insert(u64::MAX);
+    }
+}
+
+#[test]
+fn reads_go_to_the_nearest_node_that_answers() {
+    let mut demands = Demands::new(Demand::Fresh(net::demand::Freshness::Quorum), 3);
+    let mut read = |now: u64, status| {
+        let mut head = RequestHead {
+            id: now,
+            sent_at: now,
+            ..RequestHead::default()
+        };
+        let place = demands.route(&mut head, 0, Time(now));
+        demands.answered(
+            &mut head.reply(status),
+            place,
+            Time(now + [90, 10, 40][place]),
+        );
+        (place, head.group != 0)
+    };
+    assert_eq!(
+        [1, 2, 3, 4].map(|now| read(now, Status::Ok).0),
+        [0, 1, 2, 1]
+    );
+    assert_eq!(read(5, Status::Unavailable), (1, true));
+    assert_eq!(read(6, Status::UnknownGroup), (2, true));
+    assert_eq!(read(7, Status::Ok), (2, false), "an older program");
+    assert_eq!(read(2 * SHUNNED_NS, Status::Ok), (1, true));
+}
