@@ -20,7 +20,9 @@ const EARTH_RADIUS_KM: f64 = 6_371.0;
 const MODEL_BASE_MS: f64 = 1.0;
 const MODEL_MS_PER_KM: f64 = 0.0206;
 /// Nodes of each cluster on a map.
-const CLUSTER_NODES: usize = 5;
+pub(crate) const CLUSTER_NODES: usize = 5;
+/// Clusters that are spread over all sites, on maps with as many regions as a cluster has nodes. They come last.
+pub(crate) const GLOBAL_CLUSTERS: usize = 3;
 
 /// Why a map cannot be made.
 #[derive(Debug, Error)]
@@ -197,7 +199,7 @@ impl Map {
             .collect();
         if clusters.len() >= CLUSTER_NODES {
             let stride = count / CLUSTER_NODES;
-            for global in 0..3 {
+            for global in 0..GLOBAL_CLUSTERS {
                 let spread = (0..CLUSTER_NODES)
                     .map(|nth| nth * stride + global)
                     .collect();

@@ -10,12 +10,13 @@ use ledger::transaction::Reserve;
 use ledger::transfer::Transfer;
 use raft::ids::Index;
 use raft::state_machine::{Command, StateMachine};
-use transaction::Ask;
 use transaction::resolver::{PATIENCE_NS, Resolver};
+use transaction::{Ask, border};
 use zerocopy::FromBytes;
 
-use crate::chains::{ACCOUNTS, account_id};
+use crate::chains::ACCOUNTS;
 use crate::chronicle::Applied;
+use crate::federation::{Federation, account_id, scope_of};
 use crate::verdict::{Broken, Scope};
 
 /// Groups of one cluster, as their histories leave them.
@@ -24,55 +25,62 @@ pub(crate) type Books = BTreeMap<u64, Ledger>;
 /// Rounds over all groups in which everything must end.
 const ROUNDS: u64 = 3;
 
-/// Judges the chains of a cluster.
+/// Judges the chains of all clusters.
 ///
 /// # Errors
 /// The first that is not whole.
 pub(crate) fn judge(
-    cluster: usize,
-    books: &mut Books,
+    clusters: BTreeMap<usize, Books>,
     history: &BTreeMap<Scope, BTreeMap<u64, Applied>>,
 ) -> Result<(), Broken> {
-    settle(books);
-    let mut chains: BTreeMap<u128, BTreeMap<u128, (u64, u64)>> = BTreeMap::new();
-    for (scope, group) in history.iter().filter(|(scope, _)| scope.cluster == cluster) {
+    let groups = clusters.values().map(Books::len).max().unwrap_or(1);
+    let federation = Federation::new(clusters.len(), groups as u64);
+    let mut books = BTreeMap::new();
+    for (cluster, groups) in clusters {
+        books.extend(
+            groups
+                .into_iter()
+                .map(|(group, ledger)| (Scope { cluster, group }, ledger)),
+        );
+    }
+    settle(&mut books, federation.as_ref());
+    let keeps = |scope: &Scope| {
+        federation
+            .as_ref()
+            .is_none_or(|regions| !regions.region(scope.cluster).decides)
+    };
+    let mut chains: BTreeMap<u128, BTreeMap<u128, (Scope, u64)>> = BTreeMap::new();
+    for (scope, group) in history.iter().filter(|(scope, _)| keeps(scope)) {
         let reserves = group.values();
         let reserves = reserves.filter(|applied| applied.operation == operation::RESERVE);
         for applied in reserves {
             for (number, event) in events(&applied.payload) {
                 let length = event.user_data_64.get();
                 let events = chains.entry(number).or_default();
-                events.insert(event.id.get(), (scope.group, length));
+                events.insert(event.id.get(), (*scope, length));
             }
         }
     }
     for (number, events) in &chains {
         let is_there =
-            |(id, (group, _)): &(&u128, &(u64, u64))| books[group].transfer(**id).is_some();
+            |(id, (group, _)): &(&u128, &(Scope, u64))| books[group].transfer(**id).is_some();
         let there = events.iter().filter(is_there).count() as u64;
         let (group, length) = events.values().next().expect("a chain has events");
         if there != 0 && there != *length {
             return Err(Broken::HalfAChain {
-                scope: Scope {
-                    cluster,
-                    group: *group,
-                },
+                scope: *group,
                 chain: *number,
                 there,
                 length: *length,
             });
         }
     }
-    for (group, ledger) in books.iter() {
+    for (&scope, ledger) in &books {
         let accounts =
-            (0..ACCOUNTS).filter_map(|number| ledger.account(account_id(*group, number)));
+            (0..ACCOUNTS).filter_map(|number| ledger.account(account_id(scope.group, number)));
         let pending = accounts.map(|one| one.debits_pending.get() + one.credits_pending.get());
         let pending = pending.sum::<u128>();
-        if pending > 0 || !ledger.audit().conserves() {
-            let scope = Scope {
-                cluster,
-                group: *group,
-            };
+        if pending > 0 || ledger.is_unfinished() || !ledger.audit().conserves() {
             return Err(Broken::NotConserved {
                 scope,
                 node: usize::MAX,
@@ -95,16 +103,33 @@ fn events(mut body: &[u8]) -> Vec<(u128, Transfer)> {
     all
 }
 
-fn settle(books: &mut Books) {
-    let groups: Vec<u64> = books.keys().copied().collect();
+fn settle(books: &mut BTreeMap<Scope, Ledger>, federation: Option<&Federation>) {
+    let groups: Vec<Scope> = books.keys().copied().collect();
     let latest = books.values().map(StateMachine::time).max().unwrap_or(0);
     for round in 1..=ROUNDS {
         let now = latest + 2 * round * PATIENCE_NS;
-        for group in &groups {
-            let (mut resolver, first) = Resolver::begin(*group, now);
+        for &Scope { cluster, group } in &groups {
+            let home = federation.map(|regions| regions.home(cluster));
+            let (mut resolver, first) = Resolver::begin_at(group, now, home, 0);
+            let mut answer = |ask: &Ask| {
+                let ledger = books
+                    .get_mut(&scope_of(ask.group, cluster))
+                    .expect("a group of the world");
+                let Some((verdicts, decides)) =
+                    federation.and_then(|regions| regions.border(cluster, ask))
+                else {
+                    return put(ledger, ask, now);
+                };
+                let body = border::passed(&verdicts);
+                border::reply(
+                    &verdicts,
+                    &mut &put(ledger, &Ask { body, ..*ask }, now)[..],
+                    decides,
+                )
+            };
             let mut asks = vec![first];
             while !asks.is_empty() {
-                let answers: Vec<_> = asks.iter().map(|ask| put(books, ask, now)).collect();
+                let answers: Vec<_> = asks.iter().map(&mut answer).collect();
                 asks = resolver
                     .answered(&answers)
                     .expect("a ledger answers what it was asked");
@@ -113,8 +138,7 @@ fn settle(books: &mut Books) {
     }
 }
 
-fn put(books: &mut Books, ask: &Ask, time: u64) -> Vec<u8> {
-    let ledger = books.get_mut(&ask.group).expect("a group of the cluster");
+fn put(ledger: &mut Ledger, ask: &Ask, time: u64) -> Vec<u8> {
     let mut reply = Vec::new();
     if ask.operation == operation::GET_OPEN_TRANSACTIONS {
         ledger.query(ask.operation, &ask.body, &mut reply);

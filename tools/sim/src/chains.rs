@@ -1,9 +1,11 @@
 //! The workload `chains`: clients pay over several groups, each chain as a whole or not at all.
 //!
 //! - A client carries its chains itself, by the code of production ([`transaction`]): each question is a request.
+//! - On a map the clusters are regions ([`crate::federation`]), and most chains leave their own.
 //! - Now and then it leaves a chain alone, carries one that another client has, too, or ends what was left alone.
 
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
 use bytes::Bytes;
 use ledger::account::{Account, AccountFlags};
@@ -11,15 +13,16 @@ use ledger::instruction::operation;
 use ledger::transaction::{Answer, number};
 use ledger::transfer::{Transfer, TransferFlags};
 use net::request::Consistency;
-use transaction::Ask;
-use transaction::carrier::{Carrier, Chain};
+use transaction::border::{self, Verdict};
+use transaction::carrier::{Across, Carrier, Chain};
 use transaction::resolver::{PATIENCE_NS, Resolver};
+use transaction::{Ask, decisions};
 use zerocopy::{FromBytes, IntoBytes};
 
 use crate::chance::Chance;
+use crate::federation::{Federation, account_id, address_of, scope_of};
 use crate::history::{Done, Request};
 use crate::machine::is_write;
-use crate::verdict::Scope;
 
 /// Accounts of each group: the first lends to the others, which may not be overdrawn.
 pub(crate) const ACCOUNTS: u64 = 4;
@@ -29,6 +32,8 @@ enum At {
     Nothing,
     Chain(Box<Carrier>),
     LeftAlone(Box<Resolver>),
+    /// It tells other regions how a chain has ended.
+    News,
 }
 
 /// One per client.
@@ -41,11 +46,14 @@ pub struct ChainsWorkload {
     chains: u32,
     at: At,
     asks: Vec<Ask>,
-    answers: Vec<Option<Bytes>>,
+    answers: Vec<Bytes>,
     /// Groups whose accounts exist.
     opened: BTreeMap<u64, ()>,
     /// The latest moment that an answer has shown.
     latest: u64,
+    /// The request for the first question without an answer.
+    sent: Option<u64>,
+    pub(crate) federation: Option<Rc<Federation>>,
 }
 
 impl std::fmt::Debug for ChainsWorkload {
@@ -70,25 +78,96 @@ impl ChainsWorkload {
             answers: Vec::new(),
             opened: BTreeMap::new(),
             latest: 0,
+            sent: None,
+            federation: None,
         }
     }
 
     /// The next request.
     pub fn next_request(&mut self) -> Request {
         if let Some(group) = (0..self.groups).find(|group| !self.opened.contains_key(group)) {
-            return self.request(group, operation::CREATE_ACCOUNTS, accounts(group));
+            return self.request(group, operation::CREATE_ACCOUNTS, self.accounts(group));
         }
         if !matches!(self.at, At::Nothing) && self.chance.permille(15) {
             // It goes away in the middle of it.
             self.at = At::Nothing;
         }
-        if matches!(self.at, At::Nothing) {
-            self.begin();
+        loop {
+            if matches!(self.at, At::Nothing) {
+                self.begin();
+            }
+            let ask = self.asks[self.answers.len()].clone();
+            let body = match self.border() {
+                None => ask.body,
+                // The other region was silent.
+                Some(_) if self.sent.is_some() => {
+                    self.answered(Bytes::new());
+                    continue;
+                }
+                Some((verdicts, _)) => border::passed(&verdicts),
+            };
+            if body.is_empty() {
+                self.replied(&Bytes::new());
+                continue;
+            }
+            let request = self.request(ask.group, ask.operation, body.into());
+            self.sent = Some(request.number);
+            return request;
         }
-        let open = self.answers.iter().position(Option::is_none);
-        let ask = &self.asks[open.expect("what is answered goes on at once")];
-        let (group, operation, body) = (ask.group, ask.operation, ask.body.clone());
-        self.request(group, operation, body.into())
+    }
+
+    /// What another region's peering port makes of the next question, if it goes there.
+    fn border(&self) -> Option<(Vec<Verdict>, bool)> {
+        self.federation
+            .as_ref()?
+            .border(self.cluster, &self.asks[self.answers.len()])
+    }
+
+    fn accounts(&self, group: u64) -> Bytes {
+        match &self.federation {
+            None => accounts(group, group as u32 + 1),
+            Some(regions) if self.decides() => {
+                Bytes::copy_from_slice(decisions::accounts(&regions.map).as_bytes())
+            }
+            Some(regions) => accounts(group, regions.ledger(self.cluster, group)),
+        }
+    }
+
+    /// Its cluster only records decisions.
+    fn decides(&self) -> bool {
+        self.federation
+            .as_ref()
+            .is_some_and(|regions| regions.region(self.cluster).decides)
+    }
+
+    /// Moves the events of a chain into regions, always the same ones; who decides is the carrier's choice.
+    fn spread(&mut self, chain: &mut Chain) {
+        let Some(regions) = &self.federation else {
+            return;
+        };
+        let mut chance = Chance::named((chain.number >> 32) as u64, "regions");
+        let (home, mut leaves) = (self.cluster, false);
+        chain.number += 1 << 96;
+        for (place, (group, event)) in chain.events.iter_mut().enumerate() {
+            let cluster = if place > 0 && chance.permille(600) {
+                chance.place(regions.deciders.start)
+            } else {
+                home
+            };
+            leaves |= cluster != home;
+            // A neighbour that carries the same chain may be of another region.
+            event.id = (event.id.get() | (home as u128) << 48).into();
+            event.ledger = regions.ledger(cluster, *group).into();
+            *group = address_of(cluster, *group);
+        }
+        let decider = regions
+            .deciders
+            .clone()
+            .nth(self.chance.place(regions.deciders.len() + 1));
+        chain.across = leaves.then(|| Across {
+            home: regions.home(home).cluster,
+            decider: decider.map(|cluster| address_of(cluster, 0)),
+        });
     }
 
     /// A write to this group that is sure to be one.
@@ -100,10 +179,7 @@ impl ChainsWorkload {
         self.requests += 1;
         Request {
             number: (self.client as u64 + 1) << 32 | self.requests,
-            scope: Scope {
-                cluster: self.cluster,
-                group,
-            },
+            scope: scope_of(group, self.cluster),
             operation,
             payload,
             consistency: Consistency::Linearizable,
@@ -113,11 +189,21 @@ impl ChainsWorkload {
     }
 
     fn begin(&mut self) {
-        let asks = if self.chance.permille(100) {
+        let asks = if self.chance.permille(100) || self.decides() {
             let group = self.chance.below(self.groups);
             // Sometimes it gives up early, while its chain is still in progress.
             let early = self.chance.below(2) * PATIENCE_NS;
-            let (resolver, ask) = Resolver::begin(group, self.latest + early);
+            let home = self
+                .federation
+                .as_ref()
+                .map(|regions| regions.home(self.cluster));
+            // Clients of a cluster that decides learn no time from chains: now and then all seems old to them.
+            let now = if self.decides() && self.chance.permille(10) {
+                u64::MAX
+            } else {
+                self.latest + early
+            };
+            let (resolver, ask) = Resolver::begin_at(group, now, home, 0);
             self.at = At::LeftAlone(Box::new(resolver));
             vec![ask]
         } else {
@@ -131,11 +217,12 @@ impl ChainsWorkload {
                 self.chains += 1;
                 (self.client, self.chains)
             };
-            let chain = Chain {
+            let mut chain = Chain {
                 across: None,
                 number: number(self.cluster as u64, owner as u32 + 1, chain, 0),
                 events: events(owner, chain, self.groups),
             };
+            self.spread(&mut chain);
             let mut carrier = Carrier::new(vec![chain], self.latest);
             let asks = carrier.asks();
             self.at = At::Chain(Box::new(carrier));
@@ -148,7 +235,8 @@ impl ChainsWorkload {
         if asks.is_empty() {
             self.at = At::Nothing;
         }
-        self.answers = vec![None; asks.len()];
+        self.answers.clear();
+        self.sent = None;
         self.asks = asks;
     }
 
@@ -159,29 +247,42 @@ impl ChainsWorkload {
             self.opened.insert(request.scope.group, ());
         }
         if is_write(request.operation)
+            && request.scope.cluster == self.cluster
             && let Ok(answers) = <[Answer]>::ref_from_bytes(&done.reply)
         {
             let moments = answers.iter().map(|answer| answer.timestamp.get());
             self.latest = moments.fold(self.latest, u64::max);
         }
-        let asked = self.asks.iter().position(|ask| {
-            ask.group == request.scope.group
-                && ask.operation == request.operation
-                && ask.body == request.payload[..]
+        if self.sent == Some(request.number) {
+            self.replied(&done.reply);
+        }
+    }
+
+    /// Takes a group's reply to the next question.
+    fn replied(&mut self, reply: &Bytes) {
+        self.answered(match self.border() {
+            None => reply.clone(),
+            Some((verdicts, decides)) => border::reply(&verdicts, &mut &reply[..], decides).into(),
         });
-        let Some(asked) = asked.filter(|_| !matches!(self.at, At::Nothing)) else {
-            return;
-        };
-        self.answers[asked] = Some(done.reply.clone());
-        if self.answers.iter().any(Option::is_none) {
+    }
+
+    fn answered(&mut self, answer: Bytes) {
+        self.sent = None;
+        self.answers.push(answer);
+        if self.answers.len() < self.asks.len() {
             return;
         }
-        let answers: Vec<Bytes> = self.answers.drain(..).flatten().collect();
+        let answers = std::mem::take(&mut self.answers);
         let asks = match &mut self.at {
-            At::Nothing => Vec::new(),
+            At::Nothing | At::News => Vec::new(),
             At::Chain(carrier) => {
                 carrier.answered(&answers).expect("answers to these");
-                carrier.asks()
+                let mut asks = carrier.asks();
+                if asks.is_empty() {
+                    asks = carrier.news();
+                    self.at = At::News;
+                }
+                asks
             }
             At::LeftAlone(resolver) => resolver.answered(&answers).expect("answers to these"),
         };
@@ -190,10 +291,10 @@ impl ChainsWorkload {
 }
 
 /// The accounts of a group.
-fn accounts(group: u64) -> Bytes {
+fn accounts(group: u64, ledger: u32) -> Bytes {
     let account = |number: u64| Account {
         id: account_id(group, number).into(),
-        ledger: (group as u32 + 1).into(),
+        ledger: ledger.into(),
         code: 3.into(),
         flags: match number {
             0 => 0,
@@ -204,11 +305,6 @@ fn accounts(group: u64) -> Bytes {
     };
     let all: Vec<Account> = (0..ACCOUNTS).map(account).collect();
     Bytes::copy_from_slice(all.as_bytes())
-}
-
-/// Its number among all.
-pub(crate) fn account_id(group: u64, number: u64) -> u128 {
-    u128::from(group + 1) << 64 | u128::from(number + 1)
 }
 
 /// The events of a client's chain, always the same ones, each with its group; `user_data_64` is their number.

@@ -7,20 +7,24 @@
 
 use std::collections::BTreeMap;
 
+use net::demand::{Demand, Durability, Freshness};
 use net::frame::{Codec, Kind};
 use net::inbound::Inbound;
 use net::placement;
 use net::pool::Pool;
-use net::request::{ReplyHead, RequestHead, Status};
+use net::request::{Consistency, ReplyHead, RequestHead, Status};
 use net::session::Session;
 use net::transport::Frame;
 
 use crate::chance::Chance;
 use crate::history::{Done, GivenUp, History, Request};
+use crate::machine::is_write;
 use crate::moods::Mood;
 use crate::network::{End, Machine, Network, Place, Taken};
+use crate::node::cluster_id;
 use crate::trace::{Trace, What, Who};
 use crate::transport;
+use crate::verdict::Scope;
 use crate::workloads::RequestSource;
 
 const MILLISECOND: u64 = 1_000_000;
@@ -28,6 +32,10 @@ const MILLISECOND: u64 = 1_000_000;
 const ATTEMPT_NS: u64 = 1_200 * MILLISECOND;
 /// Timeout of a request.
 const PATIENCE_NS: u64 = 15_000 * MILLISECOND;
+/// The same in another region.
+const PATIENCE_ABROAD_NS: u64 = 3_000 * MILLISECOND;
+/// Attempts after which a write does without its demand: a node may be gone for good.
+const DEMANDING_ATTEMPTS: u64 = 3;
 /// After a refusal, before the next attempt.
 const PAUSE_NS: u64 = 20 * MILLISECOND;
 
@@ -67,8 +75,15 @@ pub struct Client {
     pool: Pool,
     /// Where requests come from.
     pub workload: RequestSource,
-    wires: BTreeMap<(usize, u16), Wire>,
-    leaders: BTreeMap<u64, usize>,
+    /// By cluster, node and core.
+    wires: BTreeMap<(usize, usize, u16), Wire>,
+    leaders: BTreeMap<Scope, usize>,
+    /// The nodes of all clusters, if they are regions.
+    pub(crate) regions: Vec<Vec<Machine>>,
+    /// Draws its demands, if it makes any.
+    pub(crate) demands: Option<Chance>,
+    /// The demand that the last answer claims to meet, until it is judged.
+    pub(crate) granted: Option<Demand>,
     current: Option<Current>,
     next_at: u64,
     attempts: u64,
@@ -91,6 +106,7 @@ struct Wire {
 #[derive(Debug)]
 struct Current {
     request: Request,
+    demand: Option<Demand>,
     asked_at: u64,
     /// First and last attempt's id.
     attempts: (u64, u64),
@@ -121,6 +137,9 @@ impl Client {
             workload,
             wires: BTreeMap::new(),
             leaders: BTreeMap::new(),
+            regions: Vec::new(),
+            demands: None,
+            granted: None,
             current: None,
             next_at: now,
             attempts: (setup.number as u64 + 1) << 40,
@@ -170,18 +189,18 @@ impl Client {
         Who::Client(self.setup.number)
     }
 
-    fn hang_up(&mut self, key: (usize, u16), trace: &Trace, now: u64) {
+    fn hang_up(&mut self, key: (usize, usize, u16), trace: &Trace, now: u64) {
         if let Some(wire) = self.wires.remove(&key) {
             self.network.close(wire.end, false);
             trace.note(now, self.who(), What::Hung);
         }
         if let Some(current) = &mut self.current
-            && current.node == Some(key.0)
+            && (current.request.scope.cluster, current.node) == (key.0, Some(key.1))
         {
             current.node = None;
             current.is_unclear |= current.is_sent;
             current.until = now + PAUSE_NS;
-            self.leaders.remove(&current.request.scope.group);
+            self.leaders.remove(&current.request.scope);
         }
     }
 
@@ -203,7 +222,7 @@ impl Client {
             Who::Client(self.setup.number),
             What::Answered(current.request.number, head.status as u8, head.index),
         );
-        let group = current.request.scope.group;
+        let scope = current.request.scope;
         if head.status == Status::Ok {
             self.answered(&head, frame, now, history);
             return;
@@ -219,9 +238,9 @@ impl Client {
             PAUSE_NS
         };
         current.until = now + self.chance.around(pause);
-        self.leaders.remove(&group);
+        self.leaders.remove(&scope);
         if head.leader != 0 {
-            self.leaders.insert(group, head.leader as usize - 1);
+            self.leaders.insert(scope, head.leader as usize - 1);
         }
         if current.request.is_once {
             self.give_up(now, history);
@@ -232,7 +251,7 @@ impl Client {
         let current = self.current.take().expect("somebody waits for this answer");
         history.longest_ns = history.longest_ns.max(now - current.asked_at);
         if let Some(node) = current.node {
-            self.leaders.insert(current.request.scope.group, node);
+            self.leaders.insert(current.request.scope, node);
         }
         let done = Done {
             request: current.request,
@@ -245,6 +264,7 @@ impl Client {
         history.repeated += u64::from(done.request.is_repeat);
         self.workload.learn(&done);
         history.done.push(done);
+        self.granted = Demand::decode(head.group).map(|(demand, _)| demand);
         self.next_at = now + self.pause();
     }
 
@@ -264,12 +284,12 @@ impl Client {
             );
             history.timeouts += 1;
             current.is_unclear |= current.is_sent;
-            let group = current.request.scope.group;
-            self.leaders.remove(&group);
-            let (is_once, core) = (current.request.is_once, self.core_of(group));
+            let scope = current.request.scope;
+            self.leaders.remove(&scope);
+            let (is_once, core) = (current.request.is_once, self.core_of(scope.group));
             // Sometimes the connection is kept, and its answer comes late.
             if self.chance.permille(600)
-                && let Some(wire) = self.wires.remove(&(node, core))
+                && let Some(wire) = self.wires.remove(&(scope.cluster, node, core))
             {
                 self.network.close(wire.end, false);
             }
@@ -279,7 +299,11 @@ impl Client {
             }
         }
         let current = self.current.as_ref().expect("it was there");
-        if !self.is_patient && now - current.asked_at > PATIENCE_NS + 4 * self.setup.slack_ns {
+        let patience = match cluster_id(current.request.scope.cluster) == self.setup.cluster_id {
+            true => PATIENCE_NS + 4 * self.setup.slack_ns,
+            false => PATIENCE_ABROAD_NS,
+        };
+        if !self.is_patient && now - current.asked_at > patience {
             self.give_up(now, history);
         }
     }
@@ -330,6 +354,7 @@ impl Client {
         history.begun += 1;
         let next = self.attempts + 1;
         self.current = Some(Current {
+            demand: self.demand(&request),
             request,
             asked_at: now,
             attempts: (next, next - 1),
@@ -340,26 +365,51 @@ impl Client {
         });
     }
 
+    /// Reads of any age get a bound, half of the others ask a quorum, and some writes want more copies.
+    fn demand(&mut self, request: &Request) -> Option<Demand> {
+        let chance = self
+            .demands
+            .as_mut()
+            .filter(|_| request.operation != shard::history::ENTRIES)?;
+        let node = 1 + chance.place(self.setup.nodes.len()) as u32;
+        let (demand, permille) = if is_write(request.operation) {
+            (
+                Demand::Durable(chance.pick(&[Durability::Copies(node), Durability::CopyOn(node)])),
+                200,
+            )
+        } else if request.consistency == Consistency::Local {
+            (
+                Demand::Fresh(Freshness::WithinMs(chance.pick(&[0, 20, 200, 1_000]))),
+                800,
+            )
+        } else {
+            (Demand::Fresh(Freshness::Quorum), 500)
+        };
+        chance.permille(permille).then_some(demand)
+    }
+
     /// Begins an attempt if none is in progress, and sends it as soon as the session is open.
     fn attempt(&mut self, now: u64, history: &mut History, trace: &Trace) {
         let Some(current) = &mut self.current else {
             return;
         };
-        let group = current.request.scope.group;
-        let core = placement::core_of(group, self.setup.cores);
+        let scope = current.request.scope;
+        let core = placement::core_of(scope.group, self.setup.cores);
+        let nodes = self.regions.get(scope.cluster).unwrap_or(&self.setup.nodes);
         if current.node.is_none() {
             if now < current.until {
                 return;
             }
             let hint = self
                 .leaders
-                .get(&group)
+                .get(&scope)
                 .copied()
                 .filter(|_| !self.chance.permille(self.setup.roaming_permille));
-            let is_local = current.request.consistency == net::request::Consistency::Local;
+            let is_local = current.request.consistency == Consistency::Local
+                || matches!(current.demand, Some(Demand::Fresh(_)));
             let node = match hint.filter(|_| !is_local) {
-                Some(node) if node < self.setup.nodes.len() => node,
-                _ => self.chance.place(self.setup.nodes.len()),
+                Some(node) if node < nodes.len() => node,
+                _ => self.chance.place(nodes.len()),
             };
             self.attempts += 1;
             current.attempts.1 = self.attempts;
@@ -373,16 +423,16 @@ impl Client {
         if current.is_sent {
             return;
         }
-        let key = (node, core);
+        let key = (scope.cluster, node, core);
         if !self.wires.contains_key(&key) {
-            let address = transport::address(self.setup.nodes[node], core);
+            let address = transport::address(nodes[node], core);
             let Some(end) = self
                 .network
                 .dial(self.setup.place, self.setup.machine, address)
             else {
                 return;
             };
-            let session = Session::new(self.setup.cluster_id, Codec::None, self.pool.clone());
+            let session = Session::new(cluster_id(scope.cluster), Codec::None, self.pool.clone());
             let mut wire = Wire { end, session };
             wire.write(&self.network);
             self.wires.insert(key, wire);
@@ -393,17 +443,12 @@ impl Client {
         }
         let times = 1 + u8::from(self.setup.stutters);
         for _ in 0..times {
-            let _ = wire.ask(self.setup.number, &current.request, current.attempts.1, now);
+            let _ = wire.ask(self.setup.number, current, now);
         }
         wire.write(&self.network);
         current.is_sent = true;
         let request = &current.request;
-        let what = What::Asked(
-            request.number,
-            group,
-            request.operation,
-            self.setup.nodes[node],
-        );
+        let what = What::Asked(request.number, scope.group, request.operation, nodes[node]);
         trace.note(now, Who::Client(self.setup.number), what);
     }
 
@@ -421,13 +466,16 @@ impl Wire {
     fn ask(
         &mut self,
         client: usize,
-        request: &Request,
-        id: u64,
+        current: &Current,
         now: u64,
     ) -> Result<(), net::transport::SendError> {
+        let (request, (first, id)) = (&current.request, current.attempts);
+        let insists =
+            |demand: &Demand| matches!(demand, Demand::Fresh(_)) || id - first < DEMANDING_ATTEMPTS;
+        let (group, demand) = (request.scope.group, current.demand.filter(insists));
         let head = RequestHead {
             id,
-            group: request.scope.group,
+            group: demand.map_or(group, |demand| demand.encode(group)),
             operation: request.operation,
             consistency: request.consistency,
             sent_at: now,

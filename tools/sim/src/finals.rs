@@ -47,9 +47,7 @@ pub fn judge(model: Model, chronicle: &Chronicle, history: &History) -> Result<(
             }
         }
         if model.workload == Workload::Chains {
-            for (cluster, books) in &mut books {
-                chain_judge::judge(*cluster, books, groups)?;
-            }
+            chain_judge::judge(books, groups)?;
         }
         for (scope, done) in &mut done {
             let group = groups.get(scope).unwrap_or(&none);

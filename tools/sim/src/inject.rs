@@ -301,7 +301,7 @@ impl World {
         self.later(pause, Undo::Flap(one, other, left - 1));
     }
 
-    fn cut(&mut self, pairs: &[(Machine, Machine)]) {
+    pub(crate) fn cut(&mut self, pairs: &[(Machine, Machine)]) {
         for pair in pairs {
             *self.cuts.entry(*pair).or_default() += 1;
             self.network
@@ -351,7 +351,7 @@ impl World {
             .collect()
     }
 
-    fn clients_of(&self, node: usize) -> impl Iterator<Item = Machine> + use<> {
+    pub(crate) fn clients_of(&self, node: usize) -> impl Iterator<Item = Machine> + use<> {
         let first = self.nodes.len() + self.nodes[node].cluster * self.plan.clients;
         first..first + self.plan.clients
     }

@@ -148,6 +148,13 @@ mod list {
         ),
         ("turn-does-not-honour-cuts", Turn(T::CutForgotten), &[226]),
         ("turn-takes-the-wrong-group", Turn(T::WrongGroup), &[0]),
+        (
+            "demands-read-before-the-quorums-entries",
+            Turn(T::QuorumReadTooEarly),
+            &[1],
+        ),
+        ("demands-stay-fresh-for-ever", Turn(T::FreshForEver), &[2]),
+        ("demands-await-no-copies", Turn(T::CopiesNotAwaited), &[1]),
         ("turn-reads-too-early", Turn(T::ReadsTooEarly), &[1]),
         (
             "turn-refuses-what-may-have-happened",

@@ -87,6 +87,12 @@ impl Planted {
     pub fn workload(&self) -> Workload {
         #[cfg(feature = "mutants")]
         {
+            use shard::mutants::Mutant::{CopiesNotAwaited, FreshForEver, QuorumReadTooEarly};
+            if let Some(Mutant::Turn(QuorumReadTooEarly | FreshForEver | CopiesNotAwaited)) =
+                self.mutant
+            {
+                return Workload::Register;
+            }
             let expires = Mutant::Books(ledger::mutants::Mutant::PromiseExpires);
             if let Some(mutant) = self.mutant
                 && (matches!(mutant, Mutant::Chains(_)) || mutant == expires)

@@ -154,6 +154,7 @@ impl Run {
 }
 
 fn live(world: &mut World, recovered_ns: &mut u64) -> Result<(), Broken> {
+    world.strike_regions()?;
     world.run_until(world.plan.asked.faulty_ns)?;
     world.calm()?;
     let healed_at = world.now();

@@ -184,6 +184,8 @@ impl World {
         };
         crate::trace::watch(world.plan.seed, &world.trace);
         world.build();
+        world.join_regions();
+        world.let_clients_demand();
         for node in 0..world.nodes.len() {
             world.start(node)?;
         }
@@ -373,7 +375,7 @@ impl World {
                 let (client, now) = (client as usize, self.now);
                 let next = self.clients[client].turn(now, &mut self.history, &self.trace);
                 self.alarm(client, next.max(now + 1));
-                Ok(())
+                self.judge_demand(client)
             }
             Due::Fault => self.fault(),
             Due::Undo(number) => match self.undos.remove(&number) {

@@ -4,5 +4,6 @@ mod exam;
 mod histories;
 mod maps;
 mod porcupine;
+mod regions;
 mod seeds;
 mod shrinking;

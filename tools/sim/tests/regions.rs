@@ -1,0 +1,105 @@
+//! Regions pay each other on a map while some are cut off or lost, and clients choose freshness and durability.
+
+use ledger::instruction::operation::RESOLVE;
+use ledger::transaction::State;
+use sim::atlas::topology;
+use sim::demands::DEMANDING;
+use sim::faults::Kind;
+use sim::machine::Workload;
+use sim::plan::{Asked, Mutant, Plan};
+use sim::verdict::Broken;
+use sim::world::World;
+use sim::{report, run};
+use transaction::mutants::Mutant as Fault;
+
+use crate::seeds::asked;
+
+fn bank(seconds: u64) -> Asked {
+    Asked {
+        topology: topology("bank20x5", None, 1).expect("the model needs no files"),
+        workload: Workload::Chains,
+        cores: Some(1),
+        faults: Kind::ALL.to_vec(),
+        ..asked(5, seconds)
+    }
+}
+
+/// Three regions and the clusters that decide.
+fn small_bank(seconds: u64) -> Asked {
+    let mut asked = bank(seconds);
+    asked.topology.clusters.drain(3..20);
+    asked.faults = vec![Kind::Partition];
+    asked
+}
+
+#[test]
+fn twenty_regions_keep_their_payments_whole_while_some_are_lost() {
+    let outcome = run::run(1, &bank(12));
+    assert!(
+        outcome.broken.is_none(),
+        "{}",
+        report::failure(&outcome, "sim")
+    );
+    assert_eq!(outcome.numbers.faults["region-lost"], 3);
+}
+
+#[test]
+fn every_region_and_every_decider_posts_for_others() {
+    let mut asked = small_bank(15);
+    asked.faults.clear();
+    let mut world = World::new(Plan::draw(1, asked)).expect("it starts");
+    world
+        .run_until(world.plan.asked.faulty_ns)
+        .expect("no promise is broken");
+    for cluster in 0..6 {
+        let mut there = world.history.done.iter().filter(|done| {
+            done.request.scope.cluster == cluster && done.client / world.plan.clients != cluster
+        });
+        assert!(
+            there
+                .any(|done| done.request.operation == RESOLVE
+                    && done.reply[0] == State::Posted as u8),
+            "{cluster}"
+        );
+    }
+}
+
+#[test]
+fn planted_faults_halve_payments_between_regions() {
+    for fault in [
+        Fault::SilenceIsConsent,
+        Fault::VoidsAlone,
+        Fault::PostsOnOneYes,
+    ] {
+        let mut asked = small_bank(20);
+        asked.planted.mutant = Some(Mutant::Chains(fault));
+        let halves = |seed| {
+            matches!(
+                run::run(seed, &asked).broken,
+                Some(Broken::HalfAChain { .. })
+            )
+        };
+        assert!((0..20).any(halves), "{fault:?} is not noticed");
+    }
+}
+
+#[test]
+fn demands_are_met_while_quorum_sizes_change() {
+    let mut asked = asked(5, 8);
+    asked.faults = vec![
+        Kind::Quorums,
+        Kind::Members,
+        Kind::Partition,
+        Kind::Mute,
+        Kind::Power,
+    ];
+    (asked.all_on, asked.is_storm) = (true, true);
+    for seed in DEMANDING..DEMANDING + 4 {
+        let outcome = run::run(seed, &asked);
+        assert!(
+            outcome.broken.is_none(),
+            "{}",
+            report::failure(&outcome, "sim")
+        );
+    }
+}
