@@ -12,7 +12,9 @@ pub mod atlas;
 mod bank;
 mod customer;
 mod load;
+pub mod outage;
 pub mod page;
+pub mod picture;
 mod proof;
 mod strait;
 
@@ -46,8 +48,10 @@ pub struct WorldOptions {
     pub abroad: u32,
     /// How long.
     pub duration: Duration,
-    /// The region that is cut off in the middle third of the run.
+    /// The region that is cut off for a part of the run.
     pub cut: Option<String>,
+    /// A majority of the nodes that decide is dead for a later part.
+    pub kills_deciders: bool,
     /// Drives the nodes.
     pub io: Io,
     /// Where to make the folder of the run.
@@ -73,10 +77,20 @@ pub fn run(options: &WorldOptions) -> Result<WorldReport, BenchError> {
             })?)
         }
     };
+    if options.kills_deciders && options.decision_nodes == 0 {
+        return Err(BenchError::Option {
+            option: "--decision-nodes",
+            given: "0".to_owned(),
+            wanted: "1 or more with --kill-deciders",
+        });
+    }
+    let outages = outage::plan(cut, options.kills_deciders, options.duration);
     let bank = Bank::open(options, &atlas, clock)?;
-    let outcome = load::run(options, &bank, cut, clock).and_then(|payments| {
+    let outcome = load::run(options, &bank, &outages, clock).and_then(|payments| {
         let faults = proof::check(&bank, &payments)?;
-        Ok(WorldReport::new(options, &atlas, &bank, &payments, faults))
+        Ok(WorldReport::new(
+            options, &atlas, &bank, &payments, &outages, faults,
+        ))
     });
     outcome.map_err(|error| match error {
         BenchError::Cancelled { .. } => error,

@@ -7,9 +7,9 @@ use tempfile::TempDir;
 
 use crate::processes::quorate;
 
-const SITES: &str = "name,iso2\nEast,EA\nWest,WE\nNorth,NO\n";
+const SITES: &str = "name,iso2,lat,lon\nEast,EA,0,90\nWest,WE,0,-90\n<North>,NO,60,0\n";
 const ROUND_TRIPS: &str =
-    "from,to,p50_ms,source\nEast,West,20,told\nEast,North,10,told\nWest,North,10,told\n";
+    "from,to,p50_ms,source\nEast,West,20,told\nEast,<North>,10,told\nWest,<North>,10,told\n";
 
 /// A folder with the distances of the world `small`.
 pub(crate) fn distances() -> TempDir {
@@ -20,33 +20,12 @@ pub(crate) fn distances() -> TempDir {
     folder
 }
 
-#[test]
-fn a_small_world_pays_and_proves_its_books() {
-    let folder = distances();
-    let flags = [
-        "bench",
-        "--world",
-        "small",
-        "--regions",
-        "ea,we",
-        "--replicas",
-        "1",
-        "--decision-nodes",
-        "1",
-        "--cut",
-        "we",
-        "--rate",
-        "40",
-        "--abroad",
-        "25",
-        "--duration",
-        "6s",
-        "--io",
-        "threads",
-        "--output",
-        "json",
-    ];
+/// The report of a run that has proved its books.
+fn run(folder: &TempDir, more: &str) -> Value {
+    let flags = "bench --world small --regions ea,we --replicas 1 --decision-nodes 1 --rate 40 --io threads --output json";
+    let flags: Vec<&str> = flags.split(' ').chain(more.split(' ')).collect();
     let mut bench = quorate(&flags);
+    bench.current_dir(folder.path());
     let output = bench
         .env("QUORATE_RTT", folder.path())
         .stdout(Stdio::piped())
@@ -56,7 +35,42 @@ fn a_small_world_pays_and_proves_its_books() {
     let report: Value = serde_json::from_str(&text).expect("a document");
     assert!(output.status.success(), "{report:#}");
     assert_eq!(report["faults"], Value::Array(Vec::new()));
-    assert_eq!(report["sites"][2], "decisions: North");
+    report
+}
+
+/// The bytes of each link between two clusters.
+fn bytes_abroad(report: &Value) -> Vec<u64> {
+    let links = report["links"].as_array().expect("a list").iter();
+    let abroad = links.filter(|link| link["between"][0] != link["between"][1]);
+    abroad.filter_map(|link| link["bytes"].as_u64()).collect()
+}
+
+#[test]
+fn no_byte_leaves_a_region_whose_customers_pay_at_home() {
+    let report = run(&distances(), "--abroad 0 --duration 1s");
+    assert_eq!(bytes_abroad(&report), [0; 3]);
+}
+
+#[test]
+fn a_small_world_pays_and_proves_its_books() {
+    let folder = distances();
+    let report = run(
+        &folder,
+        "--cut we --kill-deciders --abroad 25 --duration 6s --picture world.svg",
+    );
+    assert!(!bytes_abroad(&report).contains(&0));
+    assert_eq!(report["outages"][1]["paid"][0]["at_home"]["refused"], 0);
+    let picture = std::fs::read_to_string(folder.path().join("world.svg")).expect("it was drawn");
+    for part in [
+        "proven: ",
+        "we cut off",
+        "most deciders dead",
+        "&lt;North&gt;",
+        "<circle cx='850.0'",
+    ] {
+        assert!(picture.contains(part), "{part}");
+    }
+    assert_eq!(report["sites"][2], "decisions: <North>");
     let pairs = report["pairs"].as_array().expect("a list");
     assert_eq!(pairs.len(), 4);
     for pair in pairs {

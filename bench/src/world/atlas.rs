@@ -1,7 +1,7 @@
 //! Measured round trips between sites: `PREFIX_sites.csv` (`name,iso2,..`) and `PREFIX_rtt.csv` (`from,to,p50_ms,..`).
 
 use crate::error::BenchError;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 /// Sites, and the round trips between them.
@@ -9,6 +9,8 @@ use std::path::{Path, PathBuf};
 pub struct Atlas {
     /// Name and country of each.
     sites: Vec<(String, String)>,
+    /// Latitude and longitude by name, where the file has the columns `lat` and `lon`.
+    positions: BTreeMap<String, [f64; 2]>,
     /// Milliseconds there and back.
     round_trips: BTreeMap<(usize, usize), f64>,
 }
@@ -25,7 +27,8 @@ impl Atlas {
                 wanted: "the beginning of two names: PREFIX_sites.csv and PREFIX_rtt.csv, in QUORATE_RTT or here",
             })
         };
-        let sites: Vec<(String, String)> = rows(&read("sites")?)
+        let listed = read("sites")?;
+        let sites: Vec<(String, String)> = rows(&listed)
             .filter_map(|row| Some((row.first()?.to_string(), row.get(1)?.to_lowercase())))
             .collect();
         let place = |name: &str| sites.iter().position(|(known, _)| known == name);
@@ -36,8 +39,23 @@ impl Atlas {
         });
         Ok(Self {
             round_trips: round_trips.collect(),
+            positions: positions(&listed),
             sites,
         })
+    }
+
+    /// A site's latitude and longitude.
+    pub fn position(&self, site: usize) -> Option<[f64; 2]> {
+        self.positions.get(self.name(site)).copied()
+    }
+
+    /// The number of countries.
+    pub fn countries(&self) -> usize {
+        self.sites
+            .iter()
+            .map(|(_, country)| country)
+            .collect::<BTreeSet<_>>()
+            .len()
     }
 
     /// A site's name.
@@ -101,6 +119,26 @@ impl Atlas {
         });
         [site].into_iter().chain(others).take(count).collect()
     }
+}
+
+fn positions(sites: &str) -> BTreeMap<String, [f64; 2]> {
+    let header = sites.lines().next().unwrap_or_default();
+    let degrees = |row: &[&str], column: &str, most: f64| {
+        let column = header
+            .split(',')
+            .position(|name| name.trim().eq_ignore_ascii_case(column))?;
+        row.get(column)?
+            .parse::<f64>()
+            .ok()
+            .filter(|degrees| degrees.abs() <= most)
+    };
+    let placed = |row: Vec<&str>| {
+        Some((
+            row[0].to_owned(),
+            [degrees(&row, "lat", 90.0)?, degrees(&row, "lon", 180.0)?],
+        ))
+    };
+    rows(sites).filter_map(placed).collect()
 }
 
 /// The fields of each line but the first.

@@ -12,8 +12,8 @@ use std::fs::File;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tempfile::TempDir;
 
 /// One cluster.
@@ -59,8 +59,9 @@ pub(crate) struct Bank {
     /// Links between regions, with the positions of both.
     ways: Vec<(usize, usize, Strait)>,
     /// Links within clusters.
-    _within: Vec<Strait>,
-    children: Vec<Child>,
+    within: Vec<(usize, usize, Strait)>,
+    /// The nodes that decide come last.
+    children: Mutex<Vec<Child>>,
     folder: TempDir,
     program: PathBuf,
     /// Once this is true the run stops.
@@ -84,8 +85,8 @@ impl Bank {
         let mut bank = Self {
             regions: regions(options, atlas)?,
             ways: Vec::new(),
-            _within: Vec::new(),
-            children: Vec::new(),
+            within: Vec::new(),
+            children: Mutex::default(),
             folder,
             program,
             stopped: Arc::clone(&options.stopped),
@@ -153,6 +154,35 @@ impl Bank {
         }
     }
 
+    /// Kills a majority of the nodes that decide, their usual leader among them, or starts them again.
+    pub(crate) fn kill_deciders(
+        &self,
+        options: &WorldOptions,
+        are_dead: bool,
+    ) -> Result<(), BenchError> {
+        let region = self.regions.last().expect("a bank has regions");
+        let mut children = self.children();
+        let first = children.len() - region.sites.len();
+        for node in 0..=region.sites.len() / 2 {
+            match are_dead {
+                true => kill(&mut children[first + node]),
+                false => children[first + node] = self.spawn(region, node, options)?,
+            }
+        }
+        Ok(())
+    }
+
+    fn children(&self) -> MutexGuard<'_, Vec<Child>> {
+        self.children.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Bytes so far between the nodes of two clusters, or of one.
+    pub(crate) fn carried(&self, one: usize, other: usize) -> u64 {
+        let all = self.ways.iter().chain(&self.within);
+        let between = all.filter(|way| [(one, other), (other, one)].contains(&(way.0, way.1)));
+        between.map(|(.., way)| way.carried()).sum()
+    }
+
     /// The map for one region: the others are behind its links.
     fn map(&mut self, from: usize, atlas: &Atlas, clock: Clock) -> Result<String, BenchError> {
         let mut map = "patience = \"10s\"\n".to_owned();
@@ -210,7 +240,7 @@ impl Bank {
                 if other != node {
                     let way = Strait::open(address, atlas.round_trip_ms(site, there), clock)?;
                     address = way.address;
-                    self._within.push(way);
+                    self.within.push((at, at, way));
                 }
                 nodes.push(format!("{}={address}", other + 1));
             }
@@ -235,7 +265,7 @@ impl Bank {
         }
         for node in 0..region.ports.len() {
             let child = self.spawn(&self.regions[at], node, options)?;
-            self.children.push(child);
+            self.children().push(child);
         }
         Ok(())
     }
@@ -306,12 +336,14 @@ impl Bank {
 
 impl Drop for Bank {
     fn drop(&mut self) {
-        for child in &mut self.children {
-            // An error means that the process has already ended.
-            let _ = child.kill();
-            let _ = child.wait();
-        }
+        self.children().iter_mut().for_each(kill);
     }
+}
+
+fn kill(child: &mut Child) {
+    // An error means that the process has already ended.
+    let _ = child.kill();
+    let _ = child.wait();
 }
 
 /// The regions with the sites of their nodes, and the cluster that decides, if requested.

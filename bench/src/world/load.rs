@@ -5,6 +5,7 @@ use crate::error::BenchError;
 use crate::options::Arrival;
 use crate::schedule::Schedule;
 use crate::world::bank::{Bank, PAYEE, PAYER, Region, owed};
+use crate::world::outage::{Failure, Planned};
 use crate::world::{WorldOptions, check_stopped};
 use ledger::account::Account;
 use ledger::status::{CreateAccountStatus, CreateTransferStatus};
@@ -17,6 +18,8 @@ use std::time::Duration;
 const AT_HOME: u64 = 8;
 /// Sessions for payments to other regions, which take up to a second.
 const ABROAD: u64 = 24;
+/// Payments that are due together share a request, up to this many.
+const TOGETHER: usize = 2_000;
 /// How often somebody who waits looks whether the run was stopped.
 const LOOK: Duration = Duration::from_millis(50);
 /// The id of the first payment to another region, before the load: it opens connections and finds the leaders.
@@ -57,11 +60,11 @@ pub(crate) fn transfers(id: u128, from: &Region, to: &Region) -> Vec<Transfer> {
     vec![first, transfer(id + 1, to, (is_owed, PAYEE))]
 }
 
-/// Runs the whole load, in the middle of which one region may be cut off.
+/// Runs the whole load, with its outages.
 pub(crate) fn run(
     options: &WorldOptions,
     bank: &Bank,
-    cut: Option<usize>,
+    outages: &[Planned],
     clock: Clock,
 ) -> Result<Vec<Payment>, BenchError> {
     let keepers: Vec<usize> = (0..bank.regions.len())
@@ -71,12 +74,15 @@ pub(crate) fn run(
         open_accounts(bank, at)?;
     }
     for &from in &keepers {
-        for &to in keepers.iter().filter(|to| **to != from) {
+        for &to in keepers
+            .iter()
+            .filter(|to| **to != from && options.abroad > 0)
+        {
             meet(bank, from, to)?;
         }
     }
     let begin = clock.now();
-    let third = nanos(options.duration) / 3;
+
     thread::scope(|scope| {
         let mut sessions = Vec::new();
         for &from in &keepers {
@@ -97,17 +103,22 @@ pub(crate) fn run(
                 let due = Schedule::new(0, turn, sharing as u32, Arrival::Uniform, rate);
                 let load = Load {
                     begin,
-                    end: 3 * third,
+                    end: nanos(options.duration),
                     due,
                 };
                 let place = (from as u64) << 32 | session;
-                sessions.push(scope.spawn(move || pay(bank, (from, &others), place, load, clock)));
+                // One payee for each session: a region that is cut off delays no payments to others.
+                let to = others[session as usize % others.len()];
+                sessions.push(scope.spawn(move || pay(bank, (from, to), place, load, clock)));
             }
         }
-        if let Some(region) = cut {
-            for (at, is_cut) in [(third, true), (2 * third, false)] {
+        for (failure, time) in outages {
+            for (at, begins) in [(time.start, true), (time.end, false)] {
                 wait(bank, clock, begin + at)?;
-                bank.cut(region, is_cut);
+                match failure {
+                    Failure::Cut(region) => bank.cut(*region, begins),
+                    Failure::Deciders => bank.kill_deciders(options, begins)?,
+                }
             }
         }
         let mut payments = Vec::new();
@@ -143,7 +154,7 @@ fn wait(bank: &Bank, clock: Clock, until: u64) -> Result<(), BenchError> {
 
 fn pay(
     bank: &Bank,
-    (from, others): (usize, &[usize]),
+    (from, to): (usize, usize),
     place: u64,
     mut load: Load,
     clock: Clock,
@@ -153,22 +164,31 @@ fn pay(
     let mut customer = bank.register(from, client)?;
     let mut payments = Vec::new();
     while load.due.peek() < load.end {
-        let due_ns = load.due.take();
-        wait(bank, clock, load.begin + due_ns)?;
-        let number = payments.len();
-        let to = others[number % others.len()];
-        let id = u128::from(place) << 64 | (number as u128 + 1) << 4;
-        let events = transfers(id, region, &bank.regions[to]);
+        wait(bank, clock, load.begin + load.due.peek())?;
+        let (first, mut events) = (payments.len(), Vec::new());
+        let until = (clock.now() - load.begin + 1).min(load.end);
+        while load.due.peek() < until && payments.len() < first + TOGETHER {
+            let id = u128::from(place) << 64 | (payments.len() as u128 + 1) << 4;
+            events.extend(transfers(id, region, &bank.regions[to]));
+            payments.push(Payment {
+                id,
+                from,
+                to,
+                due_ns: load.due.take(),
+                latency_ns: 0,
+                is_created: false,
+            });
+        }
         let statuses = customer.create(CREATE_TRANSFERS, &events)?;
-        let created = CreateTransferStatus::Created.number();
-        payments.push(Payment {
-            id,
-            from,
-            to,
-            due_ns,
-            latency_ns: (clock.now() - load.begin).saturating_sub(due_ns),
-            is_created: statuses.iter().all(|status| *status == created),
-        });
+        let (answered, created) = (
+            clock.now() - load.begin,
+            CreateTransferStatus::Created.number(),
+        );
+        let each = statuses.chunks(events.len() / (payments.len() - first));
+        for (payment, statuses) in payments[first..].iter_mut().zip(each) {
+            payment.latency_ns = answered.saturating_sub(payment.due_ns);
+            payment.is_created = statuses.iter().all(|status| *status == created);
+        }
     }
     Ok(payments)
 }

@@ -1,12 +1,17 @@
 //! The results of a run, for people and programs.
 
+use crate::clock::nanos;
 use crate::report::SCHEMA_VERSION;
 use crate::world::WorldOptions;
 use crate::world::atlas::Atlas;
 use crate::world::bank::{Bank, Region};
 use crate::world::load::Payment;
+use crate::world::outage::{Failure, Fates, Outage, Paid, Planned};
 use serde::Serialize;
 use std::fmt;
+
+/// Parts of a timeline.
+const STEPS: u64 = 60;
 
 /// Payments from one region to another, or within one.
 #[derive(Clone, Debug, Serialize)]
@@ -57,13 +62,70 @@ impl Pair {
     }
 }
 
-/// Payments within a region in each third of the run; in the second third one region was cut off.
+/// A region, or the cluster that decides.
 #[derive(Clone, Debug, Serialize)]
-pub struct Thirds {
-    /// The region.
-    pub region: String,
-    /// Payments that happened.
-    pub created: [usize; 3],
+pub struct Cluster {
+    /// Its name.
+    pub name: String,
+    /// Latitude and longitude of its nodes, as far as the atlas has them.
+    pub positions: Vec<[f64; 2]>,
+    /// Its customers' payments in equal parts of the run; empty if it only decides.
+    pub timeline: Vec<Paid>,
+}
+
+/// The traffic between two clusters, or among the nodes of one.
+#[derive(Clone, Debug, Serialize)]
+pub struct Link {
+    /// Their positions in `clusters`.
+    pub between: [usize; 2],
+    /// In both directions, since the nodes started.
+    pub bytes: u64,
+}
+
+fn count(paid: &mut Paid, payment: &Payment) {
+    let fates = if payment.from == payment.to {
+        &mut paid.at_home
+    } else {
+        &mut paid.abroad
+    };
+    fates.add(payment.is_created, payment.latency_ns);
+}
+
+fn clusters(atlas: &Atlas, bank: &Bank, payments: &[Payment], duration_ns: u64) -> Vec<Cluster> {
+    let cluster = |region: &Region| Cluster {
+        name: region.name.clone(),
+        positions: region
+            .sites
+            .iter()
+            .filter_map(|site| atlas.position(*site))
+            .collect(),
+        timeline: vec![Paid::default(); if region.decides { 0 } else { STEPS as usize }],
+    };
+    let mut all: Vec<Cluster> = bank.regions.iter().map(cluster).collect();
+    for payment in payments {
+        let step = payment.due_ns * STEPS / duration_ns;
+        count(&mut all[payment.from].timeline[step as usize], payment);
+    }
+    all
+}
+
+fn outage((failure, time): &Planned, regions: &[String], payments: &[Payment]) -> Outage {
+    let mut paid = vec![Paid::default(); regions.len()];
+    for payment in payments
+        .iter()
+        .filter(|payment| time.contains(&payment.due_ns))
+    {
+        count(&mut paid[payment.from], payment);
+    }
+    Outage {
+        what: match failure {
+            Failure::Cut(region) => format!("{} cut off", regions[*region]),
+            Failure::Deciders => "most deciders dead".to_owned(),
+        },
+        from_s: time.start as f64 / 1e9,
+        to_s: time.end as f64 / 1e9,
+        paid,
+    }
 }
 
 /// The report of a run.
@@ -77,8 +139,16 @@ pub struct WorldReport {
     pub pairs: Vec<Pair>,
     /// The region that was cut off.
     pub cut: Option<String>,
-    /// The effect on payments within the regions.
-    pub at_home: Vec<Thirds>,
+    /// How long the load ran.
+    pub duration_s: f64,
+    /// Countries of the atlas.
+    pub countries: usize,
+    /// The regions, then the cluster that decides.
+    pub clusters: Vec<Cluster>,
+    /// Their traffic.
+    pub links: Vec<Link>,
+    /// What failed.
+    pub outages: Vec<Outage>,
     /// Errors in the books.
     pub faults: Vec<String>,
 }
@@ -89,6 +159,7 @@ impl WorldReport {
         atlas: &Atlas,
         bank: &Bank,
         payments: &[Payment],
+        outages: &[Planned],
         faults: Vec<String>,
     ) -> Self {
         let keepers = bank
@@ -107,20 +178,13 @@ impl WorldReport {
             let away = atlas.round_trip_ms(from.1.sites[0], to.1.sites[0]);
             Pair::new((&from.1.name, &to.1.name), away, own)
         };
-        let third = (crate::clock::nanos(options.duration) / 3).max(1);
-        let thirds = |(at, region): &(usize, &Region)| {
-            let own = payments
-                .iter()
-                .filter(|payment| payment.from == *at && payment.to == *at);
-            let mut created = [0; 3];
-            for payment in own.filter(|payment| payment.is_created) {
-                created[((payment.due_ns / third) as usize).min(2)] += 1;
-            }
-            Thirds {
-                region: region.name.clone(),
-                created,
-            }
-        };
+        let all = bank.regions.len();
+        let links = (0..all).flat_map(|one| {
+            (one..all).map(move |other| Link {
+                between: [one, other],
+                bytes: bank.carried(one, other),
+            })
+        });
         let sites = bank.regions.iter().map(|region| {
             let sites: Vec<&str> = region.sites.iter().map(|site| atlas.name(*site)).collect();
             format!("{}: {}", region.name, sites.join(", "))
@@ -133,9 +197,51 @@ impl WorldReport {
                 .filter(|pair| pair.created + pair.refused > 0)
                 .collect(),
             cut: options.cut.clone(),
-            at_home: keepers.iter().map(thirds).collect(),
+            duration_s: options.duration.as_secs_f64(),
+            countries: atlas.countries(),
+            clusters: clusters(atlas, bank, payments, nanos(options.duration)),
+            links: links.collect(),
+            outages: outages
+                .iter()
+                .map(|planned| outage(planned, &options.regions, payments))
+                .collect(),
             faults,
         }
+    }
+
+    /// The clusters that have customers.
+    pub(crate) fn regions(&self) -> impl Iterator<Item = &Cluster> {
+        self.clusters
+            .iter()
+            .filter(|cluster| !cluster.timeline.is_empty())
+    }
+
+    /// The outcome of the proof, as a sentence.
+    pub(crate) fn verdict(&self) -> String {
+        match self.is_sound() {
+            true => {
+                "proven: every payment is whole or absent, nothing is reserved, and debts agree"
+                    .to_owned()
+            }
+            false => format!("NOT PROVEN: {}", self.faults.join("; ")),
+        }
+    }
+
+    /// The load of the slowest region, times the countries.
+    pub(crate) fn product(&self) -> String {
+        let in_time = |region: &Cluster| {
+            region
+                .timeline
+                .iter()
+                .map(|paid| paid.at_home.in_time + paid.abroad.in_time)
+                .sum::<usize>()
+        };
+        let least = self.regions().map(in_time).min().unwrap_or(0);
+        let (rate, countries) = ((least as f64 / self.duration_s) as usize, self.countries);
+        format!(
+            "each region confirmed {rate} payments a second or more within 1 s; times {countries} countries: {} (a product, not a measurement)",
+            rate * countries
+        )
     }
 
     /// Whether the books are correct.
@@ -169,25 +275,37 @@ impl fmt::Display for WorldReport {
                 "{from:<9} {to:<9} {round_trip_ms:>10.1} {created:>10} {refused:>8} {p50_ms:>9.1} {p99_ms:>9.1} {max_ms:>9.1}"
             )?;
         }
-        if let Some(cut) = &self.cut {
-            writeln!(
-                f,
-                "\n{cut} was cut off in the second third. Payments at home in each:"
-            )?;
-            for Thirds {
-                region,
-                created: [before, meanwhile, after],
-            } in &self.at_home
-            {
-                writeln!(f, "{region:<9} {before:>10} {meanwhile:>10} {after:>10}")?;
+        writeln!(f, "\nbetween   and            bytes")?;
+        for Link { between, bytes } in &self.links {
+            let [one, other] = between.map(|at| &self.clusters[at].name);
+            writeln!(f, "{one:<9} {other:<9} {bytes:>10}")?;
+        }
+        for Outage {
+            what,
+            from_s,
+            to_s,
+            paid,
+        } in &self.outages
+        {
+            writeln!(f, "\n{what} from {from_s:.0} s to {to_s:.0} s")?;
+            writeln!(f, "{:>30} {:>10} {:>8}", "within 1 s", "later", "refused")?;
+            for (Cluster { name, .. }, paid) in self.clusters.iter().zip(paid) {
+                for (
+                    kind,
+                    Fates {
+                        in_time,
+                        late,
+                        refused,
+                    },
+                ) in [("at home", paid.at_home), ("abroad", paid.abroad)]
+                {
+                    writeln!(
+                        f,
+                        "{name:<9} {kind:<9} {in_time:>10} {late:>10} {refused:>8}"
+                    )?;
+                }
             }
         }
-        match self.faults.is_empty() {
-            true => writeln!(
-                f,
-                "\nproven: every payment is whole or absent, nothing is reserved, and debts agree"
-            ),
-            false => writeln!(f, "\nNOT PROVEN: {}", self.faults.join("; ")),
-        }
+        writeln!(f, "\n{}\n{}", self.product(), self.verdict())
     }
 }

@@ -8,7 +8,7 @@ use crate::error::BenchError;
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread;
 use std::time::Duration;
@@ -26,6 +26,7 @@ pub(crate) struct Strait {
     /// The address where the link starts.
     pub(crate) address: SocketAddr,
     is_cut: Arc<AtomicBool>,
+    carried: Arc<AtomicU64>,
 }
 
 /// The delay of a link.
@@ -34,6 +35,7 @@ struct Passage {
     clock: Clock,
     delay_ns: u64,
     is_cut: Arc<AtomicBool>,
+    carried: Arc<AtomicU64>,
 }
 
 impl Strait {
@@ -47,7 +49,9 @@ impl Strait {
         let listener = ports.held.remove(0);
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, ports.bases[0]));
         let is_cut = Arc::<AtomicBool>::default();
+        let carried = Arc::<AtomicU64>::default();
         let passage = Passage {
+            carried: Arc::clone(&carried),
             clock,
             delay_ns: (round_trip_ms * 500_000.0) as u64,
             is_cut: Arc::clone(&is_cut),
@@ -58,7 +62,13 @@ impl Strait {
             listener,
             address,
             is_cut,
+            carried,
         })
+    }
+
+    /// Bytes that were sent into it so far, in both directions.
+    pub(crate) fn carried(&self) -> u64 {
+        self.carried.load(Ordering::Relaxed)
     }
 
     /// Cuts the link without closing its connections, or restores it.
@@ -106,6 +116,7 @@ fn accept(listener: &TcpListener, to: SocketAddr, passage: &Passage) {
 fn send(mut from: TcpStream, sender: &SyncSender<(u64, Vec<u8>)>, passage: &Passage) {
     let mut bytes = vec![0; CARRIED];
     while let Ok(count @ 1..) = from.read(&mut bytes) {
+        passage.carried.fetch_add(count as u64, Ordering::Relaxed);
         let due = passage.clock.now() + passage.delay_ns;
         if sender.send((due, bytes[..count].to_vec())).is_err() {
             return;

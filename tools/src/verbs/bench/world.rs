@@ -2,8 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
+use bench::error::BenchError;
 use bench::options::Io;
-use bench::world::WorldOptions;
+use bench::world::{WorldOptions, picture};
 use clap::Args;
 
 use super::{Arguments, failure, stopped_by_signals};
@@ -59,9 +60,17 @@ pub(crate) struct World {
     #[arg(long, value_name = "N", requires = "world", default_value_t = 10, value_parser = clap::value_parser!(u32).range(0..=100))]
     pub(crate) abroad: u32,
 
-    /// Cut this region off in the middle third of the run
+    /// Cut this region off for a third of the run, or a fifth with --kill-deciders
     #[arg(long, value_name = "NAME", requires = "world")]
     pub(crate) cut: Option<String>,
+
+    /// Kill a majority of the nodes that decide, and start them again later
+    #[arg(long, requires = "world")]
+    pub(crate) kill_deciders: bool,
+
+    /// Draw the report with a world map into this SVG file
+    #[arg(long, value_name = "FILE", requires = "world")]
+    pub(crate) picture: Option<PathBuf>,
 }
 
 /// Runs the benchmark; `None` if it was not requested.
@@ -86,6 +95,7 @@ fn measure(arguments: &Arguments, prefix: &Path, output: Output) -> Result<Answe
         abroad: world.abroad,
         duration: arguments.duration,
         cut: world.cut.clone(),
+        kills_deciders: world.kill_deciders,
         io: match start::driver(arguments.io) {
             engine::config::Io::Glommio => Io::Glommio,
             engine::config::Io::Threads => Io::Threads,
@@ -94,8 +104,29 @@ fn measure(arguments: &Arguments, prefix: &Path, output: Output) -> Result<Answe
         program: None,
         stopped: stopped_by_signals()?,
     };
+    let unwritable = |path: &Path, source| {
+        failure(
+            &BenchError::File {
+                doing: "writing",
+                path: path.to_owned(),
+                source,
+            },
+            &options.stopped,
+        )
+    };
+    if let Some(path) = &world.picture {
+        // A wrong path shows before the run, and an earlier picture stays until its end.
+        let opened = std::fs::File::options()
+            .append(true)
+            .create(true)
+            .open(path);
+        opened.map_err(|error| unwritable(path, error))?;
+    }
     let report = bench::world::run(&options);
     let report = report.map_err(|error| failure(&error, &options.stopped))?;
+    if let Some(path) = &world.picture {
+        std::fs::write(path, picture::draw(&report)).map_err(|error| unwritable(path, error))?;
+    }
     let text = match output {
         Output::Text => report.to_string(),
         Output::Json => to_json(&report),

@@ -1,0 +1,92 @@
+//! What fails during a run and when, and how payments fare.
+
+use crate::clock::nanos;
+use serde::Serialize;
+use std::ops::Range;
+use std::time::Duration;
+
+/// A payment that takes longer is late.
+const IN_TIME_NS: u64 = 1_000_000_000;
+
+/// What fails.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Failure {
+    /// All links of the region at this position.
+    Cut(usize),
+    /// A majority of the nodes that decide.
+    Deciders,
+}
+
+/// A failure, and its nanoseconds since the load began.
+pub(crate) type Planned = (Failure, Range<u64>);
+
+/// Divides a run into equal parts, of which every second one has a failure.
+pub(crate) fn plan(cut: Option<usize>, kills_deciders: bool, duration: Duration) -> Vec<Planned> {
+    let failures = [
+        cut.map(Failure::Cut),
+        kills_deciders.then_some(Failure::Deciders),
+    ];
+    let failures: Vec<Failure> = failures.into_iter().flatten().collect();
+    let part = nanos(duration) / (2 * failures.len() as u64 + 1);
+    let times = (1..).step_by(2).map(|nth| nth * part..(nth + 1) * part);
+    failures.into_iter().zip(times).collect()
+}
+
+/// What became of some payments.
+#[derive(Clone, Copy, Debug, Default, Serialize)]
+pub struct Fates {
+    /// Confirmed within a second of their scheduled time.
+    pub in_time: usize,
+    /// Confirmed later.
+    pub late: usize,
+    /// Refused or cancelled.
+    pub refused: usize,
+}
+
+impl Fates {
+    pub(crate) fn add(&mut self, is_created: bool, latency_ns: u64) {
+        match (is_created, latency_ns < IN_TIME_NS) {
+            (true, true) => self.in_time += 1,
+            (true, false) => self.late += 1,
+            (false, _) => self.refused += 1,
+        }
+    }
+
+    /// All of them.
+    pub fn count(&self) -> usize {
+        self.in_time + self.late + self.refused
+    }
+}
+
+/// The payments of one region's customers that were scheduled for some time.
+#[derive(Clone, Copy, Debug, Default, Serialize)]
+pub struct Paid {
+    /// Within the region.
+    pub at_home: Fates,
+    /// To other regions.
+    pub abroad: Fates,
+}
+
+/// A failure, and the payments that were scheduled while it lasted.
+#[derive(Clone, Debug, Serialize)]
+pub struct Outage {
+    /// What failed.
+    pub what: String,
+    /// Its beginning, in seconds of the load.
+    pub from_s: f64,
+    /// Its end.
+    pub to_s: f64,
+    /// For each region, in the order of `--regions`.
+    pub paid: Vec<Paid>,
+}
+
+#[test]
+fn failures_have_calm_before_between_and_after_them() {
+    let run = Duration::from_nanos(300);
+    assert_eq!(plan(None, false, run), []);
+    assert_eq!(plan(None, true, run), [(Failure::Deciders, 100..200)]);
+    assert_eq!(
+        plan(Some(1), true, run),
+        [(Failure::Cut(1), 60..120), (Failure::Deciders, 180..240)]
+    );
+}
