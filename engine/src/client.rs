@@ -5,6 +5,8 @@
 //! - An answered request was durable on a quorum before its reply was sent.
 //! - Answers name the leader, which is remembered; a node that does not answer costs only a part of the timeout.
 
+mod nodes;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
@@ -175,9 +177,7 @@ impl Client {
                 Ok(Attempt::Elsewhere(leader, status)) => {
                     self.leaders.remove(&group);
                     last = ClientError::Unavailable(status);
-                    if let Some(leader) =
-                        leader.filter(|&leader| leader != node && ranks.contains(&leader))
-                    {
+                    if let Some(leader) = leader.filter(|&to| self.finds(node, to, redirects)) {
                         self.leaders.insert(group, leader);
                         redirects += 1;
                         if redirects <= REDIRECTS_MAX {

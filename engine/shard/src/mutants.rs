@@ -58,6 +58,14 @@ pub enum Mutant {
     FreshForEver,
     /// A write is answered at its commit, wherever it was to be stored.
     CopiesNotAwaited,
+    /// A leader changes voters as if every node kept up.
+    EverybodyFit,
+    /// Only the first leader of a group works off its target.
+    TargetLeftBehind,
+    /// A node that is to rest keeps its leaderships.
+    RestIgnored,
+    /// A node that one group has removed is refused, though others need it.
+    RefusedTooEarly,
 }
 
 #[cfg(feature = "mutants")]

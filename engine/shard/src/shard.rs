@@ -12,9 +12,13 @@ mod demands;
 mod inbox;
 pub(crate) mod inspect;
 pub(crate) mod leaving;
+mod levels;
+pub(crate) mod members;
 pub mod memory;
+pub mod orders;
 pub(crate) mod peer_positions;
 mod replicate;
+mod steering;
 mod time;
 pub mod unfinished;
 
@@ -40,6 +44,7 @@ use crate::peers::Peer;
 use crate::peers::cluster::Cluster;
 use crate::setup::Setup;
 use crate::shard::leaving::Leaving;
+use crate::shard::members::Members;
 use crate::shard::peer_positions::PeerPositions;
 use crate::snapshot::Snapshots;
 use crate::turn::Turn;
@@ -73,6 +78,7 @@ pub struct Shard<D: Device, T, M> {
     pub(crate) peer_positions: PeerPositions,
     /// The node is to stop.
     pub(crate) leaving: Option<Leaving>,
+    pub(crate) members: Members,
     pub(crate) turn: Turn,
     pub(crate) snapshots: Snapshots,
     pub(crate) history: Histories,

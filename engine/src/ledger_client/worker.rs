@@ -259,6 +259,7 @@ impl Work {
             }
             self.coordinator.tick(false, now, &mut self.effects);
             self.coordinator.sweep(now);
+            self.coordinator.follow_nodes(now, &mut self.effects);
             self.send(now);
             self.act(now);
             self.exchange(now);
@@ -466,6 +467,7 @@ impl Work {
 
     /// Carries out the coordinator's actions.
     fn act(&mut self, now: Time) {
+        self.upstreams.learn(self.coordinator.take_found());
         let mut touched = Vec::new();
         while !self.effects.is_empty() {
             for effect in std::mem::take(&mut self.effects) {
