@@ -1,9 +1,9 @@
-//! Compression of a frame's bulk, where both ends agreed on it: one LZ4 block, with a bound on what it unpacks to.
+//! Compression of a frame's bulk: one LZ4 block, with a bound on what it unpacks to.
 //!
 //! - Bulk is sent packed only where that is smaller.
 //! - Unpacking writes into a buffer of the announced length, checked against the limits before; never beyond it.
 //!
-//! Meant for long links. Off unless the handshake agrees: on a fast one it costs more than it saves.
+//! For long links: on a fast one it costs more than it saves. Every receiver unpacks, whatever the handshake agreed on.
 
 use bytes::Bytes;
 use lz4_flex::block::{
@@ -58,6 +58,47 @@ impl Packer {
     }
 }
 
+/// Bulk of less than one transfer is not tried.
+const THRIFTY_BYTES_MIN: usize = 128;
+/// After bulk that hardly shrank, so many times its bytes are sent as they are.
+const SPARED: usize = 32;
+
+/// Packs bulk on a long link while that saves a quarter. Large batches come packed by their columns, and mostly do not.
+#[derive(Debug, Default)]
+pub(crate) struct ThriftyPacker {
+    packer: Option<Packer>,
+    /// Bytes until the next try.
+    spared: usize,
+}
+
+impl ThriftyPacker {
+    pub(crate) fn switch(&mut self, is_on: bool) {
+        if is_on != self.packer.is_some() {
+            self.packer = is_on.then(Packer::default);
+        }
+    }
+
+    /// As [`Packer::pack`], for pieces of so many bytes.
+    #[inline]
+    pub(crate) fn pack(&mut self, pieces: &[Bytes], bytes: usize) -> Option<Bytes> {
+        let packer = self
+            .packer
+            .as_mut()
+            .filter(|_| bytes >= THRIFTY_BYTES_MIN)?;
+        if self.spared > 0 {
+            self.spared = self.spared.saturating_sub(bytes);
+            return None;
+        }
+        let packed = packer
+            .pack(pieces)
+            .filter(|packed| packed.len() <= bytes / 4 * 3);
+        if packed.is_none() {
+            self.spared = SPARED * bytes;
+        }
+        packed
+    }
+}
+
 /// Unpacks a block that must fill `raw` exactly.
 pub fn unpack(packed: &[u8], raw: &mut [u8]) -> Result<(), FrameError> {
     match decompress_into(packed, raw) {
@@ -69,6 +110,19 @@ pub fn unpack(packed: &[u8], raw: &mut [u8]) -> Result<(), FrameError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_long_link_is_compressed_while_that_pays() {
+        let (zeros, distinct) = ([Bytes::from(vec![0; 256])], [(0..=255).collect()]);
+        let mut packer = ThriftyPacker::default();
+        assert_eq!(packer.pack(&zeros, 256), None);
+        packer.switch(true);
+        assert_eq!(packer.pack(&distinct, 256), None);
+        assert_eq!(
+            (0..99).position(|_| packer.pack(&zeros, 256).is_some()),
+            Some(SPARED)
+        );
+    }
 
     #[test]
     fn round_trip_and_bounds() {

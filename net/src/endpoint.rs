@@ -457,6 +457,13 @@ impl Endpoint {
         result
     }
 
+    /// See [`crate::transport::Transport::compress`].
+    pub fn compress(&mut self, id: ConnectionId, is_long: bool) {
+        if let Some(entry) = self.slots.get_mut(id) {
+            entry.connection.outbound.thrifty.switch(is_long);
+        }
+    }
+
     // ---- Called by the transport.
 
     /// Closes stalled connections and dials peers that are due.

@@ -13,7 +13,7 @@ use std::io::IoSlice;
 use bytes::{Buf, Bytes, BytesMut};
 
 use crate::checksum::crc;
-use crate::codec::Packer;
+use crate::codec::{Packer, ThriftyPacker};
 use crate::frame::{Codec, Header, Kind, VERSION_HANDSHAKE, padded};
 use crate::limits::{
     ALIGNMENT, COMPRESS_BYTES_MIN, COPY_BYTES_MAX, FrameLimits, HEADER_BYTES, KIB,
@@ -36,6 +36,8 @@ pub struct Outbound {
     bytes_max: usize,
     frames_max: usize,
     packer: Option<Packer>,
+    /// Used if the handshake agreed on no codec.
+    pub(crate) thrifty: ThriftyPacker,
     /// Sealed pieces, in order; the first may be written in part.
     pieces: VecDeque<Bytes>,
     /// Gathered bytes behind the last piece.
@@ -59,6 +61,7 @@ impl Outbound {
             bytes_max,
             frames_max,
             packer: None,
+            thrifty: ThriftyPacker::default(),
             pieces: VecDeque::new(),
             gathered: BytesMut::new(),
             queued: 0,
@@ -107,7 +110,8 @@ impl Outbound {
         }
         let packed = match &mut self.packer {
             Some(packer) if raw_len >= COMPRESS_BYTES_MIN => packer.pack(&frame.bulk),
-            _ => None,
+            None => self.thrifty.pack(&frame.bulk, raw_len),
+            Some(_) => None,
         };
         let codec = if packed.is_some() {
             Codec::Lz4

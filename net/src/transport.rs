@@ -137,6 +137,9 @@ pub trait Transport {
     /// The cluster's nodes or its level have changed.
     fn change_peers(&mut self, _change: PeerChange) {}
 
+    /// Says whether a link is long: then its bulk is compressed, whatever the handshake agreed on.
+    fn compress(&mut self, _connection: ConnectionId, _is_long: bool) {}
+
     /// A frame that was sent, emptied: its memory to build the next one in.
     fn spare(&mut self) -> Outgoing {
         Outgoing::default()

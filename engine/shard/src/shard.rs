@@ -13,6 +13,7 @@ mod inbox;
 pub(crate) mod inspect;
 pub(crate) mod leaving;
 mod levels;
+mod long_links;
 pub(crate) mod members;
 pub mod memory;
 pub mod orders;

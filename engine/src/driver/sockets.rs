@@ -144,6 +144,10 @@ impl Transport for Sockets {
         self.tcp.borrow_mut().change_peers(change);
     }
 
+    fn compress(&mut self, connection: ConnectionId, is_long: bool) {
+        self.tcp.borrow_mut().compress(connection, is_long);
+    }
+
     fn spare(&mut self) -> Outgoing {
         self.tcp.borrow_mut().spare()
     }

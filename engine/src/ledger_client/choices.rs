@@ -24,7 +24,9 @@ const PATIENCE: Duration = Duration::from_secs(15);
 #[non_exhaustive]
 pub enum DemandError {
     /// The cluster has too few nodes, or not that one.
-    #[error("{durability:?} cannot be met: choose among the cluster's nodes, {nodes:?}")]
+    #[error(
+        "{durability:?} cannot be met: choose among the nodes {nodes:?}, or connect again if more have joined"
+    )]
     Impossible {
         /// The demand.
         durability: Durability,

@@ -9,6 +9,7 @@ use net::demand::Demand;
 use net::request::{ReplyHead, RequestHead, Status};
 use raft::ids::Time;
 use shard::sessions::{REGISTER, SESSION_OF};
+use shard::shard::orders::CORE;
 
 /// How long a node that has failed comes after all others.
 const SHUNNED_NS: u64 = 30_000_000_000;
@@ -52,7 +53,8 @@ impl Demands {
         if head.operation == CLOSE_TIME {
             self.closing.insert(head.client, head.number);
         }
-        if matches!(head.operation, REGISTER | SESSION_OF)
+        if head.group == CORE
+            || matches!(head.operation, REGISTER | SESSION_OF)
             || self.closing.get(&head.client) == Some(&head.number)
         {
             return leader;
@@ -92,6 +94,11 @@ impl Demands {
             Status::UnknownGroup if !node.is_older => node.is_older = true,
             _ => self.failed(place, now),
         }
+    }
+
+    /// A node has joined or moved: it may be the nearest.
+    pub(super) fn found(&mut self, place: usize) {
+        self.nodes.insert(place, Node::default());
     }
 
     /// A connection to this node is lost: returns the reads that are to be sent again.

@@ -259,7 +259,9 @@ impl Work {
             }
             self.coordinator.tick(false, now, &mut self.effects);
             self.coordinator.sweep(now);
-            self.coordinator.follow_nodes(now, &mut self.effects);
+            if !matches!(self.route, Route::Gateways(_)) {
+                self.coordinator.follow_nodes(now, &mut self.effects);
+            }
             self.send(now);
             self.act(now);
             self.exchange(now);
@@ -467,7 +469,11 @@ impl Work {
 
     /// Carries out the coordinator's actions.
     fn act(&mut self, now: Time) {
-        self.upstreams.learn(self.coordinator.take_found());
+        let found = self.coordinator.take_found();
+        if let Route::Demanding(demands) = &mut self.route {
+            found.iter().for_each(|(place, ..)| demands.found(*place));
+        }
+        self.upstreams.learn(found);
         let mut touched = Vec::new();
         while !self.effects.is_empty() {
             for effect in std::mem::take(&mut self.effects) {

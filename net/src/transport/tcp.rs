@@ -513,6 +513,10 @@ impl Transport for TcpTransport {
         self.endpoint.change_peers(change);
     }
 
+    fn compress(&mut self, connection: ConnectionId, is_long: bool) {
+        self.endpoint.compress(connection, is_long);
+    }
+
     fn spare(&mut self) -> Outgoing {
         self.endpoint.spare()
     }

@@ -243,6 +243,10 @@ impl Transport for SimTransport {
         self.endpoint.change_peers(change);
     }
 
+    fn compress(&mut self, connection: ConnectionId, is_long: bool) {
+        self.endpoint.compress(connection, is_long);
+    }
+
     fn spare(&mut self) -> Outgoing {
         self.endpoint.spare()
     }

@@ -2,6 +2,7 @@
 
 mod exam;
 mod histories;
+mod leaders;
 mod maps;
 mod porcupine;
 mod regions;

@@ -5,6 +5,7 @@
 //!   succeed.
 //! - The target must have been alive for a while, so that an unstable node gets nothing, and its log must have room. If
 //!   this node is unhealthy (`health.rs`), any healthy node is accepted.
+//! - Over long links the layout chooses only among the nodes that commit soonest (`distances.rs`).
 //! - Only a share of the core's groups moves at once, so that a returning node gets its leaderships soon but not all
 //!   together. After an attempt a group stays where it is for a while, shorter if the transfer failed.
 
@@ -16,6 +17,7 @@ use raft::progress::{Flow, PeerStatus};
 
 use crate::group::replica::Replica;
 use crate::metrics::health::{is_unwell_beside, may_be_offered};
+use crate::peers::distances::{Distances, REST_NS, Tenure};
 use crate::peers::{Peer, Peers};
 use crate::setup::Setup;
 
@@ -30,8 +32,6 @@ const SHARE: usize = 100;
 /// The same where this node cannot serve them at all.
 const SHARE_FULL: usize = 10;
 const MOVES_MIN: usize = 4;
-/// How long a group stays where it was moved.
-const REST_NS: u64 = 300_000_000_000;
 /// When a group that did not move, or moved away from this node, may be moved again.
 const RETRY_NS: u64 = 10_000_000_000;
 /// The same if this node is unhealthy, which delays all its clients.
@@ -71,6 +71,9 @@ pub struct Balance {
     moving: Vec<Move>,
     /// By group: not to be moved before.
     resting: Vec<Time>,
+    /// By group, in a cluster with long links.
+    tenures: Vec<Tenure>,
+    pub(crate) distances: Distances,
     next: Time,
     cursor: usize,
 }
@@ -93,6 +96,8 @@ impl Balance {
         }
         let share = replicas.len() / if gives_up { SHARE_FULL } else { SHARE };
         let most = share.max(MOVES_MIN).saturating_sub(self.moving.len());
+        let is_meant_to_lead = setup.nodes[..setup.founders].contains(&setup.node);
+        let by_distance = !gives_up && is_meant_to_lead && self.distances.is_wide(now);
         let mut wanted = Vec::new();
         let first = self.cursor;
         for step in 0..replicas.len() {
@@ -104,7 +109,13 @@ impl Balance {
             if replica.raft.role() != Role::Leader || now < self.resting[slot] {
                 continue;
             }
-            if let Some(target) = target(replica, peers, setup, standing, now) {
+            let target = if by_distance {
+                self.tenures.resize(replicas.len(), Tenure::default());
+                self.nearer((slot, replica), peers, setup, standing, now)
+            } else {
+                target(replica, peers, setup, standing, now)
+            };
+            if let Some(target) = target {
                 let slot_number = slot as u32;
                 wanted.push((slot_number, target));
                 self.moving.push(Move {
@@ -125,6 +136,38 @@ impl Balance {
             self.next = now.plus(PAUSE_NS);
         }
         wanted
+    }
+
+    /// The node that should lead this group because of the distances.
+    fn nearer<M>(
+        &mut self,
+        (slot, replica): (usize, &Replica<M>),
+        peers: &Peers,
+        setup: &Setup,
+        standing: Standing,
+        now: Time,
+    ) -> Option<NodeId> {
+        let (raft, ranks) = (
+            &replica.raft,
+            setup.by_rank(replica.group).take(setup.founders),
+        );
+        let may_lead = |node: &NodeId| {
+            *node == setup.node
+                || (raft
+                    .membership()
+                    .member(*node)
+                    .is_some_and(Member::may_lead)
+                    && is_well(*node, peers, standing, now))
+        };
+        let candidates: Vec<NodeId> = ranks.filter(may_lead).collect();
+        let better = self
+            .distances
+            .better(setup.node, &candidates, raft.membership());
+        let target = self.tenures[slot].ends(raft.term(), better, now);
+        // Over a long link much is always in flight: a node may lack a few commit times of entries.
+        target.filter(|node| {
+            lag(replica, *node) <= LAG_MAX + 4 * (raft.last_index().0 - raft.commit().0)
+        })
     }
 
     /// Determines the outcome of requested transfers.
@@ -164,9 +207,13 @@ fn target<M>(
         return by_rank.find(|node| peers.get(*node).is_some_and(is_better) && keeps_up(*node));
     }
     let preferred = setup.preferred(replica.group);
-    let is_well = |peer: &Peer| may_be_offered(peer.fitness, standing.fitness, others);
-    let is_offered = peers.get(preferred).is_some_and(is_well) && is_fit(preferred);
-    is_offered.then_some(preferred)
+    (is_well(preferred, peers, standing, now) && keeps_up(preferred)).then_some(preferred)
+}
+
+/// Whether a peer may be offered a leadership without need.
+fn is_well(node: NodeId, peers: &Peers, standing: Standing, now: Time) -> bool {
+    let is_fit = |peer: &Peer| may_be_offered(peer.fitness, standing.fitness, peers.iter().count());
+    peers.get(node).is_some_and(is_fit) && peers.is_steady(node, now, STEADY_NS)
 }
 
 /// The successor for this group when this node stops: of those that could take over now, the one that lacks the least.

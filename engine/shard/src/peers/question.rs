@@ -30,6 +30,9 @@ pub(crate) const CLOCK: u8 = 8;
 /// Kind: where the log of the group in `number` ends, for a quorum read.
 pub(crate) const LOG_END: u8 = 16;
 
+/// Kind: the asked node's round trips to its peers.
+pub(crate) const DISTANCES: u8 = 17;
+
 /// The kind of file with this number.
 pub(crate) fn kind_of(number: u8) -> Option<FileKind> {
     FileKind::ALL

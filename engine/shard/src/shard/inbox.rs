@@ -19,7 +19,7 @@ use crate::peers::Peer;
 use crate::peers::balance::Standing;
 use crate::peers::cluster_time::AgreedClock;
 use crate::peers::packet;
-use crate::peers::question::{CLOCK, LOG_END, POSITION};
+use crate::peers::question::{CLOCK, DISTANCES, LOG_END, POSITION};
 use crate::shard::Shard;
 use crate::shard::inspect;
 use crate::shard::unfinished::UNFINISHED;
@@ -168,6 +168,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         match head.kind {
             POSITION => self.peer_told_position(connection, &head),
             CLOCK => self.tell_clock(connection, &head, clock.own_wall()),
+            DISTANCES => self.tell_distances(connection, &head, clock.now()),
             LOG_END => self.tell_log_end(connection, &head),
             _ => self.snapshots.asked_for(connection, node, head),
         }
@@ -181,7 +182,10 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         };
         let (head, bulk) = (&head, &frame.bulk);
         let wall = (head.status == PartStatus::Ok).then_some(head.total);
-        if self.cluster.time.answered(head.id, wall, now) || self.log_end_came(head, bulk) {
+        if self.cluster.time.answered(head.id, wall, now)
+            || self.log_end_came(head, bulk)
+            || self.distances_came(head, bulk)
+        {
             return true;
         }
         let (mut context, snapshots, history, log_space) = self.lend();
@@ -274,6 +278,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             let late = now.since(self.turn.next_heartbeat);
             self.turn.next_heartbeat = now.plus(self.setup.heartbeat_interval);
             self.examine(late, now);
+            self.measure_links(now);
             self.compare_clocks(now, clock.own_wall());
             self.heartbeat(now);
         }

@@ -1,0 +1,68 @@
+//! Finds long links to peers: compresses what is sent over them, and exchanges round trips for the choice of leaders.
+
+use net::fetch::{FetchHead, PartHead, PartStatus};
+use net::transport::{ConnectionId, Transport};
+use raft::ids::{NodeId, Time};
+use raft::state_machine::StateMachine;
+use wal::Device;
+
+use crate::peers::distances::{self, Trips};
+use crate::peers::inquiry;
+use crate::peers::question::DISTANCES;
+use crate::shard::Shard;
+
+impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
+    /// Call it at every heartbeat.
+    pub(crate) fn measure_links(&mut self, now: Time) {
+        for peer in self.cluster.peers.iter() {
+            if let Some((connection, trip)) = peer.connection.zip(peer.round_trip()) {
+                let is_long = self.cluster.balance.distances.measured(peer.node, trip);
+                self.io.transport.compress(connection, is_long);
+            }
+        }
+        if !self.cluster.balance.distances.is_due(now) {
+            return;
+        }
+        let (own, id) = (self.trips(), self.cluster.peer_fetch.next_id());
+        let distances = &mut self.cluster.balance.distances;
+        distances.trips.retain(|node, _| own.contains_key(node));
+        distances.trips.insert(self.setup.node, own);
+        distances.question = Some(id);
+        for connection in self.cluster.peers.iter().filter_map(|peer| peer.connection) {
+            let question = inquiry::ask(DISTANCES, id, distances.has_long_link().into());
+            // If it cannot be sent, the next one is.
+            let _ = self.io.transport.send(connection, question);
+        }
+    }
+
+    fn trips(&self) -> Trips {
+        let alive = self.cluster.peers.iter().filter(|peer| peer.alive);
+        alive
+            .filter_map(|peer| Some((peer.node, peer.round_trip()?)))
+            .collect()
+    }
+
+    pub(crate) fn tell_distances(&mut self, connection: ConnectionId, head: &FetchHead, now: Time) {
+        if head.number != 0 {
+            self.cluster.balance.distances.asked_at = Some(now);
+        }
+        let told = Some((0, distances::encode(&self.trips())));
+        // If it cannot be sent, the peer asks again.
+        let _ = self
+            .io
+            .transport
+            .send(connection, inquiry::answer(head, self.setup.node, told));
+    }
+
+    /// Takes a peer's round trips. False if this answers another question.
+    pub(crate) fn distances_came(&mut self, head: &PartHead, bulk: &[u8]) -> bool {
+        let known = &mut self.cluster.balance.distances;
+        let is_asked = known.question == Some(head.id);
+        if is_asked && head.status == PartStatus::Ok {
+            known
+                .trips
+                .insert(NodeId(head.number as u32), distances::decode(bulk));
+        }
+        is_asked
+    }
+}
