@@ -223,6 +223,15 @@ impl AccountTable {
         self.rows.len() >= self.rows_max
     }
 
+    pub(crate) const fn rows_max(&self) -> usize {
+        self.rows_max
+    }
+
+    pub(crate) fn raise_limit(&mut self, rows_max: usize) {
+        self.rows_max = self.rows_max.max(rows_max);
+        self.index.expect(self.rows_max);
+    }
+
     /// All rows, in order of creation and of timestamp.
     pub(crate) fn rows(&self) -> impl Iterator<Item = &AccountState> {
         (0..self.rows.len()).map(|row| self.rows.get(row))
@@ -273,7 +282,7 @@ impl AccountTable {
     }
 
     /// Fetches the row that an id with this hash most likely has, and names it for [`Self::confirm`].
-    #[inline]
+    #[inline(always)]
     pub(crate) fn guess(&self, hash: u64) -> Option<AccountRow> {
         let row = self.index.find(hash, |row| {
             prefetch(self.rows.get(row as usize));
@@ -283,7 +292,7 @@ impl AccountTable {
     }
 
     /// The row of an id, given the result of [`Self::guess`] for the same table.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn confirm(
         &self,
         id: u128,
