@@ -10,6 +10,8 @@ pub mod catch_up;
 pub(crate) mod cluster;
 pub(crate) mod cluster_time;
 pub(crate) mod directory;
+pub(crate) mod distances;
+pub(crate) mod inquiry;
 pub mod packet;
 pub(crate) mod peer_fetch;
 pub(crate) mod question;

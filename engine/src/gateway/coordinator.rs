@@ -17,6 +17,7 @@ mod crossing;
 pub(crate) mod notes;
 mod plan;
 mod presence;
+mod readers;
 pub(crate) mod roster;
 #[cfg(test)]
 mod strangers;

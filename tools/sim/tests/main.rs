@@ -2,7 +2,9 @@
 
 mod exam;
 mod histories;
+mod leaders;
 mod maps;
 mod porcupine;
+mod regions;
 mod seeds;
 mod shrinking;
