@@ -114,6 +114,28 @@ impl Folder {
     /// `FolderNotFormatted`, `FolderInUse`, `FolderNewer`, `FolderDamaged`, `FolderMalformed`,
     /// `WrongCluster` (when `cluster` is given), `Config`, `File`.
     pub fn open(dir: &Path, cluster: Option<u64>) -> Result<Self, EngineError> {
+        let (node, layout, lock) = Self::read(dir, cluster, lock)?;
+        Ok(Self {
+            dir: dir.to_owned(),
+            node,
+            layout,
+            _lock: lock,
+        })
+    }
+
+    /// The layout of a folder whose node may be running.
+    ///
+    /// # Errors
+    /// As `open`, but for `FolderInUse`.
+    pub fn peek(dir: &Path, cluster: Option<u64>) -> Result<Layout, EngineError> {
+        Ok(Self::read(dir, cluster, |_| Ok(()))?.1)
+    }
+
+    fn read<L>(
+        dir: &Path,
+        cluster: Option<u64>,
+        lock: fn(&Path) -> Result<L, EngineError>,
+    ) -> Result<(NodeId, Layout, L), EngineError> {
         let path = dir.join(DESCRIPTION);
         if !path.is_file() {
             let interrupted = dir.join(LOCK).is_file();
@@ -133,12 +155,7 @@ impl Folder {
                 asked,
             });
         }
-        Ok(Self {
-            dir: dir.to_owned(),
-            node,
-            layout,
-            _lock: lock,
-        })
+        Ok((node, layout, lock))
     }
 
     /// Which node lives here.

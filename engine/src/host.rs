@@ -8,7 +8,7 @@ use net::transport::Transport;
 use raft::ids::{GroupId, NodeId, Time};
 use raft::state_machine::StateMachine;
 use shard::open::{Meanwhile, OpenError};
-use shard::setup::{RetentionOptions, Setup};
+use shard::setup::Setup;
 use shard::shard::{NextTurn, Shard};
 use wal::Device;
 use wal::archive::folder::{ArchiveThread, FolderArchive};
@@ -24,6 +24,7 @@ use crate::driver::{Build, CoreIo, Turn};
 use crate::error::EngineError;
 use crate::log;
 use crate::losses::Losses;
+use crate::monitor::{self, Reporter};
 use crate::notices::{Notice, Notices};
 use crate::offload_thread::OffloadThread;
 use crate::security::Report;
@@ -52,6 +53,8 @@ pub(crate) struct Host<F> {
     pub(crate) reception: Option<Reception>,
     /// The gateway's and network's part of this core's status.
     pub(crate) report: Option<Report>,
+    /// Where to leave reports, if the node has a monitor.
+    pub(crate) reporter: Option<Reporter>,
     /// Where to report events.
     pub(crate) notices: Notices,
     /// Where nodes are that are known by name, if there are any.
@@ -61,6 +64,7 @@ pub(crate) struct Host<F> {
 /// A core's shard, and where its notices go.
 struct Hosted<T, M> {
     shard: OnDisk<T, M>,
+    reporter: Option<Reporter>,
     core: u16,
     notices: Notices,
     lookup: Option<Lookup>,
@@ -77,6 +81,11 @@ impl<T: Transport, M: StateMachine> Turn for Hosted<T, M> {
         let (core, notices) = (self.core, &self.notices);
         let tell = |notice| notices.core(core, notice);
         let lookup = self.lookup.as_mut();
+        match (&mut self.reporter, &mut self.shard) {
+            (None, _) => {}
+            (Some(reporter), OnDisk::Ring(shard)) => reporter.between_turns(shard),
+            (Some(reporter), OnDisk::Threads(shard)) => reporter.between_turns(shard),
+        }
         match &mut self.shard {
             OnDisk::Ring(shard) => turn(shard, clock, lookup, tell),
             OnDisk::Threads(shard) => turn(shard, clock, lookup, tell),
@@ -149,6 +158,7 @@ where
             source: source.into(),
         };
         let (core, notices, lookup) = (self.core, self.notices.clone(), self.lookup.clone());
+        let reporter = self.reporter.clone();
         let shard = match self.options.io {
             Io::Glommio => {
                 let device = patiently(|| log::ring(&self.path, bytes, &io.wake), is_locked)
@@ -163,6 +173,7 @@ where
         };
         Ok(Hosted {
             shard,
+            reporter,
             core,
             notices,
             lookup,
@@ -202,12 +213,7 @@ where
             stopwatch: timing.stopwatch,
             window_bytes: Setup::window_share(groups_on_core),
             is_rejoining: self.losses.is_disk_lost,
-            retention: RetentionOptions {
-                snapshot_bytes: timing.image_after_bytes.0,
-                log_bytes: timing.log_keep_bytes.0,
-                fetch_bytes_per_second: timing.fetch_bytes_per_second.0,
-                serve_bytes_per_second: timing.fetch_bytes_per_second.0,
-            },
+            retention: monitor::retention(timing),
             // A seed that differs between nodes and between starts.
             seed: SystemClock.wall() ^ u64::from(self.node.0).rotate_left(48),
         };
@@ -246,7 +252,9 @@ where
         if let Some(offload_thread) = self.offload_thread {
             shard.set_store_client(offload_thread.store_client(wake));
         }
-        if let Some(report) = self.report.filter(Report::has_news) {
+        if let Some(reporter) = self.reporter.filter(|_| core == 0) {
+            shard.set_status_extension(Box::new(move || reporter.beside()));
+        } else if let Some(report) = self.report.filter(Report::has_news) {
             shard.set_status_extension(Box::new(move || report.to_json()));
         }
         Ok(shard)

@@ -21,6 +21,7 @@ pub mod log;
 pub mod log_reader;
 pub mod losses;
 mod memory;
+pub mod monitor;
 pub mod node;
 pub mod notices;
 mod offload_thread;

@@ -27,6 +27,7 @@ use crate::gateway::Gateway;
 use crate::gateway::counters::Counters;
 use crate::host::Host;
 use crate::losses::Losses;
+use crate::monitor::Monitor;
 use crate::notices::{NoticeWriter, Notices, Severity};
 use crate::offload_thread::OffloadThread;
 use crate::security::{Report, Security};
@@ -87,12 +88,24 @@ impl Node {
     pub fn start_secured<M: StateMachine + 'static>(
         dir: &Path,
         options: &Options,
-        (addresses, losses): (Addresses, Losses),
+        known: (Addresses, Losses),
         security: Security,
         machine: impl Fn(GroupId, Limits) -> M + Clone + Send + 'static,
     ) -> Result<Self, EngineError> {
+        Self::start_monitored(dir, options, known, security, None, machine)
+    }
+
+    /// As `start_secured`, errors included, with reports and events for a new monitor.
+    pub fn start_monitored<M: StateMachine + 'static>(
+        dir: &Path,
+        options: &Options,
+        (addresses, losses): (Addresses, Losses),
+        security: Security,
+        monitor: Option<&Monitor>,
+        machine: impl Fn(GroupId, Limits) -> M + Clone + Send + 'static,
+    ) -> Result<Self, EngineError> {
         let failed = |source| EngineError::Start { core: 0, source };
-        let writer = NoticeWriter::start().map_err(failed)?;
+        let writer = NoticeWriter::start_for(monitor).map_err(failed)?;
         let notices = writer.notices();
         let archive_thread = ArchiveThread::start(slice::ask).map_err(failed)?;
         let cold = options.history.as_ref();
@@ -102,6 +115,10 @@ impl Node {
         let offload_thread = offload_thread.transpose()?;
         let counters = Arc::<Counters>::default();
         let reception = security.reception();
+        // A file of addresses that cannot be read ends the start below.
+        let named = addresses
+            .clone()
+            .or(Addresses::read(dir).unwrap_or_default());
         let start = Start {
             dir,
             options,
@@ -122,6 +139,7 @@ impl Node {
             machine: machine.clone(),
             reception: reception.clone(),
             report: (core == 0).then(|| report.clone()),
+            reporter: monitor.map(|monitor| monitor.of_core(core, folder, &named, report)),
             notices: notices.clone(),
             lookup: lookup.map(|lookup| lookup.of_core(core)),
         })

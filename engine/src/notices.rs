@@ -10,6 +10,7 @@
 //! - Lines of one kind about one subject are limited; the rest become one line with their number.
 //! - No line contains a key, a token, an account or an amount.
 
+pub mod event;
 mod limit;
 mod progress;
 
@@ -24,7 +25,9 @@ use raft::ids::{NodeId, Time};
 pub use shard::notice::{Notice, Severity};
 
 use crate::clock::SystemClock;
-use crate::notices::limit::{Key, Limit, Line};
+use crate::monitor::Monitor;
+use crate::notices::event::Event;
+use crate::notices::limit::{Key, Limit};
 use crate::notices::progress::Progress;
 
 /// What may wait to be written.
@@ -46,7 +49,7 @@ enum Message {
     /// A core's notice.
     Core(u16, Notice),
     /// A line of any other thread.
-    Line(Key, Line),
+    Line(Key, Event),
     /// A core begins to read its log, or has read it.
     Recovery(u16, bool),
     /// Nothing follows.
@@ -75,7 +78,7 @@ impl Notices {
         if self.queue.is_some() {
             self.tell(Message::Line(
                 Key::Text(kind, subject),
-                Line { severity, text },
+                Event::said(severity, kind, text),
             ));
         }
     }
@@ -139,7 +142,15 @@ impl NoticeWriter {
         })
     }
 
-    fn start_with(write: impl FnMut(&Line) + Send + 'static) -> io::Result<Self> {
+    /// Starts it for a node whose lines go to its monitor, if it has one.
+    pub(crate) fn start_for(monitor: Option<&Monitor>) -> io::Result<Self> {
+        match monitor.map(Monitor::on_event) {
+            Some(on_event) => Self::start_with(move |line| on_event(line.clone())),
+            None => Self::start(),
+        }
+    }
+
+    fn start_with(write: impl FnMut(&Event) + Send + 'static) -> io::Result<Self> {
         let (sender, inbox) = sync_channel(QUEUE_MAX);
         let left_out = Arc::<AtomicU64>::default();
         let coordinator = Coordinator {
@@ -195,7 +206,7 @@ struct Coordinator<W> {
     write: W,
 }
 
-impl<W: FnMut(&Line)> Coordinator<W> {
+impl<W: FnMut(&Event)> Coordinator<W> {
     fn run(mut self, inbox: &Receiver<Message>) {
         loop {
             let due = [self.limit.next_due(), self.progress.next_due()];
@@ -208,7 +219,7 @@ impl<W: FnMut(&Line)> Coordinator<W> {
                 Ok(Message::Node(node)) => self.node = Some(node),
                 Ok(Message::Core(core, notice)) => {
                     let key = Key::of(&notice);
-                    self.take(key, Some(core), Line::of(&notice), now);
+                    self.take(key, Some(core), Event::of(&notice), now);
                 }
                 Ok(Message::Line(key, line)) => self.take(key, None, line, now),
                 Ok(Message::Recovery(core, is_reading)) => {
@@ -227,19 +238,20 @@ impl<W: FnMut(&Line)> Coordinator<W> {
         }
     }
 
-    fn take(&mut self, key: Key, core: Option<u16>, mut line: Line, now: Time) {
+    fn take(&mut self, key: Key, core: Option<u16>, mut line: Event, now: Time) {
         let origin = match (self.node, core) {
             (Some(node), Some(core)) => format!("node {node}, core {core}: "),
             (Some(node), None) => format!("node {node}: "),
             (None, Some(core)) => format!("core {core}: "),
             (None, None) => String::new(),
         };
+        (line.node, line.core) = (self.node.map(|node| node.0), core);
         line.text.insert_str(0, &origin);
         self.limit.take(key, line, now, &mut self.write);
         let left_out = self.left_out.swap(0, Ordering::Relaxed);
         if left_out > 0 {
             let notice = Notice::LeftOut(left_out);
-            self.take(Key::of(&notice), None, Line::of(&notice), now);
+            self.take(Key::of(&notice), None, Event::of(&notice), now);
         }
     }
 }
@@ -255,7 +267,7 @@ mod tests {
     #[test]
     fn lines_name_node_and_core_and_are_all_written_before_the_end() {
         let (written, lines) = channel();
-        let writer = NoticeWriter::start_with(move |line: &Line| {
+        let writer = NoticeWriter::start_with(move |line: &Event| {
             written.send(line.clone()).expect("the test listens");
         });
         let writer = writer.expect("a thread");
@@ -278,7 +290,7 @@ mod tests {
     fn a_full_queue_is_never_waited_for_and_its_losses_are_written() {
         let (go, may_go) = channel::<()>();
         let (written, lines) = channel();
-        let writer = NoticeWriter::start_with(move |line: &Line| {
+        let writer = NoticeWriter::start_with(move |line: &Event| {
             // Blocks until the test continues.
             let _ = may_go.recv();
             written.send(line.clone()).expect("the test listens");
@@ -289,7 +301,7 @@ mod tests {
         }
         drop(go);
         drop(writer);
-        let is_loss = |line: Line| line.text.contains("notices were omitted");
+        let is_loss = |line: Event| line.text.contains("notices were omitted");
         assert!(lines.iter().any(is_loss));
     }
 }

@@ -407,6 +407,17 @@ impl StateMachine for Ledger {
     }
 
     fn fullest_table(&self) -> Option<TableFill> {
+        let mut fullest = None;
+        self.tables(&mut |table| {
+            fullest = fullest
+                .into_iter()
+                .chain([table])
+                .max_by_key(TableFill::percent)
+        });
+        fullest
+    }
+
+    fn tables(&self, each: &mut dyn FnMut(TableFill)) {
         let table = |name, rows: u64, rows_max: usize| TableFill {
             name,
             rows,
@@ -428,7 +439,7 @@ impl StateMachine for Ledger {
             ),
             table("pending transfers", pendings, limits.pendings_max),
         ];
-        tables.into_iter().max_by_key(TableFill::percent)
+        tables.into_iter().for_each(each);
     }
 
     fn apply(&mut self, command: Command<'_>, reply: &mut Vec<u8>) {

@@ -210,6 +210,11 @@ pub trait StateMachine {
         None
     }
 
+    /// Calls `each` with every table that has a limit, always in the same order. As cheap as [`StateMachine::fullest_table`].
+    fn tables(&self, each: &mut dyn FnMut(TableFill)) {
+        self.fullest_table().into_iter().for_each(each);
+    }
+
     /// Former name of [`StateMachine::begin_snapshot`], which calls this one in state machines that implement it.
     #[doc(hidden)]
     #[deprecated(since = "0.1.0", note = "renamed to `begin_snapshot`")]

@@ -92,6 +92,12 @@ impl Raft {
         self.commit
     }
 
+    /// The highest index that is known to be committed, even if this log does not reach it yet.
+    #[must_use]
+    pub fn known_commit(&self) -> Index {
+        self.commit().max(self.follower_state.leader_commit)
+    }
+
     /// Known to be durable here.
     #[must_use]
     pub fn durable(&self) -> Index {

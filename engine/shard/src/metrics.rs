@@ -4,6 +4,7 @@ pub(crate) mod condition;
 pub mod counts;
 pub(crate) mod health;
 pub mod notice;
+pub mod report;
 pub(crate) mod space_progress;
 pub mod stopwatch;
 

@@ -271,6 +271,10 @@ impl<M: StateMachine> StateMachine for Sessions<M> {
         self.inner.fullest_table()
     }
 
+    fn tables(&self, each: &mut dyn FnMut(TableFill)) {
+        self.inner.tables(each);
+    }
+
     fn apply(&mut self, command: Command<'_>, reply: &mut Vec<u8>) {
         self.apply_for(Asker::default(), command, reply);
     }

@@ -14,6 +14,7 @@ pub(crate) mod leaving;
 pub mod memory;
 pub(crate) mod peer_positions;
 mod replicate;
+mod report;
 mod time;
 pub mod unfinished;
 

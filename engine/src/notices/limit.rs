@@ -8,6 +8,8 @@ use std::mem::{Discriminant, discriminant};
 use raft::ids::Time;
 use shard::notice::{Notice, Severity};
 
+use crate::notices::event::Event;
+
 /// Lines of one kind about one subject in a window.
 const LINES_MAX: u32 = 5;
 /// How long a window is.
@@ -29,19 +31,12 @@ impl Key {
     }
 }
 
-/// A line as it is written.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Line {
-    pub(super) severity: Severity,
-    pub(super) text: String,
-}
-
-impl Line {
-    pub(super) fn of(notice: &Notice) -> Self {
-        Self {
-            severity: notice.severity(),
-            text: notice.to_string(),
-        }
+/// How many lines like this one a window writes. A lost node changes the leaders of thousands of groups, in three ways.
+fn lines_max(line: &Event) -> u32 {
+    match line.name {
+        "lines.dropped" => 1,
+        "group.led" | "group.leaderless" => 3,
+        _ => LINES_MAX,
     }
 }
 
@@ -52,7 +47,7 @@ struct Window {
     ends_at: Time,
     written: u32,
     held_back: u64,
-    last: Option<Line>,
+    last: Option<Event>,
 }
 
 /// All windows that are open, in the order of their ends.
@@ -65,10 +60,16 @@ pub(super) struct Limit {
 
 impl Limit {
     /// Writes a line, or holds it back.
-    pub(super) fn take(&mut self, key: Key, line: Line, now: Time, write: &mut impl FnMut(&Line)) {
+    pub(super) fn take(
+        &mut self,
+        key: Key,
+        line: Event,
+        now: Time,
+        write: &mut impl FnMut(&Event),
+    ) {
         self.expire(now, write);
         if let Some(window) = self.windows.iter_mut().find(|window| window.key == key) {
-            if window.written < LINES_MAX {
+            if window.written < lines_max(&line) {
                 window.written += 1;
                 write(&line);
             } else {
@@ -95,7 +96,7 @@ impl Limit {
     }
 
     /// Closes windows that have ended, and writes how many lines they suppressed.
-    pub(super) fn expire(&mut self, now: Time, write: &mut impl FnMut(&Line)) {
+    pub(super) fn expire(&mut self, now: Time, write: &mut impl FnMut(&Event)) {
         let over = self.windows.iter().take_while(|one| one.ends_at <= now);
         let over = over.count();
         for window in self.windows.drain(..over) {
@@ -103,21 +104,19 @@ impl Limit {
         }
         if over > 0 && self.others > 0 {
             let others = std::mem::take(&mut self.others);
-            write(&Line {
-                severity: Severity::Warning,
-                text: format!("... {others} lines about other things were left out"),
-            });
+            let text = format!("... {others} lines about other things were left out");
+            write(&Event::said(Severity::Warning, "left out", text));
         }
     }
 
     /// Closes all.
-    pub(super) fn end(&mut self, write: &mut impl FnMut(&Line)) {
+    pub(super) fn end(&mut self, write: &mut impl FnMut(&Event)) {
         self.expire(Time(u64::MAX), write);
     }
 }
 
 impl Window {
-    fn close(self, write: &mut impl FnMut(&Line)) {
+    fn close(self, write: &mut impl FnMut(&Event)) {
         let Some(last) = self.last else {
             return;
         };
@@ -128,7 +127,7 @@ impl Window {
                 last.text
             ),
         };
-        write(&Line { text, ..last });
+        write(&Event { text, ..last });
     }
 }
 
@@ -136,17 +135,14 @@ impl Window {
 mod tests {
     use super::*;
 
-    fn line(text: &str) -> Line {
-        Line {
-            severity: Severity::Info,
-            text: text.to_owned(),
-        }
+    fn line(text: &str) -> Event {
+        Event::said(Severity::Info, "", text.to_owned())
     }
 
     #[test]
     fn a_flood_becomes_some_lines_and_a_number() {
         let (mut limit, mut written) = (Limit::default(), Vec::new());
-        let mut write = |line: &Line| written.push(line.text.clone());
+        let mut write = |line: &Event| written.push(line.text.clone());
         for nth in 0..22 {
             let told = line(&format!("refused {nth}"));
             limit.take(Key::Text("refused", 1), told, Time(nth), &mut write);
@@ -178,7 +174,7 @@ mod tests {
     #[test]
     fn very_many_subjects_are_counted_together() {
         let (mut limit, mut written) = (Limit::default(), Vec::new());
-        let mut write = |line: &Line| written.push(line.text.clone());
+        let mut write = |line: &Event| written.push(line.text.clone());
         for subject in 0..1000 {
             limit.take(Key::Text("client", subject), line("x"), Time(0), &mut write);
         }

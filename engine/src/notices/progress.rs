@@ -5,7 +5,7 @@ use std::fs;
 use raft::ids::Time;
 use shard::notice::Severity;
 
-use crate::notices::limit::Line;
+use crate::notices::event::Event;
 
 /// Interval of the progress lines.
 const EVERY_NS: u64 = 10_000_000_000;
@@ -36,7 +36,7 @@ impl Progress {
     }
 
     /// Logs how long it has taken so far. `read` returns what the process has read from disks.
-    pub(super) fn tell(&mut self, now: Time, read: impl FnOnce() -> Option<u64>) -> Option<Line> {
+    pub(super) fn tell(&mut self, now: Time, read: impl FnOnce() -> Option<u64>) -> Option<Event> {
         self.next_due().filter(|due| *due <= now)?;
         self.next_at = now.plus(EVERY_NS);
         let seconds = now.since(self.since) / 1_000_000_000;
@@ -48,8 +48,7 @@ impl Progress {
                 cores.len()
             ),
         };
-        let severity = Severity::Info;
-        Some(Line { severity, text })
+        Some(Event::said(Severity::Info, "progress", text))
     }
 }
 

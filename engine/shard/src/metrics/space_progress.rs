@@ -13,7 +13,7 @@ pub(crate) struct SpaceProgress {
     /// When something last came nearer to its end.
     at: Option<Time>,
     /// The last that was tried failed.
-    has_failed: bool,
+    pub(crate) has_failed: bool,
 }
 
 impl SpaceProgress {

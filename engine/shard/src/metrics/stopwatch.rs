@@ -53,10 +53,30 @@ pub const STAGES: [Stage; 12] = [
 /// Longest time that is distinguished: longer ones count as this.
 const LONGEST_NS: u64 = 60_000_000_000;
 
+/// Upper bounds of [`Buckets`]: 10 microseconds to 10 seconds, in steps of 1, 2.5 and 5.
+pub const BUCKET_BOUNDS_NS: [u64; 19] = {
+    let (mut bounds, mut at) = ([0; 19], 0);
+    while at < bounds.len() {
+        bounds[at] = [10_000, 25_000, 50_000][at % 3] * 10_u64.pow(at as u32 / 3);
+        at += 1;
+    }
+    bounds
+};
+
+/// A coarse histogram, small enough to be copied at every heartbeat.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct Buckets {
+    /// Times up to each of [`BUCKET_BOUNDS_NS`] and above the one before; then those above all.
+    pub counts: [u64; BUCKET_BOUNDS_NS.len() + 1],
+    /// Their sum, modulo 2^64.
+    pub sum_ns: u64,
+}
+
 /// One per shard.
 #[derive(Debug)]
 pub struct Stopwatch {
     stages: Vec<Histogram<u32>>,
+    buckets: [Buckets; STAGES.len()],
     on: bool,
 }
 
@@ -94,6 +114,7 @@ impl Stopwatch {
         };
         Self {
             stages: STAGES.iter().map(|_| empty()).collect(),
+            buckets: Default::default(),
             on,
         }
     }
@@ -102,7 +123,16 @@ impl Stopwatch {
     pub fn record(&mut self, stage: Stage, nanos: u64) {
         if self.on {
             self.stages[stage as usize].saturating_record(nanos.max(1));
+            let buckets = &mut self.buckets[stage as usize];
+            buckets.counts[BUCKET_BOUNDS_NS.partition_point(|bound| *bound < nanos)] += 1;
+            buckets.sum_ns = buckets.sum_ns.wrapping_add(nanos);
         }
+    }
+
+    /// The coarse histograms, in the order of [`STAGES`].
+    #[must_use]
+    pub const fn buckets(&self) -> &[Buckets; STAGES.len()] {
+        &self.buckets
     }
 
     /// One stage's histogram.
@@ -126,6 +156,11 @@ mod tests {
         watch.record(Stage::Apply, 100 * LONGEST_NS);
         assert_eq!(watch.histogram(Stage::Apply).len(), 2);
         assert_eq!(watch.histogram(Stage::Reply).len(), 0);
+        let counts = watch.buckets()[Stage::Apply as usize].counts;
+        assert_eq!(
+            (BUCKET_BOUNDS_NS[6], counts[6], counts[19]),
+            (1_000_000, 1, 1)
+        );
         let mut off = Stopwatch::new(false);
         off.record(Stage::Apply, 5);
         assert_eq!(off.histogram(Stage::Apply).len(), 0);

@@ -167,6 +167,13 @@ impl ClusterTime {
         self.away_since.map(|since| (since, self.away_by))
     }
 
+    /// The round trip of a peer's best recent answer, and how far its clock is ahead of `wall`, in nanoseconds.
+    pub(crate) fn distance(&self, node: NodeId, now: Time, wall: u64) -> Option<(u64, i64)> {
+        let Sample { low, high, .. } = self.peers.iter().find(|peer| peer.node == node)?.sample?;
+        let ahead = low.midpoint(high) - (i128::from(wall) - i128::from(now.0));
+        Some((u64::try_from(high - low).ok()?, i64::try_from(ahead).ok()?))
+    }
+
     /// The wall clock of a turn that began at `now`.
     pub(crate) fn clock<'a, C: Clock>(&self, clock: &'a C, now: Time) -> AgreedClock<'a, C> {
         let shown = |ahead: i128| {

@@ -23,6 +23,7 @@ use crate::group::sealed_segments::SealCounts;
 use crate::metrics::counts::Counts;
 use crate::metrics::counts::HistoryCounts;
 use crate::metrics::counts::MaintenanceCounts;
+use crate::metrics::report::Trouble;
 use crate::metrics::stopwatch::STAGES;
 use crate::setup::Setup;
 use crate::shard::Shard;
@@ -31,7 +32,7 @@ use crate::turn::reply::ReplyCounts;
 
 mod renamed;
 mod stored;
-mod troubles;
+pub(super) mod troubles;
 
 /// Groups in one page of a status.
 const PAGE: usize = 2048;
@@ -61,7 +62,7 @@ struct Status {
     sealed: stored::Sealed,
     peers: Vec<PeerStatus>,
     /// What is wrong at the moment, the first things only, and how many there are.
-    troubles: Vec<troubles::Trouble>,
+    troubles: Vec<Trouble>,
     troubles_total: u64,
     /// What was found wrong with the log, the first things only.
     log_damage: Vec<DamageStatus>,
@@ -254,7 +255,7 @@ fn status<D: Device, T: Transport, M: StateMachine>(
     now: Time,
     wall: u64,
 ) -> Vec<u8> {
-    let (troubles, troubles_total) = troubles::troubles(shard, now, wall);
+    let (troubles, troubles_total) = troubles::troubles(shard, &shard.groups.replicas, now, wall);
     let mut page: Vec<GroupStatus> = Vec::new();
     let mut next = None;
     for replica in shard

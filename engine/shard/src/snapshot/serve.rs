@@ -54,7 +54,7 @@ pub(crate) struct Serves {
     pub(crate) reading: FxHashMap<u64, Ask>,
     ready: VecDeque<(ConnectionId, NodeId, Outgoing)>,
     pub(crate) next_token: u64,
-    bucket: Bucket,
+    pub(crate) bucket: Bucket,
     pins: Vec<Pin>,
 }
 

@@ -4,31 +4,14 @@ use net::transport::Transport;
 use raft::config::Damage;
 use raft::ids::Time;
 use raft::state_machine::StateMachine;
-use serde::Serialize;
 use wal::Device;
 
 use crate::group::replica::Replica;
 use crate::limits;
 use crate::metrics::condition::SpaceLeft;
 use crate::metrics::notice::{Notice, Severity};
+use crate::metrics::report::Trouble;
 use crate::shard::Shard;
-
-/// One thing that is wrong.
-#[derive(Debug, Serialize)]
-pub(super) struct Trouble {
-    /// A name for programs, which stays.
-    what: &'static str,
-    /// Something does not work; false for a warning.
-    is_failure: bool,
-    /// The group, if it is about one.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    group: Option<u64>,
-    /// Since when, nanoseconds since the Unix epoch; absent if that is not known.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    since_ns: Option<u64>,
-    text: String,
-    what_to_do: &'static str,
-}
 
 const FREE_SPACE: &str = "free disk space, or raise the log's limit: quorate start --log-max";
 const STORE_REMEDY: &str =
@@ -41,9 +24,10 @@ const LARGER_LIMITS: &str = "let new accounts and transfers go to other groups: 
 const KEEP_PEERS: &str = "start all nodes of the cluster: they restore what is missing. If they all run and the group still has no leader, \
     no copy is left: `quorate start --accept-loss GROUP` on each of them goes on without it";
 
-/// All of them, as many as fit a page, and how many there are.
-pub(super) fn troubles<D: Device, T: Transport, M: StateMachine>(
+/// Those of the core and of these replicas, as many as fit a page, and how many there are.
+pub(crate) fn troubles<D: Device, T: Transport, M: StateMachine>(
     shard: &Shard<D, T, M>,
+    replicas: &[Replica<M>],
     now: Time,
     wall: u64,
 ) -> (Vec<Trouble>, u64) {
@@ -89,7 +73,7 @@ pub(super) fn troubles<D: Device, T: Transport, M: StateMachine>(
         found.push(fails);
     }
     let mut count = found.len() as u64;
-    for replica in &shard.groups.replicas {
+    for replica in replicas {
         for (what, notice, since_ns, what_to_do) in
             of_replica(replica, &since).into_iter().flatten()
         {

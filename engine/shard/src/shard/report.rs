@@ -1,0 +1,166 @@
+//! What a driver does for operators between two turns: renews the core's report, and takes changed settings.
+//!
+//! - A report changes nothing in the shard, and takes the same time however many groups there are.
+
+use net::transport::Transport;
+use raft::config::Damage;
+use raft::ids::{NodeId, Time};
+use raft::state_machine::StateMachine;
+use wal::Device;
+
+use crate::bucket::Bucket;
+use crate::group::replica::Replica;
+use crate::limits;
+use crate::metrics::condition::SpaceLeft;
+use crate::metrics::report::{CoreReport, GroupReport, PeerReport, TABLES_MAX};
+use crate::peers::Peer;
+use crate::setup::RetentionOptions;
+use crate::shard::Shard;
+use crate::shard::inspect::troubles::troubles;
+
+/// Groups that one report renews.
+const SHARE: usize = 256;
+
+impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
+    /// When the next heartbeat is due. It changes with each one, so a driver notices them without reading a clock.
+    #[must_use]
+    pub const fn next_heartbeat(&self) -> Time {
+        self.turn.next_heartbeat
+    }
+
+    /// Renews the report that this shard filled before, or fills an empty one.
+    pub fn report(&self, report: &mut CoreReport, now: Time, wall: u64) {
+        let (replies, network) = (self.turn.replies.counts, self.io.transport.counters());
+        let log_limit = self.io.wal.segments().1 as u64 * self.io.wal.segment_bytes();
+        report.beats += 1;
+        report.counts = self.metrics.counts;
+        report.maintenance = self.metrics.maintenance;
+        report.replies = [replies.answered, replies.busy, replies.refused];
+        report.waiting = self.turn.waiting.requests as u64;
+        report.stages = *self.metrics.watch.buckets();
+        report.log = self.io.wal.stats();
+        report.log_bytes = (self.log_bytes(), log_limit);
+        report.connections =
+            (network.peers_opened + network.clients_opened).saturating_sub(network.closed);
+        report.connections_refused = network.refused.iter().sum::<u64>() + network.insecure;
+        report.files_fail = self.metrics.space.has_failed;
+        report.fetching = self.snapshots.fetches.len() as u64;
+        if let Some(store) = self.history.offloading.store() {
+            let did = store.counts();
+            report.store = [
+                did.requests,
+                did.failed,
+                did.uploaded_bytes,
+                did.downloaded_bytes,
+            ];
+        }
+        report.peers.clear();
+        report.peers.extend(self.cluster.peers.iter().map(|peer| {
+            let rank = self.setup.nodes.iter().position(|node| *node == peer.node);
+            PeerReport {
+                node: peer.node.0,
+                address: rank.and_then(|rank| self.cluster.addresses.get(rank).copied()),
+                is_up: is_up(peer),
+                distance: self.cluster.time.distance(peer.node, now, wall),
+                waiting_bytes: peer.outbox_bytes() as u64,
+            }
+        }));
+        self.report_share(report, now, wall);
+    }
+
+    /// Renews the next groups, their troubles, and those of the core.
+    fn report_share(&self, report: &mut CoreReport, now: Time, wall: u64) {
+        let replicas = &self.groups.replicas;
+        let from = if report.cursor < replicas.len() {
+            report.cursor
+        } else {
+            0
+        };
+        report.cursor = replicas.len().min(from + SHARE);
+        report.groups_total = replicas.len();
+        report
+            .groups
+            .reserve_exact(replicas.len().saturating_sub(report.groups.len()));
+        let known = report.groups.len().clamp(report.cursor, replicas.len());
+        report.groups.resize(known, GroupReport::default());
+        let share = &replicas[from..report.cursor];
+        for (replica, row) in share.iter().zip(&mut report.groups[from..]) {
+            let mut new = self.report_group(replica, row);
+            // A replica that fetches a state may not have been told how far its leader is.
+            new.has_caught_up &= row.has_caught_up || report.fetching == 0;
+            report.leader_changes += u64::from(row.term != 0 && row.term != new.term);
+            *row = new;
+        }
+        let is_kept = |group| {
+            share
+                .binary_search_by_key(&group, |replica| replica.group.0)
+                .is_err()
+        };
+        report
+            .troubles
+            .retain(|trouble| trouble.group.is_some_and(is_kept));
+        report
+            .troubles
+            .append(&mut troubles(self, share, now, wall).0);
+        report
+            .troubles
+            .sort_by_key(|trouble| (trouble.group.is_some(), !trouble.is_failure, trouble.group));
+        report.troubles.truncate(limits::TROUBLES_MAX);
+    }
+
+    fn report_group(&self, replica: &Replica<M>, before: &GroupReport) -> GroupReport {
+        let (raft, own) = (&replica.raft, self.setup.node);
+        let is_damaged = raft.damage() != Damage::None;
+        let heard = |node: NodeId| self.cluster.peers.get(node).filter(|peer| is_up(peer));
+        let writes = |node| match node == own {
+            true => !is_damaged && self.metrics.condition.room == SpaceLeft::Enough,
+            false => heard(node).is_some_and(|peer| !peer.is_full),
+        };
+        let (members, quorum) = (raft.membership().members(), raft.membership().quorum());
+        let voters = members
+            .iter()
+            .filter(|member| member.votes_incoming() && writes(member.node));
+        let leader = raft
+            .leader()
+            .filter(|node| *node == own || heard(*node).is_some());
+        let mut tables = [None; TABLES_MAX];
+        let mut places = tables.iter_mut();
+        replica.machine.tables(&mut |table| {
+            if let Some(place) = places.next() {
+                *place = Some(table);
+            }
+        });
+        // Under load the commit index is always ahead, so the one of the last report is the goal.
+        let is_current = before.leader.is_some() && replica.applied.0 >= before.commit;
+        GroupReport {
+            group: replica.group.0,
+            leader: leader.map(|node| node.0),
+            term: leader.map_or(before.term, |_| raft.term().0),
+            commit: raft.known_commit().0,
+            applied: replica.applied.0,
+            spare_voters: voters.count() as i32 - quorum.election().max(quorum.commit()) as i32,
+            is_damaged,
+            has_caught_up: before.has_caught_up || (is_current && !is_damaged && !replica.is_void),
+            log_bytes: self.io.wal.group_bytes(replica.group.0),
+            files: (replica.files.chapters.len() + replica.files.sealed.files().len()) as u64,
+            tables,
+        }
+    }
+
+    /// Changes what is kept and how fast it is fetched. Snapshots stay on or off: chapters and history depend on that.
+    pub fn set_retention(&mut self, mut retention: RetentionOptions, now: Time) {
+        let before = self.setup.retention.snapshot_bytes;
+        if before == 0 || retention.snapshot_bytes == 0 {
+            retention.snapshot_bytes = before;
+        }
+        self.turn.write_queue.snapshot_bytes = retention.snapshot_bytes;
+        self.cluster.peer_fetch.bucket = Bucket::new(retention.fetch_bytes_per_second, now);
+        self.snapshots.serves.bucket = Bucket::new(retention.serve_bytes_per_second, now);
+        self.setup.retention = retention;
+        self.turn.look_at_log = true;
+    }
+}
+
+const fn is_up(peer: &Peer) -> bool {
+    peer.alive && peer.connection.is_some()
+}

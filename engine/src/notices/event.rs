@@ -1,0 +1,144 @@
+//! Events: the lines of a node's log, each with a name that programs can rely on.
+
+use shard::notice::{Notice, Severity};
+
+/// The name of a line that has none of its own.
+pub const UNNAMED: &str = "message";
+
+/// One line of the log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Event {
+    /// How much it matters.
+    pub severity: Severity,
+    /// One of [`names`].
+    pub name: &'static str,
+    /// This node, once its folder is open.
+    pub node: Option<u32>,
+    /// The core that noticed it.
+    pub core: Option<u16>,
+    /// The other node that it is about.
+    pub peer: Option<u32>,
+    /// The group that it is about.
+    pub group: Option<u64>,
+    /// For people.
+    pub text: String,
+}
+
+/// The kinds of [`super::Notices::say`] that have a name.
+const KINDS: &[(&str, &[&str])] = &[
+    ("node.starting", &["start", "tls"]),
+    ("node.recovering", &["recovery", "progress"]),
+    ("node.stopped", &["end"]),
+    (
+        "node.insecure",
+        &[
+            "open_port",
+            "plain_taken",
+            "certificate_ends",
+            "certificate_not_taken",
+        ],
+    ),
+    ("peer.moved", &["a node has moved"]),
+    ("peer.unresolved", &["a name is unknown"]),
+    (
+        "client.refused",
+        &["client refused", "client misdirected", "client malformed"],
+    ),
+    ("client.evicted", &["client evicted"]),
+    ("client.disconnected", &["client disconnected"]),
+    ("region.refused", &["region refused"]),
+    ("region.silent", &["region silent"]),
+    (
+        "store.failed",
+        &["store", "uploads", "not stored", "not read"],
+    ),
+    ("store.back", &["stored"]),
+    ("lines.dropped", &["left out"]),
+];
+
+macro_rules! named {
+    ($($name:literal: $($notice:ident)|+,)+) => {
+        const NOTICES: &[&str] = &[$($name),+];
+
+        const fn name_of(notice: &Notice) -> &'static str {
+            match notice {
+                $($(Notice::$notice { .. })|+ => $name,)+
+            }
+        }
+    };
+}
+
+named! {
+    "group.led": Leads | Follows,
+    "group.leaderless": Leaderless,
+    "group.fills": TableFills,
+    "peer.connected": PeerConnected | PeerHeard,
+    "peer.lost": PeerDisconnected | PeerSilent,
+    "peer.full": PeerFull,
+    "peer.freed": PeerHasRoom,
+    "connection.refused": ConnectionEnded,
+    "disk.full": LogFull | StoreHoldsUp,
+    "disk.freed": LogHasRoom,
+    "disk.slow": DiskStalls,
+    "disk.back": DiskMoves,
+    "disk.failed": LogFailed,
+    "damage.found": LogDamaged | FileDamaged | ReplicaLost,
+    "damage.repaired": LogRepaired | ReplicaWhole,
+    "clock.wrong": ClockWrong,
+    "clock.right": ClockRight,
+    "store.failed": StoreFails,
+    "store.back": StoreTakes,
+    "lines.dropped": LeftOut,
+}
+
+/// All names of events, some of them twice.
+pub fn names() -> impl Iterator<Item = &'static str> {
+    let kinds = KINDS.iter().map(|(name, _)| *name);
+    kinds.chain(NOTICES.iter().copied()).chain([UNNAMED])
+}
+
+impl Event {
+    /// A line of a thread beside the cores.
+    pub(super) fn said(severity: Severity, kind: &str, text: String) -> Self {
+        let named = KINDS.iter().find(|(_, kinds)| kinds.contains(&kind));
+        Self {
+            severity,
+            name: named.map_or(UNNAMED, |(name, _)| name),
+            node: None,
+            core: None,
+            peer: None,
+            group: None,
+            text,
+        }
+    }
+
+    pub(super) fn of(notice: &Notice) -> Self {
+        let name = name_of(notice);
+        let peer = match notice {
+            Notice::Follows { leader, .. } => Some(leader.0),
+            Notice::ConnectionEnded(ended) => ended.dialled,
+            _ if name.starts_with("peer.") => notice.subject().try_into().ok(),
+            _ => None,
+        };
+        let group = match notice {
+            Notice::Leads { group, .. }
+            | Notice::Follows { group, .. }
+            | Notice::Leaderless { group, .. }
+            | Notice::ReplicaLost { group, .. }
+            | Notice::ReplicaWhole(group)
+            | Notice::TableFills { group, .. } => Some(group.0),
+            Notice::LogDamaged(damage) => damage.group,
+            _ => None,
+        };
+        Self {
+            severity: notice.severity(),
+            name,
+            node: None,
+            core: None,
+            peer,
+            group,
+            text: notice.to_string(),
+        }
+    }
+}
