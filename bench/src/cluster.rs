@@ -47,14 +47,15 @@ pub(crate) struct Replica {
 impl Cluster {
     /// Formats and starts the replicas. They may not listen yet, nor have leaders.
     pub fn start(options: &Options, cluster: u64) -> Result<Self, BenchError> {
-        Self::start_with(options, cluster, None)
+        Self::start_with(options, cluster, None, &[])
     }
 
-    /// The same, each with a certificate where there is somebody to make them.
+    /// The same, each with a certificate where there is somebody to make them, and with its own of the `flags`.
     pub(crate) fn start_with(
         options: &Options,
         cluster: u64,
         certify: Option<Certify>,
+        flags: &[String],
     ) -> Result<Self, BenchError> {
         let program = match &options.program {
             Some(program) => program.clone(),
@@ -76,20 +77,15 @@ impl Cluster {
             })
             .collect();
         for node in &nodes {
-            format(
-                &program,
-                options,
-                cluster,
-                &nodes,
-                node.id,
-                folder.path(),
-                &[],
-            )?;
+            let dir = folder.path();
+            format(&program, options, cluster, &nodes, node.id, dir, &[])?;
         }
         drop(ports);
         let mut replicas = Vec::with_capacity(nodes.len());
         for node in &mut nodes {
             let mut options = options.clone();
+            let own = flags.get(replicas.len()).cloned();
+            options.start_flags.extend(own);
             if let Some(keys) = &keys {
                 let own = keys.of_node(node.id).display().to_string();
                 options.start_flags.extend(["--tls".to_owned(), own]);
@@ -356,6 +352,7 @@ pub(crate) fn start(
             &options.reserve.unwrap_or(0).to_string(),
         ])
         .args(&options.start_flags)
+        .env("QUORATE_ADMIN", "none")
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .stderr(stderr)

@@ -13,6 +13,7 @@ use crate::options::Options;
 use crate::progress::{Phase, Progress};
 use crate::proof::{Case, prove_with};
 use crate::report::{Prepared, Report};
+use crate::scrape::Scraper;
 use crate::setup::{Observers, Watch, await_memory, create_accounts, wait_for_leaders};
 use crate::target::Target;
 use crate::workload::Workload;
@@ -20,6 +21,7 @@ use ledger::limits::ROWS_MAX;
 use std::fs::File;
 use std::io::BufWriter;
 use std::path::Path;
+use std::time::Duration;
 
 /// Transfers per second that room is left for where no rate is given.
 const RATE_MAX: f64 = 4e6;
@@ -35,7 +37,7 @@ const WAITING_SHARE: u64 = 8;
 /// # Errors
 /// Whatever kept the run from being made. A run that was made and found wrong is a report that has not passed.
 pub fn run(options: &Options, progress: &mut dyn Progress) -> Result<Report, BenchError> {
-    run_on(options, None, progress)
+    run_with(options, None, None, progress)
 }
 
 /// The same with every connection over TLS. `certify` makes the certificates of each run.
@@ -47,17 +49,22 @@ pub fn run_secured(
     certify: Certify,
     progress: &mut dyn Progress,
 ) -> Result<Report, BenchError> {
-    run_on(options, Some(certify), progress)
+    run_with(options, Some(certify), None, progress)
 }
 
-fn run_on(
+/// Either of them; with `scrape`, the metrics of every replica are read at that interval.
+///
+/// # Errors
+/// As for `run_secured`, and when metrics cannot be read.
+pub fn run_with(
     options: &Options,
     certify: Option<Certify>,
+    scrape: Option<Duration>,
     progress: &mut dyn Progress,
 ) -> Result<Report, BenchError> {
     options.check()?;
     let prepared = with_limits(options);
-    let one = |progress: &mut dyn Progress| whole(&prepared, certify, progress);
+    let one = |progress: &mut dyn Progress| whole(&prepared, certify, scrape, progress);
     let mut report = repeat(options, progress, one)?;
     let mut without = None;
     if options.unprepared_too && report.passed() {
@@ -68,7 +75,9 @@ fn run_on(
             repeats: 1,
             ..prepared.clone()
         };
-        let other = repeat(&cold, progress, |progress| whole(&cold, certify, progress))?;
+        let other = repeat(&cold, progress, |progress| {
+            whole(&cold, certify, scrape, progress)
+        })?;
         if !other.passed() {
             // A wrong run is the result, whichever it is.
             return Ok(other);
@@ -87,13 +96,18 @@ fn run_on(
 fn whole(
     options: &Options,
     certify: Option<Certify>,
+    scrape: Option<Duration>,
     progress: &mut dyn Progress,
 ) -> Result<Measured, BenchError> {
     progress.begin(Phase::Format, 0);
     let clock = Clock::start();
     // Differs from run to run, so that a replica of another run is not taken for one of this.
     let id = (clock.started_unix_ms() ^ (u64::from(std::process::id()) << 40)) >> 1;
-    let mut cluster = Cluster::start_with(options, id, certify)?;
+    let scraper = scrape
+        .map(|every| Scraper::start(options.replicas, every))
+        .transpose()?;
+    let flags = scraper.as_ref().map_or(&[][..], |scraper| &scraper.flags);
+    let mut cluster = Cluster::start_with(options, id, certify, flags)?;
     let disk = cluster.disk().clone();
     let (access, replicas) = cluster.split();
     let mut watch = |during| cluster::check(replicas, during);
@@ -113,6 +127,7 @@ fn whole(
         }
         measured => measured?,
     };
+    scraper.map(Scraper::finish).transpose()?;
     cluster.stop()?;
     Ok(measured)
 }

@@ -4,8 +4,6 @@ use std::process::ExitCode;
 
 use serde::Serialize;
 
-use crate::json;
-
 /// Version of every JSON document that the binary prints. Fields may be added under the same
 /// version; a field that changes its meaning or disappears makes a new one.
 pub(crate) const SCHEMA_VERSION: u32 = 1;
@@ -62,5 +60,5 @@ impl Answer {
 
 /// A document as the binary prints it: indented, with a line break at its end, and exact for every reader.
 pub(crate) fn to_json(document: &impl Serialize) -> String {
-    json::write(document)
+    admin::json::write(document)
 }

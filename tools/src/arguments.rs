@@ -10,10 +10,11 @@ use log::LevelFilter;
 
 use crate::catalogue::usage;
 use crate::failure::Failure;
+use crate::settings::given::Settings;
 use crate::settings::join_lists;
 use crate::verbs::{
-    balance, bench, cert, changes, cold, completion, credit, doctor, examples, explain, format,
-    history, import, inspect, proxy, start, status,
+    balance, bench, cert, changes, cold, completion, config, credit, doctor, examples, explain,
+    format, history, import, inspect, man, proxy, start, status,
 };
 
 const TEMPLATE: &str = "\
@@ -29,6 +30,7 @@ Try:
 Run:
   format      Prepare a data folder for a node
   start       Run the node that lives in a data folder
+  config      Check and show the settings of a node
   proxy       Carry TigerBeetle's clients to the nodes over TLS
   status      Ask a cluster whether it is safe and who leads
   balance     Tell what accounts hold or held, and what came and went
@@ -42,7 +44,8 @@ Care:
   cert        Make, renew and list certificates for TLS
   cold        List, verify and fetch segments in the object store
   completion  Print a completion script for your shell
-help        Explain a command
+  man         Write the man pages
+  help        Explain a command
 
 Options:
 {options}{after-help}";
@@ -122,6 +125,10 @@ pub(crate) enum Verb {
     History(history::Arguments),
     /// Print a completion script for your shell
     Completion(completion::Arguments),
+    /// Check and show the settings of a node
+    Config(config::Arguments),
+    /// Write the man pages
+    Man(man::Arguments),
 }
 
 impl Verb {
@@ -167,8 +174,17 @@ impl Cli {
     /// Reads a command line, the program's name first.
     pub(crate) fn read(line: impl IntoIterator<Item = OsString>) -> Reading {
         let line = join_lists(line);
-        match Self::try_parse_from(&line) {
-            Ok(cli) => Reading::Verb(Box::new(cli)),
+        let settings = match Settings::of(&line) {
+            Ok(settings) => settings,
+            Err(failure) => return Reading::Refused(wanted_output(&line), failure),
+        };
+        match Self::try_parse_from(line.iter().cloned().chain(settings.words())) {
+            Ok(mut cli) => {
+                if let Verb::Start(start) = &mut cli.verb {
+                    start.operation.settings = settings;
+                }
+                Reading::Verb(Box::new(cli))
+            }
             Err(error)
                 if matches!(
                     error.kind(),
@@ -177,7 +193,12 @@ impl Cli {
             {
                 Reading::Asked(error.render().to_string())
             }
-            Err(error) => Reading::Refused(wanted_output(&line), refusal(&error, &line)),
+            Err(error) => {
+                let failure = settings
+                    .lack(&error)
+                    .unwrap_or_else(|| settings.blame(refusal(&error, &line)));
+                Reading::Refused(wanted_output(&line), failure)
+            }
         }
     }
 }

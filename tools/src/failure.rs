@@ -38,6 +38,26 @@ impl Failure {
         self
     }
 
+    /// Adds a line to the place.
+    pub(crate) fn also_at(mut self, place: &str) -> Self {
+        self.place.extend(["\n", place]);
+        self
+    }
+
+    /// Cause and place.
+    pub(crate) fn evidence(&self) -> String {
+        format!("{}\n{}", self.cause, self.place)
+    }
+
+    /// The title and the first line of the place.
+    pub(crate) fn brief(&self) -> String {
+        format!(
+            "{} ({})",
+            self.entry.title,
+            self.place.lines().next().unwrap_or_default()
+        )
+    }
+
     pub(crate) fn exit(&self) -> Exit {
         self.entry.exit
     }

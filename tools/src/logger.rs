@@ -1,8 +1,4 @@
-//! Log lines on standard error, as plain text: level, origin, message.
-//!
-//! Service supervisors add the time; standard output is left to results.
-
-use std::io::{self, Write};
+//! Passes the lines of the crate `log` to [`admin::events`], which writes them to standard error.
 
 use log::{Level, LevelFilter, Log, Metadata, Record};
 
@@ -25,15 +21,7 @@ impl Log for Stderr {
     fn log(&self, record: &Record<'_>) {
         let message = record.args().to_string();
         let level = level_for_people(record.level(), record.target(), &message);
-        if level <= log::max_level() {
-            // If standard error is closed, the line is lost.
-            let _ = writeln!(
-                io::stderr().lock(),
-                "{:<5} {}: {message}",
-                level.as_str().to_lowercase(),
-                record.target()
-            );
-        }
+        admin::events::say_unnamed(level, record.target(), message);
     }
 
     fn flush(&self) {}

@@ -14,7 +14,6 @@ mod client;
 mod doctor;
 mod ending;
 mod failure;
-mod json;
 mod logger;
 mod moment;
 mod nodes;
@@ -29,6 +28,8 @@ mod verbs;
 use std::env;
 use std::io::{self, Write};
 use std::process::ExitCode;
+
+use admin::events::{self, Format};
 
 use crate::answer::{Answer, Exit};
 use crate::arguments::{Cli, Output, Reading};
@@ -45,6 +46,7 @@ fn main() -> ExitCode {
             (cli.output, verbs::run(&cli.verb, cli.output))
         }
     };
+    events::flush();
     let answer = result.unwrap_or_else(|failure| report(output, &failure));
     match io::stdout().lock().write_all(answer.text.as_bytes()) {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Exit::Failed.into(),
@@ -55,8 +57,13 @@ fn main() -> ExitCode {
 
 /// People read standard error, programs read standard output.
 fn report(output: Output, failure: &Failure) -> Answer {
-    // If standard error is closed, the text is lost.
-    let _ = write!(io::stderr().lock(), "{failure}");
+    if events::format() == Format::Json && log::log_enabled!(log::Level::Error) {
+        events::say(log::Level::Error, "node.failed", failure.to_string());
+        events::flush();
+    } else {
+        // If standard error is closed, the text is lost.
+        let _ = write!(io::stderr().lock(), "{failure}");
+    }
     let text = match output {
         Output::Text => String::new(),
         Output::Json => failure.to_json(),

@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+pub(crate) use admin::words::{display_nanos, display_size};
 use engine::config::cluster_number;
 use engine::config::size::ByteSize;
 
@@ -84,31 +85,6 @@ pub(crate) fn parse_positive_duration(text: &str) -> Result<Duration, String> {
 pub(crate) fn parse_size(text: &str) -> Result<u64, String> {
     let size = text.parse::<ByteSize>();
     size.map(|size| size.0).map_err(|error| error.to_string())
-}
-
-/// A size with the largest unit that leaves at least one of it, for people to read.
-pub(crate) fn display_size(bytes: u64) -> String {
-    const UNITS: [(&str, u64); 4] = [
-        ("TiB", 1 << 40),
-        ("GiB", 1 << 30),
-        ("MiB", 1 << 20),
-        ("KiB", 1 << 10),
-    ];
-    match UNITS.iter().find(|(_, unit)| bytes >= *unit) {
-        Some((name, unit)) if bytes.is_multiple_of(*unit) => format!("{} {name}", bytes / unit),
-        Some((name, unit)) => format!("{:.1} {name}", bytes as f64 / *unit as f64),
-        None => format!("{bytes} B"),
-    }
-}
-
-/// A time in nanoseconds with three digits at most before its unit, for people to read.
-pub(crate) fn display_nanos(nanos: u64) -> String {
-    match nanos {
-        0..1_000 => format!("{nanos} ns"),
-        1_000..1_000_000 => format!("{:.1} us", nanos as f64 / 1e3),
-        1_000_000..1_000_000_000 => format!("{:.1} ms", nanos as f64 / 1e6),
-        _ => format!("{:.1} s", nanos as f64 / 1e9),
-    }
 }
 
 /// The number at the beginning, and what follows it.

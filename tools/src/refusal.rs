@@ -55,6 +55,10 @@ pub(crate) fn of_engine(error: &EngineError, place: &str) -> Failure {
     let failure = Failure::new(entry, error.to_string(), place);
     match error {
         EngineError::Region { source, .. } => failure.with_fix(vec![source.remedy()]),
+        EngineError::Config(engine::config::ConfigError::CpusMismatch { .. }) => {
+            failure.also_at("--cpus")
+        }
+        EngineError::WrongCluster { .. } => failure.also_at("--cluster"),
         _ => failure,
     }
 }

@@ -7,6 +7,9 @@
     reason = "the environment of a process has no safe setter"
 )]
 
+pub(crate) mod given;
+pub(crate) mod table;
+
 use std::env;
 use std::ffi::{OsStr, OsString};
 

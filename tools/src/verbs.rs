@@ -6,6 +6,7 @@ pub(crate) mod cert;
 pub(crate) mod changes;
 pub(crate) mod cold;
 pub(crate) mod completion;
+pub(crate) mod config;
 pub(crate) mod credit;
 pub(crate) mod doctor;
 pub(crate) mod examples;
@@ -14,6 +15,7 @@ pub(crate) mod format;
 pub(crate) mod history;
 pub(crate) mod import;
 pub(crate) mod inspect;
+pub(crate) mod man;
 pub(crate) mod proxy;
 pub(crate) mod start;
 pub(crate) mod status;
@@ -28,6 +30,8 @@ pub(crate) fn run(verb: &Verb, output: Output) -> Result<Answer, Failure> {
         Verb::Balance(arguments) => balance::run(arguments, output),
         Verb::Bench(arguments) => bench::run(arguments, output),
         Verb::Cert(arguments) => cert::run(arguments, output),
+        Verb::Config(arguments) => config::run(arguments, output),
+        Verb::Man(arguments) => man::run(arguments),
         Verb::Doctor(arguments) => doctor::run(arguments, output),
         Verb::Examples(arguments) => examples::run(arguments, output),
         Verb::Explain(arguments) => explain::run(arguments, output),

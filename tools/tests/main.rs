@@ -22,6 +22,7 @@ mod interrupted;
 mod kill;
 mod log_lines;
 mod mixed_load;
+mod monitoring;
 mod old_flags;
 mod operator;
 mod pages;

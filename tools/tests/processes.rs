@@ -25,6 +25,7 @@ pub(crate) fn quorate(arguments: &[&str]) -> Command {
         .args(arguments)
         // Here it may name TigerBeetle's own program, for the test of imports.
         .env_remove("QUORATE_TIGERBEETLE")
+        .env("QUORATE_ADMIN", "none")
         .stdin(Stdio::null())
         .stdout(Stdio::null());
     command

@@ -29,4 +29,9 @@ entries! {
         explanation: "TigerBeetle's client protocol has no authentication and no encryption: anybody who can connect to the port \
             can create accounts and move money, and anybody on the way can read and change everything. So the gateway \
             listens on the loopback only, unless --tigerbeetle-anywhere is given." }
+    ADMIN_TOKEN { code: "E1060", title: "the admin port needs a token", exit: Usage,
+        fix: ["make one:  head -c 24 /dev/urandom | base64 > admin.token,  and give --admin-token-file admin.token",
+              "or listen on the loopback:  --admin 127.0.0.1:9640"],
+        explanation: "The admin port changes nothing and shows no accounts, but it shows addresses, settings, load and log lines. \
+            Beyond the loopback it asks for a token. It has no TLS: on a network that you do not trust, use a tunnel or a proxy." }
 }

@@ -65,6 +65,10 @@ pub(crate) struct Arguments {
     #[arg(long, help_heading = "Cluster")]
     pub(crate) tls: bool,
 
+    /// Read the metrics of every replica at this interval, to see what that costs [default: no admin ports]
+    #[arg(long, value_name = "TIME", value_parser = parse_positive_duration, conflicts_with = "world", help_heading = "Cluster")]
+    pub(crate) scrape: Option<Duration>,
+
     /// Where to make the temporary folder of the run, removed at the end [default: the system's]
     #[arg(
         long,
@@ -230,8 +234,8 @@ fn measure(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
     let is_stopped = stopped_by_signals()?;
     bar.stopped_by(Arc::clone(&is_stopped));
     let run = match arguments.tls {
-        true => bench::run_secured(&options, &certify, &mut bar),
-        false => bench::run(&options, &mut bar),
+        true => bench::run_with(&options, Some(&certify), arguments.scrape, &mut bar),
+        false => bench::run_with(&options, None, arguments.scrape, &mut bar),
     };
     bar.finish();
     let report = run.map_err(|error| failure(&error, &is_stopped))?;

@@ -57,7 +57,7 @@ fn describe(entry: &Entry) -> String {
     )
 }
 
-fn wrap(text: &str) -> String {
+pub(super) fn wrap(text: &str) -> String {
     let mut lines = String::new();
     let mut width = 0;
     for word in text.split_whitespace() {

@@ -1,6 +1,8 @@
 //! `quorate start`: runs the node of a data folder until it is stopped.
 
+pub(crate) mod operation;
 mod options;
+mod reload;
 mod values;
 
 use std::path::PathBuf;
@@ -216,10 +218,14 @@ pub(crate) struct Arguments {
     /// The cluster that the folder must belong to [default: whichever it does]
     #[arg(long, value_name = "ID", value_parser = parse_cluster)]
     pub(crate) cluster: Option<u64>,
+
+    #[command(flatten)]
+    pub(crate) operation: operation::Operation,
 }
 
 pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
-    serve(arguments, output)
+    admin::events::set_format(arguments.operation.format());
+    serve(arguments, output).map_err(|failure| arguments.operation.settings.blame(failure))
 }
 
 /// The only function of the subcommand that calls the engine.
@@ -232,6 +238,7 @@ fn serve(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
     let told = |error: EngineError| refusal::of_engine(&error, &place);
     let options = options(arguments)?;
     let security = security(arguments)?;
+    let operated = reload::Operated::start(arguments, &options, security.tls().cloned())?;
     let accounts = accounts(arguments)?;
     let waiting_max = waiting_max(arguments);
     let prefault = prefault(arguments, waiting_max);
@@ -255,7 +262,9 @@ fn serve(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
         let losses = std::mem::take(&mut losses);
         let known = (addresses, losses);
         let secured = security.clone();
-        let node = engine::Node::start_secured(folder, &options, known, secured, machine.clone());
+        let (monitor, machine) = (Some(&operated.monitor()), machine.clone());
+        let node =
+            engine::Node::start_monitored(folder, &options, known, secured, monitor, machine);
         let node = node.map_err(told)?;
         ending.stops(node.stopper());
         log::info!("node {} is running, data folder {place}", node.id());
@@ -266,6 +275,7 @@ fn serve(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
             );
         }
         let beside = beside(&node, &security).map_err(told)?;
+        operated.admin.serves();
         let result = node.wait();
         drop(beside);
         let is_asked = ending.is_asked();

@@ -1,12 +1,15 @@
 //! `quorate status`: shows whether a cluster is healthy, and which nodes lead.
 
 mod troubles;
+mod watch;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use admin::summary::{Summary, Trouble as Told};
+use admin::words::printable;
 use clap::Args;
 use net::inspect::{InspectHead, Topic};
 use serde::{Deserialize, Serialize};
@@ -16,13 +19,14 @@ use crate::arguments::Output;
 use crate::failure::Failure;
 use crate::nodes::{Nodes, Silence};
 use crate::quantity::parse_positive_duration;
-use crate::verbs::status::troubles::{Told, Trouble};
+use crate::verbs::status::troubles::Trouble;
 
 const EXAMPLES: &str = "\
 Examples:
   quorate status --cluster 7 --addresses 10.0.0.1:4000 --tls tls/operator-admin
   quorate status --cluster 7 --addresses 10.0.0.1:4000,10.0.0.2:4000,10.0.0.3:4000
   quorate status --cluster 1 --addresses 127.0.0.1:4000 --timeout 500ms --output json
+  quorate status --cluster 1 --addresses 127.0.0.1:4000 --watch
 
 The first line says how many more nodes may fail. Problems follow, with their duration and what to do.
 Exit code 0: healthy; 3: degraded, or nobody answers; 1: the nodes belong to another cluster.";
@@ -40,6 +44,14 @@ pub(crate) struct Arguments {
     /// How long to wait for a node's answer
     #[arg(long, value_name = "TIME", default_value = "2s", value_parser = parse_positive_duration)]
     pub(crate) timeout: Duration,
+
+    /// Ask again at this interval, and show load and round trips too; as JSON one document a line [without a value: 2s]
+    #[arg(long, value_name = "TIME", num_args = 0..=1, default_missing_value = "2s", value_parser = parse_positive_duration)]
+    watch: Option<Duration>,
+
+    /// Wait until the cluster is in this state and every node has caught up
+    #[arg(long, value_name = "STATE", value_parser = ["healthy"])]
+    until: Option<String>,
 }
 
 /// The status of one core.
@@ -66,6 +78,9 @@ struct Page {
     store: Option<serde_json::Map<String, serde_json::Value>>,
     #[serde(default)]
     sealed: Sealed,
+    /// Taken out of `beside`.
+    #[serde(skip)]
+    summary: Option<Summary>,
 }
 
 /// Another node, as a core sees it.
@@ -97,6 +112,9 @@ struct Replica {
     leader: u32,
     term: u64,
     commit: u64,
+    /// The nodes that vote, and how many of them elections and commits need; older versions mean a majority of all.
+    voters: Option<Vec<u32>>,
+    needs: Option<u32>,
 }
 
 /// The cluster in one document.
@@ -131,10 +149,21 @@ struct Node {
     store: Option<serde_json::Map<String, serde_json::Value>>,
     /// Its sealed segments, all cores together.
     sealed: Sealed,
+    /// Its location, load and round trips; absent in older versions.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    summary: Option<Summary>,
 }
 
 pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
     arguments.nodes.open_certificates()?;
+    match arguments.watch.is_some() || arguments.until.is_some() {
+        true => watch::run(arguments, output),
+        false => look(arguments, output),
+    }
+}
+
+/// Asks all nodes once.
+fn look(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
     let mut answers = Vec::new();
     for place in &arguments.nodes.addresses {
         let answer = Nodes::ask_at(place, |address| ask_node(arguments, address));
@@ -149,23 +178,38 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
     }
     let cluster = judge(&answers);
     let text = match output {
-        Output::Text => render(&cluster),
+        Output::Text => render(&cluster, arguments.watch.is_some()),
         Output::Json => to_json(&cluster),
     };
-    Ok(Answer::looked(text, cluster.healthy))
+    let are_ready = cluster
+        .nodes
+        .iter()
+        .flat_map(|node| &node.summary)
+        .all(|summary| summary.ready);
+    Ok(Answer::looked(
+        text,
+        cluster.healthy && (are_ready || arguments.until.is_none()),
+    ))
 }
 
 /// Every core of a node, every page of its groups.
 fn ask_node(arguments: &Arguments, address: SocketAddr) -> Result<Vec<Page>, Silence> {
-    let mut pages = Vec::new();
+    let mut pages: Vec<Page> = Vec::new();
     let mut core = 0;
     loop {
         let mut at = address;
         at.set_port(address.port().saturating_add(core));
-        let first = pages.len();
-        ask_core(arguments, at, &mut pages)?;
+        match (ask_core(arguments, at, &mut pages), pages.first_mut()) {
+            (Ok(()), _) => {}
+            (Err(silence), Some(page)) if core > 0 => {
+                page.troubles.push(Told::core_stuck(format!(
+                    "core {core} does not answer at {at}: {silence}"
+                )));
+            }
+            (Err(silence), _) => return Err(silence),
+        }
         core += 1;
-        if pages.get(first).is_none_or(|page| core >= page.cores) {
+        if pages.first().is_none_or(|page| core >= page.cores) {
             return Ok(pages);
         }
     }
@@ -185,7 +229,15 @@ fn ask_core(
             argument: from,
         })?;
         let frame = connection.receive(arguments.timeout)?;
-        let page: Page = serde_json::from_slice(&frame.bulk).map_err(|_| Silence::Report)?;
+        let mut page: Page = serde_json::from_slice(&frame.bulk).map_err(|_| Silence::Report)?;
+        if let Some(serde_json::Value::Object(beside)) = &mut page.beside {
+            page.summary = beside
+                .remove("summary")
+                .and_then(|summary| Summary::deserialize(summary).ok());
+            if beside.is_empty() {
+                page.beside = None;
+            }
+        }
         let next = page.next;
         pages.push(page);
         match next {
@@ -208,20 +260,18 @@ fn judge(answers: &[Answered]) -> Cluster {
             .flatten()
     };
     let total = pages().map(|page| page.groups_total).max().unwrap_or(0);
+    // A core without groups does not learn who the members are.
     let members = pages()
+        .filter(|page| !page.groups.is_empty() || page.storage == "starting")
         .map(|page| page.peers.len() as u32 + 1)
         .max()
         .unwrap_or(0);
-    let majority = members / 2 + 1;
     let mut commit: BTreeMap<u64, u64> = BTreeMap::new();
     let mut leader: BTreeMap<u64, (u64, u32)> = BTreeMap::new();
-    let mut answering: BTreeMap<u64, u32> = BTreeMap::new();
     for page in pages() {
         for replica in &page.groups {
             let known = commit.entry(replica.group).or_default();
             *known = replica.commit.max(*known);
-            *answering.entry(replica.group).or_default() +=
-                u32::from(page.storage == "ok" || page.storage == "busy");
             let newest = leader
                 .get(&replica.group)
                 .is_none_or(|(term, _)| *term < replica.term);
@@ -234,11 +284,8 @@ fn judge(answers: &[Answered]) -> Cluster {
     let without: Vec<u64> = (0..total)
         .filter(|group| !leader.contains_key(group) && !elsewhere.contains(group))
         .collect();
-    let fewest = (0..total)
-        .map(|group| answering.get(&group).copied().unwrap_or(0))
-        .min()
-        .unwrap_or(0);
-    let tolerated = fewest.checked_sub(majority).filter(|_| without.is_empty());
+    let (fewest, spare) = redundancy(pages(), total, members);
+    let tolerated = spare.filter(|_| without.is_empty());
     let mut leaders = BTreeMap::new();
     for (_, node) in leader.values() {
         *leaders.entry(*node).or_default() += 1;
@@ -254,7 +301,7 @@ fn judge(answers: &[Answered]) -> Cluster {
     let works = !troubles.iter().any(|trouble| trouble.is_failure);
     Cluster {
         schema_version: SCHEMA_VERSION,
-        healthy: whole && works && tolerated.is_some() && fewest == members,
+        healthy: whole && works && tolerated.is_some() && fewest >= members,
         failures_tolerated: tolerated,
         nodes,
         groups: total,
@@ -262,6 +309,43 @@ fn judge(answers: &[Answered]) -> Cluster {
         leaders,
         troubles,
     }
+}
+
+/// Of the weakest group: the replicas that can write, and the voters among them beyond a quorum.
+fn redundancy<'a>(
+    pages: impl Iterator<Item = &'a Page>,
+    groups: u64,
+    members: u32,
+) -> (u32, Option<u32>) {
+    let mut writing: BTreeMap<u64, BTreeMap<u32, &Replica>> = BTreeMap::new();
+    for page in pages.filter(|page| page.storage == "ok" || page.storage == "busy") {
+        for replica in &page.groups {
+            writing
+                .entry(replica.group)
+                .or_default()
+                .insert(page.node, replica);
+        }
+    }
+    let spare = |group| {
+        let replicas = writing.get(&group)?;
+        let newest = replicas
+            .values()
+            .max_by_key(|replica| (replica.term, replica.commit))?;
+        let voters = replicas.keys().filter(|node| {
+            newest
+                .voters
+                .as_ref()
+                .is_none_or(|voters| voters.contains(node))
+        });
+        (voters.count() as u32).checked_sub(newest.needs.unwrap_or(members / 2 + 1))
+    };
+    let fewest = (0..groups)
+        .map(|group| writing.get(&group).map_or(0, BTreeMap::len))
+        .min();
+    (
+        fewest.unwrap_or(0) as u32,
+        (0..groups).map(spare).min().flatten(),
+    )
 }
 
 /// Groups that are led by a node that was not queried, according to the others. Unknown if a queried node did not answer.
@@ -293,6 +377,7 @@ fn describe(
             behind: 0,
             beside: None,
             store: None,
+            summary: None,
             sealed: Sealed::default(),
         },
         Ok(pages) => {
@@ -317,6 +402,12 @@ fn describe(
                 beside: pages.iter().find_map(|page| page.beside.clone()),
                 store: pages.iter().find_map(|page| page.store.clone()),
                 sealed: all_sealed(pages),
+                summary: pages.iter().find_map(|page| {
+                    Some(Summary {
+                        stages: Vec::new(),
+                        ..page.summary.clone()?
+                    })
+                }),
             }
         }
     }
@@ -379,7 +470,7 @@ fn history_lines(node: &Node) -> Vec<String> {
     lines
 }
 
-fn render(cluster: &Cluster) -> String {
+fn render(cluster: &Cluster, has_load: bool) -> String {
     let mut out = String::new();
     let safety = match (cluster.failures_tolerated, cluster.nodes.len()) {
         (Some(0), 1) if cluster.healthy => {
@@ -397,7 +488,7 @@ fn render(cluster: &Cluster) -> String {
         "degraded"
     };
     let mut line = |text: String| {
-        writeln!(out, "{text}").expect("memory takes every line");
+        writeln!(out, "{}", printable(&text)).expect("memory takes every line");
     };
     line(format!("{verdict}: {safety}"));
     for trouble in &cluster.troubles {
@@ -425,7 +516,12 @@ fn render(cluster: &Cluster) -> String {
                 node.storage.as_deref().unwrap_or("?")
             ),
         });
-        for told in history_lines(node) {
+        let load = node
+            .summary
+            .iter()
+            .filter(|_| has_load)
+            .flat_map(watch::lines);
+        for told in load.chain(history_lines(node)) {
             line(format!("{:10}{told}", ""));
         }
     }
@@ -458,10 +554,13 @@ mod tests {
                 leader: 0,
                 term: 2,
                 commit: 10 - u64::from(node),
+                voters: None,
+                needs: None,
             }],
             next: None,
             beside: None,
             store: None,
+            summary: None,
             sealed: Sealed::default(),
         }
     }
@@ -489,7 +588,7 @@ mod tests {
             (all.healthy, all.failures_tolerated, all.nodes[2].behind),
             (true, Some(1), 2)
         );
-        assert!(render(&all).starts_with("healthy: 1 more node(s) may fail\n"));
+        assert!(render(&all, false).starts_with("healthy: 1 more node(s) may fail\n"));
     }
 
     #[test]
@@ -519,7 +618,7 @@ mod tests {
         let mut other = page(1, "follower", "ok");
         other.sealed.files = 4;
         let address = "127.0.0.1:4000".to_owned();
-        let told = render(&judge(&[(address, Ok(vec![first, again, other]))]));
+        let told = render(&judge(&[(address, Ok(vec![first, again, other]))]), false);
         for said in [
             "history: 7 sealed segments here with 900 bytes, 300 of them only here; 40 entries stored",
             "store: 600 bytes stored, 0 downloaded; 0 requests, 2 repeated, 0 jobs failed",
@@ -528,6 +627,13 @@ mod tests {
         ] {
             assert!(told.contains(said), "{said}: {told}");
         }
+    }
+
+    #[test]
+    fn a_node_without_a_vote_replaces_no_voter() {
+        let mut pages = [1, 2, 3].map(|node| page(node, "follower", "ok"));
+        (pages[0].groups[0].voters, pages[0].groups[0].needs) = (Some(vec![1, 2]), Some(2));
+        assert_eq!(redundancy(pages.iter(), 1, 3), (3, Some(0)));
     }
 
     #[test]

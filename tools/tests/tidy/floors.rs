@@ -22,7 +22,7 @@ const BELOW_THE_ENGINE: [&str; 9] = [
 ];
 
 /// What each member may import (docs/architecture.md, "Crates").
-const PLAN: [(&str, &[&str]); 14] = [
+const PLAN: [(&str, &[&str]); 15] = [
     ("wal", &[]),
     ("wal/sealed", &[]),
     ("wal/cold", &[]),
@@ -38,6 +38,7 @@ const PLAN: [(&str, &[&str]); 14] = [
     ("tools/sim", &BELOW_THE_ENGINE),
     ("engine", &BELOW_THE_ENGINE),
     ("engine/c", &["engine/ledger", "engine"]),
+    ("tools/admin", &["net", "engine"]),
     (
         "bench",
         &[
@@ -57,6 +58,7 @@ const PLAN: [(&str, &[&str]); 14] = [
             "net",
             "engine/ledger",
             "engine",
+            "tools/admin",
             "bench",
         ],
     ),

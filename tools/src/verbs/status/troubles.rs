@@ -3,25 +3,14 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use admin::kinds::{Finder, finder};
+use admin::words::lasting;
 use serde::{Deserialize, Serialize};
 
-use super::{Answered, Page};
+use super::{Answered, Page, Told};
 
 /// Problems of one kind on one node that are listed one by one; more are only counted.
 const EACH_MAX: usize = 3;
-
-/// A problem reported by a core.
-#[derive(Clone, Debug, Deserialize)]
-pub(super) struct Told {
-    what: String,
-    #[serde(default)]
-    is_failure: bool,
-    group: Option<u64>,
-    since_ns: Option<u64>,
-    text: String,
-    #[serde(default)]
-    what_to_do: String,
-}
 
 /// One thing that is wrong.
 #[derive(Clone, Debug, Serialize)]
@@ -53,10 +42,7 @@ impl fmt::Display for Trouble {
         f.write_str(&self.text)?;
         match self.seconds {
             None => Ok(()),
-            Some(seconds @ 0..60) => write!(f, ", for {seconds} s"),
-            Some(seconds @ 60..3_600) => write!(f, ", for {} min", seconds / 60),
-            Some(seconds @ 3_600..172_800) => write!(f, ", for {} h", seconds / 3_600),
-            Some(seconds) => write!(f, ", for {} days", seconds / 86_400),
+            Some(seconds) => write!(f, ", for {}", lasting(seconds)),
         }
     }
 }
@@ -167,12 +153,22 @@ fn of_connections(answers: &[Answered], pages: &[Page]) -> Option<Trouble> {
     })
 }
 
-/// The problems of the node's network and certificates, which its core 0 reports.
+/// The problems of the node's network, certificates, disk and load, which its core 0 reports.
 fn beside(page: &Page) -> Vec<Told> {
     let troubles = page.beside.as_ref().and_then(|told| told.get("troubles"));
     let troubles = troubles.map(Vec::deserialize);
     // A newer node may use another format; the JSON contains it in any case.
-    troubles.and_then(Result::ok).unwrap_or_default()
+    let mut found: Vec<Told> = troubles.and_then(Result::ok).unwrap_or_default();
+    // Whether the cores answer was just tried; the summary may be a second old.
+    let is_news = |told: &&Told| finder(&told.what) == Finder::Watch && told.what != "core_stuck";
+    found.extend(
+        page.summary
+            .iter()
+            .flat_map(|summary| &summary.troubles)
+            .filter(is_news)
+            .cloned(),
+    );
+    found
 }
 
 /// The problems of a node's cores, without duplicates; for many groups some of them and the number.

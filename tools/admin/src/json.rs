@@ -19,7 +19,7 @@ use serde_json::ser::{CharEscape, Formatter, PrettyFormatter};
 const EXACT_MAX: u64 = (1 << 53) - 1;
 
 /// A document, indented, with a line break at its end.
-pub(crate) fn write(document: &impl Serialize) -> String {
+pub fn write(document: &impl Serialize) -> String {
     let mut bytes = Vec::new();
     let mut serializer = Serializer::with_formatter(&mut bytes, Exact::default());
     document

@@ -1,0 +1,40 @@
+// Renews the page every two seconds. Only what differs is changed, so that focus and a screen reader's place stay.
+const pause = document.getElementById("pause");
+const lost = document.getElementById("lost");
+const isPaused = () => pause.getAttribute("aria-pressed") === "true";
+pause.hidden = false;
+pause.onclick = () => pause.setAttribute("aria-pressed", !isPaused());
+
+function renew(old, fresh) {
+  if (old.isEqualNode(fresh)) return;
+  if (old.nodeName !== fresh.nodeName || old.nodeType !== Node.ELEMENT_NODE) return old.replaceWith(fresh);
+  for (const name of old.getAttributeNames()) if (!fresh.hasAttribute(name)) old.removeAttribute(name);
+  for (const { name, value } of fresh.attributes) if (old.getAttribute(name) !== value) old.setAttribute(name, value);
+  const [before, after] = [[...old.childNodes], [...fresh.childNodes]];
+  after.forEach((child, at) => (before[at] ? renew(before[at], child) : old.append(child)));
+  before.slice(after.length).forEach((child) => child.remove());
+}
+
+function warn(text) {
+  if (lost.textContent !== text) lost.textContent = text;
+}
+
+async function refresh() {
+  if (!isPaused() && !document.hidden && getSelection().isCollapsed) {
+    try {
+      const answer = await fetch(location.origin + location.pathname + location.search, { signal: AbortSignal.timeout(5000) });
+      const text = await answer.text();
+      if (answer.ok) {
+        const page = new DOMParser().parseFromString(text, "text/html");
+        for (const part of ["main", "#time", "#who"]) renew(document.querySelector(part), page.querySelector(part));
+        document.title = page.title;
+      }
+      warn(answer.ok ? "" : `What you see is old: ${text}`);
+    } catch {
+      document.title = "No answer · Quorate";
+      warn("This node does not answer; what you see is old. Start it again, or open the console of another node.");
+    }
+  }
+  setTimeout(refresh, 2000);
+}
+setTimeout(refresh, 2000);

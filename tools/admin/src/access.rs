@@ -1,0 +1,192 @@
+//! Reads the head of a request to the admin port, and decides whether it is answered.
+//!
+//! - Only GET and HEAD, without a body.
+//! - The `Host` must be an address, `localhost` or a listed name. Otherwise a web page from elsewhere could read the port,
+//!   through a name that it points at the loopback. A request with the token comes from no such page.
+
+use std::net::IpAddr;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+
+/// The longest head.
+pub(crate) const HEAD_BYTES_MAX: usize = 8 << 10;
+
+/// Who may ask.
+#[derive(Clone, Debug, Default)]
+pub struct Access {
+    /// Hashes are compared in constant time.
+    token: Option<blake3::Hash>,
+    names: Vec<String>,
+}
+
+/// A request that may be answered.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Request<'a> {
+    /// Without the query.
+    pub path: &'a str,
+    query: &'a str,
+}
+
+/// Status line and explanation.
+pub type Refusal = (&'static str, &'static str);
+
+const MALFORMED: Refusal = (
+    "400 Bad Request",
+    "this port speaks plain HTTP/1, without bodies",
+);
+const NO_TOKEN: Refusal = (
+    "401 Unauthorized",
+    "send the token of admin_token_file as Bearer, or as the password",
+);
+const METHOD: Refusal = (
+    "405 Method Not Allowed",
+    "this port only reads: GET and HEAD",
+);
+const HOST: Refusal = (
+    "421 Misdirected Request",
+    "this host name is not in admin_names",
+);
+const TOO_LONG: Refusal = (
+    "431 Request Header Fields Too Large",
+    "a head has at most 8 KiB and 64 fields",
+);
+
+impl Request<'_> {
+    pub(crate) fn parameter(&self, name: &str) -> Option<&str> {
+        self.query
+            .split('&')
+            .find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))
+    }
+}
+
+impl Access {
+    /// With a token, all paths but `/live` and `/ready` need it.
+    pub fn new(token: Option<&str>, names: Vec<String>) -> Self {
+        let token = token.map(|token| blake3::hash(token.as_bytes()));
+        Self { token, names }
+    }
+
+    /// `None` while the head is incomplete.
+    ///
+    /// # Errors
+    /// What to answer instead.
+    pub fn admit<'a>(&self, head: &'a [u8]) -> Result<Option<Request<'a>>, Refusal> {
+        let mut fields = [httparse::EMPTY_HEADER; 64];
+        let mut request = httparse::Request::new(&mut fields);
+        match request.parse(head) {
+            Ok(httparse::Status::Complete(_)) => {}
+            Ok(httparse::Status::Partial) if head.len() < HEAD_BYTES_MAX => return Ok(None),
+            Ok(httparse::Status::Partial) | Err(httparse::Error::TooManyHeaders) => {
+                return Err(TOO_LONG);
+            }
+            Err(_) => return Err(MALFORMED),
+        }
+        let field = |name: &str| {
+            let found = request
+                .headers
+                .iter()
+                .find(|field| field.name.eq_ignore_ascii_case(name))?;
+            Some(str::from_utf8(found.value).unwrap_or_default())
+        };
+        if !matches!(request.method, Some("GET" | "HEAD")) {
+            return Err(METHOD);
+        }
+        if field("transfer-encoding").is_some()
+            || field("content-length").is_some_and(|length| length != "0")
+        {
+            return Err(MALFORMED);
+        }
+        let target = request.path.unwrap_or_default();
+        let (path, query) = target.split_once('?').unwrap_or((target, ""));
+        match self.token {
+            _ if matches!(path, "/live" | "/ready") => {}
+            Some(token) if field("authorization").and_then(shown) != Some(token) => {
+                return Err(NO_TOKEN);
+            }
+            None if field("host").is_some_and(|host| !self.is_own(host)) => return Err(HOST),
+            Some(_) | None => {}
+        }
+        Ok(Some(Request { path, query }))
+    }
+
+    fn is_own(&self, host: &str) -> bool {
+        let is_port = |(_, port): &(&str, &str)| port.parse::<u16>().is_ok();
+        let name = host
+            .rsplit_once(':')
+            .filter(is_port)
+            .map_or(host, |(name, _)| name);
+        let mut names = self
+            .names
+            .iter()
+            .map(|name| name.trim())
+            .chain(["localhost"]);
+        name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
+            || names.any(|own| own.eq_ignore_ascii_case(name))
+    }
+}
+
+/// The token in a field `Authorization`. Browsers ask for a user's name too, which is ignored.
+fn shown(authorization: &str) -> Option<blake3::Hash> {
+    let (scheme, value) = authorization.split_once(' ')?;
+    match scheme.to_ascii_lowercase().as_str() {
+        "bearer" => Some(blake3::hash(value.trim().as_bytes())),
+        "basic" => STANDARD
+            .decode(value.trim())
+            .ok()?
+            .splitn(2, |byte| *byte == b':')
+            .nth(1)
+            .map(blake3::hash),
+        _ => None,
+    }
+}
+
+#[test]
+fn only_reads_of_those_who_may_are_admitted() {
+    let (open, closed) = (
+        Access::new(None, vec!["db1.example".to_owned()]),
+        Access::new(Some("secret"), Vec::new()),
+    );
+    for (access, line, field, expected) in [
+        (&open, "GET /", "Host: 127.0.0.1:9640", None),
+        (&open, "HEAD /", "Host: [::1]:9640", None),
+        (&open, "GET /", "Host: [::1]", None),
+        (&open, "GET /", "host: DB1.example", None),
+        (&open, "GET /", "Host: localhost.other.example", Some(HOST)),
+        (
+            &open,
+            "GET /",
+            "Host: 127.0.0.1.other.example:80",
+            Some(HOST),
+        ),
+        (&open, "DELETE /live", "Host: localhost", Some(METHOD)),
+        (&open, "GET /", "Content-Length: 5", Some(MALFORMED)),
+        (&closed, "GET /ready?x", "Host: any.example", None),
+        (
+            &closed,
+            "GET /live/../status",
+            "Host: localhost",
+            Some(NO_TOKEN),
+        ),
+        (
+            &closed,
+            "GET /",
+            "Authorization: Bearer secre",
+            Some(NO_TOKEN),
+        ),
+        (&closed, "GET /", "Authorization: bearer secret", None),
+        (&closed, "GET /", "Authorization: Basic bWU6c2VjcmV0", None),
+        (
+            &closed,
+            "GET /",
+            "Authorization: Basic c2VjcmV0Og==",
+            Some(NO_TOKEN),
+        ),
+    ] {
+        let head = format!("{line} HTTP/1.1\r\n{field}\r\n\r\n");
+        let admitted = access
+            .admit(head.as_bytes())
+            .map(|request| request.is_some());
+        assert_eq!(admitted, expected.map_or(Ok(true), Err), "{head}");
+    }
+}

@@ -1,0 +1,137 @@
+//! The top of every page: whether payments go on, what is wrong, and what to do.
+
+use maud::{Markup, html};
+
+use crate::SECOND;
+use crate::console::{Node, View, badge};
+use crate::kinds::{self, Finder};
+use crate::summary::Trouble;
+use crate::watch::Verdict;
+use crate::words::{count, lasting};
+
+/// A trouble, and its node unless it is one of the cluster.
+type Found<'a> = (&'a Trouble, Option<u32>);
+
+/// Those that are about the node itself.
+pub(super) fn own_troubles<'a>(node: &Node<'a>) -> impl Iterator<Item = &'a Trouble> + use<'a> {
+    let troubles = node
+        .current
+        .into_iter()
+        .flat_map(|summary| &summary.troubles);
+    troubles.filter(|trouble| kinds::finder(&trouble.what) != Finder::Everybody)
+}
+
+/// The headline, and the section; with `is_whole` it lists the troubles.
+pub(super) fn render(view: &View<'_>, is_whole: bool) -> (String, Markup) {
+    let of_cluster = view
+        .watch
+        .troubles
+        .iter()
+        .filter(|trouble| kinds::finder(&trouble.what) == Finder::Everybody);
+    let of_nodes = view
+        .nodes
+        .iter()
+        .flat_map(|node| own_troubles(node).map(|trouble| (trouble, Some(node.id))));
+    let mut found: Vec<Found<'_>> = of_cluster
+        .map(|trouble| (trouble, None))
+        .chain(of_nodes)
+        .collect();
+    found.sort_by_key(|(trouble, _)| trouble.order());
+    let kinds: Vec<_> = found
+        .chunk_by(|one, other| one.0.what == other.0.what)
+        .collect();
+    let verdict = match view.watch.verdict() {
+        Verdict::Healthy if found.iter().any(|found| found.0.is_failure) => Verdict::Degraded,
+        verdict => verdict,
+    };
+    let (tone, sign) = match verdict {
+        Verdict::Starting => ("plain", "M12 7v5l3 2"),
+        Verdict::Healthy => ("good", "m7 12.5 3.5 3.5 6.5-7"),
+        Verdict::Degraded => ("warn", "M12 6.5v6.5m0 4v.1"),
+        Verdict::Unavailable => ("bad", "m8 8 8 8m0-8-8 8"),
+    };
+    let headline = match (verdict, kinds.len()) {
+        (Verdict::Healthy, warnings @ 1..) => {
+            format!("Healthy, with {}", count(warnings as u64, "warning"))
+        }
+        _ => format!("{verdict:?}"),
+    };
+    let section = html! {
+        section class={ "verdict " (tone) @if !is_whole { " brief" } } {
+            div {
+                svg viewBox="0 0 24 24" aria-hidden="true" { circle cx="12" cy="12" r="12" {} path d=(sign) {} }
+                div role="status" {
+                    h1 { (headline) }
+                    p { (meaning(view, verdict)) @if !is_whole && !kinds.is_empty() { " " a href="./" { "What to do" } } }
+                }
+            }
+            @if is_whole && !kinds.is_empty() {
+                ul.troubles { @for kind in kinds { (item(kind, view.watch.wall)) } }
+            }
+        }
+    };
+    (headline, section)
+}
+
+/// What the verdict means for payments, as far as this node can know.
+fn meaning(view: &View<'_>, verdict: Verdict) -> String {
+    let (up, nodes) = view.watch.reading.nodes();
+    let spare = match view.watch.failures_tolerated() {
+        _ if nodes == 1 => "No other node takes over if this one fails.".to_owned(),
+        Some(spare @ 1..) => format!(
+            "Payments go on if {} should fail.",
+            count(spare.unsigned_abs().into(), "node")
+        ),
+        _ => "One more failure stops payments.".to_owned(),
+    };
+    match verdict {
+        Verdict::Starting => format!(
+            "Not ready yet: {}.",
+            view.watch.unready().unwrap_or_default()
+        ),
+        Verdict::Healthy if nodes == 1 => spare,
+        Verdict::Healthy => format!("All {nodes} nodes answer. {spare}"),
+        Verdict::Degraded if nodes == 1 || view.watch.failures_tolerated() > Some(0) => {
+            "Not everything works as it should.".to_owned()
+        }
+        Verdict::Degraded => spare,
+        Verdict::Unavailable if 2 * up <= nodes => format!(
+            "Payments have stopped here: this node reaches only {up} of {nodes} nodes, itself included."
+        ),
+        Verdict::Unavailable => "Payments have stopped in at least one group.".to_owned(),
+    }
+}
+
+/// The first trouble of a kind, and which other nodes have it.
+fn item(kind: &[Found<'_>], wall: u64) -> Markup {
+    let (trouble, node) = kind[0];
+    let others: Vec<String> = kind[1..]
+        .iter()
+        .filter_map(|found| Some(found.1?.to_string()))
+        .collect();
+    html! {
+        li.pair {
+            div {
+                h2 {
+                    (kinds::title(&trouble.what)) " "
+                    (badge(if trouble.is_failure { ("bad", "failure") } else { ("warn", "warning") }))
+                    @if let Some(since) = trouble.since_ns { small { " for " (lasting(wall.saturating_sub(since) / SECOND)) } }
+                }
+                p {
+                    @if let Some(node) = node { "node " (node) ": " }
+                    (trouble.text) "."
+                    @if !others.is_empty() { " Also on node " (others.join(", ")) "." }
+                }
+            }
+            div {
+                h3 { "What to do" }
+                p {
+                    @for (at, part) in trouble.what_to_do.split('`').enumerate() {
+                        @if at % 2 == 1 { code { (part) } } @else { (part) }
+                    }
+                    "."
+                }
+            }
+        }
+    }
+}

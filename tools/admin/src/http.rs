@@ -1,0 +1,153 @@
+//! The admin port: one thread, one request for each connection, and a bound on everything.
+//!
+//! - Further connections wait in the kernel.
+//! - Pages and metrics get a fiftieth of a processor; beyond that they are refused. `/live` and `/ready` never are.
+
+use std::io;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use engine::clock::SystemClock;
+use rustix::time::ClockId;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Semaphore;
+use tokio::time::{sleep, timeout};
+
+use crate::access::{HEAD_BYTES_MAX, Request};
+use crate::metrics::cpu_ns;
+use crate::routes::{self, Response};
+use crate::service::{State, spawn};
+use crate::{SECOND, lock};
+
+const CONNECTIONS_MAX: usize = 64;
+/// Between two connections.
+const PAUSE: Duration = Duration::from_millis(5);
+/// For the head of a request, and for the answer.
+const READ_LIMIT: Duration = Duration::from_secs(5);
+const WRITE_LIMIT: Duration = Duration::from_secs(10);
+/// Each nanosecond of work is paid for with so many of time, and so much time may be owed.
+const PRICE: u64 = 50;
+const CREDIT_NS: u64 = 5 * SECOND;
+
+const FIELDS: &str = "Connection: close\r\nAllow: GET, HEAD\r\nCache-Control: no-store\r\nX-Content-Type-Options: nosniff\r\n\
+    Referrer-Policy: no-referrer\r\nCross-Origin-Resource-Policy: same-origin\r\n\
+    Content-Security-Policy: default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; connect-src 'self'; \
+    base-uri 'none'; form-action 'self'; frame-ancestors 'none'\r\n";
+
+/// The moment until which the work done so far is paid for.
+#[derive(Debug, Default)]
+struct Budget(u64);
+
+impl Budget {
+    const fn allows(&self, now: u64) -> bool {
+        self.0 < now + CREDIT_NS
+    }
+
+    fn spend(&mut self, work_ns: u64, now: u64) {
+        self.0 = self.0.max(now) + work_ns * PRICE;
+    }
+}
+
+/// Starts the thread; it ends with the process.
+pub(crate) fn start(listener: std::net::TcpListener, state: Arc<State>) -> io::Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
+    listener.set_nonblocking(true)?;
+    let listener = runtime.block_on(async { TcpListener::from_std(listener) })?;
+    let accept = async move {
+        let (places, budget) = (
+            Arc::new(Semaphore::new(CONNECTIONS_MAX)),
+            Arc::<Mutex<Budget>>::default(),
+        );
+        while let Ok(place) = Arc::clone(&places).acquire_owned().await {
+            // An error, as for lack of files, may be over after the pause.
+            if let Ok((stream, _)) = listener.accept().await {
+                let (state, budget) = (Arc::clone(&state), Arc::clone(&budget));
+                tokio::spawn(async move {
+                    // A client that is gone or too slow gets no answer.
+                    let _ = serve(stream, &state, &budget).await;
+                    drop(place);
+                });
+            }
+            sleep(PAUSE).await;
+        }
+    };
+    spawn("admin", move || runtime.block_on(accept))
+}
+
+async fn serve(mut stream: TcpStream, state: &State, budget: &Mutex<Budget>) -> io::Result<()> {
+    let access = lock(&state.watch).profile.access.clone();
+    let (mut head, mut length) = (vec![0; HEAD_BYTES_MAX], 0);
+    let read = async {
+        loop {
+            match stream.read(&mut head[length..]).await? {
+                0 => return Err(io::Error::from(io::ErrorKind::UnexpectedEof)),
+                more => length += more,
+            }
+            match access.admit(&head[..length]) {
+                Ok(Some(request)) => return Ok(answer(&request, state, budget).await),
+                Err((status, why)) => return Ok(Response::plain(status, why)),
+                // A head that comes byte by byte is not parsed anew for each.
+                Ok(None) => sleep(10 * PAUSE).await,
+            }
+        }
+    };
+    let Response { status, kind, body } = timeout(READ_LIMIT, read).await??;
+    let more = match &status[..3] {
+        "401" => "WWW-Authenticate: Basic realm=\"Quorate\"\r\n",
+        "429" => "Retry-After: 1\r\n",
+        _ => "",
+    };
+    let (length, body) = (
+        body.len(),
+        if head.starts_with(b"HEAD ") {
+            ""
+        } else {
+            &body
+        },
+    );
+    let text = format!(
+        "HTTP/1.1 {status}\r\nContent-Type: {kind}; charset=utf-8\r\nContent-Length: {length}\r\n{FIELDS}{more}\r\n{body}"
+    );
+    timeout(WRITE_LIMIT, stream.write_all(text.as_bytes())).await??;
+    stream.shutdown().await?;
+    // Closing with unread bytes resets the connection, and the client might lose the answer.
+    let mut rest = stream.take(8 * HEAD_BYTES_MAX as u64);
+    timeout(Duration::from_secs(1), rest.read_to_end(&mut head))
+        .await?
+        .map(drop)
+}
+
+async fn answer(request: &Request<'_>, state: &State, budget: &Mutex<Budget>) -> Response {
+    if let Some(response) = routes::cheap(request, state) {
+        return response;
+    }
+    if routes::shows_peers(request) {
+        state.peers.refresh().await;
+    }
+    let (now, before) = (SystemClock.now().0, cpu_ns(ClockId::ThreadCPUTime));
+    if !lock(budget).allows(now) {
+        return Response::plain(
+            "429 Too Many Requests",
+            "the admin port has used its share of the processor",
+        );
+    }
+    let response = routes::costly(request, state);
+    lock(budget).spend(cpu_ns(ClockId::ThreadCPUTime).saturating_sub(before), now);
+    response
+}
+
+#[test]
+fn any_number_of_requests_gets_a_fiftieth_of_the_time() {
+    const WORK_NS: u64 = 1_000_000;
+    let (mut budget, mut worked) = (Budget::default(), 0);
+    for now in (0..100 * SECOND).step_by(WORK_NS as usize) {
+        if budget.allows(now) {
+            budget.spend(WORK_NS, now);
+            worked += WORK_NS;
+        }
+    }
+    assert_eq!(worked, (100 * SECOND + CREDIT_NS) / 50);
+}

@@ -1,0 +1,263 @@
+//! Metrics in the text format of Prometheus, version 0.0.4, from one table.
+//!
+//! No label names a group, an account or a client: a node has at most 1,400 series, with 128 nodes and 256 cores.
+
+use std::fmt::{Display, Write};
+use std::fs;
+
+use engine::monitor::{BUCKET_BOUNDS_NS, STAGES};
+use rustix::process::{Resource, getrlimit};
+use rustix::time::{ClockId, clock_gettime};
+
+use crate::events;
+use crate::kinds::{self, Finder, KINDS};
+use crate::reading::{Core, Peer, Table};
+use crate::watch::Watch;
+
+/// Name, labels, help, and what writes the samples. Names of counters end with `_total`.
+type Metric = (
+    &'static str,
+    &'static str,
+    &'static str,
+    fn(&Watch, &mut Samples<'_>),
+);
+
+const HISTOGRAM: &str = "quorate_stage_seconds";
+
+#[rustfmt::skip]
+const METRICS: &[Metric] = &[
+    ("quorate_build_info", "version,cluster_id,node,location", "Always 1", build_info),
+    ("quorate_ready", "", "1 if ready", |w, s| s.one(u8::from(w.unready().is_none()))),
+    ("quorate_troubles", "what", "1 for a warning, 2 for a failure", troubles),
+    ("quorate_nodes", "", "Nodes of the cluster", |w, s| s.one(w.reading.nodes().1)),
+    ("quorate_failures_tolerated", "", "Further nodes that may fail", |w, s| s.maybe(w.failures_tolerated())),
+    ("quorate_groups", "state", "Replicas here", groups),
+    ("quorate_groups_damaged", "", "Replicas that lost data", |w, s| s.one(w.reading.groups.damaged)),
+    ("quorate_groups_fetching", "", "Replicas that fetch a state", |w, s| s.one(w.reading.groups.fetching)),
+    ("quorate_leader_changes_total", "", "New leaders seen", |w, s| s.one(w.reading.counters.leader_changes)),
+    ("quorate_entries_behind", "", "Committed, not yet applied here", |w, s| s.one(w.reading.groups.entries_behind)),
+    ("quorate_requests_total", "outcome", "Replies; other includes redirects", requests),
+    ("quorate_requests_waiting", "", "Not yet in the log", |w, s| s.one(w.reading.counters.requests_waiting)),
+    // While a node starts, its count rises from 0 to all transfers there ever were.
+    ("quorate_transfers_total", "", "Every node counts all", |w, s| s.maybe(w.has_caught_up.then(|| w.reading.transfers()))),
+    (HISTOGRAM, "stage,le", "Histogram; server_e2e is a whole write", stages),
+    ("quorate_core_busy_seconds_total", "core", "Time at work", |w, s| s.cores(w, |core| core.busy_ns)),
+    ("quorate_report_age_seconds", "core", "Time without a heartbeat", |w, s| s.cores(w, |core| core.silent_ns)),
+    ("quorate_table_rows", "table", "Of all groups", |w, s| s.tables(w, |table| table.rows as f64)),
+    ("quorate_table_used_ratio", "table", "Of the fullest group", |w, s| s.tables(w, |table| table.used_ratio)),
+    ("quorate_log_used_bytes", "", "Of the fullest core", |w, s| s.one(w.reading.log.used_bytes)),
+    ("quorate_log_limit_bytes", "", "Of each core", |w, s| s.one(w.reading.log.size_bytes)),
+    ("quorate_log_writes_total", "", "Durable writes", |w, s| s.one(w.reading.counters.log_writes)),
+    ("quorate_log_written_bytes_total", "", "Bytes of durable writes", |w, s| s.one(w.reading.counters.log_written_bytes)),
+    ("quorate_disk_free_bytes", "", "Under the log", |w, s| s.one(w.reading.disk.free_bytes())),
+    ("quorate_disk_size_bytes", "", "Used and free", |w, s| s.one(w.reading.disk.size_bytes)),
+    ("quorate_snapshots_total", "", "Snapshots taken", |w, s| s.one(w.reading.counters.snapshots)),
+    ("quorate_installs_total", "", "States from peers", |w, s| s.one(w.reading.counters.installs)),
+    ("quorate_repairs_total", "", "Entries and chapters", |w, s| s.one(w.reading.counters.repairs)),
+    ("quorate_peer_up", "peer", "1 if all cores hear it", |w, s| s.peers(w, |peer| Some(peer.is_up().into()))),
+    ("quorate_peer_round_trip_seconds", "peer", "Best recent one", |w, s| s.peers(w, |peer| peer.round_trip_ns.map(seconds))),
+    ("quorate_peer_clock_offset_seconds", "peer", "Positive if ahead", |w, s| s.peers(w, |peer| Some(peer.clock_ahead_ns? as f64 / 1e9))),
+    ("quorate_peer_waiting_bytes", "peer", "Not yet sent", |w, s| s.peers(w, |peer| Some(peer.waiting_bytes as f64))),
+    ("quorate_connections", "", "Open at the cores", |w, s| s.one(w.reading.counters.connections)),
+    ("quorate_connections_refused_total", "", "By the cores", |w, s| s.one(w.reading.counters.connections_refused)),
+    ("quorate_gateway_connections", "", "Of TigerBeetle's clients", |w, s| s.maybe(w.reading.gateway["connections"].as_u64())),
+    ("quorate_gateway_evictions_total", "", "Sessions ended", |w, s| s.maybe(w.reading.gateway["evictions"].as_u64())),
+    ("quorate_store_requests_total", "", "To the object store", |w, s| s.one(w.reading.counters.store_requests)),
+    ("quorate_store_jobs_failed_total", "", "To be repeated", |w, s| s.one(w.reading.counters.store_jobs_failed)),
+    ("quorate_store_sent_bytes_total", "", "Uploaded", |w, s| s.one(w.reading.counters.store_sent_bytes)),
+    ("quorate_store_received_bytes_total", "", "Downloaded", |w, s| s.one(w.reading.counters.store_received_bytes)),
+    ("quorate_lines_dropped_total", "", "Standard error was not read", |_, s| s.one(events::dropped())),
+    ("process_start_time_seconds", "", "Since the Unix epoch", |w, s| s.one(seconds(w.started_wall))),
+    ("process_cpu_seconds_total", "", "User and system", |_, s| s.one(seconds(cpu_ns(ClockId::ProcessCPUTime)))),
+    ("process_resident_memory_bytes", "", "With mapped files", |_, s| s.maybe(resident_bytes())),
+    ("process_open_fds", "", "Open files", |_, s| s.maybe(open_files())),
+    ("process_max_fds", "", "Limit of open files", |_, s| s.maybe(getrlimit(Resource::Nofile).current)),
+];
+
+/// Name, labels and help of every metric.
+pub fn catalogue() -> impl Iterator<Item = (&'static str, &'static str, &'static str)> {
+    METRICS.iter().map(|metric| (metric.0, metric.1, metric.2))
+}
+
+pub(crate) fn render(watch: &Watch) -> String {
+    let mut text = String::with_capacity(32 << 10);
+    for &(name, labels, help, write) in METRICS {
+        let kind = match name {
+            HISTOGRAM => "histogram",
+            _ if name.ends_with("_total") => "counter",
+            _ => "gauge",
+        };
+        text.extend([
+            "# HELP ",
+            name,
+            " ",
+            help,
+            "\n# TYPE ",
+            name,
+            " ",
+            kind,
+            "\n",
+        ]);
+        write(
+            watch,
+            &mut Samples {
+                text: &mut text,
+                name,
+                labels,
+            },
+        );
+    }
+    text
+}
+
+/// Takes the samples of one metric.
+struct Samples<'a> {
+    text: &'a mut String,
+    name: &'static str,
+    labels: &'static str,
+}
+
+impl Samples<'_> {
+    /// `labels` are the values of the metric's first labels.
+    fn put(&mut self, suffix: &str, labels: &[&str], value: impl Display) {
+        self.text.extend([self.name, suffix]);
+        for (at, (name, label)) in self.labels.split(',').zip(labels).enumerate() {
+            self.text
+                .extend([if at == 0 { "{" } else { "," }, name, "=\""]);
+            for letter in label.chars() {
+                match letter {
+                    '\\' | '"' | '\n' => self.text.extend(letter.escape_default()),
+                    _ => self.text.push(letter),
+                }
+            }
+            self.text
+                .push_str(if at + 1 == labels.len() { "\"}" } else { "\"" });
+        }
+        writeln!(self.text, " {value}").expect("memory takes every line");
+    }
+
+    fn one(&mut self, value: impl Display) {
+        self.put("", &[], value);
+    }
+
+    fn maybe(&mut self, value: Option<impl Display>) {
+        value.into_iter().for_each(|value| self.one(value));
+    }
+
+    fn cores(&mut self, watch: &Watch, nanos: fn(&Core) -> u64) {
+        for (number, core) in watch.reading.cores.iter().enumerate() {
+            self.put("", &[&number.to_string()], seconds(nanos(core)));
+        }
+    }
+
+    fn peers(&mut self, watch: &Watch, value: fn(&Peer) -> Option<f64>) {
+        for (node, peer) in &watch.reading.peers {
+            if let Some(value) = value(peer) {
+                self.put("", &[&node.to_string()], value);
+            }
+        }
+    }
+
+    fn tables(&mut self, watch: &Watch, value: fn(&Table) -> f64) {
+        for (name, table) in &watch.reading.tables {
+            self.put("", &[&name.replace(' ', "_")], value(table));
+        }
+    }
+}
+
+fn build_info(watch: &Watch, samples: &mut Samples<'_>) {
+    let (identity, profile) = (&watch.reading.identity, &watch.profile);
+    if !watch.reading.cores.is_empty() {
+        samples.put(
+            "",
+            &[
+                profile.version,
+                &identity.cluster.to_string(),
+                &identity.node.to_string(),
+                &profile.location,
+            ],
+            1,
+        );
+    }
+}
+
+fn troubles(watch: &Watch, samples: &mut Samples<'_>) {
+    let known = KINDS.iter().filter(|kind| kind.1 != Finder::Status);
+    for what in known.map(|kind| kind.0).chain(["other"]) {
+        let found = watch
+            .troubles
+            .iter()
+            .find(|trouble| kinds::rank(&trouble.what) == kinds::rank(what));
+        samples.put(
+            "",
+            &[what],
+            found.map_or(0, |trouble| 1 + u8::from(trouble.is_failure)),
+        );
+    }
+}
+
+fn groups(watch: &Watch, samples: &mut Samples<'_>) {
+    let (groups, leads) = (
+        &watch.reading.groups,
+        watch.reading.led_by(watch.reading.identity.node),
+    );
+    samples.put("", &["leader"], leads);
+    samples.put(
+        "",
+        &["follower"],
+        groups.leaders.values().sum::<u64>() - leads,
+    );
+    samples.put("", &["leaderless"], groups.leaderless);
+}
+
+fn requests(watch: &Watch, samples: &mut Samples<'_>) {
+    let counters = &watch.reading.counters;
+    samples.put("", &["ok"], counters.requests_answered);
+    samples.put("", &["busy"], counters.requests_busy);
+    samples.put("", &["other"], counters.requests_refused);
+}
+
+fn stages(watch: &Watch, samples: &mut Samples<'_>) {
+    let bounds = BUCKET_BOUNDS_NS.map(|bound| seconds(bound).to_string());
+    for (stage, buckets) in STAGES.iter().zip(&watch.reading.stages) {
+        let (stage, mut total) = (stage.name().replace('.', "_"), 0_u64);
+        for (count, bound) in buckets
+            .counts
+            .iter()
+            .zip(bounds.iter().map(String::as_str).chain(["+Inf"]))
+        {
+            total = total.saturating_add(*count);
+            samples.put("_bucket", &[&stage, bound], total);
+        }
+        samples.put("_sum", &[&stage], seconds(buckets.sum_ns));
+        samples.put("_count", &[&stage], total);
+    }
+}
+
+fn seconds(nanos: u64) -> f64 {
+    nanos as f64 / 1e9
+}
+
+/// Processor time that the process or the thread has used.
+pub(crate) fn cpu_ns(whose: ClockId) -> u64 {
+    let time = clock_gettime(whose);
+    time.tv_sec.unsigned_abs() * crate::SECOND + time.tv_nsec.unsigned_abs()
+}
+
+fn resident_bytes() -> Option<u64> {
+    let pages: u64 = fs::read_to_string("/proc/self/statm")
+        .ok()?
+        .split(' ')
+        .nth(1)?
+        .parse()
+        .ok()?;
+    Some(pages * rustix::param::page_size() as u64)
+}
+
+/// Since Linux 6.2 the folder's size is their number; listing it takes long with many connections.
+fn open_files() -> Option<u64> {
+    match fs::metadata("/proc/self/fd").ok()?.len() {
+        0 => Some(fs::read_dir("/proc/self/fd").ok()?.count() as u64),
+        files => Some(files),
+    }
+}

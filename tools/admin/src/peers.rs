@@ -1,0 +1,141 @@
+//! Asks the other nodes for their summaries, at the port and with the question of `quorate status`.
+//!
+//! - Once a second at most while somebody looks at the console, else once a minute: so the console knows where a node stood
+//!   that has failed before anybody looked.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use engine::addresses::place::Place;
+use engine::clock::SystemClock;
+use engine::tls::Tls;
+use net::client::{ClientConnection, ClientOptions};
+use net::inspect::{InspectHead, Topic};
+use serde::Deserialize;
+use tokio::sync::Notify;
+
+use crate::service::{State, spawn};
+use crate::summary::Summary;
+use crate::{SECOND, lock};
+
+const UNASKED: Duration = Duration::from_secs(60);
+/// How long a peer may take, and how long a page waits for all of them.
+const ANSWER_LIMIT: Duration = Duration::from_secs(2);
+const PAGE_LIMIT: Duration = Duration::from_millis(700);
+
+/// The last summary of each node, and whether the node answered when it was last asked.
+pub(crate) type Known = BTreeMap<u32, (Summary, bool)>;
+
+#[derive(Debug)]
+pub(crate) struct Peers {
+    known: Mutex<Known>,
+    asked_at: Mutex<u64>,
+    wanted: SyncSender<()>,
+    refreshed: Notify,
+}
+
+impl Peers {
+    pub(crate) fn new() -> (Self, Receiver<()>) {
+        let (wanted, wishes) = sync_channel(1);
+        let (known, asked_at, refreshed) = Default::default();
+        (
+            Self {
+                known,
+                asked_at,
+                wanted,
+                refreshed,
+            },
+            wishes,
+        )
+    }
+
+    pub(crate) fn known(&self) -> Known {
+        lock(&self.known).clone()
+    }
+
+    pub(crate) async fn refresh(&self) {
+        let now = SystemClock.now().0;
+        if now < *lock(&self.asked_at) + SECOND {
+            return;
+        }
+        *lock(&self.asked_at) = now;
+        let refreshed = self.refreshed.notified();
+        if self.wanted.try_send(()).is_ok() {
+            // Late answers are on the next page.
+            let _ = tokio::time::timeout(PAGE_LIMIT, refreshed).await;
+        }
+    }
+}
+
+/// Starts the thread; it ends with the process.
+pub(crate) fn start(state: Arc<State>, wishes: Receiver<()>, tls: Option<Tls>) -> io::Result<()> {
+    spawn("summaries", move || {
+        let mut open: BTreeMap<u32, ClientConnection> = BTreeMap::new();
+        loop {
+            let is_watched = wishes.recv_timeout(UNASKED).is_ok();
+            let reading = lock(&state.watch).reading.clone();
+            // All are asked before any is waited for.
+            let heard = reading.peers.iter().filter(|(_, peer)| peer.cores_up > 0);
+            let asked = heard.filter_map(|(&node, _)| {
+                let new = || {
+                    connect(
+                        &reading.place_of(node)?,
+                        reading.identity.cluster,
+                        tls.as_ref(),
+                    )
+                };
+                let mut connection = open.remove(&node).or_else(new)?;
+                // The page behind the last group is empty.
+                connection
+                    .ask(&InspectHead {
+                        id: 0,
+                        topic: Topic::Status,
+                        argument: u64::MAX,
+                    })
+                    .ok()?;
+                Some((node, connection))
+            });
+            open = asked.collect();
+            open.retain(|node, connection| {
+                let summary = receive(connection).filter(|summary| summary.node == *node);
+                summary
+                    .map(|summary| lock(&state.peers.known).insert(*node, (summary, true)))
+                    .is_some()
+            });
+            lock(&state.peers.known).retain(|node, (_, is_current)| {
+                *is_current = open.contains_key(node);
+                reading.peers.contains_key(node)
+            });
+            state.peers.refreshed.notify_waiters();
+            if !is_watched {
+                open.clear();
+            }
+        }
+    })
+}
+
+fn connect(place: &Place, cluster: u64, tls: Option<&Tls>) -> Option<ClientConnection> {
+    place.resolve().ok()?.into_iter().find_map(|address| {
+        let options = ClientOptions {
+            timeout: ANSWER_LIMIT,
+            clock: || SystemClock.now().0,
+            ..ClientOptions::new(cluster)
+        };
+        match tls {
+            None => ClientConnection::connect_with(address, options).ok(),
+            Some(tls) => {
+                ClientConnection::connect_secured(address, options, tls.credentials()).ok()
+            }
+        }
+    })
+}
+
+/// `None` also from a version without summaries.
+fn receive(connection: &mut ClientConnection) -> Option<Summary> {
+    let status: serde_json::Value =
+        serde_json::from_slice(&connection.receive(ANSWER_LIMIT).ok()?.bulk).ok()?;
+    Summary::deserialize(&status["beside"]["summary"]).ok()
+}

@@ -1,0 +1,268 @@
+//! A reading: the reports of all cores at one moment, added up.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+
+use engine::addresses::place::Place;
+use engine::monitor::{CoreReport, GroupReport, Identity, Monitor, Stage};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::histogram::{self, Stages};
+use crate::summary::Trouble;
+use crate::words::ratio;
+
+#[derive(Clone, Debug, Default, Serialize)]
+pub(crate) struct Reading {
+    #[serde(skip)]
+    pub(crate) identity: Identity,
+    pub(crate) cores: Vec<Core>,
+    pub(crate) peers: BTreeMap<u32, Peer>,
+    pub(crate) groups: Groups,
+    pub(crate) tables: BTreeMap<&'static str, Table>,
+    /// Under the log. Space that is reserved for root does not count, as with `df`.
+    pub(crate) disk: Space,
+    /// Of the fullest core.
+    pub(crate) log: Space,
+    /// Files in memory, and `vm.max_map_count`.
+    pub(crate) mappings: u64,
+    pub(crate) mappings_max: Option<u64>,
+    #[serde(skip)]
+    pub(crate) files_fail: bool,
+    pub(crate) counters: Counters,
+    #[serde(skip)]
+    pub(crate) stages: Stages,
+    /// Those that the engine found.
+    #[serde(skip)]
+    pub(crate) troubles: Vec<Trouble>,
+    #[serde(skip)]
+    pub(crate) gateway: Value,
+}
+
+#[derive(Clone, Copy, Debug, Default, Serialize)]
+pub(crate) struct Core {
+    pub(crate) beats: u64,
+    pub(crate) reporting_ns: u64,
+    pub(crate) busy_ns: u64,
+    /// For how long its report has not changed; the watch fills it in.
+    pub(crate) silent_ns: u64,
+    /// In the last minute; the watch fills it in.
+    pub(crate) busy_ratio: f64,
+}
+
+/// Another node, by the worst that a core says of it.
+#[derive(Clone, Copy, Debug, Default, Serialize)]
+pub(crate) struct Peer {
+    pub(crate) address: Option<SocketAddr>,
+    pub(crate) cores_up: u32,
+    pub(crate) cores_silent: u32,
+    pub(crate) round_trip_ns: Option<u64>,
+    pub(crate) clock_ahead_ns: Option<i64>,
+    pub(crate) waiting_bytes: u64,
+}
+
+impl Peer {
+    pub(crate) const fn is_up(&self) -> bool {
+        self.cores_silent == 0
+    }
+}
+
+#[derive(Clone, Debug, Default, Serialize)]
+pub(crate) struct Groups {
+    pub(crate) total: u64,
+    /// By node.
+    pub(crate) leaders: BTreeMap<u32, u64>,
+    pub(crate) leaderless: u64,
+    pub(crate) damaged: u64,
+    pub(crate) fetching: u64,
+    /// Those that have not caught up since the start; the second number are those of them without a leader.
+    #[serde(skip)]
+    pub(crate) catching_up: (u64, u64),
+    pub(crate) entries_behind: u64,
+    /// Of the group with the fewest.
+    #[serde(skip)]
+    pub(crate) spare_voters: Option<i32>,
+}
+
+#[derive(Clone, Copy, Debug, Default, Serialize)]
+pub(crate) struct Table {
+    pub(crate) rows: u64,
+    /// Of the fullest group.
+    pub(crate) used_ratio: f64,
+}
+
+#[derive(Clone, Copy, Debug, Default, Serialize)]
+pub(crate) struct Space {
+    pub(crate) used_bytes: u64,
+    pub(crate) size_bytes: u64,
+}
+
+impl Space {
+    pub(crate) fn ratio(self) -> f64 {
+        ratio(self.used_bytes, self.size_bytes)
+    }
+
+    pub(crate) const fn free_bytes(self) -> u64 {
+        self.size_bytes.saturating_sub(self.used_bytes)
+    }
+}
+
+macro_rules! counters {
+    ($core:ident: $($name:ident $join:ident $value:expr,)+) => {
+        #[derive(Clone, Copy, Debug, Default, Serialize)]
+        pub(crate) struct Counters {
+            $(pub(crate) $name: u64,)+
+        }
+
+        impl Counters {
+            fn add(&mut self, $core: &CoreReport) {
+                $(self.$name = self.$name.$join($value);)+
+            }
+        }
+    };
+}
+
+// Every core reports the object store of the whole node.
+counters! { core:
+    requests_answered saturating_add core.replies[0],
+    requests_busy saturating_add core.replies[1],
+    requests_refused saturating_add core.replies[2],
+    requests_waiting saturating_add core.waiting,
+    leader_changes saturating_add core.leader_changes,
+    log_writes saturating_add core.log.syncs,
+    log_written_bytes saturating_add core.log.written_bytes,
+    snapshots saturating_add core.maintenance.snapshots,
+    installs saturating_add core.maintenance.installs,
+    repairs saturating_add core.maintenance.entries_repaired + core.maintenance.chapters_repaired,
+    connections saturating_add core.connections,
+    connections_refused saturating_add core.connections_refused,
+    store_requests max core.store[0],
+    store_jobs_failed max core.store[1],
+    store_sent_bytes max core.store[2],
+    store_received_bytes max core.store[3],
+}
+
+impl Reading {
+    pub(crate) fn take(monitor: &Monitor) -> Self {
+        let mut reading = Self::default();
+        let Some(identity) = monitor.identity() else {
+            return reading;
+        };
+        reading.identity = identity.clone();
+        monitor.read(|core| reading.add(core));
+        let network = monitor.network();
+        reading
+            .troubles
+            .extend(Vec::<Trouble>::deserialize(&network["troubles"]).unwrap_or_default());
+        reading.gateway = network["tigerbeetle"].clone();
+        reading.mappings_max = std::fs::read_to_string("/proc/sys/vm/max_map_count")
+            .ok()
+            .and_then(|text| text.trim().parse().ok());
+        if let Ok(disk) = rustix::fs::statvfs(&identity.log_dir) {
+            let used = disk.f_blocks.saturating_sub(disk.f_bfree);
+            reading.disk = Space {
+                used_bytes: used.saturating_mul(disk.f_frsize),
+                size_bytes: used
+                    .saturating_add(disk.f_bavail)
+                    .saturating_mul(disk.f_frsize),
+            };
+        }
+        reading
+    }
+
+    pub(crate) fn add(&mut self, core: &CoreReport) {
+        self.cores.push(Core {
+            beats: core.beats,
+            reporting_ns: core.reporting_ns,
+            busy_ns: core.stages[Stage::Turn as usize].sum_ns,
+            ..Core::default()
+        });
+        self.counters.add(core);
+        self.files_fail |= core.files_fail;
+        histogram::combine(&mut self.stages, &core.stages, u64::wrapping_add);
+        let (used_bytes, size_bytes) = core.log_bytes;
+        if used_bytes >= self.log.used_bytes {
+            self.log = Space {
+                used_bytes,
+                size_bytes,
+            };
+        }
+        // A core without groups does not learn who the members are.
+        for seen in core.peers.iter().filter(|_| core.groups_total > 0) {
+            let peer = self.peers.entry(seen.node).or_default();
+            let (round_trip, ahead) = seen.distance.filter(|_| seen.is_up).unzip();
+            peer.address = peer.address.or(seen.address);
+            peer.cores_up += u32::from(seen.is_up);
+            peer.cores_silent += u32::from(!seen.is_up);
+            peer.round_trip_ns = peer.round_trip_ns.max(round_trip);
+            peer.clock_ahead_ns = peer.clock_ahead_ns.or(ahead);
+            peer.waiting_bytes = peer.waiting_bytes.max(seen.waiting_bytes);
+        }
+        self.groups.total += core.groups_total as u64;
+        self.groups.fetching += core.fetching;
+        self.groups.catching_up.0 += core.groups_total.saturating_sub(core.groups.len()) as u64;
+        core.groups.iter().for_each(|group| self.add_group(group));
+        self.troubles
+            .extend(core.troubles.iter().map(|found| Trouble {
+                is_failure: found.is_failure,
+                group: found.group,
+                since_ns: found.since_ns,
+                ..Trouble::warning(found.what, found.text.clone(), found.what_to_do)
+            }));
+    }
+
+    fn add_group(&mut self, group: &GroupReport) {
+        self.mappings += group.files;
+        let groups = &mut self.groups;
+        match group.leader {
+            Some(leader) => *groups.leaders.entry(leader).or_default() += 1,
+            None => groups.leaderless += 1,
+        }
+        if !group.has_caught_up {
+            groups.catching_up.0 += 1;
+            groups.catching_up.1 += u64::from(group.leader.is_none());
+        }
+        groups.damaged += u64::from(group.is_damaged);
+        groups.entries_behind += group.commit.saturating_sub(group.applied);
+        groups.spare_voters = Some(
+            groups
+                .spare_voters
+                .unwrap_or(i32::MAX)
+                .min(group.spare_voters),
+        );
+        for fill in group.tables.iter().flatten() {
+            let table = self.tables.entry(fill.name).or_default();
+            table.rows += fill.rows;
+            table.used_ratio = table.used_ratio.max(ratio(fill.rows, fill.rows_max));
+        }
+    }
+
+    /// Every core has read its log.
+    pub(crate) fn is_serving(&self) -> bool {
+        !self.cores.is_empty() && self.cores.iter().all(|core| core.beats > 0)
+    }
+
+    /// Nodes that are heard, this one included, and all of them.
+    pub(crate) fn nodes(&self) -> (usize, usize) {
+        (
+            self.peers.values().filter(|peer| peer.is_up()).count() + 1,
+            self.peers.len() + 1,
+        )
+    }
+
+    /// Where a peer is found: by its name if it has one, since its address may change.
+    pub(crate) fn place_of(&self, node: u32) -> Option<Place> {
+        let named = self.identity.names.iter().find(|(named, _)| *named == node);
+        named
+            .map(|(_, place)| place.clone())
+            .or(self.peers.get(&node)?.address.map(Place::from))
+    }
+
+    pub(crate) fn transfers(&self) -> u64 {
+        self.tables.get("transfers").map_or(0, |table| table.rows)
+    }
+
+    pub(crate) fn led_by(&self, node: u32) -> u64 {
+        self.groups.leaders.get(&node).copied().unwrap_or(0)
+    }
+}

@@ -1,0 +1,132 @@
+//! Reads a file of settings into keys and the texts that their flags would be given.
+//!
+//! - A table is a prefix: `keys` in `[cold]` is `cold_keys`. Its `address` or `level` is the table's name alone.
+//! - A table with numbers as keys is a list: `{ 1 = "a:4000" }` is `["1=a:4000"]`.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
+
+use toml::de::{DeTable, DeValue};
+
+/// No file of settings is longer.
+const BYTES_MAX: u64 = 1 << 20;
+
+/// One setting.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Entry {
+    /// With `_` between its words.
+    pub key: String,
+    /// The items of a list have commas between them.
+    pub value: String,
+    /// It was written as a list.
+    pub is_list: bool,
+    /// From 1.
+    pub line: usize,
+}
+
+/// Reads a small text file in UTF-8 or UTF-16, with any line ends.
+///
+/// # Errors
+/// Those of the system, and `InvalidData`.
+pub fn read_text(path: &Path) -> io::Result<String> {
+    let mut bytes = Vec::new();
+    File::open(path)?
+        .take(BYTES_MAX + 1)
+        .read_to_end(&mut bytes)?;
+    let invalid = |why| io::Error::new(io::ErrorKind::InvalidData, why);
+    if bytes.len() as u64 > BYTES_MAX {
+        return Err(invalid("it is longer than 1 MiB"));
+    }
+    let wide = |unit: fn([u8; 2]) -> u16| {
+        char::decode_utf16(bytes.as_chunks().0.iter().copied().map(unit))
+            .map(Result::ok)
+            .collect()
+    };
+    let text: Option<String> = match bytes.first_chunk() {
+        Some([0xff, 0xfe]) => wide(u16::from_le_bytes),
+        Some([0xfe, 0xff]) => wide(u16::from_be_bytes),
+        _ => String::from_utf8(bytes).ok(),
+    };
+    let text = text.ok_or_else(|| invalid("it is neither UTF-8 nor UTF-16"))?;
+    Ok(text
+        .trim_start_matches('\u{feff}')
+        .replace("\r\n", "\n")
+        .replace('\r', "\n"))
+}
+
+/// The entries, in the order of their lines.
+///
+/// # Errors
+/// A line's number, and what is wrong there.
+pub fn parse(text: &str) -> Result<Vec<Entry>, (usize, String)> {
+    let ends: Vec<usize> = text.match_indices('\n').map(|(at, _)| at).collect();
+    let line_of = |offset: usize| ends.partition_point(|end| *end < offset) + 1;
+    let table = DeTable::parse(text).map_err(|error| {
+        let line = line_of(error.span().unwrap_or_default().start);
+        (line, error.message().to_owned())
+    })?;
+    let mut entries = Vec::new();
+    collect(table.get_ref(), "", &line_of, &mut entries)?;
+    entries.sort_by_key(|entry| entry.line);
+    Ok(entries)
+}
+
+fn collect(
+    table: &DeTable<'_>,
+    prefix: &str,
+    line_of: &dyn Fn(usize) -> usize,
+    entries: &mut Vec<Entry>,
+) -> Result<(), (usize, String)> {
+    for (name, value) in table {
+        let (line, name) = (line_of(name.span().start), name.get_ref().replace('-', "_"));
+        let key = match (prefix, name.as_str()) {
+            ("", _) => name,
+            (_, "address" | "level") => prefix.to_owned(),
+            _ => format!("{prefix}_{name}"),
+        };
+        let items: Option<Vec<String>> = match value.get_ref() {
+            DeValue::Table(inner)
+                if inner.is_empty()
+                    || inner
+                        .keys()
+                        .any(|key| key.get_ref().parse::<u32>().is_err()) =>
+            {
+                collect(inner, &key, line_of, entries)?;
+                continue;
+            }
+            DeValue::Table(inner) => inner
+                .iter()
+                .map(|(id, item)| Some(format!("{}={}", id.get_ref(), plain(item.get_ref())?)))
+                .collect(),
+            DeValue::Array(items) => items.iter().map(|item| plain(item.get_ref())).collect(),
+            single => plain(single).map(|text| vec![text]),
+        };
+        let items = items.ok_or_else(|| {
+            (
+                line,
+                format!("{key} must be text, a number, true, false, or a list of these"),
+            )
+        })?;
+        let is_list = value.get_ref().is_array() || value.get_ref().is_table();
+        entries.push(Entry {
+            key,
+            value: items.join(","),
+            is_list,
+            line,
+        });
+    }
+    Ok(())
+}
+
+fn plain(value: &DeValue<'_>) -> Option<String> {
+    match value {
+        DeValue::String(text) => Some(text.trim().to_owned()),
+        DeValue::Integer(number) => i128::from_str_radix(number.as_str(), number.radix())
+            .ok()
+            .map(|number| number.to_string()),
+        DeValue::Float(number) => Some(number.as_str().to_owned()),
+        DeValue::Boolean(is_on) => Some(is_on.to_string()),
+        DeValue::Datetime(_) | DeValue::Array(_) | DeValue::Table(_) => None,
+    }
+}

@@ -1,0 +1,33 @@
+//! Messages to systemd, as `sd_notify(3)` describes them.
+
+use std::env;
+use std::io;
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::time::Duration;
+
+/// The socket of a service of `Type=notify`; without one, messages go nowhere.
+#[derive(Debug)]
+pub(crate) struct Systemd(Option<(UnixDatagram, SocketAddr)>);
+
+impl Systemd {
+    pub(crate) fn of_environment() -> Self {
+        let open = |path: std::ffi::OsString| -> io::Result<_> {
+            let address = match path.as_encoded_bytes().strip_prefix(b"@") {
+                Some(name) => SocketAddr::from_abstract_name(name)?,
+                None => SocketAddr::from_pathname(&path)?,
+            };
+            let socket = UnixDatagram::unbound()?;
+            socket.set_write_timeout(Some(Duration::from_secs(1)))?;
+            Ok((socket, address))
+        };
+        Self(env::var_os("NOTIFY_SOCKET").and_then(|path| open(path).ok()))
+    }
+
+    pub(crate) fn tell(&self, message: &str) {
+        if let Some((socket, address)) = &self.0 {
+            // A supervisor that does not listen is no reason to stop.
+            let _ = socket.send_to_addr(message.as_bytes(), address);
+        }
+    }
+}

@@ -1,0 +1,298 @@
+//! The watch: takes a reading each second, remembers the last minutes, and judges the node's health.
+//!
+//! - Time is an argument.
+//! - A node is live unless a core stands still: a restart helps neither against lost peers nor against a full disk.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use engine::monitor::Stage;
+use serde::Serialize;
+
+use crate::histogram::{self, Stages};
+use crate::reading::{Counters, Reading};
+use crate::service::Profile;
+use crate::summary::{Summary, Trouble};
+use crate::words::{count, ratio};
+use crate::{SECOND, troubles};
+
+/// A core without a report for so long stands still, and for so long it is given up.
+pub(crate) const STUCK_NS: u64 = 5 * SECOND;
+const DEAD_NS: u64 = 60 * SECOND;
+/// A ready node stays so without a majority for this long.
+const ALONE_NS: u64 = 5 * SECOND;
+/// A starting node waits so long for groups without a leader.
+const ELECTION_NS: u64 = 10 * SECOND;
+/// Readings in the window of rates and histograms, and in the history.
+const WINDOW: usize = 60;
+const HISTORY: usize = 900;
+const HOUR: u64 = 3_600 * SECOND;
+
+/// What is kept of a reading for a minute.
+#[derive(Debug)]
+struct Mark {
+    at: u64,
+    stages: Stages,
+    counters: Counters,
+    transfers: Option<u64>,
+    busy_ns: Vec<u64>,
+}
+
+/// What is kept of it for a quarter of an hour.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Point {
+    pub(crate) transfers_per_second: u64,
+    pub(crate) leader_changes: u64,
+}
+
+/// How things stand, in one word.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Verdict {
+    Starting,
+    Healthy,
+    Degraded,
+    /// Some group cannot write.
+    Unavailable,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Watch {
+    pub(crate) profile: Profile,
+    pub(crate) started_wall: u64,
+    pub(crate) wall: u64,
+    pub(crate) reading: Reading,
+    /// The times of the last minute.
+    pub(crate) recent: Stages,
+    /// Requests of the last minute that were answered, and refused as busy.
+    pub(crate) recent_requests: (u64, u64),
+    pub(crate) history: VecDeque<Point>,
+    pub(crate) troubles: Vec<Trouble>,
+    pub(crate) is_stopping: bool,
+    /// It has been ready.
+    pub(crate) has_caught_up: bool,
+    marks: VecDeque<Mark>,
+    /// Time and used bytes of the disk, for each hour of the last week.
+    disk_hours: VecDeque<(u64, u64)>,
+    /// When each present kind of trouble was first found.
+    since: BTreeMap<String, u64>,
+    /// Whether a majority is heard, and for how long that has been so.
+    majority: (bool, u64),
+}
+
+impl Watch {
+    pub(crate) fn new(profile: Profile, started_wall: u64) -> Self {
+        Self {
+            profile,
+            started_wall,
+            wall: started_wall,
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn take(&mut self, mut reading: Reading, now: u64, wall: u64) {
+        // If the whole process was paused, its cores are not to blame.
+        let passed = self
+            .marks
+            .back()
+            .map_or(0, |mark| now.saturating_sub(mark.at).min(2 * SECOND));
+        for (core, before) in reading.cores.iter_mut().zip(&self.reading.cores) {
+            if core.beats > 0 && core.beats == before.beats {
+                core.silent_ns = before.silent_ns + passed;
+            }
+        }
+        let (up, nodes) = reading.nodes();
+        let has_majority =
+            reading.is_serving() && (2 * up > nodes || reading.groups.spare_voters >= Some(0));
+        self.majority = (
+            has_majority,
+            if has_majority == self.majority.0 {
+                self.majority.1 + passed
+            } else {
+                0
+            },
+        );
+        (self.reading, self.wall) = (reading, wall);
+        self.has_caught_up |= self.unready().is_none();
+        self.remember(now);
+        let found = troubles::find(self);
+        self.since
+            .retain(|what, _| found.iter().any(|(trouble, _)| trouble.what == *what));
+        self.troubles.clear();
+        for (mut trouble, after_seconds) in found {
+            let lasted = now.saturating_sub(*self.since.entry(trouble.what.clone()).or_insert(now));
+            trouble.since_ns.get_or_insert(wall.saturating_sub(lasted));
+            if lasted >= after_seconds * SECOND {
+                self.troubles.push(trouble);
+            }
+        }
+        self.troubles.sort_by_key(Trouble::order);
+    }
+
+    fn remember(&mut self, now: u64) {
+        let reading = &mut self.reading;
+        if self.has_caught_up
+            && self
+                .disk_hours
+                .front()
+                .is_none_or(|(at, _)| now >= at + HOUR)
+        {
+            self.disk_hours.truncate(7 * 24);
+            self.disk_hours.push_front((now, reading.disk.used_bytes));
+        }
+        if self.marks.len() > WINDOW {
+            self.marks.pop_front();
+        }
+        // Transfers that are read from the disk or fetched from peers are no load.
+        let transfers =
+            (self.has_caught_up && reading.groups.fetching == 0).then(|| reading.transfers());
+        self.marks.push_back(Mark {
+            at: now,
+            stages: reading.stages,
+            counters: reading.counters,
+            transfers,
+            busy_ns: reading.cores.iter().map(|core| core.busy_ns).collect(),
+        });
+        let (first, counters) = (&self.marks[0], reading.counters);
+        self.recent = reading.stages;
+        histogram::combine(&mut self.recent, &first.stages, u64::wrapping_sub);
+        self.recent_requests = (
+            counters
+                .requests_answered
+                .saturating_sub(first.counters.requests_answered),
+            counters
+                .requests_busy
+                .saturating_sub(first.counters.requests_busy),
+        );
+        for (at, core) in reading.cores.iter_mut().enumerate() {
+            let busy = core
+                .busy_ns
+                .saturating_sub(first.busy_ns.get(at).copied().unwrap_or(0));
+            core.busy_ratio = ratio(busy, now.saturating_sub(first.at)).min(1.0);
+        }
+        let counted = self
+            .marks
+            .iter()
+            .rev()
+            .take(6)
+            .map_while(|mark| Some((mark.at, mark.transfers?)));
+        let rate = counted.last().map_or(0.0, |(at, before)| {
+            ratio(
+                reading.transfers().saturating_sub(before),
+                now.saturating_sub(at),
+            )
+        });
+        if self.history.len() == HISTORY {
+            self.history.pop_front();
+        }
+        self.history.push_back(Point {
+            transfers_per_second: (rate * SECOND as f64).round() as u64,
+            leader_changes: counters.leader_changes,
+        });
+    }
+
+    /// When the disk is full if it goes on as it did. Less than a day says little.
+    pub(crate) fn disk_days_left(&self) -> Option<u64> {
+        let (last, first) = (self.disk_hours.front()?, self.disk_hours.back()?);
+        let (days, grown) = (
+            ratio(last.0 - first.0, 24 * HOUR),
+            last.1.saturating_sub(first.1),
+        );
+        (days >= 1.0 && grown > 0)
+            .then(|| (days * ratio(self.reading.disk.free_bytes(), grown)) as u64)
+    }
+
+    /// A core that has given no report for so long, in words.
+    pub(crate) fn silent_core(&self, limit_ns: u64) -> Option<String> {
+        let (core, found) = self
+            .reading
+            .cores
+            .iter()
+            .enumerate()
+            .find(|(_, core)| core.silent_ns >= limit_ns)?;
+        Some(format!(
+            "core {core} has done nothing for {} s",
+            found.silent_ns / SECOND
+        ))
+    }
+
+    /// Why the process should be restarted.
+    pub(crate) fn dead(&self) -> Option<String> {
+        self.silent_core(DEAD_NS)
+    }
+
+    /// Why the node should get no requests, and a rolling upgrade should wait.
+    pub(crate) fn unready(&self) -> Option<String> {
+        let ((has_majority, lasted), (behind, leaderless)) =
+            (self.majority, self.reading.groups.catching_up);
+        let behind = behind - if lasted >= ELECTION_NS { leaderless } else { 0 };
+        if self.is_stopping {
+            Some("the node is stopping".to_owned())
+        } else if !self.reading.is_serving() {
+            Some("the node is reading its log".to_owned())
+        } else if !has_majority && (lasted >= ALONE_NS || !self.has_caught_up) {
+            let (up, nodes) = self.reading.nodes();
+            Some(format!("the node reaches only {up} of {nodes} nodes"))
+        } else if behind > 0 && !self.has_caught_up {
+            Some(format!(
+                "the node is catching up in {}",
+                count(behind, "group")
+            ))
+        } else {
+            self.silent_core(STUCK_NS)
+        }
+    }
+
+    /// Further nodes that may fail; negative if too many have.
+    pub(crate) fn failures_tolerated(&self) -> Option<i32> {
+        // The last report of a core that stands still counts it as well.
+        Some(self.reading.groups.spare_voters? - i32::from(self.silent_core(STUCK_NS).is_some()))
+    }
+
+    pub(crate) fn verdict(&self) -> Verdict {
+        let has_failure = self.troubles.iter().any(|trouble| trouble.is_failure);
+        let is_leaderless = self
+            .troubles
+            .iter()
+            .any(|trouble| trouble.what == "no_leader");
+        match has_failure {
+            true if is_leaderless || self.failures_tolerated().is_some_and(i32::is_negative) => {
+                Verdict::Unavailable
+            }
+            true => Verdict::Degraded,
+            false if self.has_caught_up => Verdict::Healthy,
+            false => Verdict::Starting,
+        }
+    }
+
+    pub(crate) fn summary(&self) -> Summary {
+        let reading = &self.reading;
+        let round_trips = reading
+            .peers
+            .iter()
+            .filter_map(|(node, peer)| Some((*node, peer.round_trip_ns?)));
+        Summary {
+            node: reading.identity.node,
+            version: self.profile.version.to_owned(),
+            location: self.profile.location.clone(),
+            coordinates: self.profile.coordinates,
+            ready: self.unready().is_none(),
+            transfers_per_second: self
+                .history
+                .back()
+                .map_or(0, |point| point.transfers_per_second),
+            request_p99_ns: histogram::quantile(&self.recent[Stage::Server as usize], 0.99),
+            busy_ratio: reading
+                .cores
+                .iter()
+                .map(|core| core.busy_ratio)
+                .fold(0.0, f64::max),
+            disk_used_ratio: reading.disk.ratio(),
+            round_trips_ns: round_trips.collect(),
+            troubles: self.troubles.clone(),
+            stages: self.recent.to_vec(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,327 @@
+//! The settings that a node is given, each with its origin: a flag counts before the environment, and that before the file.
+//!
+//! Values of the file and the environment become words of the command line, so clap alone knows defaults and which flag needs
+//! which.
+
+use std::env;
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+
+use admin::settings_file::{self, Entry};
+use admin::words::printable;
+use clap::error::{ContextKind, ContextValue, ErrorKind};
+use clap::{CommandFactory, Parser};
+
+use crate::arguments::Cli;
+use crate::catalogue::usage;
+use crate::failure::Failure;
+use crate::settings::table::{self, Definition};
+
+/// Read if neither a file nor a data folder is named, so that it never changes a node that somebody starts beside the service.
+const USUAL_FILE: &str = "/etc/quorate/node.toml";
+
+/// One setting that was given.
+#[derive(Clone, Debug)]
+pub(crate) struct Setting {
+    pub(crate) definition: Definition,
+    pub(crate) value: OsString,
+    /// A variable, or a file and its line; `None` for a flag.
+    origin: Option<String>,
+    /// What it adds to the command line.
+    word: Option<OsString>,
+}
+
+/// All of them.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Settings {
+    pub(crate) given: Vec<Setting>,
+    pub(crate) file: Option<PathBuf>,
+}
+
+impl Setting {
+    fn checked(
+        definition: &Definition,
+        value: OsString,
+        origin: String,
+    ) -> Result<Self, (String, String)> {
+        match definition.word(&value) {
+            Ok(word) => Ok(Self {
+                definition: definition.clone(),
+                value,
+                origin: Some(origin),
+                word,
+            }),
+            Err(why) => Err((
+                printable(&format!("{} = {value:?}: {why}", definition.key)),
+                origin,
+            )),
+        }
+    }
+
+    /// Key, value and origin, for anybody to read.
+    pub(crate) fn shown(&self) -> [String; 3] {
+        let value = if self.definition.is_harmless() {
+            printable(&self.value.to_string_lossy())
+        } else {
+            "(hidden)".to_owned()
+        };
+        [
+            self.definition.key.clone(),
+            value,
+            self.origin
+                .clone()
+                .unwrap_or_else(|| self.definition.long()),
+        ]
+    }
+
+    pub(crate) fn described(&self) -> String {
+        let [key, value, origin] = self.shown();
+        format!("{key} = {value} ({origin})")
+    }
+}
+
+impl Settings {
+    /// Those of a line with `start`. None for other verbs, and for a line that clap will refuse or answer with help.
+    pub(crate) fn of(line: &[OsString]) -> Result<Self, Failure> {
+        let table = table::all();
+        let Some(given) = typed(line, &table) else {
+            return Ok(Self::default());
+        };
+        let mut settings = Self { given, file: None };
+        for definition in &table {
+            if let (None, Some(name)) = (settings.get(&definition.key), definition.variable())
+                && let Some(value) = env::var_os(&name)
+            {
+                let setting =
+                    Setting::checked(definition, value, format!("{name} in the environment"));
+                settings.given.push(
+                    setting.map_err(|(cause, place)| {
+                        Failure::new(&usage::COMMAND_LINE, cause, place)
+                    })?,
+                );
+            }
+        }
+        // A file that may not be read is an error, not a missing one.
+        let is_usual = settings.get("data_dir").is_none()
+            && Path::new(USUAL_FILE).try_exists().unwrap_or(true);
+        settings.file = settings
+            .get("config")
+            .map(|file| PathBuf::from(&file.value))
+            .or(is_usual.then(|| USUAL_FILE.into()));
+        for setting in settings
+            .file
+            .as_ref()
+            .map(|file| read(file, &table))
+            .transpose()?
+            .into_iter()
+            .flatten()
+        {
+            if settings.get(&setting.definition.key).is_none() {
+                settings.given.push(setting);
+            }
+        }
+        Ok(settings)
+    }
+
+    pub(crate) fn get(&self, key: &str) -> Option<&Setting> {
+        self.given
+            .iter()
+            .find(|setting| setting.definition.key == key)
+    }
+
+    /// What follows the typed line.
+    pub(crate) fn words(&self) -> impl Iterator<Item = OsString> {
+        self.given.iter().filter_map(|setting| setting.word.clone())
+    }
+
+    /// Adds the origin of each setting that the error names, by key, flag or value.
+    pub(crate) fn blame(&self, failure: Failure) -> Failure {
+        let text = failure.evidence();
+        let words = || {
+            text.split([' ', '\n'])
+                .map(|word| word.trim_matches([':', ',', ';', '`', '\'', '(', ')']))
+        };
+        let is_named = |Setting {
+                            definition, value, ..
+                        }: &&Setting| {
+            // Short keys, such as `log`, are everyday words too, and so are short values.
+            let is_key = |word: &str| {
+                (word.contains('_') && word == definition.key) || word == definition.long()
+            };
+            words().any(is_key) || (value.len() > 5 && text.contains(&*value.to_string_lossy()))
+        };
+        let named = self
+            .given
+            .iter()
+            .filter(|setting| setting.origin.is_some())
+            .filter(is_named);
+        named.fold(failure, |failure, setting| {
+            failure.also_at(&setting.described())
+        })
+    }
+
+    /// The error for a file that lacks a setting, if that is why clap refuses the line.
+    pub(crate) fn lack(&self, error: &clap::Error) -> Option<Failure> {
+        let (file, flag) = (self.file.as_ref()?, missing(error).into_iter().next()?);
+        let key = flag
+            .trim_start_matches('-')
+            .split(' ')
+            .next()?
+            .replace('-', "_");
+        let needs_it = |setting: &&Setting| {
+            let line = ["quorate", "start", "--data-dir=any"]
+                .map(OsString::from)
+                .into_iter()
+                .chain(setting.word.clone());
+            Cli::try_parse_from(line).is_err_and(|error| missing(&error).contains(&flag))
+        };
+        let cause = match self.given.iter().find(needs_it) {
+            Some(setting) => format!("{} needs {key}, which is not set", setting.described()),
+            None => format!("{key} is not set"),
+        };
+        Some(refused(
+            &cause,
+            &file.display().to_string(),
+            format!("set {key} in the file, or give {flag}"),
+        ))
+    }
+}
+
+fn missing(error: &clap::Error) -> Vec<String> {
+    match (error.kind(), error.get(ContextKind::InvalidArg)) {
+        (ErrorKind::MissingRequiredArgument, Some(ContextValue::Strings(flags))) => flags.clone(),
+        _ => Vec::new(),
+    }
+}
+
+/// The flags on a line with `start`, whatever else they need.
+fn typed(line: &[OsString], table: &[Definition]) -> Option<Vec<Setting>> {
+    let alone = |flag: clap::Arg| {
+        flag.env(None)
+            .required(false)
+            .requires(clap::builder::Resettable::Reset)
+    };
+    let lenient = Cli::command()
+        .mut_args(alone)
+        .mut_subcommand("start", |start| start.mut_args(alone));
+    let matches = lenient.try_get_matches_from(line).ok()?;
+    let matches = matches.subcommand_matches("start")?;
+    let typed = table.iter().filter_map(|definition| {
+        let id = definition.flag.get_id().as_str();
+        matches
+            .value_source(id)
+            .filter(|source| *source == clap::parser::ValueSource::CommandLine)?;
+        let value = matches.get_raw(id)?.collect::<Vec<_>>().join(",".as_ref());
+        Some(Setting {
+            definition: definition.clone(),
+            value,
+            origin: None,
+            word: None,
+        })
+    });
+    Some(typed.collect())
+}
+
+fn refused(cause: &str, place: &str, fix: String) -> Failure {
+    Failure::new(&usage::CONFIGURATION, printable(cause), printable(place)).with_fix(vec![fix])
+}
+
+/// All settings of a file. Those that a flag overrides are checked as well.
+fn read(file: &Path, table: &[Definition]) -> Result<Vec<Setting>, Failure> {
+    let place = |line| printable(&format!("{}, line {line}", file.display()));
+    let text = settings_file::read_text(file).map_err(|error| {
+        let fix = "name a text file that this user may read; `quorate config default` prints one";
+        refused(
+            &format!("the file cannot be read: {error}"),
+            &file.display().to_string(),
+            fix.to_owned(),
+        )
+    })?;
+    let entries = settings_file::parse(&text).map_err(|(line, why)| {
+        let written: String = text
+            .lines()
+            .nth(line - 1)
+            .unwrap_or_default()
+            .chars()
+            .take(100)
+            .collect();
+        let fix =
+            "write TOML: each key once, and text in straight quotes, as in  log_max = \"16GiB\"";
+        refused(&why, &place(line), fix.to_owned()).also_at(&printable(&written))
+    })?;
+    let mut settings: Vec<Setting> = Vec::new();
+    for entry in entries {
+        let place = place(entry.line);
+        let definition =
+            define(&entry, table).map_err(|(cause, fix)| refused(&cause, &place, fix))?;
+        if let Some(first) = settings
+            .iter()
+            .find(|setting| setting.definition.key == definition.key)
+        {
+            return Err(refused(
+                &format!("{} is set a second time", first.described()),
+                &place,
+                "remove one of the two".to_owned(),
+            ));
+        }
+        let value = match definition.kind() {
+            // As in the environment, it means the default.
+            _ if entry.value.is_empty() => continue,
+            Some("DIR" | "FILE") => file.with_file_name(&entry.value).into_os_string(),
+            _ => entry.value.into(),
+        };
+        let fix = || format!("correct the value. {}", definition.help());
+        settings.push(
+            Setting::checked(definition, value, place)
+                .map_err(|(cause, place)| refused(&cause, &place, fix()))?,
+        );
+    }
+    Ok(settings)
+}
+
+/// The setting that an entry is for, or a cause and a fix.
+fn define<'a>(
+    Entry {
+        key,
+        value,
+        is_list,
+        ..
+    }: &Entry,
+    table: &'a [Definition],
+) -> Result<&'a Definition, (String, String)> {
+    match table.iter().find(|definition| definition.is_called(key)) {
+        Some(found) if !found.is_in_file() => Err((
+            format!("{key} is for one start, not for a file"),
+            format!("remove it, and give {} when it is needed", found.long()),
+        )),
+        Some(found) if *is_list && !found.takes_list() => Err((
+            format!("{key} = [{value}]: it takes one value, not a list"),
+            "remove the brackets".to_owned(),
+        )),
+        Some(found) => Ok(found),
+        None => {
+            let known = || {
+                table
+                    .iter()
+                    .filter(|known| known.is_in_file())
+                    .map(|known| known.key.as_str())
+            };
+            let typed = key.to_lowercase();
+            let typed = typed.trim_start_matches("quorate_");
+            let nearest = known()
+                .map(|known| (strsim::osa_distance(typed, known), known))
+                .min();
+            let fix = match (
+                nearest,
+                known().find(|known| key.ends_with(&format!("_{known}"))),
+            ) {
+                (Some((distance, known)), _) if 4 * distance <= typed.len() => {
+                    format!("write {known}")
+                }
+                (_, Some(known)) => format!("if {known} is meant, move it above the first [table]"),
+                _ => "`quorate config default` lists all settings".to_owned(),
+            };
+            Err((format!("there is no setting {key}"), fix))
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! `quorate config`: checks and shows the settings that `quorate start` would have.
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+
+use clap::{Args, ValueEnum};
+use serde_json::json;
+
+use crate::answer::{Answer, SCHEMA_VERSION, to_json};
+use crate::arguments::Output;
+use crate::failure::Failure;
+use crate::settings::given::Setting;
+use crate::settings::table;
+use crate::verbs::{explain, start};
+
+const EXAMPLES: &str = "\
+Examples:
+  quorate config default
+  quorate config check --config node.toml
+  quorate config show --output json";
+
+/// Flags of `quorate config`.
+#[derive(Clone, Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct Arguments {
+    /// What to do
+    #[arg(value_enum)]
+    action: Action,
+
+    /// The file of settings [default: /etc/quorate/node.toml]
+    #[arg(long, value_name = "FILE", env = "QUORATE_CONFIG")]
+    config: Option<PathBuf>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Action {
+    /// Check file and environment, also against the data folder; the node may be running
+    Check,
+    /// List what is set, and where
+    Show,
+    /// Print a file with every setting as a comment
+    Default,
+}
+
+pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
+    let (text, mut document) = if arguments.action == Action::Default {
+        (default_file(), json!({ "file": default_file() }))
+    } else {
+        let file = arguments
+            .config
+            .iter()
+            .flat_map(|file| ["--config".into(), file.into()]);
+        let (node, _) = start::operation::read(
+            ["quorate", "start"]
+                .map(OsString::from)
+                .into_iter()
+                .chain(file),
+        )?;
+        let given = node
+            .operation
+            .settings
+            .given
+            .iter()
+            .filter(|setting| setting.definition.is_in_file());
+        let text = if arguments.action == Action::Check {
+            start::operation::check(&node)?;
+            "the settings are valid\n".to_owned()
+        } else {
+            given
+                .clone()
+                .map(|setting| setting.described() + "\n")
+                .collect()
+        };
+        let shown = given
+            .map(Setting::shown)
+            .map(|[key, value, origin]| json!({ "key": key, "value": value, "origin": origin }));
+        (text, json!({ "settings": shown.collect::<Vec<_>>() }))
+    };
+    document["schema_version"] = SCHEMA_VERSION.into();
+    Ok(Answer::done(match output {
+        Output::Text => text,
+        Output::Json => to_json(&document),
+    }))
+}
+
+fn default_file() -> String {
+    let mut file =
+        "# Settings of a Quorate node. Flags and QUORATE_ variables count before them.\n"
+            .to_owned();
+    for setting in table::all().iter().filter(|setting| setting.is_in_file()) {
+        let help = setting.help()
+            + if setting.is_reloaded() {
+                ". A reload changes it."
+            } else {
+                "."
+            };
+        file.extend(explain::wrap(&help).lines().flat_map(|line| ["\n# ", line]));
+        let usual = setting
+            .flag
+            .get_default_values()
+            .first()
+            .and_then(|value| value.to_str());
+        let value = setting.kind().map_or("false".to_owned(), |kind| {
+            format!("{:?}", usual.unwrap_or(kind))
+        });
+        file += &format!("\n#{} = {value}\n", setting.key);
+    }
+    file
+}

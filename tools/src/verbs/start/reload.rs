@@ -1,0 +1,175 @@
+//! Starts what runs beside a node for its operator, and reads the settings again on SIGHUP.
+//!
+//! - A file with an error changes nothing. Settings that need a restart are named, and stay as they were.
+
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::{env, thread};
+
+use admin::events;
+use admin::service::Admin;
+use engine::config::Options;
+use engine::monitor::{Monitor, Reloader};
+use engine::tls::Tls;
+use log::Level;
+use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
+use signal_hook::iterator::Signals;
+
+use super::{Arguments, operation};
+use crate::catalogue::environment;
+use crate::failure::Failure;
+use crate::settings::given::{Setting, Settings};
+use crate::settings::table;
+
+/// One per process that runs a node.
+#[derive(Clone)]
+pub(super) struct Operated {
+    pub(super) admin: Admin,
+    /// Of the admin port.
+    address: Option<SocketAddr>,
+    in_force: Arc<Mutex<InForce>>,
+}
+
+struct InForce {
+    settings: Settings,
+    options: Options,
+    node: Option<Reloader>,
+}
+
+impl Operated {
+    pub(super) fn start(
+        arguments: &Arguments,
+        options: &Options,
+        tls: Option<Tls>,
+    ) -> Result<Self, Failure> {
+        let failed = |error: std::io::Error| {
+            Failure::new(&environment::OPEN_FILES, error.to_string(), "quorate start")
+        };
+        let mut signals = Signals::new([SIGHUP, SIGINT, SIGTERM]).map_err(failed)?;
+        let (operation, settings) = (&arguments.operation, arguments.operation.settings.clone());
+        let address = operation.address()?;
+        let profile = operation.profile(address)?;
+        if settings.file.is_some() {
+            let given: Vec<String> = settings.given.iter().map(Setting::described).collect();
+            events::say(Level::Info, "config.read", given.join("; "));
+        }
+        let listener = address
+            .map(|address| operation.listen(address))
+            .transpose()?
+            .flatten();
+        let operated = Self {
+            admin: Admin::start(profile, listener, tls).map_err(failed)?,
+            address,
+            in_force: Arc::new(Mutex::new(InForce {
+                settings,
+                options: options.clone(),
+                node: None,
+            })),
+        };
+        let told = operated.clone();
+        let wait = move || {
+            for signal in signals.forever() {
+                match signal {
+                    SIGHUP => told
+                        .reload()
+                        .unwrap_or_else(|failure| told.refuse(&failure)),
+                    _ => told.admin.stops(),
+                }
+            }
+        };
+        thread::Builder::new()
+            .name("reload".to_owned())
+            .spawn(wait)
+            .map_err(failed)?;
+        Ok(operated)
+    }
+
+    /// For a start of the node, which keeps what was reloaded before.
+    pub(super) fn monitor(&self) -> Monitor {
+        let (monitor, reloader) = self.admin.monitor();
+        let mut in_force = self.in_force();
+        reloader.reload(&in_force.options);
+        in_force.node = Some(reloader);
+        monitor
+    }
+
+    fn reload(&self) -> Result<(), Failure> {
+        let (arguments, level) = operation::read(env::args_os())?;
+        let new = &arguments.operation.settings;
+        let mut options =
+            operation::fitting_options(&arguments).map_err(|failure| new.blame(failure))?;
+        let mut profile = arguments
+            .operation
+            .profile(self.address)
+            .map_err(|failure| new.blame(failure))?;
+        let mut in_force = self.in_force();
+        let turns_snapshots =
+            (options.image_after_bytes.0 == 0) != (in_force.options.image_after_bytes.0 == 0);
+        if turns_snapshots {
+            options.image_after_bytes = in_force.options.image_after_bytes;
+        }
+        let (mut given, mut changed, mut waiting) = (Vec::new(), Vec::new(), Vec::new());
+        for definition in table::all() {
+            let (before, after) = (
+                in_force.settings.get(&definition.key),
+                new.get(&definition.key),
+            );
+            let is_taken = definition.is_reloaded()
+                && !(turns_snapshots && definition.key == "snapshot_after");
+            if before.map(|setting| &setting.value) != after.map(|setting| &setting.value) {
+                let shown = |setting: Option<&Setting>| {
+                    setting.map_or("the default".to_owned(), |setting| {
+                        setting.shown()[1].clone()
+                    })
+                };
+                let list = if is_taken { &mut changed } else { &mut waiting };
+                list.push(format!(
+                    "{} from {} to {}",
+                    definition.key,
+                    shown(before),
+                    shown(after)
+                ));
+            }
+            given.extend(if is_taken { after } else { before }.cloned());
+        }
+        let waiting =
+            (!waiting.is_empty()).then(|| format!("only a restart changes {}", waiting.join(", ")));
+        (profile.settings, profile.not_taken) =
+            (given.iter().map(Setting::shown).collect(), waiting.clone());
+        self.admin.change(|before| *before = profile);
+        in_force.node.iter().for_each(|node| node.reload(&options));
+        (in_force.settings.given, in_force.options) = (given, options);
+        log::set_max_level(level);
+        events::set_format(arguments.operation.format());
+        let changed = if changed.is_empty() {
+            "nothing".to_owned()
+        } else {
+            changed.join(", ")
+        };
+        events::say(
+            Level::Info,
+            "config.reloaded",
+            format!("the reload changed {changed}"),
+        );
+        if let Some(text) = waiting {
+            events::say(Level::Warn, "config.needs_restart", text);
+        }
+        Ok(())
+    }
+
+    /// The cause may quote any value, so others learn only the place; `quorate config check` has the rest.
+    fn refuse(&self, failure: &Failure) {
+        let text = format!("the reload was refused: {}", failure.brief());
+        self.admin
+            .change(|profile| profile.not_taken = Some(text.clone()));
+        events::say(
+            Level::Error,
+            "config.refused",
+            text + "; `quorate config check` says why",
+        );
+    }
+
+    fn in_force(&self) -> MutexGuard<'_, InForce> {
+        self.in_force.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,87 @@
+//! `quorate status --watch` and `--until`: asks again and again, also while nobody answers.
+
+use std::io::{self, IsTerminal, Write};
+use std::thread;
+use std::time::Duration;
+
+use admin::summary::Summary;
+use admin::words::{display_nanos, percent, thousands, timestamp};
+use engine::clock::SystemClock;
+
+use super::{Arguments, look};
+use crate::answer::{Answer, Exit};
+use crate::arguments::Output;
+use crate::failure::Failure;
+
+/// Between two questions of `--until` alone.
+const PAUSE: Duration = Duration::from_millis(500);
+
+pub(super) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
+    loop {
+        let answer = match (look(arguments, output), output) {
+            (Ok(answer), _) => answer,
+            // Waiting does not help against another cluster or a wrong certificate.
+            (Err(failure), _) if failure.exit() != Exit::Unhealthy => return Err(failure),
+            (Err(failure), Output::Text) => Answer::looked(failure.to_string(), false),
+            (Err(failure), Output::Json) => Answer::looked(failure.to_json(), false),
+        };
+        let is_reached = arguments.until.is_some() && answer.exit == Exit::Done;
+        if arguments.watch.is_none() && is_reached {
+            return Ok(answer);
+        }
+        if arguments.watch.is_some() && (show(&answer, output).is_err() || is_reached) {
+            return Ok(Answer {
+                text: String::new(),
+                ..answer
+            });
+        }
+        thread::park_timeout(arguments.watch.unwrap_or(PAUSE));
+    }
+}
+
+/// A terminal gets a new screen, a file one report after the other, a program one document a line.
+fn show(answer: &Answer, output: Output) -> io::Result<()> {
+    let (mut out, time) = (io::stdout().lock(), timestamp(SystemClock.wall()));
+    let (verdict, rest) = answer.text.split_once('\n').unwrap_or_default();
+    let colour = match answer.exit {
+        _ if std::env::var_os("NO_COLOR").is_some() => "",
+        Exit::Done => ";32",
+        _ => ";31",
+    };
+    let text = match output {
+        Output::Json => answer.text.lines().map(str::trim_start).collect(),
+        Output::Text if out.is_terminal() => {
+            format!("\x1b[H\x1b[J\x1b[1{colour}m{verdict}\x1b[0m\n{rest}\n{time}, Ctrl-C ends")
+        }
+        Output::Text => format!("{time}\n{}", answer.text),
+    };
+    writeln!(out, "{text}")
+}
+
+/// A node's load and distances.
+pub(super) fn lines(summary: &Summary) -> Vec<String> {
+    let location = if summary.location.is_empty() {
+        String::new()
+    } else {
+        format!("{}: ", summary.location)
+    };
+    let p99 = summary
+        .request_p99_ns
+        .map(|p99| format!(", p99 {}", display_nanos(p99)))
+        .unwrap_or_default();
+    let (busy, disk) = (
+        percent(summary.busy_ratio),
+        percent(summary.disk_used_ratio),
+    );
+    let mut lines = vec![format!(
+        "{location}{} transfers/s{p99}, busy {busy}, disk {disk}",
+        thousands(summary.transfers_per_second)
+    )];
+    let trips: Vec<String> = summary
+        .round_trips_ns
+        .iter()
+        .map(|(node, trip)| format!("{} to node {node}", display_nanos(*trip)))
+        .collect();
+    lines.extend((!trips.is_empty()).then(|| format!("round trip {}", trips.join(", "))));
+    lines
+}

@@ -1,0 +1,198 @@
+//! What an operator sees of real nodes: settings, log lines, the admin port, and the first screen when something is wrong.
+
+mod failures;
+mod port;
+mod settings;
+mod tables;
+
+use std::fs::{self, File};
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use engine::{Client, GroupId, Layout, NodeAddress};
+use ledger::instruction::operation;
+use serde_json::Value;
+use zerocopy::IntoBytes;
+
+use crate::operator::format;
+use crate::ports::free_address;
+use crate::processes::{self, CLUSTER, PATIENCE, large_transfers, quorate};
+
+/// A node that is started from a file of settings, and logs JSON into a file.
+struct Node {
+    child: Child,
+    admin: SocketAddr,
+    dir: PathBuf,
+}
+
+/// Formats `node-1` and so on below `base`.
+fn cluster(base: &Path, nodes: u32, cores: u16, groups: u64) -> Layout {
+    let nodes = (1..=nodes).map(|id| NodeAddress {
+        id,
+        address: free_address(cores),
+    });
+    let layout = Layout::new(CLUSTER, nodes.collect(), cores, groups);
+    let more = [
+        "--cores",
+        &cores.to_string(),
+        "--groups",
+        &groups.to_string(),
+    ];
+    for node in &layout.nodes {
+        format(
+            &base.join(format!("node-{}", node.id)),
+            &node.id.to_string(),
+            &members(&layout),
+            &more,
+        );
+    }
+    layout
+}
+
+fn members(layout: &Layout) -> String {
+    let nodes = layout
+        .nodes
+        .iter()
+        .map(|node| format!("{}={}", node.id, node.address));
+    nodes.collect::<Vec<_>>().join(",")
+}
+
+impl Node {
+    fn start(base: &Path, id: u32, more: &str) -> Self {
+        Self::start_as(quorate(&[]), base, id, more, None)
+    }
+
+    fn start_as(
+        mut command: Command,
+        base: &Path,
+        id: u32,
+        more: &str,
+        stderr: Option<Stdio>,
+    ) -> Self {
+        let (dir, admin) = (base.join(format!("node-{id}")), free_address(1));
+        let (file, log) = (
+            dir.with_extension("toml"),
+            File::create(dir.with_extension("log")).expect("a file"),
+        );
+        let settings = format!(
+            "data_dir = 'node-{id}'\nio = 'threads'\nreserve_transfers = 0\nlog_format = 'json'\nadmin = '{admin}'\n"
+        );
+        fs::write(&file, settings + more).expect("a file");
+        command
+            .args(["start", "--config"])
+            .arg(file)
+            .env_remove("QUORATE_ADMIN")
+            .env_remove("QUORATE_LOG");
+        let child = command
+            .env_remove("QUORATE_TIGERBEETLE")
+            .stderr(stderr.unwrap_or(log.into()))
+            .spawn()
+            .expect("the binary runs");
+        Self { child, admin, dir }
+    }
+
+    /// Replaces a part of its file, and has it read again.
+    fn reload(&self, from: &str, to: &str) {
+        let file = self.dir.with_extension("toml");
+        fs::write(
+            &file,
+            fs::read_to_string(&file).expect("a file").replace(from, to),
+        )
+        .expect("a file");
+        processes::signal(self.child.id(), "-HUP");
+    }
+
+    /// The whole answer; empty if there is none.
+    fn send(&self, request: &str) -> String {
+        let mut answer = String::new();
+        let _ = TcpStream::connect(self.admin).and_then(|mut stream| {
+            stream.set_read_timeout(Some(PATIENCE))?;
+            stream.write_all(request.as_bytes())?;
+            stream.read_to_string(&mut answer)
+        });
+        answer
+    }
+
+    /// Waits for an answer with all these parts, and returns its body.
+    fn shows(&self, path: &str, parts: &[&str]) -> String {
+        let answer = until_has(parts, || {
+            self.send(&format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n"))
+        });
+        answer.split_once("\r\n\r\n").expect("a head").1.to_owned()
+    }
+
+    fn metric(&self, name: &str) -> f64 {
+        let text = self.shows("/metrics", &[&format!("\n{name} ")]);
+        text.lines()
+            .find_map(|line| line.strip_prefix(name)?.trim().parse().ok())
+            .expect("a number")
+    }
+
+    fn log(&self) -> String {
+        let mut log = fs::read_to_string(self.dir.with_extension("log")).expect("text");
+        log.truncate(log.rfind('\n').unwrap_or(0));
+        log
+    }
+
+    /// Waits for an event of this name, and returns the last one.
+    fn logs(&self, event: &str) -> Value {
+        let log = until_has(&[&format!("\"event\":\"{event}\"")], || self.log());
+        let lines: Vec<Value> = log
+            .lines()
+            .map(|line| serde_json::from_str(line).expect("every line is JSON"))
+            .collect();
+        lines
+            .into_iter()
+            .rfind(|line| line["event"] == event)
+            .expect("just seen")
+    }
+}
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        // One that has ended already needs no killing.
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+/// Reads again and again, at a pace that leaves the processor to the nodes, until the text has all parts.
+fn until_has(parts: &[&str], mut read: impl FnMut() -> String) -> String {
+    let deadline = engine::clock::SystemClock
+        .now()
+        .plus(PATIENCE.as_nanos() as u64);
+    loop {
+        let text = read();
+        if parts.iter().all(|part| text.contains(part)) {
+            return text;
+        }
+        assert!(
+            engine::clock::SystemClock.now() < deadline,
+            "{parts:?} are not all in:\n{text}"
+        );
+        std::thread::park_timeout(Duration::from_millis(100));
+    }
+}
+
+/// The exit code and all output.
+fn run(command: &mut Command) -> (Option<i32>, String) {
+    let output = command
+        .stdout(Stdio::piped())
+        .output()
+        .expect("the binary runs");
+    (
+        output.status.code(),
+        String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned(),
+    )
+}
+
+/// The nth thousand of transfers.
+fn pay(client: &mut Client, nth: u128) {
+    let body = large_transfers(1 + nth * 1_000, 1_000).as_bytes().to_vec();
+    client
+        .request(GroupId(0), operation::CREATE_TRANSFERS, body)
+        .expect("acknowledged");
+}

@@ -1,0 +1,267 @@
+//! Killed nodes, a full disk and a core that stands still: cause and remedy are on the first screen.
+
+use std::io::{self, BufRead, BufReader};
+use std::os::unix::net::UnixDatagram;
+
+use super::*;
+use crate::processes::{client, create_accounts, signal};
+
+fn status(layout: &Layout, more: &[&str]) -> Command {
+    let addresses: Vec<String> = layout
+        .nodes
+        .iter()
+        .map(|node| node.address.to_string())
+        .collect();
+    quorate(
+        &[
+            &[
+                "status",
+                "--cluster",
+                &CLUSTER.to_string(),
+                "--addresses",
+                &addresses.join(","),
+            ],
+            more,
+        ]
+        .concat(),
+    )
+}
+
+#[test]
+fn killed_nodes_are_named_and_the_last_one_is_live_but_not_ready() {
+    let base = tempfile::tempdir().expect("a temporary folder");
+    let layout = cluster(base.path(), 3, 1, 2);
+    let first = Node::start(base.path(), 1, "");
+    first.shows("/ready", &["503", "only 1 of 3"]);
+    let [second, third] = [2, 3].map(|id| Node::start(base.path(), id, "location = '<Oslo>'"));
+    let (code, said) = run(&mut status(
+        &layout,
+        &["--watch", "200ms", "--until", "healthy"],
+    ));
+    assert!(
+        code == Some(0) && said.contains("<Oslo>: 0 transfers/s") && said.contains("s to node 3"),
+        "{said}"
+    );
+    first.shows(
+        "/",
+        &["<h1>Healthy", "&lt;Oslo&gt;", "go on if 1 node should fail"],
+    );
+
+    drop(third);
+    let named = format!("node 3 ({})", layout.nodes[2].address);
+    first.shows(
+        "/",
+        &[
+            "<h1>Degraded",
+            "One more failure",
+            &named,
+            "systemctl restart",
+        ],
+    );
+    first.shows("/ready", &["200 OK"]);
+    drop(second);
+    first.shows("/ready", &["503", "only 1 of 3"]);
+    first.shows("/live", &["200 OK"]);
+    first.shows(
+        "/",
+        &[
+            "<h1>Unavailable",
+            "no answer from node 2",
+            &named,
+            "systemctl restart",
+        ],
+    );
+    assert_eq!(first.metric("quorate_failures_tolerated"), -1.0);
+    until_has(
+        &[r#""level":"warn","event":"peer.lost","node":1,"core":0,"peer":2,"#],
+        || first.log(),
+    );
+
+    // A watch goes on without any node, and ends with its reader.
+    drop(first);
+    let mut watch = status(&layout, &["--watch=10ms", "--output=json"])
+        .stdout(Stdio::piped())
+        .spawn()
+        .expect("it runs");
+    let lines = BufReader::new(watch.stdout.take().expect("piped"))
+        .lines()
+        .take(2);
+    let documents: Vec<Value> = lines
+        .map(|line| serde_json::from_str(&line.expect("text")).expect("JSON"))
+        .collect();
+    assert_eq!(documents[1]["error"]["code"], "E4002");
+    assert_eq!(watch.wait().expect("it ends").code(), Some(3));
+}
+
+#[test]
+fn a_full_disk_shows_on_the_other_nodes_too_and_goes_when_there_is_space() {
+    let unshare = || {
+        let mut command = Command::new("unshare");
+        command.args(["--user", "--map-root-user", "--mount"]);
+        command
+    };
+    if !unshare()
+        .arg("true")
+        .status()
+        .is_ok_and(|status| status.success())
+    {
+        return eprintln!("SKIPPED: no mount namespace for a small disk");
+    }
+    let base = tempfile::tempdir().expect("a temporary folder");
+    let layout = cluster(base.path(), 3, 1, 1);
+    let script = format!(
+        "mount -t tmpfs -o size=96m tmpfs node-3 && \"$0\" format --data-dir node-3 --cluster {CLUSTER} --node 3 --nodes {} \
+         --segment 4MiB --preallocate 32MiB >/dev/null && exec \"$0\" \"$@\"",
+        members(&layout)
+    );
+    let mut command = unshare();
+    command
+        .args(["sh", "-c", &script, env!("CARGO_BIN_EXE_quorate")])
+        .current_dir(base.path());
+    let small = Node::start_as(command, base.path(), 3, "snapshot_after = '256KiB'", None);
+    let others = [1, 2].map(|id| Node::start(base.path(), id, ""));
+    small.shows("/ready", &["200 OK"]);
+    let ballast = format!(
+        "/proc/{}/root{}/ballast",
+        small.child.id(),
+        small.dir.display()
+    );
+    let filled = io::copy(
+        &mut io::repeat(1).take(100 << 20),
+        &mut File::create(&ballast).expect("a file"),
+    );
+    assert_eq!(
+        filled.map_err(|error| error.kind()),
+        Err(io::ErrorKind::StorageFull)
+    );
+    let mut payer = client(&layout, 1);
+    create_accounts(&mut payer);
+    (0..20).for_each(|nth| pay(&mut payer, nth));
+
+    let told = [
+        "node 3: 0 B of 96 MiB are free",
+        "enlarge the disk",
+        "node 3: the disk refused a file",
+    ];
+    assert!(others[0].shows("/", &told).contains("<h1>Degraded"));
+    assert!(until_has(&told, || run(&mut status(&layout, &[])).1).starts_with("degraded"));
+    until_has(&told, || small.log());
+    small.shows("/live", &["200 OK"]);
+    small.shows("/ready", &["200 OK"]);
+    fs::remove_file(ballast).expect("it is ours");
+    others[0].shows("/", &["<h1>Healthy"]);
+}
+
+/// Stops or continues one thread of a child, as a debugger does.
+#[expect(unsafe_code, reason = "only ptrace stops a single thread")]
+fn trace(request: libc::c_uint, thread: i32) -> bool {
+    // SAFETY: the requests that are used here touch no memory.
+    unsafe { libc::ptrace(request, thread, 0_usize, 0_usize) == 0 }
+}
+
+/// A stopped thread. Its process cannot be waited for before it is let go.
+struct Stopped(i32);
+
+impl Drop for Stopped {
+    fn drop(&mut self) {
+        trace(libc::PTRACE_DETACH, self.0);
+    }
+}
+
+#[test]
+fn a_core_that_stands_still_is_named_and_starves_the_watchdog_of_systemd() {
+    let base = tempfile::tempdir().expect("a temporary folder");
+    let layout = cluster(base.path(), 1, 2, 2);
+    let systemd = UnixDatagram::bind(base.path().join("notify")).expect("a socket");
+    systemd.set_read_timeout(Some(PATIENCE)).expect("a time");
+    let hears = |parts: &[&str]| {
+        until_has(parts, || {
+            let mut message = [0; 1024];
+            let length = systemd.recv(&mut message).expect("a message");
+            String::from_utf8_lossy(&message[..length]).into_owned()
+        })
+    };
+    let mut command = quorate(&[]);
+    command.env("NOTIFY_SOCKET", base.path().join("notify"));
+    let node = Node::start_as(command, base.path(), 1, "", None);
+    hears(&["READY=1"]);
+    hears(&["STATUS=Healthy", "WATCHDOG=1"]);
+    let mut threads = fs::read_dir(format!("/proc/{}/task", node.child.id()))
+        .expect("it runs")
+        .flatten();
+    let core = threads.find(|thread| {
+        fs::read_to_string(thread.path().join("comm")).is_ok_and(|name| name == "quorate-1\n")
+    });
+    let core = Stopped(
+        core.expect("core 1")
+            .file_name()
+            .to_string_lossy()
+            .parse()
+            .expect("a number"),
+    );
+    if !(trace(libc::PTRACE_SEIZE, core.0) && trace(libc::PTRACE_INTERRUPT, core.0)) {
+        return eprintln!("SKIPPED: this system does not let a process stop a thread of its child");
+    }
+    let told = ["node 1: core 1 does not answer", "do: restart this node"];
+    until_has(&told, || run(&mut status(&layout, &[])).1);
+    assert!(!hears(&["core 1 has done nothing"]).contains("WATCHDOG"));
+    node.shows(
+        "/",
+        &[
+            "A core stands still",
+            "core 1 has done nothing",
+            "restart this node",
+        ],
+    );
+    node.shows("/ready", &["503", "core 1"]);
+    drop(core);
+    hears(&["STATUS=Healthy", "WATCHDOG=1"]);
+    signal(node.child.id(), "-TERM");
+    hears(&["STOPPING=1"]);
+}
+
+#[test]
+fn ten_thousand_groups_make_few_series_and_a_lost_peer_few_lines() {
+    let base = tempfile::tempdir().expect("a temporary folder");
+    cluster(base.path(), 3, 1, 10_000);
+    let [first, _second, third] = [1, 2, 3].map(|id| Node::start(base.path(), id, ""));
+    first.shows("/ready", &["200 OK"]);
+    let metrics = first.shows("/metrics", &["200 OK"]);
+    let series = metrics
+        .lines()
+        .filter(|line| !line.starts_with('#'))
+        .count();
+    assert!(
+        (300..400).contains(&series) && metrics.len() < 200_000,
+        "{series}"
+    );
+    let page: Value =
+        serde_json::from_str(&first.shows("/status/groups?from=9850", &["200 OK"])).expect("JSON");
+    assert_eq!(
+        (&page["groups"][99]["group"], &page["next"]),
+        (&9_949.into(), &9_950.into())
+    );
+
+    until_has(&["more like this"], || first.log());
+    let before = first.log().lines().count();
+    drop(third);
+    let log = until_has(&["peer.lost", "more like this"], || {
+        let log = first.log();
+        log.lines()
+            .skip(before)
+            .skip_while(|line| !line.contains("peer.lost"))
+            .collect::<Vec<_>>()
+            .join("\n")
+    });
+    // A busy machine adds lines about its disk and the other peer.
+    let is_about_it = |line: &&str| {
+        ["\"group.", "lines.dropped", "\"peer\":3"]
+            .iter()
+            .any(|part| line.contains(part))
+    };
+    assert!(log.lines().filter(is_about_it).count() <= 20, "{log}");
+    println!(
+        "{series} series\n{log}\n{}",
+        first.shows("/status", &["200 OK"])
+    );
+}

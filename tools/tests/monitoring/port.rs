@@ -1,0 +1,123 @@
+//! The admin port and standard error, when they are misused: the ledger goes on.
+
+use std::io::{BufRead, BufReader};
+use std::net::TcpListener;
+use std::os::unix::fs::MetadataExt;
+
+use rustix::process::{Pid, Signal, kill_process};
+
+use super::*;
+use crate::processes::{client, create_accounts, until};
+
+#[test]
+fn the_port_only_reads_and_has_bounds() {
+    let base = tempfile::tempdir().expect("a temporary folder");
+    let layout = cluster(base.path(), 1, 1, 1);
+    let node = Node::start(base.path(), 1, "#more");
+    node.shows("/ready", &["200 OK", "default-src 'none'", "nosniff"]);
+    let ask = |line: &str, field: &str| node.send(&format!("{line} HTTP/1.1\r\n{field}\r\n\r\n"));
+    for (line, field, status) in [
+        ("POST /status", "Host: localhost", "405"),
+        ("GET /status", "Host: other.example", "421"),
+        ("GET /", &format!("Long: {}", "x".repeat(9_000)), "431"),
+        ("GET /node-1.toml", "Host: localhost", "404"),
+        ("GET /status/groups?from=x", "Host: localhost", "400"),
+    ] {
+        assert_eq!(ask(line, field).get(9..12), Some(status), "{line}");
+    }
+    assert!(ask("HEAD /live", "Host: localhost").ends_with("\r\n\r\n"));
+
+    let mut slow: Vec<TcpStream> = (0..64)
+        .map(|_| TcpStream::connect(node.admin).expect("it listens"))
+        .collect();
+    slow[0].write_all(b"GET / HT").expect("it is open");
+    let mut payer = client(&layout, 1);
+    create_accounts(&mut payer);
+    pay(&mut payer, 0);
+    assert!(ask("GET /live", "Host: localhost").contains("200 OK"));
+    let is_closed = |mut stream: &TcpStream| {
+        stream.set_nonblocking(true).is_ok() && stream.read(&mut [0]).is_ok_and(|read| read == 0)
+    };
+    assert!(slow.iter().any(is_closed), "the 65th waited for a place");
+    until_has(&["true"], || slow.iter().all(is_closed).to_string());
+    node.shows("/metrics", &["\nquorate_transfers_total 1000\n"]);
+
+    const TOKEN: &str = "sixteen-letters-or-more";
+    fs::write(base.path().join("token"), format!("\u{feff}{TOKEN}\r\n")).expect("a file");
+    node.reload("#more", "admin_token_file = 'token'");
+    node.shows("/metrics", &["401", "WWW-Authenticate"]);
+    node.shows("/ready", &["200 OK"]);
+    let page = until_has(&["admin_token_file", "200 OK"], || {
+        ask("GET /node", &format!("Authorization: Bearer {TOKEN}"))
+    });
+    assert!(!(page + &node.log()).contains(TOKEN));
+}
+
+#[test]
+fn a_port_that_was_asked_for_must_be_free_and_the_error_is_an_event() {
+    let base = tempfile::tempdir().expect("a temporary folder");
+    cluster(base.path(), 1, 1, 1);
+    let taken = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let mut command = quorate(&["start", "--data-dir", "node-1", "--log-format", "json"]);
+    let (code, said) = run(command.current_dir(base.path()).env(
+        "QUORATE_ADMIN",
+        taken.local_addr().expect("bound").to_string(),
+    ));
+    let event: Value = serde_json::from_str(&said).expect("one line of JSON");
+    assert_eq!(
+        (code, event["event"].as_str()),
+        (Some(1), Some("node.failed"))
+    );
+    assert!(
+        said.contains("E4001") && said.contains("QUORATE_ADMIN in the environment"),
+        "{said}"
+    );
+}
+
+#[test]
+fn standard_error_that_nobody_reads_stops_nothing_and_losses_are_counted() {
+    let base = tempfile::tempdir().expect("a temporary folder");
+    let layout = cluster(base.path(), 1, 1, 1);
+    let (reader, writer) = std::io::pipe().expect("a pipe");
+    rustix::pipe::fcntl_setpipe_size(&writer, 4096).expect("a page");
+    let node = Node::start_as(quorate(&[]), base.path(), 1, "#more", Some(writer.into()));
+    node.shows("/ready", &["200 OK"]);
+    // Each reload makes two lines.
+    node.reload("#more", "awake_us = 1");
+    until("lines are lost", || {
+        for _ in 0..100 {
+            kill_process(Pid::from_child(&node.child), Signal::HUP).expect("it is ours");
+            std::thread::park_timeout(Duration::from_millis(2));
+        }
+        node.metric("quorate_lines_dropped_total") > 0.0
+    });
+    let mut payer = client(&layout, 1);
+    create_accounts(&mut payer);
+    pay(&mut payer, 0);
+    assert!(
+        BufReader::new(reader)
+            .lines()
+            .any(|line| line.expect("text").contains("lines were lost"))
+    );
+}
+
+#[test]
+fn the_journal_gets_priorities() {
+    let base = tempfile::tempdir().expect("a temporary folder");
+    cluster(base.path(), 1, 1, 1);
+    let journal = File::create(base.path().join("node-1.log"))
+        .and_then(|file| file.metadata())
+        .expect("a file");
+    let mut command = quorate(&[]);
+    command.env(
+        "JOURNAL_STREAM",
+        format!("{}:{}", journal.dev(), journal.ino()),
+    );
+    let node = Node::start_as(command, base.path(), 1, "", None);
+    node.logs("node.starting");
+    node.reload("log_format = 'json'", "awake_us = 1");
+    until_has(
+        &["\n<6>the reload changed log_format", "\n<4>only a restart"],
+        || node.log(),
+    );
+}
