@@ -1,0 +1,166 @@
+// What .ci/monitoring checks: metrics in Prometheus, and the console in Chromium, in health and in trouble.
+const assert = require("node:assert/strict");
+const { execFileSync, spawn } = require("node:child_process");
+const fs = require("node:fs");
+const { setTimeout: pause } = require("node:timers/promises");
+const axe = require("axe-core");
+const { chromium } = require("playwright-core");
+const tb = require("tigerbeetle-node");
+
+const [binary, shots] = process.argv.slice(2);
+const packaging = `${__dirname}/../../tools/packaging`;
+const CLUSTER = "18446744073709551615";
+const HOSTILE = '<script>x("\\")</script>';
+const PAGES = ["", "groups", "latency", "events", "node"];
+const url = (node, path = "") => `http://127.0.0.1:964${node}/${path}`;
+const text = async (address) => (await fetch(address)).text();
+const isStatus = (status, address) => async () => assert.equal((await fetch(address)).status, status, address);
+
+// Repeats a check until it passes, for two minutes at most.
+async function eventually(check) {
+  for (const end = Date.now() + 120_000; ; await pause(500)) {
+    try {
+      return await check();
+    } catch (error) {
+      if (Date.now() > end) throw error;
+    }
+  }
+}
+
+function start(id, cluster, nodes, settings) {
+  const format = `format --data-dir ${id} --cluster ${cluster} --node ${id} --nodes ${nodes} --cores 2 --groups 6 --segment 4MiB`;
+  execFileSync(binary, format.split(" "));
+  fs.writeFileSync(`${id}.toml`, `data_dir = "${id}"\nadmin = "127.0.0.1:964${id}"\nreserve_transfers = 0\nlog = "error"\n${settings}`);
+  return spawn(binary, ["start", "--config", `${id}.toml`], { stdio: "inherit" });
+}
+
+// As a debugger does it: PTRACE_SEIZE, PTRACE_INTERRUPT.
+function stopCore({ pid }, core) {
+  const isIt = (thread) => fs.readFileSync(`/proc/${pid}/task/${thread}/comm`, "utf8") === `quorate-${core}\n`;
+  const thread = fs.readdirSync(`/proc/${pid}/task`).find(isIt);
+  const program = `import ctypes, signal\nfor r in 0x4206, 0x4207: assert ctypes.CDLL(None).ptrace(r, ${thread}, None, None) == 0\nsignal.pause()`;
+  spawn("python3", ["-c", program], { stdio: "inherit" });
+}
+
+async function pay() {
+  const client = tb.createClient({ cluster_id: 7n, replica_addresses: ["3001", "3002", "3003"] });
+  const common = { user_data_128: 0n, user_data_64: 0n, user_data_32: 0, ledger: 1, code: 1, flags: 0, timestamp: 0n };
+  const account = { ...common, debits_pending: 0n, debits_posted: 0n, credits_pending: 0n, credits_posted: 0n, reserved: 0 };
+  const transfer = { ...common, debit_account_id: 1n, credit_account_id: 2n, amount: 1n, pending_id: 0n, timeout: 0 };
+  await client.createAccounts([1n, 2n].map((id) => ({ ...account, id })));
+  for (let id = 1n; ; await pause(100)) await client.createTransfers(Array.from({ length: 200 }, () => ({ ...transfer, id: id++ })));
+}
+
+async function checkPrometheus() {
+  const api = async (path) => JSON.parse(await text(`http://127.0.0.1:9090/api/v1/${path}`)).data;
+  const query = async (expression) => (await api(`query?query=${encodeURIComponent(expression)}`)).result;
+  const { rules } = (await eventually(() => api("rules"))).groups[0];
+  const panels = require(`${packaging}/grafana/quorate.json`).panels.flatMap((panel) => panel.targets ?? []);
+  for (const written of [...rules.map((rule) => rule.query), ...panels.map((target) => target.expr)]) {
+    // With `bool`, a comparison that is false gives 0 and not nothing.
+    const expression = written.replaceAll("$cluster", "7").replaceAll("$__rate_interval", "1m").replace(/ (<|>|==) /g, "$&bool ");
+    await eventually(async () => assert((await query(expression)).some(({ value }) => value[1] !== "NaN"), `no data: ${written}`));
+  }
+  await eventually(async () => assert((await query("quorate_build_info")).some(({ metric }) => metric.location === HOSTILE)));
+  await eventually(async () => execFileSync("promtool", ["check", "metrics"], { input: await text(url(3, "metrics")) }));
+  console.log(`${rules.length} alerts and ${panels.length} queries of the dashboard give data`);
+}
+
+// The page in the light at a desk, and in the dark on a phone; these texts must be on the first screen of both.
+async function look(page, name, ...texts) {
+  for (const [colorScheme, width, height] of [["dark", 360, 740], ["light", 1280, 800]]) {
+    await page.emulateMedia({ colorScheme });
+    await page.setViewportSize({ width, height });
+    for (const wanted of texts) {
+      const box = await page.getByText(wanted).first().boundingBox();
+      assert(box.y + box.height <= height, `${name}: "${wanted}" is below the first screen`);
+    }
+    await page.screenshot({ path: `${shots}/${name}-${colorScheme}.png`, fullPage: true, caret: "initial" });
+    assert.equal(await page.evaluate("document.documentElement.scrollWidth"), width, `${name} is too wide`);
+    if (await page.evaluate("!window.axe")) await page.evaluate(axe.source);
+    const found = await page.evaluate("axe.run({ preload: false, resultTypes: ['violations'] }).then((result) => result.violations)");
+    assert.deepEqual(found.map(({ id, nodes }) => `${name}, ${colorScheme}: ${id}: ${nodes[0].html}`), []);
+  }
+}
+
+const open = (page, address) => eventually(async () => assert((await page.goto(address)).ok()));
+
+async function checkKeyboard(page) {
+  const tabTo = async (label) => {
+    for (let presses = 0; (await page.evaluate("document.activeElement.textContent")) !== label; presses++) {
+      assert(presses < 30, `Tab does not reach ${label}`);
+      await page.keyboard.press("Tab");
+    }
+  };
+  await open(page, url(1));
+  await tabTo("Pause");
+  for (const pressed of ["true", "false"]) {
+    await page.keyboard.press("Space");
+    assert.equal(await page.getAttribute("#pause", "aria-pressed"), pressed);
+  }
+  await tabTo("Histograms");
+  // The focus outlasts a refresh.
+  const time = await page.textContent("#time");
+  await eventually(async () => assert.notEqual(await page.textContent("#time"), time));
+  await page.keyboard.press("Enter");
+  await page.waitForURL(url(1, "latency"));
+}
+
+async function main() {
+  // A cluster of its own has its minute with a stopped core meanwhile.
+  const lone = start(4, CLUSTER, "4=127.0.0.1:4040", "");
+  const nodes = [["Frankfurt", "50.1, 8.7"], ["Dublin", "53.3, -6.3"], ["Stockholm", "59.3, 18.1"]].map(([name, place], at) => {
+    const settings = `tigerbeetle = "127.0.0.1:300${at + 1}"\nlocation = '${name}'\ncoordinates = [${place}]\n`;
+    return start(at + 1, 7, "1=127.0.0.1:4010,2=127.0.0.1:4020,3=127.0.0.1:4030", settings);
+  });
+  for (const node of [1, 2, 3, 4]) await eventually(isStatus(200, url(node, "ready")));
+  assert.equal(JSON.parse(await text(url(4, "status"))).cluster_text, CLUSTER);
+  stopCore(lone, 1);
+  pay();
+  fs.cpSync(`${packaging}/prometheus`, ".", { recursive: true });
+  fs.writeFileSync("prometheus.yml", fs.readFileSync("prometheus.yml", "utf8").replaceAll("15s", "2s"));
+  spawn("prometheus", ["--config.file=prometheus.yml", "--storage.tsdb.path=series", "--web.listen-address=127.0.0.1:9090"], { stdio: "ignore" });
+  await eventually(isStatus(503, url(4, "ready")));
+  await isStatus(200, url(4, "live"))();
+
+  const browser = await chromium.launch({ executablePath: execFileSync("which", ["chromium"]).toString().trim(), args: ["--disable-gpu"] });
+  const [page, complaints] = [await browser.newPage(), []];
+  page.on("pageerror", (error) => complaints.push(error.message));
+  page.on("console", (message) => message.text().includes("Content Security Policy") && complaints.push(message.text()));
+  page.on("request", (request) => request.url().startsWith("http://127.0.0.1:964") || complaints.push(request.url()));
+  await checkKeyboard(page);
+  for (const path of [...PAGES].reverse()) {
+    await open(page, url(1, path));
+    await look(page, path || "healthy", /^Healthy/);
+  }
+  await open(page, url(4));
+  await look(page, "stuck", "core 1 has done nothing", "restart this node");
+
+  fs.writeFileSync("3.toml", fs.readFileSync("3.toml", "utf8").replace("Stockholm", HOSTILE));
+  nodes[2].kill("SIGHUP");
+  await checkPrometheus();
+  const plain = await browser.newPage({ javaScriptEnabled: false });
+  for (const address of [url(1), url(3, "events"), url(3, "node")]) {
+    await eventually(async () => {
+      await plain.goto(address);
+      assert((await plain.innerText("main")).includes(HOSTILE), address);
+    });
+    assert.equal(await plain.locator("main script").count(), 0);
+  }
+  await plain.close();
+
+  // The open page follows by itself.
+  await open(page, url(1));
+  nodes[1].kill("SIGKILL");
+  await look(page, "degraded", "Degraded", "no answer from node 2", "systemctl restart quorate");
+  nodes[2].kill("SIGKILL");
+  await look(page, "unavailable", "Groups have no leader", "and node 3", "systemctl restart quorate");
+  nodes[0].kill("SIGKILL");
+  await look(page, "gone", "This node does not answer");
+  assert.deepEqual(complaints, []);
+  await browser.close();
+  await eventually(isStatus(503, url(4, "live")));
+  console.log(`the console passes; screenshots are in ${shots}`);
+}
+
+main().then(() => process.exit(0));

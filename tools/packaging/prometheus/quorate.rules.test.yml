@@ -1,0 +1,118 @@
+# promtool test rules quorate.rules.test.yml
+# In each case nothing fires at the first moment, and the alert at the second.
+rule_files: [quorate.rules.yml]
+tests:
+  - interval: 1m
+    input_series:
+      - { series: 'up{job="quorate"}', values: 1x30 0x30 }
+    promql_expr_test:
+      - { eval_time: 32m, expr: &firing 'count by (alertname) (ALERTS{alertstate="firing"})', exp_samples: [] }
+      - { eval_time: 33m, expr: *firing, exp_samples: [{ labels: '{alertname="QuorateNodeDown"}', value: 1 }] }
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_failures_tolerated{cluster="7"}', values: 1x30 0x30 }
+      - { series: 'quorate_nodes{cluster="7"}', values: 3x60 }
+      - { series: 'quorate_failures_tolerated{cluster="single"}', values: 0x60 }
+      - { series: 'quorate_nodes{cluster="single"}', values: 1x60 }
+    promql_expr_test:
+      - { eval_time: 40m, expr: *firing, exp_samples: [] }
+      - { eval_time: 41m, expr: *firing, exp_samples: [{ labels: '{alertname="QuorateNoSpareReplica"}', value: 1 }] }
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_troubles{what="no_leader"}', values: 0x30 2x30 }
+    promql_expr_test:
+      - { eval_time: 31m, expr: *firing, exp_samples: [] }
+      - { eval_time: 32m, expr: *firing, exp_samples: [{ labels: '{alertname="QuorateNoLeader"}', value: 1 }] }
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_troubles{what="no_answer"}', values: 0x30 2x30 }
+    promql_expr_test:
+      - { eval_time: 35m, expr: *firing, exp_samples: [] }
+      - { eval_time: 36m, expr: *firing, exp_samples: [{ labels: '{alertname="QuoratePeerSilent"}', value: 1 }] }
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_troubles{what="core_stuck"}', values: 0x30 2x30 }
+    promql_expr_test:
+      - { eval_time: 30m, expr: *firing, exp_samples: [] }
+      - { eval_time: 31m, expr: *firing, exp_samples: [{ labels: '{alertname="QuorateCoreStuck"}', value: 1 }] }
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_troubles{what="disk_full"}', values: 0x30 2x30 }
+    promql_expr_test:
+      - { eval_time: 31m, expr: *firing, exp_samples: [] }
+      - { eval_time: 32m, expr: *firing, exp_samples: [{ labels: '{alertname="QuorateFull"}', value: 1 }] }
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_troubles{what="disk_fills"}', values: 0x30 2x30 }
+    promql_expr_test:
+      - { eval_time: 45m, expr: *firing, exp_samples: [] }
+      - { eval_time: 46m, expr: *firing, exp_samples: [{ labels: '{alertname="QuorateFills"}', value: 1 }] }
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_disk_free_bytes', values: 1000x360 1000-3x300 }
+    promql_expr_test:
+      - { eval_time: 360m, expr: *firing, exp_samples: [] }
+      - { eval_time: 620m, expr: *firing, exp_samples: [{ labels: '{alertname="QuorateDiskFillsFast"}', value: 1 }] }
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_troubles{what="replica_damaged"}', values: 0x30 2x30 }
+    promql_expr_test:
+      - { eval_time: 45m, expr: *firing, exp_samples: [] }
+      - { eval_time: 46m, expr: *firing, exp_samples: [{ labels: '{alertname="QuorateDamaged"}', value: 1 }] }
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_troubles{what="store_fails"}', values: 0x30 2x30 }
+    promql_expr_test:
+      - { eval_time: 45m, expr: *firing, exp_samples: [] }
+      - { eval_time: 46m, expr: *firing, exp_samples: [{ labels: '{alertname="QuorateStoreFails"}', value: 1 }] }
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_stage_seconds_bucket{stage="log_write",le="0.1"}', values: 0+100x30 3090+90x30 }
+      - { series: 'quorate_stage_seconds_bucket{stage="log_write",le="0.25"}', values: 0+100x61 }
+      - { series: 'quorate_stage_seconds_bucket{stage="log_write",le="+Inf"}', values: 0+100x61 }
+    promql_expr_test:
+      - { eval_time: 30m, expr: *firing, exp_samples: [] }
+      - { eval_time: 50m, expr: *firing, exp_samples: [{ labels: '{alertname="QuorateDiskSlow"}', value: 1 }] }
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_troubles{what="core_busy"}', values: 0x30 2x30 }
+    promql_expr_test:
+      - { eval_time: 40m, expr: *firing, exp_samples: [] }
+      - { eval_time: 41m, expr: *firing, exp_samples: [{ labels: '{alertname="QuorateSlow"}', value: 1 }] }
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_troubles{what="leaders_move"}', values: 0x30 2x30 }
+    promql_expr_test:
+      - { eval_time: 35m, expr: *firing, exp_samples: [] }
+      - { eval_time: 36m, expr: *firing, exp_samples: [{ labels: '{alertname="QuorateLeadersMove"}', value: 1 }] }
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_troubles{what="clock_behind"}', values: 0x30 2x30 }
+    promql_expr_test:
+      - { eval_time: 45m, expr: *firing, exp_samples: [] }
+      - { eval_time: 46m, expr: *firing, exp_samples: [{ labels: '{alertname="QuorateClockOff"}', value: 1 }] }
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_troubles{what="certificate_ends"}', values: 0x30 2x30 }
+    promql_expr_test:
+      - { eval_time: 35m, expr: *firing, exp_samples: [] }
+      - { eval_time: 36m, expr: *firing, exp_samples: [{ labels: '{alertname="QuorateCertificateEnds"}', value: 1 }] }
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_troubles{what="certificate_ends"}', values: 0x30 1x30 }
+    promql_expr_test:
+      - { eval_time: 45m, expr: *firing, exp_samples: [] }
+      - { eval_time: 46m, expr: *firing, exp_samples: [{ labels: '{alertname="QuorateNeedsAttention"}', value: 1 }] }
+  - interval: 1m
+    input_series:
+      - { series: 'process_start_time_seconds{job="quorate"}', values: 1x5 2x5 3x5 4x5 }
+    promql_expr_test:
+      - { eval_time: 17m, expr: *firing, exp_samples: [] }
+      - { eval_time: 18m, expr: *firing, exp_samples: [{ labels: '{alertname="QuorateRestarts"}', value: 1 }] }
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_build_info{version="1"}', values: 1x1500 }
+      - { series: 'quorate_build_info{version="2"}', values: 1x1500 }
+    promql_expr_test:
+      - { eval_time: 1430m, expr: *firing, exp_samples: [] }
+      - { eval_time: 1450m, expr: *firing, exp_samples: [{ labels: '{alertname="QuorateVersionsDiffer"}', value: 1 }] }
