@@ -135,7 +135,7 @@ impl Notice {
                 group,
                 lost,
                 lacks,
-                is_only_copy: replica.raft.membership().members().len() == 1,
+                is_only_copy: matches!(replica.raft.membership().members(), [only] if only.node == replica.raft.id()),
             },
         }
     }
