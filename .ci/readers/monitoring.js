@@ -9,7 +9,7 @@ const tb = require("tigerbeetle-node");
 
 const [binary, shots] = process.argv.slice(2);
 const packaging = `${__dirname}/../../tools/packaging`;
-const CLUSTER = "18446744073709551615";
+const CLUSTER = "9223372036854775807";
 const HOSTILE = '<script>x("\\")</script>';
 const PAGES = ["", "groups", "latency", "events", "node"];
 const url = (node, path = "") => `http://127.0.0.1:964${node}/${path}`;

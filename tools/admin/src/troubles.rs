@@ -26,11 +26,13 @@ pub(crate) fn find(watch: &Watch) -> Vec<(Trouble, u64)> {
     });
     // Nodes that start together need a moment to find each other.
     let patience = if watch.has_caught_up { 0 } else { 5 };
+    // A core renews some 2,000 groups a second, so an election that is over shows for so long.
+    let lag = watch.reading.groups.total / watch.reading.cores.len().max(1) as u64 / 2_000;
     let own = [
         (stuck, 0),
         (settings, 0),
         (no_answer(watch), patience),
-        (no_leader(watch), patience + 3),
+        (no_leader(watch), patience + lag + 3),
         (leaders_move(watch), 0),
         (disk(watch), 0),
         (files_fail(watch), 0),

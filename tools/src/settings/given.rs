@@ -18,7 +18,7 @@ use crate::failure::Failure;
 use crate::settings::table::{self, Definition};
 
 /// Read if neither a file nor a data folder is named, so that it never changes a node that somebody starts beside the service.
-const USUAL_FILE: &str = "/etc/quorate/node.toml";
+pub(crate) const USUAL_FILE: &str = "/etc/quorate/node.toml";
 
 /// One setting that was given.
 #[derive(Clone, Debug)]

@@ -9,7 +9,7 @@ use serde_json::json;
 use crate::answer::{Answer, SCHEMA_VERSION, to_json};
 use crate::arguments::Output;
 use crate::failure::Failure;
-use crate::settings::given::Setting;
+use crate::settings::given::{Setting, USUAL_FILE};
 use crate::settings::table;
 use crate::verbs::{explain, start};
 
@@ -46,9 +46,9 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
     let (text, mut document) = if arguments.action == Action::Default {
         (default_file(), json!({ "file": default_file() }))
     } else {
-        let file = arguments
-            .config
-            .iter()
+        // Named, so that its absence is the error.
+        let usual = std::env::var_os("QUORATE_DATA_DIR").is_none().then(|| USUAL_FILE.into());
+        let file = arguments.config.clone().or(usual).into_iter()
             .flat_map(|file| ["--config".into(), file.into()]);
         let (node, _) = start::operation::read(
             ["quorate", "start"]

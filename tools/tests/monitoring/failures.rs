@@ -260,8 +260,4 @@ fn ten_thousand_groups_make_few_series_and_a_lost_peer_few_lines() {
             .any(|part| line.contains(part))
     };
     assert!(log.lines().filter(is_about_it).count() <= 20, "{log}");
-    println!(
-        "{series} series\n{log}\n{}",
-        first.shows("/status", &["200 OK"])
-    );
 }
