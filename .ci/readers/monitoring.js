@@ -134,9 +134,10 @@ async function main() {
     await look(page, path || "healthy", /^Healthy/);
   }
   await open(page, url(4));
-  await look(page, "stuck", "core 1 has done nothing", "restart this node");
+  await look(page, "stuck", "core 1 has done nothing", "restart that node");
 
-  fs.writeFileSync("3.toml", fs.readFileSync("3.toml", "utf8").replace("Stockholm", HOSTILE));
+  const settings = fs.readFileSync("3.toml", "utf8");
+  fs.writeFileSync("3.toml", settings.replace("Stockholm", HOSTILE));
   nodes[2].kill("SIGHUP");
   await checkPrometheus();
   const plain = await browser.newPage({ javaScriptEnabled: false });
@@ -150,7 +151,10 @@ async function main() {
   await plain.close();
 
   // The open page follows by itself.
+  fs.writeFileSync("3.toml", settings);
+  nodes[2].kill("SIGHUP");
   await open(page, url(1));
+  await page.getByText("Stockholm").first().waitFor();
   nodes[1].kill("SIGKILL");
   await look(page, "degraded", "Degraded", "no answer from node 2", "systemctl restart quorate");
   nodes[2].kill("SIGKILL");

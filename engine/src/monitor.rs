@@ -127,7 +127,8 @@ impl Monitor {
                 node: folder.node().0,
                 log_dir: folder.core_dir(0),
                 names: addresses
-                    .names()
+                    .places()
+                    .filter(|(_, place)| place.fixed().is_none())
                     .map(|(node, place)| (node.0, place.clone()))
                     .collect(),
             },

@@ -14,7 +14,7 @@ use crate::settings::given::Settings;
 use crate::settings::join_lists;
 use crate::verbs::{
     balance, bench, cert, changes, cold, completion, config, credit, doctor, examples, explain,
-    format, history, import, inspect, man, proxy, start, status,
+    format, history, import, inspect, limits, man, members, proxy, start, status, upgrade,
 };
 
 const TEMPLATE: &str = "\
@@ -37,6 +37,7 @@ Run:
   changes     Stream what happens in the ledger, as lines of JSON
   import      Take a running TigerBeetle cluster over, and compare every balance
   credit      Show and set how much an account may owe
+  limits      Show how full the ledger's tables are, and raise their limits
   history     Read entries of a group back, however old they are
 
 Care:
@@ -103,6 +104,10 @@ pub(crate) enum Verb {
     Format(format::Arguments),
     /// Run the node of a data folder
     Start(Box<start::Arguments>),
+    /// Show, add, remove and replace the nodes of a running cluster
+    Members(members::Arguments),
+    /// Switch on what is new, once all nodes run the newer program
+    Upgrade(upgrade::Arguments),
     /// Forward connections of TigerBeetle's clients on this machine to the nodes over TLS
     Proxy(proxy::Arguments),
     /// Show whether a cluster is healthy, and which nodes lead
@@ -121,6 +126,8 @@ pub(crate) enum Verb {
     Import(import::Arguments),
     /// Show and set how far an account may go beyond its own money
     Credit(credit::Arguments),
+    /// Show how full the tables of each group are, and raise their limits
+    Limits(limits::Arguments),
     /// Read a group's entries from any index on, wherever they are kept
     History(history::Arguments),
     /// Print a completion script for your shell
@@ -135,7 +142,11 @@ impl Verb {
     /// The default log level.
     pub(crate) const fn usual_log(&self) -> LevelFilter {
         match self {
-            Self::Start(_) | Self::Proxy(_) | Self::Import(_) => LevelFilter::Info,
+            Self::Start(_)
+            | Self::Proxy(_)
+            | Self::Import(_)
+            | Self::Members(_)
+            | Self::Upgrade(_) => LevelFilter::Info,
             _ => LevelFilter::Warn,
         }
     }

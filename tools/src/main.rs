@@ -17,6 +17,7 @@ mod failure;
 mod logger;
 mod moment;
 mod nodes;
+mod orders;
 mod panics;
 mod quantity;
 mod refusal;

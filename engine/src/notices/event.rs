@@ -39,6 +39,7 @@ const KINDS: &[(&str, &[&str])] = &[
             "certificate_not_taken",
         ],
     ),
+    ("peer.list", &["peers"]),
     ("peer.moved", &["a node has moved"]),
     ("peer.unresolved", &["a name is unknown"]),
     (

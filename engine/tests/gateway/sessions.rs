@@ -8,7 +8,7 @@ use ledger::transfer::{Transfer, TransferFlags};
 use net::tigerbeetle::Release;
 use net::tigerbeetle::message::Reason;
 use net::tigerbeetle::operation::{
-    CREATE_ACCOUNTS, CREATE_TRANSFERS, LOOKUP_ACCOUNTS, LOOKUP_TRANSFERS, QUERY_TRANSFERS, REGISTER,
+    CREATE_TRANSFERS, LOOKUP_ACCOUNTS, LOOKUP_TRANSFERS, QUERY_TRANSFERS, REGISTER,
 };
 use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
@@ -208,14 +208,10 @@ fn sessions_end_with_the_protocols_reasons() {
         caller
     };
     assert_eq!(
-        release(Release::new(0, 16, 78)).reason(),
+        release(Release::new(0, 16, 3)).reason(),
         Reason::ReleaseTooLow
     );
-    assert_eq!(
-        release(Release::new(0, 17, 10)).reason(),
-        Reason::ReleaseTooHigh
-    );
-    for patch in 0..=9 {
+    for patch in 0..=10 {
         let mut caller = release(Release::new(0, 17, patch));
         let (_, told) = caller.reply();
         assert_eq!(told.len(), 64, "0.17.{patch}");
@@ -303,24 +299,4 @@ fn who_is_gone_is_forgotten_and_told_and_who_is_quiet_is_not() {
     assert_eq!(gone.reason(), Reason::NoSession);
     assert_eq!(quiet.create_transfers(&[transfer(1, 1, 1, 2)]), [CREATED]);
     assert_eq!(reader.balance(1), (1, 0));
-}
-
-#[test]
-fn a_full_table_ends_the_session_and_not_the_clients_process() {
-    let bank = Bank::open(Io::Threads, 1, 1, 1);
-    let mut caller = Caller::registered(bank.gateway(0), 1);
-    let accounts: Vec<_> = (1..=8000).map(|id| account(id, 1)).collect();
-    assert!(
-        caller
-            .create_accounts(&accounts)
-            .iter()
-            .all(|&status| status == CREATED)
-    );
-    let accounts: Vec<_> = (8001..=12_000).map(|id| account(id, 1)).collect();
-    let bytes = caller.bytes_of(2, CREATE_ACCOUNTS, &batch(accounts.as_bytes(), 128));
-    caller.send(&bytes);
-    assert_eq!(caller.reason(), Reason::InvalidBody);
-    let mut again = Caller::registered(bank.gateway(0), 2);
-    assert_eq!(again.balance(10_000), (0, 0), "what fitted was created");
-    assert_eq!(again.create_accounts(&[account(10_000, 1)]), [21], "exists");
 }

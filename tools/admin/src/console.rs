@@ -11,7 +11,7 @@ mod pictures;
 mod times;
 mod verdict;
 
-use engine::monitor::Monitor;
+use engine::monitor::{BUCKET_BOUNDS_NS, Monitor};
 use maud::{DOCTYPE, Markup, html};
 
 use crate::access::Request;
@@ -19,7 +19,7 @@ use crate::histogram::{self, Stages};
 use crate::peers::Known;
 use crate::summary::Summary;
 use crate::watch::Watch;
-use crate::words::timestamp;
+use crate::words::{display_nanos, timestamp};
 
 /// Path, name and content.
 type Page = (&'static str, &'static str, fn(&View<'_>) -> Markup);
@@ -29,7 +29,7 @@ pub(crate) const PAGES: [Page; 5] = [
     ("/groups", "Groups", groups::page),
     ("/latency", "Latency", times::page),
     ("/events", "Events", details::events),
-    ("/node", "This node", details::node),
+    ("/node", "Node", details::node),
 ];
 
 /// Rows of a list on one page.
@@ -177,10 +177,16 @@ fn or_dash(text: Option<String>) -> String {
     text.unwrap_or_else(|| "–".to_owned())
 }
 
+/// Two digits, and none below the first bucket: the histograms know no more.
 fn time(nanos: Option<u64>) -> String {
     or_dash(nanos.map(|nanos| {
-        crate::words::display_nanos(nanos)
-            .replace(".0 ", " ")
+        if nanos < BUCKET_BOUNDS_NS[0] {
+            return format!("<\u{a0}{}", time(Some(BUCKET_BOUNDS_NS[0])));
+        }
+        let step = 10_u64.pow(nanos.ilog10() - 1);
+        let text = display_nanos(nanos.saturating_add(step / 2) / step * step);
+        text.replace(".0 ", " ")
             .replace("us", "µs")
+            .replace(' ', "\u{a0}")
     }))
 }

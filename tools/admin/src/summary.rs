@@ -19,7 +19,7 @@ pub struct Summary {
     pub coordinates: Option<(f64, f64)>,
     /// As `/ready`.
     pub ready: bool,
-    /// Over the last five seconds. Every replica counts all transfers.
+    /// Over the last two seconds. Every replica counts all transfers.
     pub transfers_per_second: u64,
     /// Of the writes that it answered in the last minute.
     pub request_p99_ns: Option<u64>,
@@ -75,7 +75,7 @@ impl Trouble {
 
     /// A core that does not go on, with the evidence.
     pub fn core_stuck(text: String) -> Self {
-        let fix = "restart this node: nothing acknowledged is lost. If it happens again, look for a hanging disk in dmesg";
+        let fix = "restart that node: nothing acknowledged is lost. If it happens again, look for a hanging disk in dmesg";
         Self::failure("core_stuck", text, fix)
     }
 

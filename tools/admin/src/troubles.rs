@@ -18,7 +18,12 @@ const NAMED_MAX: usize = 5;
 
 /// Each trouble with the seconds that it must last before it is shown.
 pub(crate) fn find(watch: &Watch) -> Vec<(Trouble, u64)> {
-    let stuck = watch.silent_core(STUCK_NS).map(Trouble::core_stuck);
+    let silent = watch.reading.cores.iter().map(|core| core.silent_ns).max();
+    let since_ns = silent.map(|silent| watch.wall.saturating_sub(silent));
+    let stuck = watch.silent_core(STUCK_NS).map(|text| Trouble {
+        since_ns,
+        ..Trouble::core_stuck(text)
+    });
     let settings = watch.profile.not_taken.clone().map(|text| {
         let fix =
             "run `quorate config check`; then correct the file and reload, or restart the node";

@@ -173,7 +173,7 @@ impl Watch {
             .marks
             .iter()
             .rev()
-            .take(6)
+            .take(3)
             .map_while(|mark| Some((mark.at, mark.transfers?)));
         let rate = counted.last().map_or(0.0, |(at, before)| {
             ratio(

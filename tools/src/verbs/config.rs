@@ -47,8 +47,14 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
         (default_file(), json!({ "file": default_file() }))
     } else {
         // Named, so that its absence is the error.
-        let usual = std::env::var_os("QUORATE_DATA_DIR").is_none().then(|| USUAL_FILE.into());
-        let file = arguments.config.clone().or(usual).into_iter()
+        let usual = std::env::var_os("QUORATE_DATA_DIR")
+            .is_none()
+            .then(|| USUAL_FILE.into());
+        let file = arguments
+            .config
+            .clone()
+            .or(usual)
+            .into_iter()
             .flat_map(|file| ["--config".into(), file.into()]);
         let (node, _) = start::operation::read(
             ["quorate", "start"]

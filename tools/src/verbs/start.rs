@@ -75,8 +75,8 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "N")]
     pub(crate) reserve_transfers: Option<u64>,
 
-    /// Memory for transfers that are not in a chapter on disk yet; when it is full, new transfers wait [default: an eighth of
-    /// the machine's]
+    /// Memory for transfers that are not in a chapter on disk yet; when it is full, new transfers wait [default: 640MiB for
+    /// each core, at most an eighth of the machine's]
     #[arg(long, value_name = "SIZE", env = "QUORATE_TRANSFER_MEMORY")]
     pub(crate) transfer_memory: Option<ByteSize>,
 
@@ -109,6 +109,11 @@ pub(crate) struct Arguments {
     /// meanwhile [default: 200]
     #[arg(long, value_name = "N", value_parser = parse_micros, env = "QUORATE_AWAKE_US")]
     pub(crate) awake_us: Option<u64>,
+
+    /// How long a leader may be silent before another is elected; the same on all nodes. It grows by itself where nodes
+    /// are far apart [default: 1s]
+    #[arg(long, value_name = "TIME", value_parser = values::parse_election_timeout, env = "QUORATE_ELECTION_TIMEOUT")]
+    pub(crate) election_timeout: Option<u64>,
 
     /// Archive entries that are truncated from the log, in sealed segments of at most so many bytes per core; the oldest are
     /// removed [default: off; with --cold 16GiB]

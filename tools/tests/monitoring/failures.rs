@@ -94,6 +94,28 @@ fn killed_nodes_are_named_and_the_last_one_is_live_but_not_ready() {
 }
 
 #[test]
+fn nodes_with_certificates_learn_of_each_other() {
+    let base = tempfile::tempdir().expect("a temporary folder");
+    cluster(base.path(), 2, 1, 1);
+    let mut new = quorate(&[
+        "cert",
+        "new",
+        "--domain=bank.example",
+        "--nodes=2",
+        &format!("--cluster={CLUSTER}"),
+    ]);
+    assert_eq!(run(new.current_dir(base.path())).0, Some(0));
+    let nodes = [1, 2].map(|id| {
+        Node::start(
+            base.path(),
+            id,
+            &format!("tls = 'tls/node-{id}'\nlocation = 'Hall {id}'"),
+        )
+    });
+    nodes[0].shows("/", &["<h1>Healthy", "Hall 2"]);
+}
+
+#[test]
 fn a_full_disk_shows_on_the_other_nodes_too_and_goes_when_there_is_space() {
     let unshare = || {
         let mut command = Command::new("unshare");
@@ -202,7 +224,7 @@ fn a_core_that_stands_still_is_named_and_starves_the_watchdog_of_systemd() {
     if !(trace(libc::PTRACE_SEIZE, core.0) && trace(libc::PTRACE_INTERRUPT, core.0)) {
         return eprintln!("SKIPPED: this system does not let a process stop a thread of its child");
     }
-    let told = ["node 1: core 1 does not answer", "do: restart this node"];
+    let told = ["node 1: core 1 does not answer", "do: restart that node"];
     until_has(&told, || run(&mut status(&layout, &[])).1);
     assert!(!hears(&["core 1 has done nothing"]).contains("WATCHDOG"));
     node.shows(
@@ -210,7 +232,7 @@ fn a_core_that_stands_still_is_named_and_starves_the_watchdog_of_systemd() {
         &[
             "A core stands still",
             "core 1 has done nothing",
-            "restart this node",
+            "restart that node",
         ],
     );
     node.shows("/ready", &["503", "core 1"]);

@@ -86,7 +86,7 @@ pub(super) fn node(view: &View<'_>) -> Markup {
                 td { (or_dash(reading.place_of(node.id).map(|place| place.to_string()))) }
                 td { (or_dash(node.last.map(|summary| summary.version.clone()))) }
                 td { (time(peer.round_trip_ns)) }
-                td { @if peer.clock_ahead_ns.is_some_and(i64::is_negative) { "−" } (time(peer.clock_ahead_ns.map(i64::unsigned_abs))) }
+                td { @if peer.clock_ahead_ns.is_some_and(i64::is_negative) { "behind " } (time(peer.clock_ahead_ns.map(i64::unsigned_abs))) }
                 td { (display_size(peer.waiting_bytes)) }
             }
         }

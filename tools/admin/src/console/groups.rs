@@ -58,6 +58,7 @@ fn fullest(group: &GroupReport) -> Option<&TableFill> {
         .tables
         .iter()
         .flatten()
+        .rev()
         .max_by(|one, other| share(one).total_cmp(&share(other)))
 }
 
@@ -114,7 +115,7 @@ fn row(group: &GroupReport) -> Markup {
             td {
                 @if let Some(table) = fullest(group) {
                     @let share = ratio(table.rows, table.rows_max);
-                    (percent(share)) " " small { (thousands(table.rows)) " " (table.name) } (pictures::gauge(share))
+                    (percent(share)) " " small { "(" (thousands(table.rows)) " " (table.name) ")" } (pictures::gauge(share))
                 }
             }
         }

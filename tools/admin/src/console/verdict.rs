@@ -115,7 +115,7 @@ fn item(kind: &[Found<'_>], wall: u64) -> Markup {
                 h2 {
                     (kinds::title(&trouble.what)) " "
                     (badge(if trouble.is_failure { ("bad", "failure") } else { ("warn", "warning") }))
-                    @if let Some(since) = trouble.since_ns { small { " for " (lasting(wall.saturating_sub(since) / SECOND)) } }
+                    @if let Some(since) = trouble.since_ns { " " small { "for " (lasting(wall.saturating_sub(since) / SECOND)) } }
                 }
                 p {
                     @if let Some(node) = node { "node " (node) ": " }
