@@ -42,12 +42,20 @@ pub(crate) struct Reading {
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 pub(crate) struct Core {
     pub(crate) beats: u64,
+    pub(crate) beat_ns: u64,
     pub(crate) reporting_ns: u64,
     pub(crate) busy_ns: u64,
     /// For how long its report has not changed; the watch fills it in.
     pub(crate) silent_ns: u64,
     /// In the last minute; the watch fills it in.
     pub(crate) busy_ratio: f64,
+}
+
+impl Core {
+    /// With a long election timeout, heartbeats are rare.
+    pub(crate) fn is_silent_for(&self, limit_ns: u64) -> bool {
+        self.silent_ns >= limit_ns.max(4 * self.beat_ns)
+    }
 }
 
 /// Another node, by the worst that a core says of it.
@@ -173,6 +181,7 @@ impl Reading {
     pub(crate) fn add(&mut self, core: &CoreReport) {
         self.cores.push(Core {
             beats: core.beats,
+            beat_ns: core.beat_ns,
             reporting_ns: core.reporting_ns,
             busy_ns: core.stages[Stage::Turn as usize].sum_ns,
             ..Core::default()

@@ -208,7 +208,7 @@ impl Watch {
             .cores
             .iter()
             .enumerate()
-            .find(|(_, core)| core.silent_ns >= limit_ns)?;
+            .find(|(_, core)| core.is_silent_for(limit_ns))?;
         Some(format!(
             "core {core} has done nothing for {} s",
             found.silent_ns / SECOND

@@ -17,6 +17,8 @@ pub const TABLES_MAX: usize = 4;
 pub struct CoreReport {
     /// How often it was renewed; 0 while the core reads its log.
     pub beats: u64,
+    /// The time between two heartbeats.
+    pub beat_ns: u64,
     /// How long all renewals took, as the driver measured it.
     pub reporting_ns: u64,
     /// Turns, requests, messages.

@@ -106,6 +106,15 @@ fn a_core_that_stands_for_a_minute_is_dead_and_a_paused_process_is_not() {
 }
 
 #[test]
+fn a_core_with_rare_heartbeats_does_not_stand_still() {
+    let mut watch = healthy();
+    pass(&mut watch, 8, |reading, _| {
+        (reading.cores[1].beats, reading.cores[1].beat_ns) = (SECOND, 8 * SECOND)
+    });
+    assert_eq!(watch.verdict(), Verdict::Healthy);
+}
+
+#[test]
 fn each_trouble_is_found_beyond_its_threshold_and_not_before() {
     /// Gets the second, and 0 to stay just within the threshold or 1 to cross it.
     type Sample = (&'static str, fn(&mut Reading, u64, u64));
