@@ -8,7 +8,7 @@ use net::transport::Transport;
 use raft::ids::{GroupId, NodeId, Time};
 use raft::state_machine::StateMachine;
 use shard::open::{Meanwhile, OpenError};
-use shard::setup::{RetentionOptions, Setup};
+use shard::setup::Setup;
 use shard::shard::{NextTurn, Shard};
 use wal::Device;
 use wal::archive::folder::{ArchiveThread, FolderArchive};
@@ -27,6 +27,7 @@ use crate::folder::ARCHIVE;
 use crate::keys::FolderKeys;
 use crate::log;
 use crate::losses::Losses;
+use crate::monitor::{self, Reporter};
 use crate::notices::{Notices, Severity};
 use crate::offload_thread::OffloadThread;
 use crate::security::Report;
@@ -60,6 +61,8 @@ pub(crate) struct Host<F> {
     pub(crate) reception: Option<Reception>,
     /// The gateway's and network's part of this core's status.
     pub(crate) report: Option<Report>,
+    /// Where to leave reports, if the node has a monitor.
+    pub(crate) reporter: Option<Reporter>,
     /// Where to report events.
     pub(crate) notices: Notices,
     /// Where nodes are that are known by name, if there are any.
@@ -69,6 +72,7 @@ pub(crate) struct Host<F> {
 /// A core's shard, and where its notices go.
 struct Hosted<T, M> {
     shard: OnDisk<T, M>,
+    reporter: Option<Reporter>,
     core: u16,
     notices: Notices,
     node: NodeId,
@@ -84,6 +88,11 @@ enum OnDisk<T, M> {
 impl<T: Transport, M: StateMachine> Turn for Hosted<T, M> {
     fn turn(&mut self, clock: SystemClock) -> NextTurn {
         let (tell, lookup) = ((self.node, self.core, &self.notices), &mut self.lookup);
+        match (&mut self.reporter, &mut self.shard) {
+            (None, _) => {}
+            (Some(reporter), OnDisk::Ring(shard)) => reporter.between_turns(shard),
+            (Some(reporter), OnDisk::Threads(shard)) => reporter.between_turns(shard),
+        }
         match &mut self.shard {
             OnDisk::Ring(shard) => turn(shard, clock, lookup, tell),
             OnDisk::Threads(shard) => turn(shard, clock, lookup, tell),
@@ -185,6 +194,7 @@ where
         };
         let (core, notices, lookup) = (self.core, self.notices.clone(), self.lookup.clone());
         let keys = self.keys.as_ref().map(FolderKeys::of_log).transpose()?;
+        let reporter = self.reporter.clone();
         let node = self.node;
         let shard = match self.options.io {
             Io::Glommio => {
@@ -202,6 +212,7 @@ where
         };
         Ok(Hosted {
             shard,
+            reporter,
             core,
             notices,
             node,
@@ -242,12 +253,7 @@ where
             stopwatch: timing.stopwatch,
             window_bytes: Setup::window_share(groups_on_core),
             is_rejoining: self.losses.is_disk_lost,
-            retention: RetentionOptions {
-                snapshot_bytes: timing.image_after_bytes.0,
-                log_bytes: timing.log_keep_bytes.0,
-                fetch_bytes_per_second: timing.fetch_bytes_per_second.0,
-                serve_bytes_per_second: timing.fetch_bytes_per_second.0,
-            },
+            retention: monitor::retention(timing),
             // A seed that differs between nodes and between starts.
             seed: SystemClock.wall() ^ u64::from(self.node.0).rotate_left(48),
         };
@@ -300,7 +306,9 @@ where
         if let Some(offload_thread) = self.offload_thread {
             shard.set_store_client(offload_thread.store_client(wake));
         }
-        if let Some(report) = self.report.filter(Report::has_news) {
+        if let Some(reporter) = self.reporter.filter(|_| core == 0) {
+            shard.set_status_extension(Box::new(move || reporter.beside()));
+        } else if let Some(report) = self.report.filter(Report::has_news) {
             shard.set_status_extension(Box::new(move || report.to_json()));
         }
         Ok(shard)

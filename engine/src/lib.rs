@@ -23,6 +23,7 @@ pub mod log_reader;
 pub mod losses;
 pub mod members;
 mod memory;
+pub mod monitor;
 pub mod node;
 pub mod notices;
 mod offload_thread;

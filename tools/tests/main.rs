@@ -24,6 +24,7 @@ mod kill;
 mod log_lines;
 mod members;
 mod mixed_load;
+mod monitoring;
 mod old_flags;
 mod operator;
 mod pages;

@@ -417,6 +417,17 @@ impl StateMachine for Ledger {
     }
 
     fn fullest_table(&self) -> Option<TableFill> {
+        let mut fullest = None;
+        self.tables(&mut |table| {
+            fullest = fullest
+                .into_iter()
+                .chain([table])
+                .max_by_key(TableFill::percent)
+        });
+        fullest
+    }
+
+    fn tables(&self, each: &mut dyn FnMut(TableFill)) {
         let Capacity { used, most } = self.books.capacity();
         let tables = [
             ("accounts", used.accounts, most.accounts),
@@ -428,7 +439,7 @@ impl StateMachine for Ledger {
             rows: used.get(),
             rows_max: most.get(),
         });
-        tables.into_iter().max_by_key(TableFill::percent)
+        tables.into_iter().for_each(each);
     }
 
     fn apply(&mut self, command: Command<'_>, reply: &mut Vec<u8>) {

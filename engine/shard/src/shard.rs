@@ -19,6 +19,7 @@ pub mod memory;
 pub mod orders;
 pub(crate) mod peer_positions;
 mod replicate;
+mod report;
 mod steering;
 mod time;
 pub mod unfinished;

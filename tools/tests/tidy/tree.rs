@@ -42,6 +42,14 @@ impl fmt::Display for Finding {
     }
 }
 
+/// A picture counts as an empty text, so that links find it.
+fn text_of(path: &Path) -> Option<String> {
+    match path.extension().is_some_and(|ending| ending == "png") {
+        true => Some(String::new()),
+        false => fs::read_to_string(path).ok(),
+    }
+}
+
 impl Tree {
     /// The repository that this test was built from.
     pub(crate) fn read() -> Self {
@@ -57,7 +65,7 @@ impl Tree {
                 }
                 if path.is_dir() {
                     folders.push(path);
-                } else if let Ok(text) = fs::read_to_string(&path) {
+                } else if let Some(text) = text_of(&path) {
                     let path = path.strip_prefix(root).expect("the walk began at the root");
                     sources.push(Source {
                         path: path.to_string_lossy().into_owned(),
