@@ -130,7 +130,7 @@ struct Asked {
     got: bool,
 }
 
-/// A stock.
+/// A source of prefaulted chunks.
 fn of(plan: Plan) -> std::io::Result<ChunkSource> {
     let (ready, prefault) = channel();
     let (drawer, asked) = channel();

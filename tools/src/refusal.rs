@@ -25,7 +25,7 @@ pub(crate) fn of_engine(error: &EngineError, place: &str) -> Failure {
         EngineError::ColdStore { .. } => &cold::COLD_UNREACHABLE,
         EngineError::TlsForgotten { .. } => &cluster::TLS_FORGOTTEN,
         EngineError::CertificateOfAnother { .. } => &cluster::CERTIFICATE,
-        EngineError::DoorElsewhere { .. } => &usage::DOOR_TO_THE_WORLD,
+        EngineError::DoorElsewhere { .. } => &usage::GATEWAY_OPEN,
         EngineError::Door { .. } => &cluster::CANNOT_LISTEN,
         EngineError::FolderNotEmpty { .. } => &disk::FOLDER_NOT_EMPTY,
         EngineError::FolderNotFormatted { .. } => &disk::NOT_FORMATTED,

@@ -75,7 +75,7 @@ pub struct Cluster {
     folder: TempDir,
     /// Where core 0 of each node listens.
     bases: Vec<u16>,
-    doors: Vec<u16>,
+    gateways: Vec<u16>,
     nodes: Vec<Option<Child>>,
     /// Without it the nodes speak no TLS.
     proxy: Option<Proxy>,
@@ -111,12 +111,12 @@ impl Cluster {
         let port = free_ports(u16::try_from(plan.replicas).expect("few nodes"));
         let process = None;
         let mut cluster = Self::start_with(plan, Some(Proxy { port, process }));
-        let doors: Vec<String> = (0..cluster.plan.replicas)
-            .map(|place| cluster.door(place).to_string())
+        let gateways: Vec<String> = (0..cluster.plan.replicas)
+            .map(|place| cluster.gateway(place).to_string())
             .collect();
         let mut command = Command::new(&cluster.plan.quorate);
         command
-            .args(["proxy", "--to", &doors.join(",")])
+            .args(["proxy", "--to", &gateways.join(",")])
             .args(["--listen", &format!("127.0.0.1:{port}"), "--tls"])
             .arg(cluster.certificate("client-payments"))
             .stdin(Stdio::null())
@@ -135,7 +135,7 @@ impl Cluster {
         let mut cluster = Self {
             folder: new_folder(&plan.data_dir),
             bases: (0..plan.replicas).map(|_| free_ports(plan.cores)).collect(),
-            doors: (0..plan.replicas).map(|_| free_ports(1)).collect(),
+            gateways: (0..plan.replicas).map(|_| free_ports(1)).collect(),
             nodes: (0..plan.replicas).map(|_| None).collect(),
             proxy,
             plan,
@@ -154,10 +154,10 @@ impl Cluster {
     #[must_use]
     pub fn addresses(&self) -> String {
         let all: Vec<String> = match &self.proxy {
-            Some(Proxy { port, .. }) => (0..self.doors.len())
+            Some(Proxy { port, .. }) => (0..self.gateways.len())
                 .map(|place| (usize::from(*port) + place).to_string())
                 .collect(),
-            None => self.doors.iter().map(ToString::to_string).collect(),
+            None => self.gateways.iter().map(ToString::to_string).collect(),
         };
         all.join(",")
     }
@@ -181,8 +181,8 @@ impl Cluster {
 
     /// The address of the gateway of the node at a place.
     #[must_use]
-    pub fn door(&self, place: usize) -> std::net::SocketAddr {
-        ([127, 0, 0, 1], self.doors[place]).into()
+    pub fn gateway(&self, place: usize) -> std::net::SocketAddr {
+        ([127, 0, 0, 1], self.gateways[place]).into()
     }
 
     fn dir(&self, place: usize) -> PathBuf {
@@ -223,7 +223,7 @@ impl Cluster {
     pub fn start_node(&mut self, place: usize) {
         let mut command = Command::new(&self.plan.quorate);
         command
-            .args(["start", "--tigerbeetle", &self.door(place).to_string()])
+            .args(["start", "--tigerbeetle", &self.gateway(place).to_string()])
             .arg("--data-dir")
             .arg(self.dir(place))
             .stdin(Stdio::null())
@@ -239,8 +239,8 @@ impl Cluster {
             command.arg("--tls").arg(own);
         }
         self.nodes[place] = Some(command.spawn().expect("the node starts"));
-        wait_for("the door", || {
-            std::net::TcpStream::connect(self.door(place)).is_ok()
+        wait_for("the gateway", || {
+            std::net::TcpStream::connect(self.gateway(place)).is_ok()
         });
     }
 

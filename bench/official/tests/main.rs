@@ -369,7 +369,7 @@ fn a_quiet_client_outlives_many_short_lived_ones() {
     // As many other sessions as a group remembers, over as many connections as it takes.
     let mut replies = 0;
     for connection in 0..8_u128 {
-        let mut stream = TcpStream::connect(cluster.door(0)).expect("the door is open");
+        let mut stream = TcpStream::connect(cluster.gateway(0)).expect("the gateway is open");
         for at in 0..40 {
             let register = Message::Request(Request {
                 parent: 0,

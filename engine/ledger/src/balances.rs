@@ -123,10 +123,10 @@ impl BalanceLines {
     }
 
     /// The lines of these rows, if they lie together and none is wide.
-    pub(crate) fn stretch(&self, rows: Range<usize>) -> Option<&[[u64; 8]]> {
+    pub(crate) fn contiguous(&self, rows: Range<usize>) -> Option<&[[u64; 8]]> {
         let numbers = TransferRow::new(rows.start).0..TransferRow::new(rows.end).0;
         let is_wide = self.wide.range(numbers).next().is_some();
-        self.lines.stretch(rows).filter(|_| !is_wide)
+        self.lines.contiguous(rows).filter(|_| !is_wide)
     }
 
     /// Hints that a row's line will be read soon; none if there is none yet.
@@ -162,8 +162,8 @@ impl BalanceLines {
     }
 
     /// See [`Pages::draw_on`].
-    pub(crate) fn draw_on(&mut self, stock: ChunkSource) {
-        self.lines.draw_on(stock);
+    pub(crate) fn draw_on(&mut self, prefaulted: ChunkSource) {
+        self.lines.draw_on(prefaulted);
     }
 
     /// Bytes that the lines occupy.

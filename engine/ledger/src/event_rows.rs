@@ -143,9 +143,9 @@ impl EventRows {
     }
 
     /// These rows and the balances after them, if all are in memory, lie together and have balances below 2^64.
-    pub(crate) fn stretch(&self, rows: Range<usize>) -> Option<(&[Row], &[[u64; 8]])> {
-        let lines = self.balances.stretch(rows.clone())?;
-        let rows = self.rows.stretch(rows)?.as_bytes();
+    pub(crate) fn contiguous(&self, rows: Range<usize>) -> Option<(&[Row], &[[u64; 8]])> {
+        let lines = self.balances.contiguous(rows.clone())?;
+        let rows = self.rows.contiguous(rows)?.as_bytes();
         Some((rows.as_chunks().0, lines))
     }
 
@@ -228,9 +228,9 @@ impl EventRows {
     }
 
     /// See [`Pages::draw_on`].
-    pub(crate) fn draw_on(&mut self, stock: ChunkSource) {
-        self.rows.draw_on(Arc::clone(&stock));
-        self.balances.draw_on(stock);
+    pub(crate) fn draw_on(&mut self, prefaulted: ChunkSource) {
+        self.rows.draw_on(Arc::clone(&prefaulted));
+        self.balances.draw_on(prefaulted);
     }
 
     /// Bytes in memory for rows and balances.

@@ -142,7 +142,7 @@ impl Gathered {
         let start = self.name.ordinal as usize * count;
         let end = count.min(first + BLOCK_ROWS);
         let buffers = &mut self.buffers;
-        let stretch = rows.stretch(start + first..start + end);
+        let stretch = rows.contiguous(start + first..start + end);
         if let Some((block, lines)) = stretch.filter(|_| self.is_packed) {
             let (numbers, starts) = (&mut buffers.balances, &mut buffers.starts);
             balance_stream::append_lines(lines, first, numbers, starts);

@@ -68,7 +68,7 @@ pub struct Ledger {
     /// Where accounts lie that need not stay in memory.
     source: Option<ChunkSource>,
     /// Memory for transfers that was touched before.
-    stock: Option<ChunkSource>,
+    prefaulted: Option<ChunkSource>,
 }
 
 impl Ledger {
@@ -110,7 +110,7 @@ impl Ledger {
             pool: Pool::default(),
             making: VecDeque::new(),
             source: None,
-            stock: None,
+            prefaulted: None,
         }
     }
 
@@ -123,9 +123,9 @@ impl Ledger {
 
     /// Takes memory for transfers that are not in chapters from there, in chunks of [`CHUNK_BYTES`], as long as it has
     /// some, so that applying transfers causes no page faults. Changes no result. Chunks are kept for reuse.
-    pub fn draw_transfers_from(&mut self, stock: ChunkSource) {
-        self.books.transfers.draw_on(Arc::clone(&stock));
-        self.stock = Some(stock);
+    pub fn draw_transfers_from(&mut self, prefaulted: ChunkSource) {
+        self.books.transfers.draw_on(Arc::clone(&prefaulted));
+        self.prefaulted = Some(prefaulted);
     }
 
     /// The account with this id, as it stands.
@@ -335,13 +335,13 @@ impl Ledger {
 
     /// Forgets everything.
     fn clear(&mut self) {
-        let (source, stock) = (self.source.take(), self.stock.take());
+        let (source, prefaulted) = (self.source.take(), self.prefaulted.take());
         *self = Self::empty(self.limits, self.hasher);
         if let Some(source) = source {
             self.draw_accounts_from(source);
         }
-        if let Some(stock) = stock {
-            self.draw_transfers_from(stock);
+        if let Some(prefaulted) = prefaulted {
+            self.draw_transfers_from(prefaulted);
         }
     }
 
@@ -641,7 +641,7 @@ impl StateMachine for Ledger {
         Ok(())
     }
 
-    fn shelve_unchanged(
+    fn attach_unchanged(
         &mut self,
         chapter: u64,
         bytes: Arc<dyn ChapterBytes>,

@@ -51,7 +51,7 @@ fn restored(snapshot: &[u8], chapters: &[Arc<Vec<u8>>]) -> Ledger {
     ledger.begin_restore();
     ledger.restore_piece(snapshot).expect("a whole snapshot");
     for (number, bytes) in (0..).zip(chapters) {
-        let attached = ledger.shelve_unchanged(number, Arc::clone(bytes) as _);
+        let attached = ledger.attach_unchanged(number, Arc::clone(bytes) as _);
         attached.expect("a sound footer");
     }
     ledger.end_restore().expect("everything is there");

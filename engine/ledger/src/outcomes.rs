@@ -161,7 +161,7 @@ mod tests {
     use crate::transfer_table::TransferRow;
 
     #[test]
-    fn a_fate_touches_no_other() {
+    fn an_outcome_touches_no_other() {
         let mut outcomes = ReservationOutcomes::default();
         for (row, outcome) in [
             (5, Ended::Posted),

@@ -10,8 +10,8 @@
 //! - A chunk is mapped when its first row is written, and its pages are committed as they are written.
 //! - A row's address in a chunk stays the same. Rows are removed at the end. Whole chunks are released at the front and
 //!   reused at the end, so that a table of constant size allocates nothing. As many are kept for that as were reserved,
-//!   two at least; with a stock, all.
-//! - A table may have a stock of prefaulted chunks; while that is empty, chunks are mapped as without one.
+//!   two at least; with a source of prefaulted chunks, all.
+//! - A table may have a source of prefaulted chunks; while that is empty, chunks are mapped as without one.
 //! - A table may have another source of chunks: mapped files, of which the system keeps the used parts in memory. If the
 //!   source has none, anonymous memory is used.
 
@@ -41,7 +41,7 @@ pub(crate) struct Pages<T> {
     /// As many rows are in the list, or will be.
     head_rows: usize,
     source: Option<ChunkSource>,
-    stock: Option<ChunkSource>,
+    prefaulted: Option<ChunkSource>,
     chunks: Vec<MmapMut>,
     /// Released chunks at the front.
     given_up: usize,
@@ -64,7 +64,7 @@ impl<T: FromBytes + IntoBytes + Immutable + KnownLayout> Pages<T> {
             head: Vec::new(),
             head_rows: HEAD_BYTES / size_of::<T>(),
             source: None,
-            stock: None,
+            prefaulted: None,
             chunks: Vec::new(),
             given_up: 0,
             spare: Vec::new(),
@@ -82,10 +82,10 @@ impl<T: FromBytes + IntoBytes + Immutable + KnownLayout> Pages<T> {
         }
     }
 
-    /// Takes chunks from there as long as it has some. With a stock the number of waiting rows is limited, so all chunks
+    /// Takes chunks from there as long as it has some. With a prefaulted the number of waiting rows is limited, so all chunks
     /// are kept for reuse.
-    pub(crate) fn draw_on(&mut self, stock: ChunkSource) {
-        self.stock = Some(stock);
+    pub(crate) fn draw_on(&mut self, prefaulted: ChunkSource) {
+        self.prefaulted = Some(prefaulted);
         self.kept = usize::MAX;
     }
 
@@ -108,14 +108,14 @@ impl<T: FromBytes + IntoBytes + Immutable + KnownLayout> Pages<T> {
 
     /// Begins with row `row`; earlier rows are never accessed.
     pub(crate) fn start_at(&mut self, row: usize) {
-        let (source, stock) = (self.source.take(), self.stock.take());
+        let (source, prefaulted) = (self.source.take(), self.prefaulted.take());
         *self = Self::new();
         if row > 0 || source.is_some() {
             self.head_rows = 0;
         }
         self.source = source;
-        if let Some(stock) = stock {
-            self.draw_on(stock);
+        if let Some(prefaulted) = prefaulted {
+            self.draw_on(prefaulted);
         }
         self.given_up = row / Self::CHUNK;
         self.start = row;
@@ -155,7 +155,7 @@ impl<T: FromBytes + IntoBytes + Immutable + KnownLayout> Pages<T> {
     }
 
     /// These rows, if they lie together.
-    pub(crate) fn stretch(&self, rows: Range<usize>) -> Option<&[T]> {
+    pub(crate) fn contiguous(&self, rows: Range<usize>) -> Option<&[T]> {
         if rows.start < self.head_rows {
             return self.head.get(rows);
         }
@@ -206,7 +206,11 @@ impl<T: FromBytes + IntoBytes + Immutable + KnownLayout> Pages<T> {
             self.chunks.push(chunk);
             return;
         }
-        if let Some(chunk) = self.stock.as_ref().and_then(|stock| stock(CHUNK_BYTES)) {
+        if let Some(chunk) = self
+            .prefaulted
+            .as_ref()
+            .and_then(|prefaulted| prefaulted(CHUNK_BYTES))
+        {
             self.chunks.push(chunk);
             return;
         }
@@ -373,12 +377,12 @@ mod tests {
     #[test]
     fn chunks_that_are_prefaulted_come_first_and_stay_and_without_them_it_goes_on() {
         let left = AtomicUsize::new(3);
-        let stock: ChunkSource = Arc::new(move |bytes| {
+        let prefaulted: ChunkSource = Arc::new(move |bytes| {
             let took = left.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1));
             took.ok().and_then(|_| MmapMut::map_anon(bytes).ok())
         });
         let mut rows: Pages<[u64; 512]> = Pages::new();
-        rows.draw_on(stock);
+        rows.draw_on(prefaulted);
         rows.start_at(100);
         for n in 100..12_000_u64 {
             rows.push([n; 512]);

@@ -135,8 +135,8 @@ impl TransferTable {
     }
 
     /// See [`crate::pages::Pages::draw_on`].
-    pub(crate) fn draw_on(&mut self, stock: ChunkSource) {
-        self.rows.draw_on(stock);
+    pub(crate) fn draw_on(&mut self, prefaulted: ChunkSource) {
+        self.rows.draw_on(prefaulted);
     }
 
     /// Rows of all kinds; the number of the next one.

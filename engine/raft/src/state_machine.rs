@@ -186,7 +186,7 @@ pub trait StateMachine {
     ///
     /// # Errors
     /// As `attach_chapter`, as far as a partial check finds them.
-    fn shelve_unchanged(
+    fn attach_unchanged(
         &mut self,
         chapter: u64,
         bytes: Arc<dyn ChapterBytes>,

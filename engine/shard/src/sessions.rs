@@ -445,12 +445,12 @@ impl<M: StateMachine> StateMachine for Sessions<M> {
         self.inner.attach_chapter(chapter, bytes)
     }
 
-    fn shelve_unchanged(
+    fn attach_unchanged(
         &mut self,
         chapter: u64,
         bytes: Arc<dyn ChapterBytes>,
     ) -> Result<(), RestoreError> {
-        self.inner.shelve_unchanged(chapter, bytes)
+        self.inner.attach_unchanged(chapter, bytes)
     }
 
     fn replace_chapter(

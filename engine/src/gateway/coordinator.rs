@@ -394,9 +394,9 @@ impl Coordinator {
         let Some(place) = self.place else {
             return false;
         };
-        let is_seated = |place| self.roster.seat_of(place).is_some();
+        let is_listed = |place| self.roster.rank_of(place).is_some();
         let is_elsewhere =
-            |&leader: &usize| leader != place && is_seated(leader) && is_seated(place);
+            |&leader: &usize| leader != place && is_listed(leader) && is_listed(place);
         if !self.leaders.get(&0).is_some_and(is_elsewhere) {
             return false;
         }
@@ -434,7 +434,7 @@ impl Coordinator {
             release,
             replica: self
                 .place
-                .and_then(|place| self.roster.seat_of(place))
+                .and_then(|place| self.roster.rank_of(place))
                 .unwrap_or(0) as u8,
         }
     }

@@ -41,8 +41,8 @@ pub(crate) struct Reading {
 
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 pub(crate) struct Core {
-    pub(crate) beats: u64,
-    pub(crate) beat_ns: u64,
+    pub(crate) heartbeats: u64,
+    pub(crate) heartbeat_ns: u64,
     pub(crate) reporting_ns: u64,
     pub(crate) busy_ns: u64,
     /// For how long its report has not changed; the watch fills it in.
@@ -54,7 +54,7 @@ pub(crate) struct Core {
 impl Core {
     /// With a long election timeout, heartbeats are rare.
     pub(crate) fn is_silent_for(&self, limit_ns: u64) -> bool {
-        self.silent_ns >= limit_ns.max(4 * self.beat_ns)
+        self.silent_ns >= limit_ns.max(4 * self.heartbeat_ns)
     }
 }
 
@@ -180,8 +180,8 @@ impl Reading {
 
     pub(crate) fn add(&mut self, core: &CoreReport) {
         self.cores.push(Core {
-            beats: core.beats,
-            beat_ns: core.beat_ns,
+            heartbeats: core.heartbeats,
+            heartbeat_ns: core.heartbeat_ns,
             reporting_ns: core.reporting_ns,
             busy_ns: core.stages[Stage::Turn as usize].sum_ns,
             ..Core::default()
@@ -248,7 +248,7 @@ impl Reading {
 
     /// Every core has read its log.
     pub(crate) fn is_serving(&self) -> bool {
-        !self.cores.is_empty() && self.cores.iter().all(|core| core.beats > 0)
+        !self.cores.is_empty() && self.cores.iter().all(|core| core.heartbeats > 0)
     }
 
     /// Nodes that are heard, this one included, and all of them.

@@ -96,7 +96,7 @@ impl Watch {
             .back()
             .map_or(0, |mark| now.saturating_sub(mark.at).min(2 * SECOND));
         for (core, before) in reading.cores.iter_mut().zip(&self.reading.cores) {
-            if core.beats > 0 && core.beats == before.beats {
+            if core.heartbeats > 0 && core.heartbeats == before.heartbeats {
                 core.silent_ns = before.silent_ns + passed;
             }
         }

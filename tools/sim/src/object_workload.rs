@@ -172,7 +172,7 @@ impl ObjectWorkload {
             }
             return;
         }
-        let wish = Wish::decode(&request.payload).expect("a clerk's own");
+        let wish = Wish::decode(&request.payload).expect("a client's own");
         let found = objects::numbers(&done.reply).unwrap_or_default();
         if let [value] = found[..] {
             self.seen.insert((request.scope.group, wish.key), value);

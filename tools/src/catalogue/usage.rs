@@ -23,7 +23,7 @@ entries! {
         fix: ["quorate examples lists the topics"],
         explanation: "Examples are grouped by topic and built into the binary, so that they fit its version. Without a topic, \
             quorate examples prints all of them." }
-    DOOR_TO_THE_WORLD { code: "E1006", title: "the gateway for TigerBeetle clients would be open to others", exit: Usage,
+    GATEWAY_OPEN { code: "E1006", title: "the gateway for TigerBeetle clients would be open to others", exit: Usage,
         fix: ["listen on the loopback:  --tigerbeetle 127.0.0.1:3000",
               "or, behind a firewall that admits only your own clients:  --tigerbeetle-anywhere"],
         explanation: "TigerBeetle's client protocol has no authentication and no encryption: anybody who can connect to the port \

@@ -72,7 +72,7 @@ impl Case {
 #[derive(Clone, Copy, PartialEq)]
 enum Kind {
     /// Accounts with history, uniform, ids that rise.
-    Stock,
+    Plain,
     /// Without history.
     Bare,
     RandomIds,
@@ -105,31 +105,31 @@ const fn case(
 
 #[rustfmt::skip]
 const CASES: &[Case] = &[
-    case("c1_1M", (1, 1, BATCH_MAX), (10_000, M), Kind::Stock, (340.5, 768.0)),
-    case("c4_1M", (1, 4, BATCH_MAX), (10_000, M), Kind::Stock, (345.5, 760.0)),
-    case("c1_10M", (1, 1, BATCH_MAX), (10_000, 10 * M), Kind::Stock, (221.7, 2354.0)),
-    case("c4_10M", (1, 4, BATCH_MAX), (10_000, 10 * M), Kind::Stock, (252.6, 2350.0)),
-    case("c32_10M", (1, 32, BATCH_MAX), (10_000, 10 * M), Kind::Stock, (299.2, 1840.0)),
+    case("c1_1M", (1, 1, BATCH_MAX), (10_000, M), Kind::Plain, (340.5, 768.0)),
+    case("c4_1M", (1, 4, BATCH_MAX), (10_000, M), Kind::Plain, (345.5, 760.0)),
+    case("c1_10M", (1, 1, BATCH_MAX), (10_000, 10 * M), Kind::Plain, (221.7, 2354.0)),
+    case("c4_10M", (1, 4, BATCH_MAX), (10_000, 10 * M), Kind::Plain, (252.6, 2350.0)),
+    case("c32_10M", (1, 32, BATCH_MAX), (10_000, 10 * M), Kind::Plain, (299.2, 1840.0)),
     case("nohist_c4_10M", (1, 4, BATCH_MAX), (10_000, 10 * M), Kind::Bare, (272.9, 1653.0)),
-    case("acct1M_c4_10M", (1, 4, BATCH_MAX), (M, 10 * M), Kind::Stock, (130.2, 2421.0)),
+    case("acct1M_c4_10M", (1, 4, BATCH_MAX), (M, 10 * M), Kind::Plain, (130.2, 2421.0)),
     case("pending_c4_10M", (1, 4, BATCH_MAX), (10_000, 10 * M), Kind::TwoPhase, (188.2, 2465.0)),
     case("randid_c4_10M", (1, 4, BATCH_MAX), (10_000, 10 * M), Kind::RandomIds, (90.3, 2006.0)),
     case("zipf_c4_10M", (1, 4, BATCH_MAX), (10_000, 10 * M), Kind::Zipf, (0.0, 0.0)),
     case("look1_c1", (1, 1, 1), (10_000, 50_000), Kind::Looks, (0.0, 0.0)),
-    case("b1_c1", (1, 1, 1), (10_000, 50_000), Kind::Stock, (1.9, 16081.0)),
-    case("b1_c32", (1, 32, 1), (10_000, 200_000), Kind::Stock, (2.2, 18963.0)),
-    case("b100_c32_1M", (1, 32, 100), (10_000, M), Kind::Stock, (78.2, 1455.0)),
-    case("b1000_c32_2M", (1, 32, 1000), (10_000, 2 * M), Kind::Stock, (204.3, 2515.0)),
-    case("r3_c1_10M", (3, 1, BATCH_MAX), (10_000, 10 * M), Kind::Stock, (88.8, 1479.0)),
-    case("r3_c4_10M", (3, 4, BATCH_MAX), (10_000, 10 * M), Kind::Stock, (124.6, 1488.0)),
-    case("r3_c32_10M", (3, 32, BATCH_MAX), (10_000, 10 * M), Kind::Stock, (0.0, 0.0)),
-    case("r3_acct1M_c4_10M", (3, 4, BATCH_MAX), (M, 10 * M), Kind::Stock, (0.0, 0.0)),
+    case("b1_c1", (1, 1, 1), (10_000, 50_000), Kind::Plain, (1.9, 16081.0)),
+    case("b1_c32", (1, 32, 1), (10_000, 200_000), Kind::Plain, (2.2, 18963.0)),
+    case("b100_c32_1M", (1, 32, 100), (10_000, M), Kind::Plain, (78.2, 1455.0)),
+    case("b1000_c32_2M", (1, 32, 1000), (10_000, 2 * M), Kind::Plain, (204.3, 2515.0)),
+    case("r3_c1_10M", (3, 1, BATCH_MAX), (10_000, 10 * M), Kind::Plain, (88.8, 1479.0)),
+    case("r3_c4_10M", (3, 4, BATCH_MAX), (10_000, 10 * M), Kind::Plain, (124.6, 1488.0)),
+    case("r3_c32_10M", (3, 32, BATCH_MAX), (10_000, 10 * M), Kind::Plain, (0.0, 0.0)),
+    case("r3_acct1M_c4_10M", (3, 4, BATCH_MAX), (M, 10 * M), Kind::Plain, (0.0, 0.0)),
     case("r3_pending_c4_10M", (3, 4, BATCH_MAX), (10_000, 10 * M), Kind::TwoPhase, (0.0, 0.0)),
     case("r3_randid_c4_10M", (3, 4, BATCH_MAX), (10_000, 10 * M), Kind::RandomIds, (0.0, 0.0)),
     case("r3_zipf_c4_10M", (3, 4, BATCH_MAX), (10_000, 10 * M), Kind::Zipf, (0.0, 0.0)),
-    case("r3_b1_c32", (3, 32, 1), (10_000, 100_000), Kind::Stock, (0.238, 18964.0)),
-    case("r3_b100_c32", (3, 32, 100), (10_000, M), Kind::Stock, (17.5, 1226.0)),
-    case("r3_b1000_c32", (3, 32, 1000), (10_000, 2 * M), Kind::Stock, (0.0, 0.0)),
+    case("r3_b1_c32", (3, 32, 1), (10_000, 100_000), Kind::Plain, (0.238, 18964.0)),
+    case("r3_b100_c32", (3, 32, 100), (10_000, M), Kind::Plain, (17.5, 1226.0)),
+    case("r3_b1000_c32", (3, 32, 1000), (10_000, 2 * M), Kind::Plain, (0.0, 0.0)),
 ];
 
 struct Options {

@@ -16,9 +16,9 @@ pub const TABLES_MAX: usize = 4;
 #[non_exhaustive]
 pub struct CoreReport {
     /// How often it was renewed; 0 while the core reads its log.
-    pub beats: u64,
+    pub heartbeats: u64,
     /// The time between two heartbeats.
-    pub beat_ns: u64,
+    pub heartbeat_ns: u64,
     /// How long all renewals took, as the driver measured it.
     pub reporting_ns: u64,
     /// Turns, requests, messages.

@@ -272,7 +272,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         let Some(target) = newest_target(&self.groups.replicas) else {
             return;
         };
-        let seat = |node: &NodeId| {
+        let rank = |node: &NodeId| {
             target
                 .voters
                 .iter()
@@ -280,7 +280,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                 .unwrap_or(usize::MAX)
         };
         let nodes = &mut self.setup.nodes;
-        nodes.sort_by_key(|node| (!target.lets_lead(*node), seat(node)));
+        nodes.sort_by_key(|node| (!target.lets_lead(*node), rank(node)));
         self.setup.founders = nodes.partition_point(|node| target.lets_lead(*node)).max(1);
         for replica in &mut self.groups.replicas {
             replica.raft.set_rank(self.setup.rank(replica.group));

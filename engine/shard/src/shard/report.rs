@@ -32,8 +32,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     pub fn report(&self, report: &mut CoreReport, now: Time, wall: u64) {
         let (replies, network) = (self.turn.replies.counts, self.io.transport.counters());
         let log_limit = self.io.wal.segments().1 as u64 * self.io.wal.segment_bytes();
-        report.beats += 1;
-        report.beat_ns = self.setup.heartbeat_interval;
+        report.heartbeats += 1;
+        report.heartbeat_ns = self.setup.heartbeat_interval;
         report.counts = self.metrics.counts;
         report.maintenance = self.metrics.maintenance;
         report.replies = [replies.answered, replies.busy, replies.refused];

@@ -130,7 +130,7 @@ pub(crate) fn lend<M: StateMachine>(
     let fault = |why| Fault { name, why };
     if let Some(contents) = archive.open_unchanged(name) {
         check_length(name, &contents, file)?;
-        let attached = machine.shelve_unchanged(name.number, Arc::new(Lent(contents)));
+        let attached = machine.attach_unchanged(name.number, Arc::new(Lent(contents)));
         if attached.is_err() {
             archive.judge(name, false);
         }

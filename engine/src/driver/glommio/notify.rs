@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn a_heard_bell_is_silent() {
+    fn a_notification_wakes_once() {
         let notify = Notify::default();
         notify.ring();
         assert!(notify.hear());

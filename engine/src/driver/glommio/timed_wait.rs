@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bell_ends_the_rest_before_the_instant_and_leaves_the_next_one_right() {
+    fn a_notification_ends_the_wait_before_the_instant_and_leaves_the_next_one_right() {
         in_executor(|| async {
             let (mut rest, notify) = (TimedWait::default(), Rc::new(Notify::default()));
             let far = SystemClock.now().plus(3_600_000 * MILLISECOND);

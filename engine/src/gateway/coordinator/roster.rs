@@ -1,6 +1,6 @@
 //! The nodes as a coordinator knows them: those of its layout, and then those that the cores tell.
 //!
-//! - A node keeps its *place*, by which connections are named. Its *seat* is its position in the present list: clients
+//! - A node keeps its *place*, by which connections are named. Its *rank* is its position in the present list: clients
 //!   of TigerBeetle number their addresses so.
 //! - The cores are asked now and then while requests flow, and at once when an unknown node leads.
 
@@ -37,7 +37,7 @@ struct Known {
 #[derive(Debug)]
 pub(super) struct Roster {
     known: Vec<Known>,
-    /// The places of the present nodes, by seat; never empty.
+    /// The places of the present nodes, by rank; never empty.
     present: Vec<usize>,
     /// So many of them are to stay.
     wanted: usize,
@@ -82,28 +82,28 @@ impl Roster {
     /// Where to try a group whose leader is unknown.
     pub(super) fn candidate(&self, group: u64, tries: u32) -> usize {
         let nodes = self.present.len();
-        let seat = placement::ranks_of(group, nodes).nth(tries as usize % nodes);
-        self.present[seat.expect("below the number of nodes")]
+        let rank = placement::ranks_of(group, nodes).nth(tries as usize % nodes);
+        self.present[rank.expect("below the number of nodes")]
     }
 
-    /// The seats that clients can know.
-    fn seats(&self) -> &[usize] {
+    /// The ranks that clients can know.
+    fn ranks(&self) -> &[usize] {
         &self.present[..self.wanted.min(SEATS_MAX)]
     }
 
     /// `None` for a node that clients cannot be sent to.
-    pub(super) fn seat_of(&self, place: usize) -> Option<usize> {
-        self.seats().iter().position(|seated| *seated == place)
+    pub(super) fn rank_of(&self, place: usize) -> Option<usize> {
+        self.ranks().iter().position(|ranked| *ranked == place)
     }
 
-    /// The view that points at a leader of this term; not below `view`, which it may be if there were more seats.
+    /// The view that points at a leader of this term; not below `view`, which it may be if there were more ranks.
     pub(super) fn view(&self, term: u64, leader: usize, view: u32) -> u32 {
-        let (seats, seat) = (
-            self.seats().len() as u64,
-            self.seat_of(leader).unwrap_or(0) as u64,
+        let (ranks, rank) = (
+            self.ranks().len() as u64,
+            self.rank_of(leader).unwrap_or(0) as u64,
         );
-        let round = term.max(u64::from(view).saturating_sub(seat).div_ceil(seats));
-        u32::try_from(round.saturating_mul(seats).saturating_add(seat)).unwrap_or(u32::MAX)
+        let round = term.max(u64::from(view).saturating_sub(rank).div_ceil(ranks));
+        u32::try_from(round.saturating_mul(ranks).saturating_add(rank)).unwrap_or(u32::MAX)
     }
 
     /// The question for the nodes, if it is due.
@@ -203,17 +203,17 @@ mod tests {
     }
 
     #[test]
-    fn no_seat_is_beyond_the_arrays_of_official_clients() {
+    fn no_rank_is_beyond_the_arrays_of_official_clients() {
         let roster = founded(9);
         assert_eq!(
-            [5, 6, 8].map(|place| roster.seat_of(place)),
+            [5, 6, 8].map(|place| roster.rank_of(place)),
             [Some(5), None, None]
         );
         assert_eq!(roster.view(3, 4, 0) % 6, 4);
     }
 
     #[test]
-    fn a_newcomer_takes_a_seat_and_views_only_grow() {
+    fn a_newcomer_takes_a_rank_and_views_only_grow() {
         let mut roster = founded(5);
         let before = roster.view(10, 4, 0);
         tell(&mut roster, 2, &[1, 7, 3]);

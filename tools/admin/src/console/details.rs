@@ -75,7 +75,7 @@ pub(super) fn node(view: &View<'_>) -> Markup {
     };
     let cores = html! {
         @for (number, core) in reading.cores.iter().enumerate() {
-            @let state = if core.is_silent_for(STUCK_NS) { "stands still" } else if core.beats == 0 { "reads its log" } else { "runs" };
+            @let state = if core.is_silent_for(STUCK_NS) { "stands still" } else if core.heartbeats == 0 { "reads its log" } else { "runs" };
             (row(&number.to_string(), core.busy_ratio, state.to_owned()))
         }
     };

@@ -36,7 +36,10 @@ fn reading(nodes: u32, cores: usize, groups: usize) -> Reading {
 fn pass(watch: &mut Watch, seconds: u64, change: impl Fn(&mut Reading, u64)) {
     for _ in 0..seconds {
         let (mut reading, now) = (reading(3, 2, 4), watch.wall + SECOND);
-        reading.cores.iter_mut().for_each(|core| core.beats = now);
+        reading
+            .cores
+            .iter_mut()
+            .for_each(|core| core.heartbeats = now);
         change(&mut reading, now / SECOND);
         watch.take(reading, now, now);
     }
@@ -60,7 +63,9 @@ fn alone(reading: &mut Reading, _: u64) {
 #[test]
 fn a_node_is_ready_once_it_has_caught_up_and_while_it_hears_a_majority() {
     let mut watch = Watch::default();
-    pass(&mut watch, 100, |reading, _| reading.cores[1].beats = 0);
+    pass(&mut watch, 100, |reading, _| {
+        reading.cores[1].heartbeats = 0
+    });
     assert_eq!(
         (watch.dead(), watch.unready().as_deref()),
         (None, Some("the node is reading its log"))
@@ -91,7 +96,7 @@ fn a_node_is_ready_once_it_has_caught_up_and_while_it_hears_a_majority() {
 
 #[test]
 fn a_core_that_stands_for_a_minute_is_dead_and_a_paused_process_is_not() {
-    let stands = |reading: &mut Reading, _| reading.cores[1].beats = SECOND;
+    let stands = |reading: &mut Reading, _| reading.cores[1].heartbeats = SECOND;
     let mut watch = healthy();
     watch.wall += HOUR;
     pass(&mut watch, 1, stands);
@@ -109,7 +114,7 @@ fn a_core_that_stands_for_a_minute_is_dead_and_a_paused_process_is_not() {
 fn a_core_with_rare_heartbeats_does_not_stand_still() {
     let mut watch = healthy();
     pass(&mut watch, 8, |reading, _| {
-        (reading.cores[1].beats, reading.cores[1].beat_ns) = (SECOND, 8 * SECOND)
+        (reading.cores[1].heartbeats, reading.cores[1].heartbeat_ns) = (SECOND, 8 * SECOND)
     });
     assert_eq!(watch.verdict(), Verdict::Healthy);
 }
@@ -126,7 +131,7 @@ fn each_trouble_is_found_beyond_its_threshold_and_not_before() {
     }
     #[rustfmt::skip]
     let samples: [Sample; 12] = [
-        ("core_stuck", |r, second, over| r.cores[0].beats = second.min(57 - over)),
+        ("core_stuck", |r, second, over| r.cores[0].heartbeats = second.min(57 - over)),
         ("disk_full", |r, _, over| r.disk = space(990 + over)),
         ("files_fail", |r, _, over| r.files_fail = over == 1),
         ("no_answer", |r, _, over| r.peers.entry(2).or_default().cores_silent = over as u32),
@@ -185,7 +190,7 @@ fn a_disk_is_told_of_a_month_before_it_is_full() {
 #[test]
 fn transfers_that_were_there_at_the_start_are_no_load() {
     let mut watch = Watch::default();
-    pass(&mut watch, 3, |reading, _| reading.cores[0].beats = 0);
+    pass(&mut watch, 3, |reading, _| reading.cores[0].heartbeats = 0);
     pass(&mut watch, 9, |reading, second| {
         reading.tables.entry("transfers").or_default().rows = 1_000_000 + 70 * second
     });

@@ -110,10 +110,10 @@ impl Change {
                 ));
             }
             if !target.voters.contains(&new) {
-                let seat = target.voters.iter().position(|voter| Some(*voter) == old);
+                let rank = target.voters.iter().position(|voter| Some(*voter) == old);
                 target
                     .voters
-                    .insert(seat.unwrap_or(target.voters.len()), new);
+                    .insert(rank.unwrap_or(target.voters.len()), new);
             }
         }
         if let Some(node) = leaving

@@ -199,13 +199,13 @@ mod tests {
 
     /// Events that come with the next look, and what was sent.
     #[derive(Default)]
-    struct Doors {
+    struct Recorder {
         events: Vec<Event>,
         sent: Vec<(ConnectionId, Outgoing)>,
         closed: Vec<ConnectionId>,
     }
 
-    impl Transport for Doors {
+    impl Transport for Recorder {
         fn poll(&mut self, events: &mut Vec<Event>) {
             events.append(&mut self.events);
         }
@@ -291,16 +291,16 @@ mod tests {
             Event::Received(CLIENT, frame(Kind::REQUEST, b"nonsense")),
             Event::Closed(CLIENT),
         ];
-        let mut doors = Doors {
+        let mut transport = Recorder {
             events,
-            ..Doors::default()
+            ..Recorder::default()
         };
         let setup = setup();
         let meanwhile = Meanwhile {
             clock: &Still,
             addresses: &[],
         };
-        let mut answering = Answering::new(&mut doors, &setup, Some(meanwhile));
+        let mut answering = Answering::new(&mut transport, &setup, Some(meanwhile));
         answering.has_read(LOOK_BYTES - 1);
         assert!(answering.transport.sent.is_empty(), "not at every byte");
         answering.has_read(1);
@@ -310,7 +310,7 @@ mod tests {
             "{kept:?}"
         );
         let said = |nth: usize| -> Value {
-            let (to, report) = &doors.sent[nth];
+            let (to, report) = &transport.sent[nth];
             assert_eq!((*to, report.kind), (CLIENT, Kind::REPORT));
             serde_json::from_slice(&report.bulk[0]).expect("a document")
         };
@@ -319,8 +319,11 @@ mod tests {
         assert_eq!(status["peers"][0]["connected"], true);
         assert_eq!(status["troubles"][0]["what"], "starting");
         assert_eq!(said(1)["groups_total"], 3);
-        let refused = ReplyHead::decode(&doors.sent[2].1.head).expect("a reply");
+        let refused = ReplyHead::decode(&transport.sent[2].1.head).expect("a reply");
         assert_eq!((refused.id, refused.status), (8, Status::Unavailable));
-        assert_eq!((doors.sent.len(), &doors.closed[..]), (3, &[CLIENT][..]));
+        assert_eq!(
+            (transport.sent.len(), &transport.closed[..]),
+            (3, &[CLIENT][..])
+        );
     }
 }
