@@ -6,7 +6,7 @@
 //!
 //! Why: a file system that reports freed space (ext4 with `discard`) does so while the file is truncated, and a device
 //! that frees twenty megabytes at once stalls for some milliseconds
-//! ([decision 56](../../../docs/decisions/0056-background-writes-in-slices.md)).
+//! ([decision 56](../../../docs/decisions/storage.md#56-background-writes)).
 
 use std::collections::VecDeque;
 use std::fs::{self, File};
