@@ -18,7 +18,7 @@ use net::transport::{Frame, Outgoing};
 
 const CLUSTER: u64 = 0x0102_0304_0506_0708;
 const HEADER_BYTES: usize = 64;
-const PAGE: &str = include_str!("../../docs/formats-net.md");
+const PAGE: &str = include_str!("vectors/frames.txt");
 
 fn identity() -> Identity {
     Identity {

@@ -219,7 +219,7 @@ proptest! {
 /// The example of docs/formats-tigerbeetle.md, byte for byte.
 #[test]
 fn the_document_shows_these_bytes() {
-    let text = include_str!("../../docs/formats-tigerbeetle.md");
+    let text = include_str!("vectors/tigerbeetle.txt");
     let dump: String = text
         .split("```hex")
         .skip(1)

@@ -25,11 +25,6 @@ const ELSEWHERE: &[(&str, &str, &str)] = &[
     ("docs/consensus.md", "./validate.sh", "the same"),
     ("docs/benchmarks.md", "java ", "needs HdrHistogram.jar"),
     (
-        "docs/formats.md",
-        "QUORATE_SEEDS_FACTOR=50 ",
-        "fifty times what the tests run by themselves",
-    ),
-    (
         "docs/simulation.md",
         "cargo run --release -p sim -- shrink",
         "needs a seed that fails",
@@ -68,7 +63,7 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 
-/// All pages but the decisions, which describe the state at their time.
+/// All pages but the decisions, which have no commands.
 fn pages() -> Vec<Page> {
     let mut names = vec!["README.md".to_owned(), "CONTRIBUTING.md".to_owned()];
     let docs = fs::read_dir(root().join("docs")).expect("there are pages");

@@ -80,7 +80,7 @@ fn documented(text: &str) -> BTreeMap<usize, u8> {
 
 #[test]
 fn the_worked_example_is_what_is_written() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/formats.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/vectors.txt");
     let text = std::fs::read_to_string(path).expect("the document is part of the repository");
     let documented = documented(&text);
     let written = example();

@@ -67,7 +67,7 @@ fn documented(text: &str, example: &str) -> BTreeMap<usize, u8> {
 }
 
 fn check(example: &str, bytes: &[u8]) {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/formats-sealed.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/vectors.txt");
     let text = std::fs::read_to_string(path).expect("the document is there");
     let documented = documented(&text, example);
     let mut said = vec![0; bytes.len()];

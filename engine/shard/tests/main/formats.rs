@@ -14,19 +14,11 @@ use shard::packet;
 use shard::receipt::Receipt;
 use zerocopy::IntoBytes;
 
-const FOLDER: &str = include_str!("../../../../docs/formats-folder.md");
-const DOCUMENT: &str = include_str!("../../../../docs/formats-shard.md");
+const VECTORS: &str = include_str!("../vectors.txt");
 
 /// The bytes of the block of hex that follows the heading.
-fn example(heading: &str) -> Vec<u8> {
-    example_of(DOCUMENT, heading)
-}
-
-fn example_of(document: &str, heading: &str) -> Vec<u8> {
-    let after = document
-        .split(heading)
-        .nth(1)
-        .expect("the heading is there");
+pub(crate) fn example(heading: &str) -> Vec<u8> {
+    let after = VECTORS.split(heading).nth(1).expect("the heading is there");
     let block = after
         .split("```hex\n")
         .nth(1)
@@ -170,7 +162,7 @@ fn the_manifest_is_as_drawn() {
         sealed: Vec::new(),
     };
     let (written, digest) = manifest.encode();
-    let bytes = example_of(FOLDER, "Group 3 at entry 90");
+    let bytes = example("Group 3 at entry 90");
     assert_eq!(written, bytes, "{written:02x?}");
     assert_eq!(Manifest::parse(&bytes), Ok((manifest, digest)));
 }

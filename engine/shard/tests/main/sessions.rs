@@ -560,18 +560,6 @@ fn a_snapshot_that_knew_one_floor_is_read() {
     );
 }
 
-/// The example of docs/formats-shard.md.
-fn documented() -> Vec<u8> {
-    let text = include_str!("../../../../docs/formats-shard.md");
-    let (_, section) = text.split_once("## Sessions").expect("the section");
-    let (_, block) = section.split_once("```hex").expect("its example");
-    let (block, _) = block.split_once("```").expect("its end");
-    let digits: String = block.split_whitespace().collect();
-    (0..digits.len() / 2)
-        .map(|at| u8::from_str_radix(&digits[2 * at..2 * at + 2], 16).expect("two digits"))
-        .collect()
-}
-
 #[test]
 fn a_damaged_snapshot_is_refused() {
     let mut machine = Sessions::new(Kept::default(), ONCE, true);
@@ -592,7 +580,7 @@ fn a_damaged_snapshot_is_refused() {
     let whole = snapshot(&mut machine, 1 << 20);
     assert_eq!(
         whole[..whole.len() - 8],
-        documented(),
+        crate::formats::example("## Sessions"),
         "docs/formats-shard.md"
     );
     let refused = |at: usize, byte: u8| {
