@@ -39,6 +39,8 @@ Run:
   history     Read entries of a group back, however old they are
 
 Care:
+  members     Show, add, remove and replace the nodes of a running cluster
+  upgrade     Switch on what is new, once all nodes run the newer program
   inspect     Examine the data folder of a stopped node
   cert        Make, renew and list certificates for TLS
   cold        List, verify and fetch segments in the object store

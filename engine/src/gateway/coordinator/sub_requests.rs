@@ -55,7 +55,7 @@ impl Coordinator {
             self.note_leader(head);
         }
         // A region answers for its own groups only: it could guess the numbers of requests to others.
-        let sub_request = self.sub_requests.get_mut(&head.id);
+        let sub_request = self.sub_requests.get(&head.id);
         let Some(sub_request) = sub_request.filter(|asked| address::cluster(asked.group) == from)
         else {
             return;
@@ -90,29 +90,16 @@ impl Coordinator {
                 if let SubRequestState::Waits(due) = sub_request.state {
                     self.due.remove(&(due, head.id));
                 }
-                self.part_done(
-                    sub_request.in_flight,
-                    sub_request.part,
-                    head,
-                    body,
-                    now,
-                    out,
-                );
+                let (in_flight, part) = (sub_request.in_flight, sub_request.part);
+                self.part_done(in_flight, part, head, body, now, out);
             }
             // It must not end a client's session either.
             _ if is_abroad => self.ask_later(head.id, now),
-            Status::Malformed | Status::TooLarge | Status::UnknownOperation => {
+            _ if is_refused => {
                 let in_flight = sub_request.in_flight;
                 self.refused(in_flight, head.status, now, out);
             }
-            Status::NotLeader
-            | Status::Busy
-            | Status::StorageFull
-            | Status::StateFull
-            | Status::Unavailable
-            | Status::ShuttingDown
-            | Status::WrongCore
-            | Status::UnknownGroup => self.ask_later(head.id, now),
+            _ => self.ask_later(head.id, now),
         }
     }
 
