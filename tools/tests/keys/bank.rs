@@ -28,6 +28,17 @@ pub(super) struct Bank {
     transfers: u128,
 }
 
+/// A node that is killed when this is dropped, and the lock of its log.
+pub(super) struct Running(Option<Ends>, PathBuf);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        drop(self.0.take());
+        // The ring of a killed process outlives it, with its writes and the lock.
+        let _ = File::open(&self.1).and_then(|lock| lock.lock().and_then(|()| lock.unlock()));
+    }
+}
+
 fn paths(folder: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(folder).into_iter().flatten().flatten();
     let below = |path: PathBuf| {
@@ -165,7 +176,7 @@ impl Bank {
     }
 
     /// Starts the node so that it soon has files of all kinds.
-    pub(super) fn start(&self, keys: Option<&str>) -> Ends {
+    pub(super) fn start(&self, keys: Option<&str>) -> Running {
         self.start_with(
             keys,
             &format!(
@@ -175,7 +186,7 @@ impl Bank {
         )
     }
 
-    pub(super) fn start_with(&self, keys: Option<&str>, flags: &str) -> Ends {
+    pub(super) fn start_with(&self, keys: Option<&str>, flags: &str) -> Running {
         let (keys, address) = (
             keys.map(|keys| format!("--keys={keys}")),
             self.layout.nodes[0].address,
@@ -187,13 +198,14 @@ impl Bank {
             .append(true)
             .create(true)
             .open(self.path().join("log"));
-        Ends(
+        let process = Ends(
             command
                 .args(keys)
                 .stderr(log.expect("a log"))
                 .spawn()
                 .expect("the binary runs"),
-        )
+        );
+        Running(Some(process), self.path().join("n/core-000/lock"))
     }
 
     pub(super) fn client(&self) -> Client {
