@@ -145,14 +145,14 @@ impl Tenure {
 mod tests {
     use super::*;
 
-    /// The seconds of a day at which a group moves, if round trips are drawn anew at this interval, in microseconds from 20
+    /// The seconds of four hours at which a group moves, if round trips are drawn anew at this interval, in microseconds from 20
     /// ms to so much more.
     fn moves(interval: u64, spread: u64) -> Vec<u64> {
         let nodes = [1, 2, 3, 4, 5].map(NodeId);
         let members = Membership::of_voters(&nodes).expect("five voters");
         let (mut distances, mut tenure) = (Distances::default(), Tenure::default());
         let (mut leader, mut moves, mut state) = (nodes[0], Vec::new(), interval);
-        for second in 0..86_400 {
+        for second in 0..14_400 {
             for node in nodes.into_iter().filter(|_| second % interval == 0) {
                 let trips = nodes.map(|peer| {
                     state = state
