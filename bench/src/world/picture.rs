@@ -199,7 +199,11 @@ impl Page {
         } else {
             (0.2, 2)
         };
-        let (x, y, bend) = (x1.midpoint(x2), y1.midpoint(y2), bend * (x2 - x1).abs());
+        // A short link with a label bends as a long one does, away from the names.
+        let span = (x2 - x1)
+            .abs()
+            .max(if stroke == DECIDES { 0.0 } else { 300.0 });
+        let (x, y, bend) = (x1.midpoint(x2), y1.midpoint(y2), bend * span);
         self.svg += &format!(
             "<path d='M{x1:.1} {y1:.1}Q{x:.1} {:.1} {x2:.1} {y2:.1}' fill='none' stroke='{stroke}' stroke-width='{width}'/>\n",
             y + bend

@@ -104,15 +104,13 @@ fn measure(arguments: &Arguments, prefix: &Path, output: Output) -> Result<Answe
         program: None,
         stopped: stopped_by_signals()?,
     };
-    let unwritable = |path: &Path, source| {
-        failure(
-            &BenchError::File {
-                doing: "writing",
-                path: path.to_owned(),
-                source,
-            },
-            &options.stopped,
-        )
+    let unwritable = |path: &Path, cause: std::io::Error| {
+        let error = BenchError::Option {
+            option: "--picture",
+            given: format!("{} ({cause})", path.display()),
+            wanted: "a file that can be written",
+        };
+        failure(&error, &options.stopped)
     };
     if let Some(path) = &world.picture {
         // A wrong path shows before the run, and an earlier picture stays until its end.
