@@ -8,6 +8,7 @@ use shard::sealed_segments::History;
 use shard::setup::Setup;
 use shard::shard::{NextTurn, Shard};
 use wal::archive::memory::MemoryStore;
+use wal::cipher::{DataKeys, log::LogKeys};
 use wal::device::memory::{Crash, MemoryDevice, MemoryDisk};
 use wal::{Identity, Opening, Options, WalError};
 
@@ -78,6 +79,14 @@ pub struct Node {
     pub flaw: Flaw,
     /// Timeout of elections, in ns.
     pub election_ns: u64,
+}
+
+/// What a process encrypts its logs with, in worlds that encrypt what they store.
+fn log_keys(plan: &Plan, incarnation: u64) -> Option<LogKeys> {
+    let mut salt = [0; 12];
+    salt[..8].copy_from_slice(&incarnation.to_le_bytes());
+    plan.is_secret
+        .then(|| LogKeys::new(DataKeys::new(&[7; 32], &[]), salt))
 }
 
 /// A running core.
@@ -229,7 +238,8 @@ impl Node {
                 self.flaw,
             )
         };
-        let device = self.disks[usize::from(core)].device();
+        let keys = log_keys(plan, incarnation);
+        let device = self.disks[usize::from(core)].device().with_keys(keys);
         let archive = Box::new(self.stores[usize::from(core)].archive());
 
         let (mut shard, opening) =

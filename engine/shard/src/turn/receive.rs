@@ -70,20 +70,10 @@ pub fn receive<M: StateMachine>(
     now: Time,
 ) -> Received {
     let leader = replica.raft.leader();
-    let asker = Asker {
-        client: head.client,
-        number: head.number,
-    };
-    let admission = match replica
-        .machine
-        .admit_for(asker, head.operation, &frame.bulk)
-    {
+    let admission = match admit(replica, &head, &frame.bulk, now) {
         Ok(admission) => admission,
         Err(Refusal::Busy) if waiting.for_chapters => Admission::Write,
         Err(refusal) => {
-            if refusal == Refusal::Full {
-                replica.filling.refuses(now);
-            }
             replies.refuse(connection, &head, refused(refusal), leader);
             return Received::Done;
         }
@@ -133,6 +123,24 @@ pub fn receive<M: StateMachine>(
     waiting.bytes += request.payload.len();
     replica.waiting.push_back(request);
     Received::Waits
+}
+
+/// Asks the state machine, and notes a full table for the status.
+fn admit<M: StateMachine>(
+    replica: &mut Replica<M>,
+    head: &RequestHead,
+    body: &[u8],
+    now: Time,
+) -> Result<Admission, Refusal> {
+    let asker = Asker {
+        client: head.client,
+        number: head.number,
+    };
+    let admitted = replica.machine.admit_for(asker, head.operation, body);
+    if admitted == Err(Refusal::Full) {
+        replica.filling.refuses(now);
+    }
+    admitted
 }
 
 /// The request as it is to enter the log.
