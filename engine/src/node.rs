@@ -65,8 +65,7 @@ impl Node {
         )
     }
 
-    /// As `start`, with nodes at other addresses than in the folder, host names, another listening address, and statements
-    /// about the disk's losses.
+    /// As `start`, with other addresses or host names than in the folder, and statements about the disk's losses.
     ///
     /// # Errors
     /// As `start`, and `Addresses`.

@@ -202,7 +202,6 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     }
 
     /// Nothing is left to do until the next request, timer or heartbeat: a turn that received only heartbeats ends here.
-    /// That is most turns of an idle node, and half of those of a node with little load.
     fn rests(&self) -> bool {
         self.turn.activity.was_done
             && self.turn.write_queue.is_idle()

@@ -7,10 +7,8 @@ use shard::open::OpenError;
 use shard::sealed_segments::History;
 use shard::setup::Setup;
 use shard::shard::{NextTurn, Shard};
-use wal::archive::memory::MemoryStore;
-use wal::cipher::{DataKeys, log::LogKeys};
 use wal::device::memory::{Crash, MemoryDevice, MemoryDisk};
-use wal::{Identity, Opening, Options, WalError};
+use wal::{Identity, Opening, Options, WalError, archive::memory::MemoryStore};
 
 use crate::build::Build;
 use crate::chance::Chance;
@@ -79,14 +77,6 @@ pub struct Node {
     pub flaw: Flaw,
     /// Timeout of elections, in ns.
     pub election_ns: u64,
-}
-
-/// What a process encrypts its logs with, in worlds that encrypt what they store.
-fn log_keys(plan: &Plan, incarnation: u64) -> Option<LogKeys> {
-    let mut salt = [0; 12];
-    salt[..8].copy_from_slice(&incarnation.to_le_bytes());
-    plan.is_secret
-        .then(|| LogKeys::new(DataKeys::new(&[7; 32], &[]), salt))
 }
 
 /// A running core.
@@ -238,7 +228,7 @@ impl Node {
                 self.flaw,
             )
         };
-        let keys = log_keys(plan, incarnation);
+        let keys = crate::plan::log_keys(plan, incarnation);
         let device = self.disks[usize::from(core)].device().with_keys(keys);
         let archive = Box::new(self.stores[usize::from(core)].archive());
 

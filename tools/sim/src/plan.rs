@@ -4,6 +4,8 @@ use sealed::Codec;
 use shard::sealed_segments::History;
 use shard::setup::RetentionOptions;
 
+use wal::cipher::{DataKeys, log::LogKeys};
+
 use crate::chance::Chance;
 use crate::chronicle::Flaw;
 use crate::faults::{Kind, Swarm};
@@ -260,4 +262,12 @@ fn history(seed: u64, needs_store: bool) -> (Option<History>, bool) {
         },
     };
     (keeps.then_some(history), has_store)
+}
+
+/// What a process encrypts its logs with, in worlds that encrypt what they store.
+pub(crate) fn log_keys(plan: &Plan, incarnation: u64) -> Option<LogKeys> {
+    let mut salt = [0; 12];
+    salt[..8].copy_from_slice(&incarnation.to_le_bytes());
+    plan.is_secret
+        .then(|| LogKeys::new(DataKeys::new(&[7; 32], &[]), salt))
 }
