@@ -342,24 +342,26 @@ impl Snapshots {
             kind,
             number,
         };
-        let Some(manifest) = &files.manifest else {
-            return FileLookup::Nothing;
-        };
-        match kind_of(head.kind) {
-            Some(FileKind::Manifest) if [NEWEST, manifest.last.index.0].contains(&head.number) => {
+        // Chapters are there long before the first manifest.
+        match (kind_of(head.kind), &files.manifest) {
+            (Some(FileKind::Manifest), Some(manifest))
+                if [NEWEST, manifest.last.index.0].contains(&head.number) =>
+            {
                 FileLookup::Manifest(manifest.last.index.0, manifest.encode().0)
             }
-            Some(FileKind::Chapter) => {
+            (Some(FileKind::Chapter), _) => {
                 let chapter = usize::try_from(head.number).ok();
                 let file = chapter.and_then(|chapter| files.chapters.get(chapter));
                 file.map_or(FileLookup::Nothing, |file| {
                     FileLookup::File(name(FileKind::Chapter, head.number), *file)
                 })
             }
-            Some(FileKind::Snapshot) if manifest.last.index == Index(head.number) => {
+            (Some(FileKind::Snapshot), Some(manifest))
+                if manifest.last.index == Index(head.number) =>
+            {
                 FileLookup::File(name(FileKind::Snapshot, head.number), manifest.image)
             }
-            Some(FileKind::Snapshot) => {
+            (Some(FileKind::Snapshot), _) => {
                 let retired = files.retired.iter().find(|older| older.0 == head.number);
                 retired.map_or(FileLookup::Nothing, |older| {
                     FileLookup::File(name(FileKind::Snapshot, head.number), older.1)

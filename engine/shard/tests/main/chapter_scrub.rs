@@ -119,3 +119,21 @@ fn a_crash_while_a_chapter_is_put_in_its_place_leaves_the_old_one_or_the_new_one
         assert_eq!(numbers(&world.payloads(3, 0)).len(), COUNT as usize);
     }
 }
+
+#[test]
+fn a_chapter_is_repaired_before_the_first_snapshot() {
+    let mut terms = SMALL;
+    (
+        terms.retention.snapshot_bytes,
+        terms.retention.log_bytes,
+        terms.segments_max,
+    ) = (1 << 30, 1 << 30, 64);
+    let mut world = scrubbing(World::with(3, 1, terms), COUNT);
+    corrupt(&world, 2, 1, false);
+    world.run_until(30 * SECOND, "the repair", |world| {
+        world.shard(2).maintenance_counts().chapters_repaired > 0
+    });
+    for node in 1..=3 {
+        assert_eq!(world.shard(node).maintenance_counts().snapshots, 0);
+    }
+}
