@@ -289,7 +289,7 @@ fn commands_named_in_prose_exist_with_their_flags() {
 fn flags_named_in_prose_exist() {
     let verbs = [
         "format", "start", "status", "balance", "changes", "import", "history", "bench", "doctor",
-        "inspect", "cold",
+        "inspect", "cold", "members", "upgrade", "limits",
     ];
     let known: BTreeSet<String> = verbs.iter().flat_map(|verb| flags(&[verb])).collect();
     let others = ["docs/simulation.md", "CONTRIBUTING.md"];
