@@ -263,9 +263,9 @@ fn median_position(rates: &[f64]) -> usize {
 const RATE_EXPECTED_MAX: f64 = 1_600_000.0;
 /// Batches per second that it is expected to make at most.
 const BATCHES_EXPECTED: f64 = 120_000.0;
-/// What a transfer takes in the log, and what its batch takes besides.
-const LOG_BYTES_PER_TRANSFER: u64 = 130;
-const LOG_BYTES_PER_BATCH: u64 = 400;
+/// What a packed transfer takes in the log, and what its batch takes besides.
+const LOG_BYTES_PER_TRANSFER: u64 = 32;
+const LOG_BYTES_PER_BATCH: u64 = 500;
 /// No more than this is laid out beforehand, per replica.
 const LOG_BYTES_MAX: u64 = 4 << 30;
 

@@ -9,6 +9,7 @@
     reason = "a client measures by the clock, and asks other processes again for facts that they tell nobody"
 )]
 
+pub mod floor;
 pub mod load;
 pub mod peer;
 pub mod usage;

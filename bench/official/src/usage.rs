@@ -98,3 +98,25 @@ impl Usage {
         }
     }
 }
+
+/// The number of processors, and their name.
+#[must_use]
+pub fn machine() -> String {
+    let text = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
+    let name = text
+        .lines()
+        .find_map(|line| line.strip_prefix("model name\t: "));
+    let count = std::thread::available_parallelism().map_or(0, usize::from);
+    format!(
+        "{count} processors, {}",
+        name.unwrap_or("of an unknown kind")
+    )
+}
+
+/// Seconds of processor time that the host has given to others since this machine started.
+#[must_use]
+pub fn stolen_seconds() -> f64 {
+    let text = std::fs::read_to_string("/proc/stat").unwrap_or_default();
+    let ticks = text.split_whitespace().nth(8);
+    ticks.and_then(|ticks| ticks.parse().ok()).unwrap_or(0.0) / TICKS
+}

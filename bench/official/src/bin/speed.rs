@@ -9,6 +9,7 @@
 //! speed --reserve N            nodes prefault memory for N transfers before the load; 0: none; auto: the nodes' default,
 //!                              and the load waits for it [default: for all transfers that may wait, as TigerBeetle does]
 //! speed --peer PATH            runs each case with this binary of TigerBeetle, too, for the column "theirs"
+//! speed --repeats N            runs each case so often, in turn with the peer; prints the median run and the worst rate
 //! speed --data-dir DIR         the folder for the nodes' data
 //! speed --list                 the cases
 //! ```
@@ -25,6 +26,7 @@
 #![expect(clippy::disallowed_methods, reason = "it measures")]
 
 use std::io::Write;
+use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::sync::{Barrier, Mutex};
 use std::time::Instant;
@@ -33,7 +35,7 @@ use hdrhistogram::Histogram;
 use official::load::{self, BATCH_MAX, Load, Zipf};
 use official::peer::Peer;
 use official::usage::{self, Usage};
-use official::{Cluster, Plan};
+use official::{Cluster, Plan, floor};
 use tigerbeetle as tb;
 
 const M: u64 = 1_000_000;
@@ -109,6 +111,7 @@ const CASES: &[Case] = &[
     case("c4_1M", (1, 4, BATCH_MAX), (10_000, M), Kind::Plain, (345.5, 760.0)),
     case("c1_10M", (1, 1, BATCH_MAX), (10_000, 10 * M), Kind::Plain, (221.7, 2354.0)),
     case("c4_10M", (1, 4, BATCH_MAX), (10_000, 10 * M), Kind::Plain, (252.6, 2350.0)),
+    case("c4_60M", (1, 4, BATCH_MAX), (10_000, 60 * M), Kind::Plain, (0.0, 0.0)),
     case("c32_10M", (1, 32, BATCH_MAX), (10_000, 10 * M), Kind::Plain, (299.2, 1840.0)),
     case("nohist_c4_10M", (1, 4, BATCH_MAX), (10_000, 10 * M), Kind::Bare, (272.9, 1653.0)),
     case("acct1M_c4_10M", (1, 4, BATCH_MAX), (M, 10 * M), Kind::Plain, (130.2, 2421.0)),
@@ -134,6 +137,7 @@ const CASES: &[Case] = &[
 
 struct Options {
     transfers_max: u64,
+    repeats: NonZeroUsize,
     reserve: Reserve,
     peer: Option<PathBuf>,
     data_dir: PathBuf,
@@ -161,6 +165,7 @@ impl Reserve {
 fn main() {
     let mut options = Options {
         transfers_max: u64::MAX,
+        repeats: NonZeroUsize::MIN,
         reserve: Reserve::Case,
         peer: None,
         data_dir: PathBuf::new(),
@@ -172,6 +177,10 @@ fn main() {
             "--transfers" => {
                 let count = arguments.next().and_then(|count| count.parse().ok());
                 options.transfers_max = count.expect("--transfers takes a number");
+            }
+            "--repeats" => {
+                let count = arguments.next().and_then(|count| count.parse().ok());
+                options.repeats = count.expect("--repeats takes a number from 1");
             }
             "--reserve" => options.reserve = Reserve::parse(&arguments.next().unwrap_or_default()),
             "--peer" => {
@@ -187,14 +196,23 @@ fn main() {
         }
     }
     say(
-        "| case | transfers | tx/s | theirs | times | p50 ms | p99 ms | p99/p50 | max ms | CPU us/tx | written B/tx | theirs | MiB |",
+        "| case | transfers | tx/s | theirs | times | p50 ms | p99 ms | p99/p50 | max ms | CPU us/tx | written B/tx | theirs | MiB | worst tx/s |",
     );
-    say("|---|---:|---:|---:|---:|---:|---:|---:|---:|---:|---:|---:|---:|");
+    say("|---|---:|---:|---:|---:|---:|---:|---:|---:|---:|---:|---:|---:|---:|");
     let wanted = |case: &&Case| {
         options.words.is_empty() || options.words.iter().any(|word| case.matches(word))
     };
+    let stolen = usage::stolen_seconds();
     for case in CASES.iter().filter(wanted) {
         measure(case, &options);
+    }
+    let (machine, stolen) = (usage::machine(), usage::stolen_seconds() - stolen);
+    say(&format!("\n{machine}; the host took {stolen:.1} s of them"));
+    match floor::write(&options.data_dir).and_then(|write| Ok((write, floor::wake_ups()?))) {
+        Ok((write, wake_ups)) => say(&format!(
+            "floor of b1_c1: a bare write {write:.0?}, two bare wake-ups {wake_ups:.0?}"
+        )),
+        Err(error) => say(&format!("floor of b1_c1: not measured: {error}")),
     }
 }
 
@@ -227,7 +245,7 @@ fn measure(case: &Case, options: &Options) {
         pending_percent: if case.kind == Kind::TwoPhase { 30 } else { 0 },
         zipf: (case.kind == Kind::Zipf).then(|| Zipf::new(case.accounts, 0.99)),
     };
-    let cluster = Cluster::start(Plan {
+    let plan = Plan {
         accounts_max: case.accounts + 1,
         transfers_max: transfers + transfers / 10 + 10_000,
         reserve_transfers: match options.reserve {
@@ -239,20 +257,25 @@ fn measure(case: &Case, options: &Options) {
         preallocate_bytes: PREALLOCATED.max((transfers * LOGGED).min(PREALLOCATED_MAX)),
         data_dir: options.data_dir.clone(),
         ..Plan::new(case.replicas)
-    });
+    };
     let awaits_memory = options.reserve != Reserve::Transfers(0);
-    let (addresses, pids) = (cluster.addresses(), cluster.pids());
-    let ours = run(case, &load, &addresses, &pids, awaits_memory);
-    drop(cluster);
-    let mut theirs = case.theirs;
-    if let Some(binary) = &options.peer {
-        let peer = Peer::start(binary, case.replicas, &options.data_dir);
-        let run = run(case, &load, &peer.addresses(), &peer.pids(), false);
-        print(&format!("{}, theirs", case.name), &run, (0.0, 0.0));
-        theirs = (run.thousands(), run.written());
-        peer.end();
+    let (mut ours, mut peers) = (Vec::new(), Vec::new());
+    for _ in 0..options.repeats.get() {
+        let cluster = Cluster::start(plan.clone());
+        let (addresses, pids) = (cluster.addresses(), cluster.pids());
+        ours.push(run(case, &load, &addresses, &pids, awaits_memory));
+        drop(cluster);
+        if let Some(binary) = &options.peer {
+            let peer = Peer::start(binary, case.replicas, &options.data_dir);
+            peers.push(run(case, &load, &peer.addresses(), &peer.pids(), false));
+            peer.end();
+        }
     }
-    print(case.name, &ours, theirs);
+    let theirs = match options.peer {
+        Some(_) => print(&format!("{}, theirs", case.name), peers, (0.0, 0.0)),
+        None => case.theirs,
+    };
+    print(case.name, ours, theirs);
 }
 
 /// Loads the servers behind these addresses, and proves that everything is there.
@@ -308,8 +331,10 @@ fn run(case: &Case, load: &Load, addresses: &str, pids: &[u32], awaits_memory: b
     }
 }
 
-/// One row; `theirs`: thousands of transfers a second, and bytes written for each.
-fn print(name: &str, run: &Run, (theirs, theirs_bytes): (f64, f64)) {
+/// The row of the median run. `theirs`, and what it returns: thousands of transfers a second, and bytes written for each.
+fn print(name: &str, mut runs: Vec<Run>, (theirs, theirs_bytes): (f64, f64)) -> (f64, f64) {
+    runs.sort_by(|one, other| other.seconds.total_cmp(&one.seconds));
+    let (run, worst) = (&runs[(runs.len() - 1) / 2], runs[0].thousands());
     let (moved, times) = (run.moved, &run.times);
     let ms = |nanos: u64| nanos as f64 / 1e6;
     let (p50, p99) = (
@@ -319,7 +344,7 @@ fn print(name: &str, run: &Run, (theirs, theirs_bytes): (f64, f64)) {
     let thousands = run.thousands();
     let or_dash = |value: f64, words: String| if value == 0.0 { "-".to_owned() } else { words };
     say(&format!(
-        "| {name} | {moved} | {thousands:.1} k | {} | {} | {p50:.2} | {p99:.2} | {:.1} | {:.1} | {:.2} | {:.0} | {} | {:.0} |",
+        "| {name} | {moved} | {thousands:.1} k | {} | {} | {p50:.2} | {p99:.2} | {:.1} | {:.1} | {:.2} | {:.0} | {} | {:.0} | {worst:.1} k |",
         or_dash(theirs, format!("{theirs:.1} k")),
         or_dash(theirs, format!("{:.1}", thousands / theirs)),
         p99 / p50,
@@ -329,6 +354,7 @@ fn print(name: &str, run: &Run, (theirs, theirs_bytes): (f64, f64)) {
         or_dash(theirs_bytes, format!("{theirs_bytes:.0}")),
         run.after.resident_bytes / f64::from(1 << 20),
     ));
+    (thousands, run.written())
 }
 
 fn say(line: &str) {
