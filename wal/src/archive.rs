@@ -16,6 +16,9 @@ mod leaving;
 pub mod memory;
 mod unchanged;
 
+#[doc(hidden)]
+pub use unchanged::check_unchanged;
+
 use std::fmt;
 use std::sync::Arc;
 

@@ -330,11 +330,8 @@ fn a_crash_in_the_middle_takes_nothing_more() {
             .zip(0_u64..)
             .filter_map(|((now, then), at)| (now != then).then_some(at))
             .collect();
-        let stretch = at + 1_500..at + 2_500;
-        assert!(
-            corrupt.iter().all(|byte| stretch.contains(byte)),
-            "{rule:?}"
-        );
+        let range = at + 1_500..at + 2_500;
+        assert!(corrupt.iter().all(|byte| range.contains(byte)), "{rule:?}");
         let opened = open(&disk);
         let shown: Vec<u64> = opened
             .shown

@@ -6,7 +6,7 @@
 
 mod buffers;
 mod greeting;
-mod records;
+pub(crate) mod records;
 mod secured;
 
 use std::io::{self, ErrorKind, IoSlice, Read, Write};

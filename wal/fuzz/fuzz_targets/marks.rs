@@ -1,4 +1,4 @@
-//! The marks of a log, changed behind right checksums: the log opens or is refused.
+//! The marks of a log, changed behind right checksums: the log opens or is refused. And the list of unchanged chapters.
 
 #![no_main]
 
@@ -8,6 +8,7 @@ use wal::{Identity, Options, Wal};
 
 fuzz_target!(|input: (Vec<(u16, u8)>, u16)| {
     let (edits, cut) = input;
+    wal::archive::check_unchanged(&edits.iter().map(|edit| edit.1).collect::<Vec<_>>());
     let (cluster, node, log) = (1, 2, 3);
     let disk = MemoryDisk::new(24 << 10, 1);
     let options = Options::small(Identity { cluster, node, log }, 600);

@@ -161,7 +161,7 @@ impl Unchanged {
             if bytes >= FORGOTTEN_BYTES {
                 return;
             }
-            bytes += identity.length;
+            bytes = identity.length.saturating_add(bytes);
             self.known.remove(name);
         }
     }
@@ -218,6 +218,13 @@ fn record(name: Name, identity: Option<Identity>) -> [u8; RECORD] {
     let mut bytes: Vec<u8> = numbers.into_iter().flat_map(u64::to_le_bytes).collect();
     bytes.extend_from_slice(&changed.1.to_le_bytes()[..4]);
     guarded(&bytes)
+}
+
+/// For the fuzz target: any bytes behind a right checksum are read, and mean the same when they are written again.
+#[doc(hidden)]
+pub fn check_unchanged(bytes: &[u8]) {
+    let (name, identity) = parse(&guarded(bytes)).expect("the checksum is right");
+    assert_eq!(parse(&record(name, identity)), Some((name, identity)));
 }
 
 fn parse(record: &[u8; RECORD]) -> Option<(Name, Option<Identity>)> {

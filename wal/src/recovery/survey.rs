@@ -253,8 +253,8 @@ fn look<D: Source>(
         }
         Read::Blank => {
             // If only the first write was lost, the second begins within this range.
-            let stretch = window.view(slot, 0, options.block_bytes_max + ALIGNMENT);
-            if stretch.iter().all(|&byte| byte == 0) {
+            let viewed = window.view(slot, 0, options.block_bytes_max + ALIGNMENT);
+            if viewed.iter().all(|&byte| byte == 0) {
                 return Ok(Look::Blank);
             }
         }
@@ -279,8 +279,8 @@ fn used_again<D: Source>(
     let (life, older) = (header.life(), header.segment.get());
     let first = SEGMENT_HEADER_BYTES as u64;
     // One read: a file has hundreds of pages here.
-    let stretch = window.view(slot, first, options.block_bytes_max + ALIGNMENT);
-    let pages = stretch.chunks_exact(ALIGNMENT).zip(0_u64..);
+    let viewed = window.view(slot, first, options.block_bytes_max + ALIGNMENT);
+    let pages = viewed.chunks_exact(ALIGNMENT).zip(0_u64..);
     let mut blocks = pages.filter_map(|(page, nth)| {
         let offset = first + nth * ALIGNMENT as u64;
         block::decode_header(

@@ -156,6 +156,12 @@ fn are_tickets(mut messages: &[u8]) -> bool {
     false
 }
 
+/// Reads any bytes as the header of a record and as tickets, for the fuzz target.
+pub(crate) fn check(bytes: &[u8]) {
+    assert!(record_bytes(bytes).unwrap_or(None) <= Some(RECORD_BYTES_MAX));
+    assert!(!are_tickets(bytes) || !are_tickets(&bytes[..bytes.len() - 1]));
+}
+
 impl Records {
     /// Continues after the handshake.
     pub(super) fn new(keys: Keys, secrets: ExtractedSecrets) -> Result<Records, Fault> {

@@ -1,5 +1,19 @@
-//! Requests to the admin port, and files of settings.
+//! Requests to the admin port, files of settings, and the values in them and in flags.
 
 #![no_main]
+#![allow(dead_code, unused_imports, reason = "the program is no library: its parsers are compiled in")]
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| admin::fuzz::check(bytes));
+#[path = "../../../src/moment.rs"]
+mod moment;
+#[path = "../../../src/quantity.rs"]
+mod quantity;
+
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
+    admin::fuzz::check(bytes);
+    let text = String::from_utf8_lossy(bytes);
+    let _ = quantity::parse_duration(&text);
+    let _ = quantity::parse_cluster(&text);
+    if let Ok(moment) = moment::parse_moment(&text) {
+        assert!(moment.first <= moment.last);
+    }
+});
