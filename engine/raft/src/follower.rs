@@ -8,7 +8,7 @@
 use crate::alarm::Alarms;
 use crate::config::Damage;
 use crate::effects::Role;
-use crate::ids::{EntryId, Index, NodeId, Time};
+use crate::ids::{EntryId, Index, NodeId, Term, Time};
 use crate::membership::Membership;
 use crate::message::{Append, AppendOutcome, Body};
 use crate::raft::Raft;
@@ -57,6 +57,13 @@ impl Raft {
         if append.last == prev.index && !append.reply {
             self.follower_state.owes = false;
         }
+    }
+
+    /// Whether this replica follows `leader` in `term`, and has heard that over the present connection.
+    #[must_use]
+    pub fn follows(&self, leader: NodeId, term: Term) -> bool {
+        let is_confirmed = self.role == Role::Follower && !self.follower_state.unconfirmed;
+        is_confirmed && self.leader == Some(leader) && self.term == term
     }
 
     /// The sender leads this term. False if this replica knows better.

@@ -181,7 +181,7 @@ impl Raft {
             return;
         };
         progress.live = true;
-        progress.active = true;
+        progress.active |= !progress.is_stalled_at(reply.outcome);
         let healed = progress.damaged && !reply.damaged;
         if let AppendOutcome::Rejected { prev, .. } = reply.outcome
             && reply.damaged

@@ -9,7 +9,7 @@ use crate::config::Config;
 use crate::cut::{Cut, View};
 use crate::ids::{EntryId, Index, NodeId};
 use crate::membership::Member;
-use crate::message::{Append, Body, Message, Runs, push};
+use crate::message::{Append, AppendOutcome, Body, Message, Runs, push};
 use crate::rare::Rare;
 use crate::ring::Ring;
 
@@ -166,6 +166,12 @@ impl Progress {
         self.inflight.len() > 0 || self.paused || self.round_acknowledged < self.round_sent
     }
 
+    /// The answer says nothing of the appends in flight. Answers to reads must not hide that a relay has lost them.
+    pub(crate) fn is_stalled_at(&self, outcome: AppendOutcome) -> bool {
+        let matched = self.matched;
+        self.inflight.len() > 0 && outcome == AppendOutcome::Accepted { matched }
+    }
+
     /// The member's status.
     pub(crate) fn status(&self) -> PeerStatus {
         PeerStatus {
@@ -234,6 +240,11 @@ impl Progress {
     /// Damaged, but it has the whole log and knows it: what it still lacks is a later committed entry.
     pub(crate) fn waits_for_proof(&self, last: Index) -> bool {
         self.damaged && self.is_told && self.matched == last
+    }
+
+    /// The same for a learner, which is told only when such an entry is committed: none is proposed yet.
+    pub(crate) fn learner_waits_for_proof(&self, last: Index) -> bool {
+        self.damaged && self.repaired && !self.departing && self.repair == last
     }
 
     fn stream(&mut self) {

@@ -209,7 +209,7 @@ impl Raft {
         }
     }
 
-    /// Leader: a voter has everything and has still not reported that it is complete. If nothing else is proposed, an
+    /// Leader: a member has everything and has still not reported that it is complete. If nothing else is proposed, an
     /// entry of the leader's own ends its wait.
     #[cold]
     pub(crate) fn prove_to_damaged(&mut self, node: NodeId) {
@@ -219,11 +219,15 @@ impl Raft {
         let Some(leader_state) = self.leader_state.as_deref_mut() else {
             return;
         };
-        let is_quiet = last == commit && leader_state.transfer.is_none() && !leader_state.leaving;
+        let is_staying = leader_state.transfer.is_none() && !leader_state.leaving;
+        let is_due = last == commit && now >= leader_state.proof_at;
         let waits = leader_state
             .peer(node)
-            .is_some_and(|progress| progress.waits_for_proof(last));
-        if is_voter && is_quiet && waits && now >= leader_state.proof_at {
+            .is_some_and(|progress| match is_voter {
+                true => is_due && progress.waits_for_proof(last),
+                false => progress.learner_waits_for_proof(last),
+            });
+        if is_staying && waits {
             leader_state.proof_at = now.plus(timeout);
             debug_assert_eq!(self.role, Role::Leader, "only leaders know progress");
             self.append_made(Made::Empty);
