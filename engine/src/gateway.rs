@@ -171,7 +171,7 @@ impl Gateway {
             stopper.stop();
             ended.unwrap_or_else(|_| Err(io::Error::other("the gateway's thread panicked")))
         };
-        let thread = thread::Builder::new().name("quorate-door".to_owned());
+        let thread = thread::Builder::new().name("quorate-gateway".to_owned());
         Ok(Self {
             flag,
             waker,

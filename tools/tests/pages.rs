@@ -240,11 +240,13 @@ fn commands_that_run_elsewhere_are_still_there() {
     }
 }
 
+/// Blocks marked `text` have commands for other machines.
 #[test]
-fn measurements_have_flags_that_exist() {
+fn commands_that_are_not_run_have_flags_that_exist() {
     let pages = pages();
     let page = pages.iter().find(|page| page.name == MEASUREMENTS);
-    let blocks = page.expect("the page is there").blocks("sh");
+    let mut blocks = page.expect("the page is there").blocks("sh");
+    blocks.extend(pages.iter().flat_map(|page| page.blocks("text")));
     let lines = blocks.iter().flat_map(|block| block.lines());
     for line in lines.filter_map(|line| line.strip_prefix("quorate ")) {
         let mut arguments: Vec<&str> = line.split(' ').collect();

@@ -190,7 +190,7 @@ impl TransferFilter {
     }
 }
 
-/// A stretch of time, both ends included.
+/// A period of time, both ends included.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Period {
     pub(crate) first: u64,

@@ -142,8 +142,8 @@ impl Gathered {
         let start = self.name.ordinal as usize * count;
         let end = count.min(first + BLOCK_ROWS);
         let buffers = &mut self.buffers;
-        let stretch = rows.contiguous(start + first..start + end);
-        if let Some((block, lines)) = stretch.filter(|_| self.is_packed) {
+        let adjacent = rows.contiguous(start + first..start + end);
+        if let Some((block, lines)) = adjacent.filter(|_| self.is_packed) {
             let (numbers, starts) = (&mut buffers.balances, &mut buffers.starts);
             balance_stream::append_lines(lines, first, numbers, starts);
             buffers.pack(block);

@@ -13,7 +13,8 @@ use crate::group::manifest::Manifest;
 use crate::group::packing::Packed;
 use crate::group::receipt::Receipt;
 use crate::limits::SESSIONS_MAX;
-use crate::peers::packet;
+use crate::peers::relay::Label;
+use crate::peers::{distances, packet};
 use crate::sessions::snapshot::{self, Restoring};
 use crate::sessions::table::Table;
 
@@ -33,10 +34,17 @@ pub fn check_record(bytes: &[u8], bulk: &[u8]) {
     }
 }
 
-/// Reads some bytes as packed rows, a receipt, and an answer about history.
+/// Reads some bytes as packed rows, a receipt, round trips, a label, and an answer about history.
+///
+/// # Panics
+/// If a label that was accepted is written in another way.
 pub fn check_payload(bytes: &[u8]) {
     let _ = Packed::parse(bytes).map(|packed| packed.unpack(&mut Vec::new()).len());
     let _ = Receipt::parse(bytes);
+    let _ = distances::decode(bytes);
+    if let Some((label, packet)) = Label::parse(bytes) {
+        assert_eq!([&label.encode(), packet].concat(), bytes);
+    }
     let _ = crate::history::parse(bytes);
 }
 

@@ -15,6 +15,7 @@ pub(crate) mod inquiry;
 pub mod packet;
 pub(crate) mod peer_fetch;
 pub(crate) mod question;
+pub(crate) mod relay;
 pub(crate) mod round_trip;
 
 use std::collections::VecDeque;

@@ -9,6 +9,7 @@ mod background;
 mod between_turns;
 mod condition;
 mod demands;
+mod heartbeat;
 mod inbox;
 pub(crate) mod inspect;
 pub(crate) mod leaving;
@@ -18,6 +19,7 @@ pub(crate) mod members;
 pub mod memory;
 pub mod orders;
 pub(crate) mod peer_positions;
+mod relay;
 mod replicate;
 mod report;
 mod steering;
@@ -228,20 +230,6 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             self.metrics.watch.record(Stage::Turn, spent);
         }
         Some(NextTurn::Wait(Some(wake)))
-    }
-
-    /// The time of the next due event: a group's deadline, the heartbeat, or a machine's proposal.
-    fn next_deadline(&mut self, clock: &impl Clock) -> Time {
-        let wake = self
-            .turn
-            .timers
-            .earliest()
-            .map_or(self.turn.next_heartbeat, |at| {
-                at.min(self.turn.next_heartbeat)
-            });
-        self.turn
-            .next_pulse(clock)
-            .map_or(wake, |pulse| pulse.min(wake))
     }
 
     /// Starts fetching the states that the groups' cores requested.

@@ -166,24 +166,11 @@ impl Upstreams {
             .map(|way| HostName::new(way.place.clone()));
         self.hosts = (self.upstreams.len()..).zip(hosts).collect();
         let ways = (nodes..).zip(abroad.ways());
+        // The address is set at every dial.
+        let unknown = SocketAddr::from(([0; 4], 0));
         self.upstreams.extend(ways.map(|(place, way)| Upstream {
-            place,
-            core: 0,
-            node: NodeId(0),
-            // Set at every dial.
-            address: SocketAddr::from(([0; 4], 0)),
-            connection: None,
-            channel: None,
-            redial_at: Time(0),
-            waiting: VecDeque::new(),
-            in_flight: 0,
-            behind: FxHashMap::default(),
-            starved: false,
-            refused: None,
-            is_plain_next: false,
             region: Some((way.cluster, Holder::Region(way.region))),
-            fault: None,
-            silent_since: None,
+            ..Upstream::new(place, 0, NodeId(0), unknown)
         }));
         self.abroad = Some(abroad.reception());
         self

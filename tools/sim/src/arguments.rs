@@ -26,7 +26,7 @@ pub struct Arguments {
     /// Simulated minutes with faults, per seed; fractions are allowed.
     #[arg(long, default_value_t = 1.0)]
     pub minutes: f64,
-    /// three, five, bank20x5, bank100, or a CSV file of round trips.
+    /// three, five, sites, bank20x5, bank100, or a CSV file of round trips.
     #[arg(long, default_value = "five")]
     pub topology: String,
     /// What clients do [default: bank; in a campaign: of each world another one]

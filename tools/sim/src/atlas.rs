@@ -54,7 +54,9 @@ pub enum AtlasError {
         to: String,
     },
     /// No such map.
-    #[error("no topology is called `{0}`; there are three, five, bank20x5, bank100, or a CSV file")]
+    #[error(
+        "no topology is called `{0}`; there are three, five, sites, bank20x5, bank100, or a CSV file"
+    )]
     Unknown(String),
     /// The map has too few sites.
     #[error("a map needs at least {CLUSTER_NODES} sites, this one has {0}")]
@@ -69,6 +71,7 @@ pub fn topology(name: &str, folder: Option<&Path>, groups: u64) -> Result<Topolo
     match name {
         "three" => Ok(Topology::one_site(name, 3, groups)),
         "five" => Ok(Topology::one_site(name, 5, groups)),
+        "sites" => Ok(Topology::three_sites(groups)),
         "bank20x5" | "bank100" => {
             let file = if name == "bank20x5" {
                 "bank20x5_rtt.csv"

@@ -229,7 +229,7 @@ pub fn sit(candidate: Candidate, others_max: u64) -> Mark {
     };
     let known = candidate.seeds.iter().copied();
     let mut seeds = 0;
-    let mut kinds = [0, MOVING, LOSING];
+    let mut kinds = [0, MOVING, LOSING, CLOCKS];
     let first = candidate.seeds.first().copied().unwrap_or(0);
     kinds.sort_by_key(|&kind| !(kind..kind + MOVING).contains(&first));
     let others = kinds.into_iter().flat_map(|kind| kind..kind + others_max);

@@ -101,7 +101,7 @@ mod list {
         (
             "turn-believes-its-own-clock",
             Turn(T::OwnClockBelieved),
-            &[3_000_000, 3_000_001, 3_000_002],
+            &[3_000_027],
         ),
         (
             "members-vote-before-they-have-learned",

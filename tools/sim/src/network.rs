@@ -139,6 +139,8 @@ struct World {
     live: BTreeSet<usize>,
     wakes: Vec<(u64, Place)>,
     traffic: Traffic,
+    /// Bytes sent over each link.
+    carried: Vec<u64>,
 }
 
 #[derive(Debug)]
@@ -171,6 +173,7 @@ impl Network {
             live: BTreeSet::new(),
             wakes: Vec::new(),
             traffic: Traffic::default(),
+            carried: vec![0; machines * machines],
         })))
     }
 
@@ -190,6 +193,13 @@ impl Network {
     #[must_use]
     pub fn traffic(&self) -> Traffic {
         self.0.borrow().traffic
+    }
+
+    /// Bytes that one machine has sent to another.
+    #[must_use]
+    pub fn carried(&self, from: Machine, to: Machine) -> u64 {
+        let world = self.0.borrow();
+        world.carried[from * world.machines + to]
     }
 
     // ---- The map and its faults.
@@ -465,6 +475,8 @@ impl World {
     }
 
     fn send(&mut self, wire: usize, to: usize, link: Link, piece: &[u8]) {
+        let ends = self.wires[wire].machines;
+        self.carried[ends[1 - to] * self.machines + ends[to]] += piece.len() as u64;
         self.traffic.pieces += 1;
         self.traffic.bytes += piece.len() as u64;
         let on_line = (piece.len() as u64 * 1_000_000_000)

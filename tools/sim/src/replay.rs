@@ -12,7 +12,18 @@ use crate::plan::Asked;
 pub fn command(asked: &Asked, arguments: &Arguments) -> String {
     if arguments.campaign {
         let moving = if arguments.moving { " --moving" } else { "" };
-        return format!("cargo run --release -p sim -- --campaign{moving}");
+        let mut words = format!("cargo run --release -p sim -- --campaign{moving}");
+        if let Some(workload) = arguments.workload {
+            word(
+                &mut words,
+                "workload",
+                &format!("{workload:?}").to_lowercase(),
+            );
+        }
+        if let Some(folder) = &arguments.rtt {
+            word(&mut words, "rtt", &folder.display());
+        }
+        return words;
     }
     let build = if arguments.plant.is_some() {
         "--profile exam --features mutants"

@@ -53,6 +53,17 @@ impl Topology {
         }
     }
 
+    /// Five nodes at three sites that are 20 ms apart: one, two and two.
+    #[must_use]
+    pub fn three_sites(groups: u64) -> Self {
+        let (near, far) = (SITE_ROUND_TRIP_NS, 20_000_000);
+        let mut map = Self::one_site("sites", 5, groups);
+        map.sites = ["a", "b", "c"].map(String::from).into();
+        map.round_trips_ns = vec![near, far, far, far, near, far, far, far, near];
+        map.clusters[0].sites = vec![0, 1, 1, 2, 2];
+        map
+    }
+
     /// The round trip between two sites.
     #[must_use]
     pub fn round_trip_ns(&self, one: usize, other: usize) -> u64 {

@@ -6,5 +6,6 @@ mod leaders;
 mod maps;
 mod porcupine;
 mod regions;
+mod relays;
 mod seeds;
 mod shrinking;

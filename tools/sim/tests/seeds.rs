@@ -29,7 +29,7 @@ pub(crate) fn asked(nodes: usize, seconds: u64) -> Asked {
 }
 
 /// Runs a seed that must pass.
-fn check(seed: u64, asked: &Asked) -> run::Outcome {
+pub(crate) fn check(seed: u64, asked: &Asked) -> run::Outcome {
     let outcome = run::run(seed, asked);
     assert!(
         outcome.broken.is_none(),
@@ -182,6 +182,9 @@ fn seeds_that_failed_once_keep_all_promises() {
     // A follower asked a peer whose snapshot was older than its own state, took its fetch for done, and ignored every
     // later offer of its leader.
     check(4261, campaign.of(4261));
+    // All voters were new, and each had lost an entry before the configuration that names the others.
+    let moving = campaign.doing(Workload::Chains).always_moving();
+    check(1148, moving.of(1148));
 }
 
 /// Short, frequent losses of power over disks that stand still, with a core for each of three nodes.

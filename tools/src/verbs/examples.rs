@@ -35,7 +35,7 @@ static TOPICS: [Topic; 9] = [
         name: "bench",
         question: "How fast is it here?",
         text: "\
-# Three replicas on this machine, ten seconds, proven and reported.
+# Three replicas on this machine, half a minute, proven and reported.
 quorate bench
 
 # One replica, small batches from many sessions.

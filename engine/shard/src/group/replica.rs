@@ -67,6 +67,8 @@ pub struct Replica<M> {
     pub base: Option<Base>,
     /// Losses according to the newest hard state in the log.
     pub marked: Damage,
+    /// The newest configuration that the log shows behind a loss. It counts for nothing, but names peers to repair from.
+    pub(crate) behind_loss: Option<Box<Membership>>,
     /// The last reported leader and term.
     pub led_by: Option<(Term, NodeId)>,
     /// The table of the state machine that is full or nearly full, and since when.
@@ -144,6 +146,19 @@ pub struct Stamps {
     pub applied: Time,
 }
 
+impl Stamps {
+    /// Of a request that is answered without the log.
+    pub(crate) fn without_entry(received: Time, answered: Time) -> Self {
+        Self {
+            began: received,
+            arrived: received,
+            received,
+            applied: answered,
+            ..Self::default()
+        }
+    }
+}
+
 impl<M: StateMachine> Replica<M> {
     /// How many bytes of the state wait in memory for their chapter, and the limit. A burst may use the whole limit. The
     /// closer the next snapshot, which is taken after `snapshot_bytes` of log, the lower the limit, because the snapshot
@@ -162,6 +177,12 @@ impl<M: StateMachine> Replica<M> {
     pub fn is_crowded(&self, snapshot_bytes: u64) -> bool {
         let (waits, most) = self.backlog(snapshot_bytes);
         most > 0 && waits >= most && self.machine.due_chapter().is_some()
+    }
+
+    /// The limit is exceeded by half: the leader, which keeps to its own limit, makes chapters faster than this replica.
+    pub(crate) fn is_overrun(&self) -> bool {
+        let (waits, most) = self.machine.backlog();
+        most > 0 && waits >= most.saturating_add(most / 2) && self.machine.due_chapter().is_some()
     }
 
     /// The time for entries that are proposed now.
@@ -185,6 +206,7 @@ impl<M> Replica<M> {
             group,
             durable: raft.last_index(),
             marked: raft.damage(),
+            behind_loss: None,
             raft,
             machine,
             window,

@@ -8,6 +8,7 @@
 //!   client tries again.
 
 mod reading;
+mod reply;
 
 use std::collections::VecDeque;
 
@@ -15,21 +16,22 @@ use net::request::RequestHead;
 use net::transport::{ConnectionId, Frame};
 use raft::ids::Time;
 use wal::{OwnedRecord, ReadError};
-use zerocopy::{FromBytes, IntoBytes};
+use zerocopy::FromBytes;
 
 use self::reading::{Reading, Source};
 use crate::context::{Context, Interfaces, Slice, Wants};
-use crate::group::replica::Stamps;
 use crate::group::sealed_segments::SealedSegments;
 use crate::history::Histories;
 use crate::history::answer::{AnswerHead, Cursor};
 use crate::history::offload::{LookupOutcome, LookupResult};
 use crate::limits;
 use crate::metrics::counts::HistoryCounts;
-use crate::turn::reply::{Position, Status};
+use crate::turn::reply::Status;
 
 /// Tokens of our reads of the log have this bit.
 const READ_BIT: u64 = 1 << 61;
+/// Entries of one read of the log: each may need a read of the disk.
+const STEP_ENTRIES: u64 = 128;
 
 /// One per shard.
 #[derive(Default)]
@@ -152,6 +154,7 @@ impl Histories {
             next: from.index.get(),
             offset: usize::try_from(from.offset.get()).unwrap_or(usize::MAX),
             last: replica.applied.0,
+            applied: replica.applied.0,
             out: vec![0; size_of::<AnswerHead>()],
             source: Source::Look,
             is_damaged: false,
@@ -182,7 +185,11 @@ impl Histories {
                     self.reads.reading.push_back(reading);
                     break;
                 }
-                match self.read_on(context, &mut reading, slice) {
+                let step = match reading.is_late(now()) {
+                    true => ReadStep::Answer,
+                    false => self.read_on(context, &mut reading, slice),
+                };
+                match step {
                     ReadStep::Goes => {}
                     ReadStep::Answer => {
                         self.answer_history(context, &mut reading, now());
@@ -304,8 +311,11 @@ impl Histories {
         if in_log && !reading.is_damaged {
             self.reads.next_token += 1;
             let token = READ_BIT | self.reads.next_token;
-            let bytes = limits::CATCH_UP_BYTES;
-            return match context.io.wal.read(group, next, reading.last, bytes, token) {
+            let (last, bytes) = (
+                reading.last.min(next + STEP_ENTRIES),
+                limits::CATCH_UP_BYTES,
+            );
+            return match context.io.wal.read(group, next, last, bytes, token) {
                 Ok(()) => {
                     reading.source = Source::Log(token);
                     context.io.wal.submit(reading.began.0);
@@ -343,52 +353,5 @@ impl Histories {
                 ReadStep::Answer
             }
         }
-    }
-
-    fn answer_history<I: Interfaces>(
-        &mut self,
-        context: &mut Context<'_, I>,
-        reading: &mut Reading,
-        now: Time,
-    ) {
-        let replica = &context.groups.replicas[reading.slot as usize];
-        let answer = AnswerHead {
-            next: Cursor {
-                index: reading.next.into(),
-                offset: (reading.offset as u64).into(),
-            },
-            applied: replica.applied.0.into(),
-        };
-        let mut body = std::mem::take(&mut reading.out);
-        body[..size_of::<AnswerHead>()].copy_from_slice(answer.as_bytes());
-        let position = Position {
-            index: replica.applied,
-            term: replica.raft.term(),
-            leader: replica.raft.leader(),
-        };
-        let stamps = Stamps {
-            began: reading.began,
-            arrived: reading.began,
-            received: reading.began,
-            applied: now,
-            ..Stamps::default()
-        };
-        self.reads.counts.history_reads += 1;
-        context
-            .turn
-            .replies
-            .answer(reading.connection, &reading.head, position, body, stamps);
-        context.turn.replies.send(&mut context.io.transport);
-    }
-
-    fn refuse_history<I: Interfaces>(&mut self, context: &mut Context<'_, I>, reading: &Reading) {
-        let leader = context.groups.replicas[reading.slot as usize].raft.leader();
-        self.reads.counts.history_refused += 1;
-        let (connection, head) = (reading.connection, &reading.head);
-        context
-            .turn
-            .replies
-            .refuse(connection, head, Status::Unavailable, leader);
-        context.turn.replies.send(&mut context.io.transport);
     }
 }

@@ -11,6 +11,8 @@ use raft::membership::Membership;
 const SECOND: u64 = 1_000_000_000;
 /// The round trip of a long link.
 const LONG_NS: u64 = 2_000_000;
+/// Nodes with a shorter round trip are at one site.
+const SITE_NS: u64 = 1_000_000;
 /// Between two questions to the peers.
 const ASK_NS: u64 = 5 * SECOND;
 /// How long a group stays where it was moved.
@@ -46,6 +48,8 @@ pub(crate) struct Distances {
     pub(crate) trips: BTreeMap<NodeId, Trips>,
     /// The shortest ever to each peer.
     shortest: Trips,
+    /// The peers at distant sites with several nodes, each with the relay of its site.
+    pub(crate) relays: BTreeMap<NodeId, NodeId>,
     /// When a peer last asked because of a long link of its own.
     pub(crate) asked_at: Option<Time>,
     /// The id of this node's last question.
@@ -77,6 +81,25 @@ impl Distances {
             self.next = now.plus(ASK_NS);
         }
         is_due
+    }
+
+    /// Groups those of these peers that are behind long links by site; the first of each is its relay.
+    pub(crate) fn choose_relays(&mut self, peers: impl Iterator<Item = NodeId>) {
+        let hears = |one: NodeId, other: NodeId| {
+            let trip = self.trips.get(&one).and_then(|trips| trips.get(&other));
+            trip.is_some_and(|trip| *trip < SITE_NS)
+        };
+        self.relays.clear();
+        let mut firsts: Vec<NodeId> = Vec::new();
+        for peer in peers.filter(|peer| self.shortest.get(peer) >= Some(&LONG_NS)) {
+            match firsts
+                .iter()
+                .find(|first| hears(**first, peer) && hears(peer, **first))
+            {
+                Some(&relay) => self.relays.extend([(relay, relay), (peer, relay)]),
+                None => firsts.push(peer),
+            }
+        }
     }
 
     /// The round trip in which a commit quorum would answer this leader.

@@ -23,10 +23,11 @@ pub(crate) struct RoundTrip {
 impl RoundTrip {
     pub(crate) fn hear(&mut self, heartbeat: &Heartbeat, now: Time) {
         let back_at = heartbeat.echo.saturating_add(heartbeat.echo_delay);
-        if heartbeat.echo == 0 || back_at > now.0 {
+        // While the peer held the echo, its clock may have gained more than a short trip takes.
+        if heartbeat.echo == 0 || back_at - heartbeat.echo_delay / 100 > now.0 {
             return;
         }
-        let trip = now.0 - back_at;
+        let trip = now.0.saturating_sub(back_at);
         let (since, least) = self.window.get_or_insert((now, trip));
         *least = trip.min(*least);
         if now.since(*since) >= WINDOW_NS {

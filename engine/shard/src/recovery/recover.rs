@@ -57,6 +57,8 @@ pub struct Recovering<M> {
     pub receipts: Vec<Receipt>,
     /// Configuration entries in the log.
     configurations: Vec<(Index, Membership)>,
+    /// The newest one of those that do not count, since something before them is lost.
+    pub(crate) behind_loss: Option<Membership>,
     /// The log does not lead on from the state.
     is_adrift: bool,
     /// What was applied was written again later: an installation took the log back, and it must be read anew.

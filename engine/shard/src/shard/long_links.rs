@@ -1,4 +1,5 @@
-//! Finds long links to peers: compresses what is sent over them, and exchanges round trips for the choice of leaders.
+//! Finds long links to peers: compresses what is sent over them, and exchanges round trips for the choice of leaders
+//! and relays.
 
 use net::fetch::{FetchHead, PartHead, PartStatus};
 use net::transport::{ConnectionId, Transport};
@@ -11,6 +12,9 @@ use crate::peers::inquiry;
 use crate::peers::question::DISTANCES;
 use crate::shard::Shard;
 
+/// Programs of this level read the labels of relayed packets.
+const RELAY_LEVEL: u8 = 2;
+
 impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     /// Call it at every heartbeat.
     pub(crate) fn measure_links(&mut self, now: Time) {
@@ -20,6 +24,13 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                 self.io.transport.compress(connection, is_long);
             }
         }
+        let able = self.cluster.peers.iter().filter(|peer| {
+            peer.level >= RELAY_LEVEL && peer.is_reachable() && !peer.is_unsteady(now)
+        });
+        self.cluster
+            .balance
+            .distances
+            .choose_relays(able.map(|peer| peer.node));
         if !self.cluster.balance.distances.is_due(now) {
             return;
         }

@@ -73,6 +73,16 @@ pub(super) fn newest_target<M>(replicas: &[Replica<M>]) -> Option<&Target> {
     targets.max_by_key(|target| target.number)
 }
 
+/// The configurations whose nodes these groups may need.
+fn configurations<M>(replicas: &[Replica<M>]) -> impl Iterator<Item = &Membership> {
+    replicas.iter().flat_map(|replica| {
+        let behind_loss = replica.behind_loss.as_deref();
+        [replica.committed_membership(), replica.raft.membership()]
+            .into_iter()
+            .chain(behind_loss.filter(|_| replica.raft.knows_lost_end()))
+    })
+}
+
 /// Whether all of these groups have removed the node for good.
 fn is_removed<M>(replicas: &[Replica<M>], node: NodeId) -> bool {
     let has_removed = |replica: &Replica<M>| {
@@ -131,8 +141,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         }
         self.look_at_levels();
         self.follow_round_trips(now);
-        let mut replicas = self.groups.replicas.iter();
-        let has_target = replicas.any(|replica| replica.raft.membership().target().is_some());
+        let has_target = configurations(&self.groups.replicas).any(|one| one.target().is_some());
         if has_target || self.setup.nodes != self.members.listed {
             self.follow_configurations(now);
         }
@@ -201,10 +210,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
 
     /// The members and the wanted voters of all groups; takes their addresses from the targets on the way.
     fn needed_nodes(&mut self) -> BTreeSet<NodeId> {
-        let replicas = self.groups.replicas.iter();
-        let both = replicas
-            .flat_map(|replica| [replica.committed_membership(), replica.raft.membership()]);
-        let mut all: Vec<&Membership> = both.collect();
+        let mut all: Vec<&Membership> = configurations(&self.groups.replicas).collect();
         all.dedup();
         all.sort_by_key(|membership| membership.target().map(|target| target.number));
         let (mut needed, mut addresses) = (BTreeSet::new(), BTreeMap::new());

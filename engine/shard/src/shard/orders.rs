@@ -167,13 +167,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             term: Term(0),
             leader: None,
         };
-        let stamps = Stamps {
-            began: now,
-            arrived: now,
-            received: now,
-            applied: now,
-            ..Stamps::default()
-        };
+        let stamps = Stamps::without_entry(now, now);
         let answer = answer.expect("numbers and strings always serialize");
         replies.answer(connection, head, position, answer, stamps);
         true

@@ -47,6 +47,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             self.ask_again(now);
         }
         let mut outbound = std::mem::take(&mut self.turn.outbound);
+        self.pack_relayed(&mut outbound, now);
         for (to, slot, message) in outbound.drain(..) {
             let replica = &self.groups.replicas[slot as usize];
             let Some(peer) = self
@@ -58,7 +59,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                 continue;
             };
             self.metrics.counts.messages_out += 1;
-            match pack_message(peer, replica, &message, now) {
+            match pack_message(peer, replica, &[], &message, now) {
                 Packed::Done => {}
                 Packed::NotInMemory => self.catch_up(to, slot, message, now),
             }
@@ -156,6 +157,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         pack_append(
             peer,
             group,
+            &[],
             &Message {
                 term,
                 body: Body::Append(front),

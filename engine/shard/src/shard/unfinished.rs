@@ -34,13 +34,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             term: asked.raft.term(),
             leader: asked.raft.leader(),
         };
-        let stamps = Stamps {
-            began: now,
-            arrived: now,
-            received: now,
-            applied: now,
-            ..Stamps::default()
-        };
+        let stamps = Stamps::without_entry(now, now);
         (self.turn.replies).answer(connection, head, position, body, stamps);
     }
 }

@@ -1,6 +1,6 @@
 //! Replicate: sends all groups' messages to a peer in one envelope, without copying the client's bytes.
 //!
-//! - Messages of one group to one peer leave in order, except those that wait for entries from the log.
+//! - Messages of one group to one peer leave in order, except those that wait for entries from the log or go through a relay.
 //! - A message whose entries were superseded meanwhile is stale and is not sent.
 //! - Nothing is sent to a disconnected peer: its next connection restarts replication of every group.
 
@@ -47,19 +47,21 @@ pub(crate) fn entry_of(record: &OwnedRecord) -> Option<Entry> {
     })
 }
 
-/// Puts a message into the peer's envelope, with the bytes of its entries from the window.
+/// Puts a message into the peer's envelope, with the bytes of its entries from the window; `label` is empty unless the
+/// peer relays it.
 pub(crate) fn pack_message<M>(
     peer: &mut Peer,
     replica: &Replica<M>,
+    label: &[u8],
     message: &Message,
     now: Time,
 ) -> Packed {
     let Body::Append(append) = &message.body else {
-        pack_append(peer, replica.group, message, &[], now);
+        pack_append(peer, replica.group, label, message, &[], now);
         return Packed::Done;
     };
     let Some(range) = append.entries() else {
-        pack_append(peer, replica.group, message, &[], now);
+        pack_append(peer, replica.group, label, message, &[], now);
         return Packed::Done;
     };
     let mut entries = Vec::with_capacity(usize::try_from(append.count()).unwrap_or(0));
@@ -87,7 +89,7 @@ pub(crate) fn pack_message<M>(
                     term: message.term,
                     body: Body::Append(front),
                 };
-                pack_append(peer, replica.group, &part, &entries, now);
+                pack_append(peer, replica.group, label, &part, &entries, now);
             }
             entries.clear();
             bytes = entry.payload.len();
@@ -100,7 +102,7 @@ pub(crate) fn pack_message<M>(
             term: message.term,
             body: Body::Append(rest),
         };
-        pack_append(peer, replica.group, &part, &entries, now);
+        pack_append(peer, replica.group, label, &part, &entries, now);
     }
     Packed::Done
 }
@@ -109,25 +111,38 @@ pub(crate) fn pack_message<M>(
 pub(crate) fn pack_append(
     peer: &mut Peer,
     group: GroupId,
+    label: &[u8],
     message: &Message,
     entries: &[Entry],
     now: Time,
 ) {
     let mut packet = std::mem::take(&mut peer.packet);
     packet.clear();
+    packet.extend_from_slice(label);
     packet::encode(message, entries.iter(), &mut packet);
+    push_packet(peer, group, &packet, entries, now);
+    peer.packet = packet;
+}
+
+/// The same for a message that is already encoded.
+pub(crate) fn push_packet(
+    peer: &mut Peer,
+    group: GroupId,
+    packet: &[u8],
+    entries: &[Entry],
+    now: Time,
+) {
     let bulk = || {
         let filled = entries.iter().filter(|entry| !entry.payload.is_empty());
         filled.map(|entry| -> (Bytes, u32) { (entry.payload.clone(), entry.payload_crc) })
     };
     peer.ensure_begun(now);
-    if !peer.builder.push(group.0, &packet, bulk()) {
+    if !peer.builder.push(group.0, packet, bulk()) {
         peer.close_envelope(now);
         peer.ensure_begun(now);
         assert!(
-            peer.builder.push(group.0, &packet, bulk()),
+            peer.builder.push(group.0, packet, bulk()),
             "one message fits an empty envelope"
         );
     }
-    peer.packet = packet;
 }

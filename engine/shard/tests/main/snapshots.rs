@@ -244,3 +244,24 @@ fn a_machine_without_snapshots_keeps_its_log() {
     assert_eq!((counts.snapshots, counts.entries_released), (0, 0));
     assert!(world.stores[0].names().is_empty());
 }
+
+#[test]
+fn a_follower_that_makes_no_chapters_falls_behind_instead_of_growing() {
+    let_wait(40);
+    let mut world = World::with(
+        3,
+        1,
+        Terms {
+            chapter: 8,
+            ..SMALL
+        },
+    );
+    let follower = world.elect() % 3 + 1;
+    let files = world.stores[follower as usize - 1].clone();
+    files.set_full(true);
+    add_many(&mut world, 0..120, 8);
+    let held = world.payloads(follower, 0).len();
+    assert!((60..64).contains(&held), "{held}");
+    files.set_full(false);
+    assert_eq!(world.settle(0).len(), 120);
+}

@@ -31,7 +31,7 @@ pub(crate) struct Net {
 pub(crate) struct Wire(pub(crate) Rc<RefCell<Net>>);
 
 /// One node's end.
-pub(crate) struct Door {
+pub(crate) struct WireEnd {
     pub(crate) wire: Wire,
     pub(crate) node: u32,
 }
@@ -101,7 +101,7 @@ impl Net {
     }
 }
 
-impl Transport for Door {
+impl Transport for WireEnd {
     fn counters(&self) -> Counters {
         Counters::default()
     }

@@ -19,7 +19,7 @@ use wal::{Identity, Options};
 
 use crate::tally::{ADD, LOOK, Tally};
 use crate::vault::Vault;
-use crate::wire::{Door, Wire};
+use crate::wire::{Wire, WireEnd};
 
 const CLIENT: u32 = 1000;
 const SEGMENT_BYTES: u64 = 4 << 20;
@@ -29,7 +29,7 @@ pub(crate) const SECOND: u64 = 1_000_000_000;
 const PERIOD_NS: u64 = SECOND / 10;
 const QUOTA_NS: u64 = PERIOD_NS / 20;
 
-type TestShard = Shard<MemoryDevice, Door, Tally>;
+type TestShard = Shard<MemoryDevice, WireEnd, Tally>;
 
 /// The node's monotonic clock, and how far its wall clock is ahead.
 struct TestClock(u64, u64);
@@ -247,7 +247,7 @@ impl World {
     pub(crate) fn try_start(&mut self, node: u32) -> Result<(), OpenError> {
         let at = node as usize - 1;
         self.incarnation += 1;
-        let door = Door {
+        let transport = WireEnd {
             wire: self.wire.clone(),
             node,
         };
@@ -258,7 +258,7 @@ impl World {
             device,
             Box::new(self.stores[at].archive()),
             self.options(node),
-            door,
+            transport,
             |_| Tally::with_chapters_of(chapter),
             Time(self.now()),
         )?;
@@ -396,7 +396,7 @@ impl World {
             }
         }
         let mut events = Vec::new();
-        Door {
+        WireEnd {
             wire: self.wire.clone(),
             node: CLIENT,
         }
@@ -465,7 +465,7 @@ impl World {
             bulk_crc: crc32fast::hash(payload),
             token: 0,
         };
-        Door {
+        WireEnd {
             wire: self.wire.clone(),
             node: CLIENT,
         }

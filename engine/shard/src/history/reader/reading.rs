@@ -37,6 +37,8 @@ pub(super) struct Reading {
     pub(super) offset: usize,
     /// The last entry that may be given.
     pub(super) last: u64,
+    /// What was applied when the request came. With a later index, an empty answer would look like a gap.
+    pub(super) applied: u64,
     pub(super) out: Vec<u8>,
     pub(super) source: Source,
     /// A file of this node is damaged there: the store may have it.
@@ -49,6 +51,12 @@ impl Reading {
     pub(super) fn is_full(&self) -> bool {
         let is_cut = self.offset > 0 && !self.is_fresh();
         is_cut || self.out.len() + size_of::<PieceHead>() >= limits::HISTORY_REPLY_BYTES
+    }
+
+    /// It has taken long, and answers with what it has: a slow disk makes answers shorter instead of letting them time out.
+    pub(super) fn is_late(&self, now: Time) -> bool {
+        let is_between_reads = matches!(self.source, Source::Look) && !self.is_fresh();
+        is_between_reads && now.since(self.began) >= limits::HISTORY_WAIT_NS / 10
     }
 
     /// Nothing was given yet.

@@ -283,6 +283,7 @@ fn restore<D: Device, M: StateMachine>(
     let level = recovering.level.max(recovering.machine.level());
     let mut replica = Replica::new(group, raft, recovering.machine, window, applied);
     replica.reach(level);
+    replica.behind_loss = recovering.behind_loss.map(Box::new);
     (replica.recorded, replica.base, replica.marked) = (recorded, base, marked);
     Ok(replica)
 }

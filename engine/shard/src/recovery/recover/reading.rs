@@ -36,6 +36,7 @@ impl<M: StateMachine> Recovering<M> {
             log,
             receipts: Vec::new(),
             configurations: Vec::new(),
+            behind_loss: None,
             is_adrift: false,
             is_doubtful: false,
             lost_end: None,
@@ -154,6 +155,9 @@ impl<M: StateMachine> Recovering<M> {
         }
         let last = self.log.last_index().max(self.applied.index);
         if index > self.applied.index && self.losses.judge(index, last, all) == Verdict::Leave {
+            if head.kind() == EntryKind::Configuration {
+                self.behind_loss = Membership::decode(record.payload).ok();
+            }
             return Ok(());
         }
         if !self.attach(id) {

@@ -1,0 +1,58 @@
+//! The end of a read of history: its answer, or a refusal.
+
+use raft::ids::Time;
+use zerocopy::IntoBytes;
+
+use super::reading::Reading;
+use crate::context::{Context, Interfaces};
+use crate::group::replica::Stamps;
+use crate::history::Histories;
+use crate::history::answer::{AnswerHead, Cursor};
+use crate::turn::reply::{Position, Status};
+
+impl Histories {
+    pub(super) fn answer_history<I: Interfaces>(
+        &mut self,
+        context: &mut Context<'_, I>,
+        reading: &mut Reading,
+        now: Time,
+    ) {
+        let replica = &context.groups.replicas[reading.slot as usize];
+        let answer = AnswerHead {
+            next: Cursor {
+                index: reading.next.into(),
+                offset: (reading.offset as u64).into(),
+            },
+            applied: reading.applied.into(),
+        };
+        let mut body = std::mem::take(&mut reading.out);
+        body[..size_of::<AnswerHead>()].copy_from_slice(answer.as_bytes());
+        let position = Position {
+            index: replica.applied,
+            term: replica.raft.term(),
+            leader: replica.raft.leader(),
+        };
+        let stamps = Stamps::without_entry(reading.began, now);
+        self.reads.counts.history_reads += 1;
+        context
+            .turn
+            .replies
+            .answer(reading.connection, &reading.head, position, body, stamps);
+        context.turn.replies.send(&mut context.io.transport);
+    }
+
+    pub(super) fn refuse_history<I: Interfaces>(
+        &mut self,
+        context: &mut Context<'_, I>,
+        reading: &Reading,
+    ) {
+        let leader = context.groups.replicas[reading.slot as usize].raft.leader();
+        self.reads.counts.history_refused += 1;
+        let (connection, head) = (reading.connection, &reading.head);
+        context
+            .turn
+            .replies
+            .refuse(connection, head, Status::Unavailable, leader);
+        context.turn.replies.send(&mut context.io.transport);
+    }
+}

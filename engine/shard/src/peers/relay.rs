@@ -1,0 +1,54 @@
+//! The label of a packet that one node of a distant site passes on to its neighbours.
+//!
+//! ```text
+//! u32 2^32 - 1 | u32 leader | u32 count | count times u32 receiver | packet
+//! ```
+
+use raft::ids::NodeId;
+use raft::membership::MEMBERS_MAX;
+
+/// Stands where other packets have the length of their message.
+const MARK: u32 = u32::MAX;
+
+/// From whom a packet is, and for whom.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Label {
+    pub(crate) leader: NodeId,
+    pub(crate) receivers: Vec<NodeId>,
+}
+
+impl Label {
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let head = [MARK, self.leader.0, self.receivers.len() as u32].into_iter();
+        let words = head.chain(self.receivers.iter().map(|node| node.0));
+        words.flat_map(u32::to_le_bytes).collect()
+    }
+
+    /// The label and the packet behind it, if the bytes begin with one.
+    pub(crate) fn parse(bytes: &[u8]) -> Option<(Self, &[u8])> {
+        let rest = bytes.strip_prefix(&MARK.to_le_bytes())?;
+        let (leader, rest) = rest.split_first_chunk()?;
+        let (count, rest) = rest.split_first_chunk()?;
+        let count =
+            Some(u32::from_le_bytes(*count) as usize).filter(|count| *count <= MEMBERS_MAX)?;
+        let (receivers, packet) = rest.split_at_checked(4 * count)?;
+        let node = |word: &[u8; 4]| NodeId(u32::from_le_bytes(*word));
+        let label = Self {
+            leader: node(leader),
+            receivers: receivers.as_chunks().0.iter().map(node).collect(),
+        };
+        Some((label, packet))
+    }
+}
+
+#[test]
+fn a_label_is_read_whole_or_not_at_all() {
+    let label = Label {
+        leader: NodeId(1),
+        receivers: vec![NodeId(4), NodeId(5)],
+    };
+    let bytes = label.encode();
+    assert!((0..bytes.len()).all(|end| Label::parse(&bytes[..end]).is_none()));
+    let bytes = [&bytes[..], b"packet"].concat();
+    assert_eq!(Label::parse(&bytes), Some((label, &b"packet"[..])));
+}

@@ -1,0 +1,149 @@
+//! The passing of time: deadlines of groups, and what a core does at every heartbeat.
+
+use net::transport::Transport;
+use raft::ids::Time;
+use raft::state_machine::StateMachine;
+use wal::Device;
+
+use crate::clock::Clock;
+use crate::metrics::health::is_unwell_beside;
+use crate::peers::Peer;
+use crate::peers::balance::Standing;
+use crate::peers::cluster_time::AgreedClock;
+use crate::shard::Shard;
+use crate::turn::decide;
+use crate::turn::persist::Persisted;
+
+/// A peer that is silent for longer than so many heartbeats has lost its link for that time.
+const SILENT_HEARTBEATS: u64 = 4;
+
+impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
+    /// The time of the next due event: a group's deadline, the heartbeat, or a machine's proposal.
+    pub(super) fn next_deadline(&mut self, clock: &impl Clock) -> Time {
+        let wake = self
+            .turn
+            .timers
+            .earliest()
+            .map_or(self.turn.next_heartbeat, |at| {
+                at.min(self.turn.next_heartbeat)
+            });
+        self.turn
+            .next_pulse(clock)
+            .map_or(wake, |pulse| pulse.min(wake))
+    }
+
+    /// Deadlines of groups, and the heartbeat of the node.
+    pub(crate) fn time_passed(&mut self, now: Time, clock: &AgreedClock<'_, impl Clock>) {
+        while let Some(slot) = self.turn.timers.expired(now) {
+            self.tick(slot, now);
+        }
+        if now >= self.turn.next_heartbeat {
+            let late = now.since(self.turn.next_heartbeat);
+            self.turn.next_heartbeat = now.plus(self.setup.heartbeat_interval);
+            self.examine(late, now);
+            self.measure_links(now);
+            self.compare_clocks(now, clock.own_wall());
+            self.heartbeat(now);
+        }
+    }
+
+    fn tick(&mut self, slot: u32, now: Time) {
+        let replica = &mut self.groups.replicas[slot as usize];
+        replica.raft.tick(now, &self.cluster.liveness);
+        decide::carry(replica, slot, &mut self.turn, now);
+    }
+
+    /// Measures the health of this core and its links at a heartbeat that came so late.
+    fn examine(&mut self, late: u64, now: Time) {
+        let interval = self.setup.heartbeat_interval;
+        let mut unsteady = 0;
+        for peer in self.cluster.peers.iter_mut() {
+            // If this core is late itself, it may not have read what arrived.
+            let silent = SILENT_HEARTBEATS * interval + late;
+            let is_silent = peer.heard.is_some_and(|heard| now.since(heard) > silent);
+            if is_silent {
+                peer.failed(now);
+            }
+            unsteady += usize::from(peer.is_unsteady(now));
+        }
+        let is_writing = self.io.wal.stats().writes_in_flight > 0;
+        self.metrics
+            .health
+            .heartbeat(late, is_writing, unsteady, now);
+    }
+
+    /// Sends a heartbeat to every peer, and checks which peers are alive. Groups are informed only of changes. An idle log
+    /// gets an end marker, so that corruption in its last records is not mistaken for an incomplete write.
+    fn heartbeat(&mut self, now: Time) {
+        self.io.wal.write_end_marker();
+        self.tend_members(now);
+        self.exchange_positions(now);
+        let (mut context, _, _, log_space) = self.lend();
+        log_space.repair_gaps(&mut context, now);
+        self.ask_again(now);
+        self.tidy_up(now);
+        let (mut context, _, history, _) = self.lend();
+        history.look_for_gaps(&mut context, now);
+        let timeout = self.setup.election_timeout;
+        let mut changed = false;
+        let is_full = self.turn.storage == Persisted::Full && !self.expects_space(now);
+        self.look_at_condition(is_full, now);
+        let fitness = self.metrics.health.fitness();
+        for peer in self.cluster.peers.iter_mut() {
+            peer.are_we_full = is_full;
+            peer.our_fitness = fitness;
+            let alive = peer.heard.is_some_and(|heard| now.since(heard) < timeout);
+            if alive != peer.alive {
+                changed = true;
+                peer.alive = alive;
+                peer.alive_since = now;
+            }
+            if peer.connection.is_some()
+                && now.since(peer.sent) >= self.setup.heartbeat_interval / 2
+            {
+                peer.ensure_begun(now);
+            }
+        }
+        if changed {
+            for slot in 0..self.groups.replicas.len() as u32 {
+                self.tick(slot, now);
+            }
+        }
+        if self.leaving.is_none() {
+            self.rebalance(is_full, now);
+        }
+    }
+
+    /// Hands over what others should lead.
+    fn rebalance(&mut self, is_full: bool, now: Time) {
+        let fitness = self.metrics.health.measured();
+        let others = self.cluster.peers.iter().count();
+        let reachable = self.cluster.peers.iter().filter(|peer| peer.is_reachable());
+        let is_better = |peer: &Peer| is_unwell_beside(fitness, peer.fitness, others);
+        let is_worse = reachable.map(is_better).reduce(|one, other| one || other);
+        let standing = Standing {
+            is_full,
+            is_unwell: self.metrics.health.is_unwell(is_worse),
+            fitness,
+        };
+        let wanted = self.cluster.balance.wanted(
+            &self.groups.replicas,
+            &self.cluster.peers,
+            &self.setup,
+            standing,
+            now,
+        );
+        if standing.is_unwell && !wanted.is_empty() {
+            self.metrics.health.gave_up(fitness, now);
+        }
+        for (slot, to) in wanted {
+            let replica = &mut self.groups.replicas[slot as usize];
+            let target = replica.raft.membership().target();
+            let may_lead = is_full || target.is_none_or(|target| target.lets_lead(to));
+            if may_lead && replica.raft.transfer(to, now).is_ok() {
+                self.metrics.counts.transfers += 1;
+            }
+            decide::carry(replica, slot, &mut self.turn, now);
+        }
+    }
+}
