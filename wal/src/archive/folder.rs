@@ -1,4 +1,4 @@
-//! The archive of production: a folder for each core, and two side threads of low priority that serve all of a node: one makes files
+//! The archive of production: a folder for each core, and two side threads that serve all of a node: one makes files
 //! (`folder/making.rs`), the other one has the disk.
 //!
 //! - A file is written as `NAME.partial`, flushed, renamed, and its folder flushed, before anybody hears of it.
@@ -50,8 +50,6 @@ const FLUSH_BYTES: u64 = 256 << 10;
 const CUT_PAUSE: Duration = Duration::from_millis(1);
 /// Pause while all files that leave are still read.
 const READERS_PAUSE: Duration = Duration::from_millis(200);
-/// Nice levels by which the thread is less urgent than those that serve clients.
-const NICENESS: i32 = 10;
 
 fn fault(error: &io::Error) -> ArchiveError {
     const EIO: i32 = 5;
@@ -93,19 +91,14 @@ impl ArchiveThread {
             jobs: Some(jobs.clone()),
             threads: Vec::new(),
         };
-        let begin = move || {
-            first();
-            // Being less urgent is a courtesy to the cores: refused, everything works as well.
-            let _ = rustix::process::setpriority_process(None, NICENESS);
-        };
         let makes = thread::Builder::new().name("chapters".to_owned());
         handle.threads.push(makes.spawn(move || {
-            begin();
+            first();
             making::work(&ordered, &jobs);
         })?);
         let writes = thread::Builder::new().name("archive".to_owned());
         handle.threads.push(writes.spawn(move || {
-            begin();
+            first();
             work(&commands);
         })?);
         Ok(Self(Arc::new(handle)))
