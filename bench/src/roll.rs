@@ -112,8 +112,9 @@ impl Operator<'_> {
         self.note(format!("node {new} joins to replace node {old}"), false);
         self.fleet.start(new, None)?;
         self.order_disturbed(&["members", "--replace", &format!("{old}={new}={address}")])?;
-        self.fleet.discard(old)?;
-        self.note(format!("node {old} is removed, stopped and deleted"), false);
+        // Its folder stays: deleting it would stall the disk that all nodes share here.
+        self.fleet.stop(old)?;
+        self.note(format!("node {old} is removed and stopped"), false);
         self.pause(1)
     }
 

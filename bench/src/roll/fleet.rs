@@ -169,12 +169,6 @@ impl<'a> Fleet<'a> {
         Ok(())
     }
 
-    pub(super) fn discard(&mut self, node: u32) -> Result<(), BenchError> {
-        self.stop(node)?;
-        std::fs::remove_dir_all(node_folder(self.folder.path(), node))
-            .map_err(BenchError::io("deleting a removed node"))
-    }
-
     pub(super) fn begin_command(&mut self, words: &[&str]) -> Result<(), BenchError> {
         self.spawn(Command::new(&self.program).args(words).arg("--addresses"))
     }

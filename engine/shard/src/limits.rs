@@ -28,6 +28,9 @@ pub const APPLY_BYTES_PER_TURN: usize = PAYLOAD_BYTES_MAX / 2;
 /// Entries that one turn applies before it looks at its I/O interfaces again.
 pub const APPLY_ENTRIES_PER_TURN: usize = 4096;
 
+/// Committed bytes that a follower may have yet to apply when it answers its leader: a tenth of a second of work.
+pub(crate) const UNAPPLIED_BYTES_MAX: usize = 32 * 1024 * 1024;
+
 /// Bytes of one peer's envelopes that wait because its connection is full; beyond it the connection
 /// is closed and the groups start over with that peer when it is re-made.
 pub const OUTBOX_BYTES_MAX: usize = 64 * 1024 * 1024;

@@ -12,8 +12,8 @@ use crate::limits;
 use crate::peers::catch_up::Waiting;
 use crate::peers::packet;
 use crate::shard::Shard;
-use crate::turn::decide;
 use crate::turn::replicate::{Packed, entry_of, fits, pack_append, pack_message};
+use crate::turn::{apply, decide};
 
 impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     /// Sends the groups' messages, and those whose entries were read back from the log.
@@ -58,6 +58,10 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             else {
                 continue;
             };
+            if matches!(message.body, Body::AppendReply(_)) && apply::lags(replica) {
+                self.turn.outbound.push((to, slot, message));
+                continue;
+            }
             self.metrics.counts.messages_out += 1;
             match pack_message(peer, replica, &[], &message, now) {
                 Packed::Done => {}

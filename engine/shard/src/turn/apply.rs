@@ -4,7 +4,7 @@
 //! - The outcome of an entry goes to the client that proposed it here, if it still waits.
 
 use net::demand::Demand;
-use raft::ids::{GroupId, Time};
+use raft::ids::{GroupId, Index, Time};
 use raft::state_machine::{Command, StateMachine};
 
 use crate::clock::Clock;
@@ -14,6 +14,9 @@ use crate::group::replica::{Asked, Replica, Stamps};
 use crate::limits;
 use crate::mutants::{Mutant, is_planted};
 use crate::turn::reply::{Held, Position, Replies};
+
+/// The shortest entry takes as long to apply as so many bytes.
+const ENTRY_BYTES_MIN: usize = 1024;
 
 /// What one turn may still apply.
 #[derive(Debug)]
@@ -97,6 +100,19 @@ pub fn apply<M: StateMachine>(
     replica.raft.applied(replica.applied);
     answer_reads(replica, replies, clock.now());
     replica.applied < replica.commit && replica.window.get(replica.applied.next()).is_some()
+}
+
+/// Whether much is committed and not applied. Such a follower holds its answers back: entries are stored many times faster than
+/// they are applied, so it would fill its memory, and be given a vote or the lead seconds before it can serve.
+pub(crate) fn lags<M>(replica: &Replica<M>) -> bool {
+    let indexes = replica.applied.0 + 1..=replica.commit.0;
+    let mut entries = indexes.map_while(|index| replica.window.get(Index(index)));
+    let mut bytes = 0;
+    replica.is_ready
+        && entries.any(|entry| {
+            bytes += entry.plain_bytes().max(ENTRY_BYTES_MIN);
+            bytes > limits::UNAPPLIED_BYTES_MAX
+        })
 }
 
 /// Answers a write, unless it demands more copies.

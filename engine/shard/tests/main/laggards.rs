@@ -357,3 +357,22 @@ fn a_replica_that_lost_its_state_does_not_answer_from_an_empty_one() {
     assert_eq!(world.shard(away).leader_of(GroupId(0)), None);
     assert!(world.is_up(away));
 }
+
+#[test]
+fn a_follower_counts_as_caught_up_only_when_it_has_applied_most() {
+    let mut world = World::new(3, 1);
+    let leader = world.elect();
+    let follower = leader % 3 + 1;
+    world.kill(follower, Crash::Nothing);
+    // Packed, all of them fit one append.
+    (0..100).for_each(|_| world.add(0, &vec![7; 512 << 10]));
+    world.start(follower);
+    world.run_until(10 * SECOND, "its leader knows that it has all", |world| {
+        // Turns take time here.
+        world.wire.0.borrow_mut().now += 200_000;
+        let raft = &world.shard(leader).replicas()[0].raft;
+        raft.peers().all(|peer| peer.matched == raft.last_index())
+    });
+    let applied = world.shard(follower).replicas()[0].applied;
+    assert!((100 - 64..100).contains(&applied.0), "{applied:?}");
+}
