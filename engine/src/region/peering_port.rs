@@ -1,7 +1,7 @@
 //! The peering port: accepts requests of other regions for their payments.
 //!
 //! ```text
-//!   other regions --TLS--> port: certificate, rules -> workers, each with its groups --> cores
+//!   other regions --TLS--> port: certificate, rules -> queue -> workers ---------------> cores
 //!                          answers <------------------------------------------------
 //! ```
 //!
@@ -11,14 +11,14 @@
 //! - The number of waiting requests is limited for each region: one that sends too many gets "busy", and others are not
 //!   affected.
 
+mod queue;
 mod worker;
 
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
+use std::sync::mpsc::{Receiver, sync_channel};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
@@ -42,6 +42,7 @@ use crate::config::Layout;
 use crate::driver::listen;
 use crate::error::EngineError;
 use crate::region::Region;
+use crate::region::peering_port::queue::Queue;
 use crate::region::peering_port::worker::{Done, Question, Worker};
 use crate::tls::Tls;
 
@@ -49,10 +50,8 @@ use crate::tls::Tls;
 const CONNECTIONS_MAX: usize = 1024;
 /// Requests of one region that may wait.
 const WAITING_PER_REGION: usize = 256;
-/// Requests that may wait for one worker.
-const WAITING_PER_WORKER: usize = 1024;
 /// Threads that query groups.
-const WORKERS: u64 = 4;
+const WORKERS: u64 = 16;
 /// How often a thread checks whether it has to end.
 const LOOK: Duration = Duration::from_secs(1);
 /// Minimum time between two log lines about refused requests.
@@ -67,7 +66,7 @@ fn allows(holder: &Holder, operation: u8) -> bool {
 /// A peering port that is open. Dropping it closes it.
 #[derive(Debug)]
 pub struct PeeringPort {
-    stop: Arc<AtomicBool>,
+    queue: Arc<Queue<Question>>,
     waker: Arc<Waker>,
     thread: Option<JoinHandle<()>>,
     address: SocketAddr,
@@ -98,38 +97,35 @@ impl PeeringPort {
         let transport = transport.secured(region.reception(), allows);
         let address = transport.local_addr();
         let waker = transport.waker();
-        let stop = Arc::<AtomicBool>::default();
-        let (answers, answered) = sync_channel(WORKERS as usize * WAITING_PER_WORKER);
-        let decides = region.map().all[own].decides;
-        let worker = |place: u64| {
-            let (questions, asked) = sync_channel(WAITING_PER_WORKER);
-            let founds = (decides && place == 0).then(|| Arc::clone(region.map()));
-            let worker = Worker::new(layout, tls.clone(), founds, answers.clone(), waker.clone());
-            let stop = Arc::clone(&stop);
-            let thread = thread::Builder::new().name(format!("peering-{place}"));
-            thread.spawn(move || worker.run(&asked, &stop))?;
-            Ok(questions)
+        let queue = Arc::new(Queue::new());
+        // If a thread cannot be started, dropping this ends the others.
+        let mut open = Self {
+            queue: Arc::clone(&queue),
+            waker,
+            thread: None,
+            address,
         };
-        let workers: io::Result<Vec<_>> = (0..WORKERS.min(layout.groups)).map(worker).collect();
+        let (answers, answered) = sync_channel(region.map().all.len() * WAITING_PER_REGION);
+        let founds = Some(region.map()).filter(|map| map.all[own].decides);
+        for place in 0..WORKERS {
+            let (queue, waker) = (Arc::clone(&queue), Arc::clone(&open.waker));
+            let worker = Worker::new(layout, tls.clone(), founds.cloned(), answers.clone(), waker);
+            let thread = thread::Builder::new().name(format!("peering-{place}"));
+            thread.spawn(move || worker.run(&queue)).map_err(failed)?;
+        }
         let port = Port {
             transport,
             map: Arc::clone(region.map()),
             own,
             groups: layout.groups,
-            workers: workers.map_err(failed)?,
+            queue,
             answered,
             waiting: BTreeMap::new(),
             told_at: None,
         };
-        let is_over = Arc::clone(&stop);
         let thread = thread::Builder::new().name("peering".to_owned());
-        let thread = thread.spawn(move || port.run(&is_over)).map_err(failed)?;
-        Ok(Self {
-            stop,
-            waker,
-            thread: Some(thread),
-            address,
-        })
+        open.thread = Some(thread.spawn(move || port.run()).map_err(failed)?);
+        Ok(open)
     }
 
     /// The listening address.
@@ -141,7 +137,7 @@ impl PeeringPort {
 
 impl Drop for PeeringPort {
     fn drop(&mut self) {
-        self.stop.store(true, Ordering::Release);
+        self.queue.close();
         // It fails only when the counter in the kernel is at its end: then the thread wakes in any case.
         let _ = self.waker.wake();
         if let Some(thread) = self.thread.take() {
@@ -179,7 +175,7 @@ struct Port {
     /// The position of the own region in the map.
     own: usize,
     groups: u64,
-    workers: Vec<SyncSender<Question>>,
+    queue: Arc<Queue<Question>>,
     answered: Receiver<Done>,
     /// Waiting requests of each region, by its position.
     waiting: BTreeMap<usize, usize>,
@@ -187,9 +183,9 @@ struct Port {
 }
 
 impl Port {
-    fn run(mut self, stop: &AtomicBool) {
+    fn run(mut self) {
         let mut events = Vec::new();
-        while !stop.load(Ordering::Acquire) {
+        while !self.queue.is_closed() {
             if let Err(error) = self.transport.wait(Some(LOOK)) {
                 log::error!("the peering port cannot wait for other regions: {error}");
                 return;
@@ -275,15 +271,13 @@ impl Port {
             decides: border.own.decides,
             verdicts,
         };
-        let worker = (head.group % self.workers.len() as u64) as usize;
-        match self.workers[worker].try_send(question) {
-            Ok(()) => {
-                *waiting += 1;
-                Ok(())
-            }
-            Err(TrySendError::Full(_)) => Err(Status::Busy),
-            Err(TrySendError::Disconnected(_)) => Err(Status::ShuttingDown),
-        }
+        *waiting += 1;
+        self.queue.push(
+            (head.group, head.operation),
+            question.passed.len(),
+            question,
+        );
+        Ok(())
     }
 
     fn refuses(&mut self, region: &str, reason: Reason) {

@@ -1,8 +1,7 @@
 //! Sends the requests of other regions to this cluster's groups, combined by group.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender};
+use std::sync::mpsc::SyncSender;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -20,10 +19,9 @@ use zerocopy::IntoBytes;
 use crate::client::{Client, ClientError};
 use crate::clock::SystemClock;
 use crate::config::Layout;
+use crate::region::peering_port::queue::Queue;
 use crate::tls::Tls;
 
-/// Maximum bytes of combined requests; a longer one is sent alone.
-const TOGETHER_BYTES_MAX: usize = 256 << 10;
 /// Timeout of a group. The other region repeats its request.
 const PATIENCE: Duration = Duration::from_secs(2);
 const LOOK: Duration = Duration::from_secs(1);
@@ -81,41 +79,21 @@ impl Worker {
     }
 
     /// Runs until the port is closed.
-    pub(super) fn run(mut self, questions: &Receiver<Question>, stop: &AtomicBool) {
-        let mut kept = None;
-        while !stop.load(Ordering::Acquire) {
-            if let Some(regions) = &self.founds {
-                let accounts = decisions::accounts(regions).as_bytes().to_vec();
-                let created = self
-                    .client
-                    .request(GroupId(0), operation::CREATE_ACCOUNTS, accounts);
-                match created {
-                    Ok(_) => self.founds = None,
-                    Err(_) => std::thread::park_timeout(LOOK),
-                }
-                continue;
+    pub(super) fn run(mut self, queue: &Queue<Question>) {
+        while let Some(regions) = self.founds.as_ref().filter(|_| !queue.is_closed()) {
+            let accounts = decisions::accounts(regions).as_bytes().to_vec();
+            match self
+                .client
+                .request(GroupId(0), operation::CREATE_ACCOUNTS, accounts)
+            {
+                Ok(_) => self.founds = None,
+                Err(_) => std::thread::park_timeout(LOOK),
             }
-            let first = match kept.take() {
-                Some(question) => question,
-                None => match questions.recv_timeout(LOOK) {
-                    Ok(question) => question,
-                    Err(RecvTimeoutError::Timeout) => continue,
-                    Err(RecvTimeoutError::Disconnected) => return,
-                },
-            };
-            let (mut bytes, mut together) = (first.passed.len(), vec![first]);
-            while let Ok(next) = questions.try_recv() {
-                let (one, other) = (&together[0].head, &next.head);
-                bytes += next.passed.len();
-                if (one.group, one.operation) != (other.group, other.operation)
-                    || bytes > TOGETHER_BYTES_MAX
-                {
-                    kept = Some(next);
-                    break;
-                }
-                together.push(next);
-            }
+        }
+        let mut done = None;
+        while let Some((kind, together)) = queue.next(done) {
             self.ask(together);
+            done = Some(kind);
         }
     }
 
