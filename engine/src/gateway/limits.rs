@@ -53,6 +53,8 @@ pub const KNOWN_MAX: usize = 4096;
 pub const KNOWN_NS: u64 = SECOND;
 /// How long a part waits for an answer before it is sent to another node.
 pub const PATIENCE_NS: u64 = 2 * SECOND;
+/// The same while it waits for a handshake.
+pub(crate) const WELCOME_NS: u64 = 200 * MILLISECOND;
 /// First pause before a part is repeated after a refusal; doubles with each.
 pub const PAUSE_NS_MIN: u64 = 2 * MILLISECOND;
 /// Longest such pause.

@@ -231,6 +231,9 @@ impl EventLoop {
             self.swept_at = now;
             self.connections.sweep(now);
             self.coordinator.sweep(now);
+            for id in self.upstreams.take_unsent(now) {
+                self.coordinator.unreachable(id, now);
+            }
             self.coordinator.give_up(now, &mut self.effects);
             self.do_effects(now);
             for upstream in self.upstreams.dead(now) {

@@ -195,6 +195,20 @@ impl Upstreams {
             .collect()
     }
 
+    /// Takes back the questions that wait for a node that does not answer the handshake: it is starting, or its machine is
+    /// gone. The connection stays.
+    pub(crate) fn take_unsent(&mut self, now: Time) -> Vec<u64> {
+        let is_mute = |upstream: &&mut Upstream| {
+            let is_opening = |connection: &Connection| connection.session.welcome().is_none();
+            upstream.region.is_none()
+                && upstream.connection.as_ref().is_some_and(is_opening)
+                && now >= upstream.redial_at.plus(limits::WELCOME_NS)
+        };
+        let mute = self.upstreams.iter_mut().filter(is_mute);
+        let unsent = mute.flat_map(|upstream| upstream.waiting.drain(..));
+        unsent.map(|question| question.head.id).collect()
+    }
+
     /// Secures connections from here on.
     pub(crate) fn secure(&mut self, reception: Reception) {
         self.reception = Some(reception);
@@ -607,4 +621,19 @@ impl Connection {
         while self.session.outbound.next_sent().is_some() {}
         true
     }
+}
+
+#[test]
+fn questions_do_not_wait_for_a_node_that_only_listens() {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    let address = listener.local_addr().expect("it listens");
+    let layout = Layout::new(1, vec![crate::config::NodeAddress { id: 1, address }], 1, 1);
+    let (mut upstreams, poll) = (
+        Upstreams::new(&layout, 0),
+        mio::Poll::new().expect("a file"),
+    );
+    let (head, body) = (RequestHead::default(), Bytes::new());
+    assert!(upstreams.ask(0, Question { head, body, crc: 0 }, poll.registry(), Time(0)));
+    let taken = [1, 2, 3].map(|times| upstreams.take_unsent(Time(times * limits::WELCOME_NS)));
+    assert_eq!(taken, [vec![], vec![head.id], vec![]]);
 }

@@ -259,6 +259,9 @@ impl Work {
             }
             self.coordinator.tick(false, now, &mut self.effects);
             self.coordinator.sweep(now);
+            for id in self.upstreams.take_unsent(now) {
+                self.coordinator.unreachable(id, now);
+            }
             if !matches!(self.route, Route::Gateways(_)) {
                 self.coordinator.follow_nodes(now, &mut self.effects);
             }

@@ -19,8 +19,8 @@ use crate::clock::Clock;
 use crate::setup::Setup;
 use crate::shard::inspect;
 
-/// I/O interfaces are looked at after this many bytes were read: some milliseconds.
-const LOOK_BYTES: u64 = 1 << 20;
+/// I/O interfaces are looked at after this many bytes were read: some milliseconds, if they are packed transfers.
+const LOOK_BYTES: u64 = 32 << 10;
 
 /// The parts of a core that are needed to answer requests while its shard is opened.
 #[derive(Clone, Copy)]
