@@ -192,7 +192,9 @@ async fn hear(wake_fd: OwnedFd, notify: Rc<Notify>, yield_guard: Rc<YieldGuard>)
 fn executor(config: &CoreConfig) -> Result<LocalExecutor, EngineError> {
     let core = config.core;
     ensure_locked_memory(core)?;
-    let placement = config.cpu.map_or(Placement::Unbound, Placement::Fixed);
+    // Without /sys, as in a chroot, glommio panics when it is to pin a thread.
+    let cpu = config.cpu.filter(|_| glommio::CpuSet::online().is_ok());
+    let placement = cpu.map_or(Placement::Unbound, Placement::Fixed);
     let builder = LocalExecutorBuilder::new(placement)
         .name("quorate")
         // No disk is read through glommio: it gets the least it accepts.
