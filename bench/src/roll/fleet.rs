@@ -24,6 +24,8 @@ pub(super) const CLUSTER: u64 = 19;
 /// With the default of a second, no killed leader could be followed within one.
 const ELECTION_TIMEOUT: &str = "--election-timeout=400ms";
 const PATIENCE: Duration = Duration::from_secs(300);
+/// In each, a node applies what came during the round before.
+const CATCH_UP_ROUNDS: u32 = 8;
 const LOOK: Duration = Duration::from_millis(20);
 
 #[derive(Deserialize)]
@@ -216,8 +218,16 @@ impl<'a> Fleet<'a> {
         self.until("answers of all nodes", |fleet| fleet.all_groups().map(drop))
     }
 
-    /// Waits until every node has applied what any has now, and something in any case.
+    /// Waits until no node is far behind the load.
     pub(super) fn await_all(&mut self) -> Result<(), BenchError> {
+        for _ in 0..CATCH_UP_ROUNDS {
+            self.await_present()?;
+        }
+        Ok(())
+    }
+
+    /// Waits until every node has applied what any has now, and something in any case.
+    fn await_present(&mut self) -> Result<(), BenchError> {
         let mut goals = BTreeMap::new();
         for one in self.until("answers of all nodes", |fleet| fleet.all_groups())? {
             let goal = goals.entry(one.group).or_insert(1);

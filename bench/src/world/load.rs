@@ -5,6 +5,7 @@ use crate::error::BenchError;
 use crate::options::Arrival;
 use crate::schedule::Schedule;
 use crate::world::bank::{Bank, PAYEE, PAYER, Region, owed};
+use crate::world::customer::Customer;
 use crate::world::outage::{Failure, Planned};
 use crate::world::{WorldOptions, check_stopped};
 use ledger::account::Account;
@@ -81,37 +82,12 @@ pub(crate) fn run(
             meet(bank, from, to)?;
         }
     }
+    let loads = sessions(options, bank, &keepers)?;
     let begin = clock.now();
 
     thread::scope(|scope| {
-        let mut sessions = Vec::new();
-        for &from in &keepers {
-            for session in 0..AT_HOME + ABROAD {
-                let others: Vec<usize> = match session < AT_HOME {
-                    true => vec![from],
-                    false => keepers.iter().copied().filter(|to| *to != from).collect(),
-                };
-                let share = f64::from(options.abroad) / 100.0;
-                let (rate, sharing) = match session < AT_HOME {
-                    true => (options.rate * (1.0 - share), AT_HOME),
-                    false => (options.rate * share, ABROAD),
-                };
-                if rate <= 0.0 || others.is_empty() {
-                    continue;
-                }
-                let (turn, rate) = ((session % sharing) as u32, rate / sharing as f64);
-                let due = Schedule::new(0, turn, sharing as u32, Arrival::Uniform, rate);
-                let load = Load {
-                    begin,
-                    end: nanos(options.duration),
-                    due,
-                };
-                let place = (from as u64) << 32 | session;
-                // One payee for each session: a region that is cut off delays no payments to others.
-                let to = others[session as usize % others.len()];
-                sessions.push(scope.spawn(move || pay(bank, (from, to), place, load, clock)));
-            }
-        }
+        let start = |load| scope.spawn(move || pay(bank, load, begin, clock));
+        let sessions: Vec<_> = loads.into_iter().map(start).collect();
         for (failure, time) in outages {
             for (at, begins) in [(time.start, true), (time.end, false)] {
                 wait(bank, clock, begin + at)?;
@@ -135,10 +111,47 @@ pub(crate) fn run(
 /// The load of a session.
 #[derive(Debug)]
 struct Load {
-    begin: u64,
+    customer: Customer,
+    from: usize,
+    to: usize,
+    /// Unique among the sessions.
+    place: u64,
     /// Since it began, as the schedule's instants.
     end: u64,
     due: Schedule,
+}
+
+/// Registers all sessions, before the clock runs.
+fn sessions(
+    options: &WorldOptions,
+    bank: &Bank,
+    keepers: &[usize],
+) -> Result<Vec<Load>, BenchError> {
+    let (share, mut loads) = (f64::from(options.abroad) / 100.0, Vec::new());
+    for &from in keepers {
+        let others: Vec<usize> = keepers.iter().copied().filter(|to| *to != from).collect();
+        for session in 0..AT_HOME + ABROAD {
+            let (payees, rate, sharing) = match session < AT_HOME {
+                true => (&[from][..], options.rate * (1.0 - share), AT_HOME),
+                false => (&others[..], options.rate * share, ABROAD),
+            };
+            if rate <= 0.0 || payees.is_empty() {
+                continue;
+            }
+            let (turn, rate) = ((session % sharing) as u32, rate / sharing as f64);
+            let place = (from as u64) << 32 | session;
+            loads.push(Load {
+                customer: bank.register(from, u128::from(place) + (1 << 64))?,
+                from,
+                // One payee for each session: a region that is cut off delays no payments to others.
+                to: payees[session as usize % payees.len()],
+                place,
+                end: nanos(options.duration),
+                due: Schedule::new(0, turn, sharing as u32, Arrival::Uniform, rate),
+            });
+        }
+    }
+    Ok(loads)
 }
 
 /// Waits for an instant; an error if the run is stopped before.
@@ -152,21 +165,14 @@ fn wait(bank: &Bank, clock: Clock, until: u64) -> Result<(), BenchError> {
     }
 }
 
-fn pay(
-    bank: &Bank,
-    (from, to): (usize, usize),
-    place: u64,
-    mut load: Load,
-    clock: Clock,
-) -> Result<Vec<Payment>, BenchError> {
+fn pay(bank: &Bank, mut load: Load, begin: u64, clock: Clock) -> Result<Vec<Payment>, BenchError> {
+    let (from, to, place) = (load.from, load.to, load.place);
     let region = &bank.regions[from];
-    let client = u128::from(place) + (1 << 64);
-    let mut customer = bank.register(from, client)?;
     let mut payments = Vec::new();
     while load.due.peek() < load.end {
-        wait(bank, clock, load.begin + load.due.peek())?;
+        wait(bank, clock, begin + load.due.peek())?;
         let (first, mut events) = (payments.len(), Vec::new());
-        let until = (clock.now() - load.begin + 1).min(load.end);
+        let until = (clock.now() - begin + 1).min(load.end);
         while load.due.peek() < until && payments.len() < first + TOGETHER {
             let id = u128::from(place) << 64 | (payments.len() as u128 + 1) << 4;
             events.extend(transfers(id, region, &bank.regions[to]));
@@ -179,11 +185,8 @@ fn pay(
                 is_created: false,
             });
         }
-        let statuses = customer.create(CREATE_TRANSFERS, &events)?;
-        let (answered, created) = (
-            clock.now() - load.begin,
-            CreateTransferStatus::Created.number(),
-        );
+        let statuses = load.customer.create(CREATE_TRANSFERS, &events)?;
+        let (answered, created) = (clock.now() - begin, CreateTransferStatus::Created.number());
         let each = statuses.chunks(events.len() / (payments.len() - first));
         for (payment, statuses) in payments[first..].iter_mut().zip(each) {
             payment.latency_ns = answered.saturating_sub(payment.due_ns);

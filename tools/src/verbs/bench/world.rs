@@ -82,8 +82,8 @@ pub(super) fn run(arguments: &Arguments, output: Output) -> Option<Result<Answer
 
 fn measure(arguments: &Arguments, prefix: &Path, output: Output) -> Result<Answer, Failure> {
     let world = &arguments.world;
-    if world.regions.len() < 2 {
-        let cause = "one region has nobody to pay";
+    if world.regions.len() < 1 + usize::from(world.abroad > 0) {
+        let cause = "one region has nobody to pay: name two, or one with --abroad 0";
         return Err(Failure::new(&usage::VALUES_CONTRADICT, cause, "--regions"));
     }
     let folder = std::env::var_os("QUORATE_RTT").map(PathBuf::from);
