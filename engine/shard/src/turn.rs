@@ -60,6 +60,8 @@ pub struct Turn {
     pub(crate) scratch: Vec<u8>,
     /// For a payload that is unpacked.
     pub(crate) unpacked: Vec<u8>,
+    /// How often the transport had found no receive buffer by the last heartbeat.
+    pub(crate) starved: u64,
     /// When the next heartbeat is due.
     pub(crate) next_heartbeat: Time,
     pub(crate) storage: Persisted,
@@ -95,6 +97,7 @@ impl Turn {
             installs: Vec::new(),
             scratch: Vec::new(),
             unpacked: Vec::new(),
+            starved: 0,
             next_heartbeat: now,
             storage: Persisted::All,
             activity: Activity::default(),

@@ -2,9 +2,10 @@
 //!
 //! - The number of reads is limited; a message beyond the limit is returned to the core, which tries again later.
 //! - A message is sent only when all of its bytes are in memory.
+//! - Later entries for the same follower wait behind a read: it would refuse them, and everything would be sent again.
 
-use raft::ids::NodeId;
-use raft::message::Message;
+use raft::ids::{Index, NodeId};
+use raft::message::{Body, Message};
 use rustc_hash::FxHashMap;
 
 use crate::limits;
@@ -14,6 +15,8 @@ use crate::limits;
 pub struct CatchUp {
     next_token: u64,
     waiting: FxHashMap<u64, Waiting>,
+    /// By the peer and group of a read: what is to follow it.
+    behind: FxHashMap<(NodeId, u32), Behind>,
     /// Peers and groups whose message was returned to the core.
     given_back: Vec<(NodeId, u32)>,
 }
@@ -29,7 +32,38 @@ pub struct Waiting {
     pub message: Message,
 }
 
+/// Appends that wait for an earlier one; no more than the leader may have in flight.
+#[derive(Debug, Default)]
+pub(crate) struct Behind {
+    pub(crate) messages: Vec<Message>,
+    /// The leader has begun elsewhere since: it no longer wants the rest of the earlier one.
+    pub(crate) is_anew: bool,
+    last: Index,
+}
+
 impl CatchUp {
+    /// Keeps an append with entries if an earlier one for this follower waits for a read; otherwise returns the message.
+    pub(crate) fn line_up(&mut self, to: NodeId, slot: u32, message: Message) -> Option<Message> {
+        match (&message.body, self.behind.get_mut(&(to, slot))) {
+            (Body::Append(append), Some(behind)) if append.count() > 0 => {
+                if std::mem::replace(&mut behind.last, append.last) != append.prev.index {
+                    behind.messages.clear();
+                    behind.is_anew = true;
+                }
+                behind.messages.push(message);
+                None
+            }
+            _ => Some(message),
+        }
+    }
+
+    /// As [`CatchUp::done`], with the appends that waited behind it.
+    pub(crate) fn finish(&mut self, token: u64) -> Option<(Waiting, Behind)> {
+        let waiting = self.waiting.remove(&token)?;
+        let behind = self.behind.remove(&(waiting.to, waiting.slot));
+        Some((waiting, behind.unwrap_or_default()))
+    }
+
     /// Whether no message waits for bytes or for a free read.
     #[must_use]
     pub fn is_idle(&self) -> bool {
@@ -45,6 +79,12 @@ impl CatchUp {
     /// Stores a message; its bytes must be requested under the returned token.
     pub fn wait(&mut self, waiting: Waiting) -> u64 {
         self.next_token += 1;
+        if let Body::Append(append) = &waiting.message.body {
+            self.behind
+                .entry((waiting.to, waiting.slot))
+                .or_default()
+                .last = append.last;
+        }
         self.waiting.insert(self.next_token, waiting);
         self.next_token
     }
@@ -65,6 +105,6 @@ impl CatchUp {
 
     /// Takes the message whose read is done.
     pub fn done(&mut self, token: u64) -> Option<Waiting> {
-        self.waiting.remove(&token)
+        self.finish(token).map(|(waiting, _)| waiting)
     }
 }

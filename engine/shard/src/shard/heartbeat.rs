@@ -11,8 +11,8 @@ use crate::peers::Peer;
 use crate::peers::balance::Standing;
 use crate::peers::cluster_time::AgreedClock;
 use crate::shard::Shard;
-use crate::turn::decide;
 use crate::turn::persist::Persisted;
+use crate::turn::{apply, decide};
 
 /// A peer that is silent for longer than so many heartbeats has lost its link for that time.
 const SILENT_HEARTBEATS: u64 = 4;
@@ -76,6 +76,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     /// gets an end marker, so that corruption in its last records is not mistaken for an incomplete write.
     fn heartbeat(&mut self, now: Time) {
         self.io.wal.write_end_marker();
+        self.free_receive_buffers();
         self.tend_members(now);
         self.exchange_positions(now);
         let (mut context, _, _, log_space) = self.lend();
@@ -111,6 +112,17 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         }
         if self.leaving.is_none() {
             self.rebalance(is_full, now);
+        }
+    }
+
+    /// An entry in a window holds the whole buffer that it came in, which may be many times its size. If that leaves none
+    /// free, no newer entry could arrive to push it out.
+    fn free_receive_buffers(&mut self) {
+        let starved = self.io.transport.counters().starved;
+        if std::mem::replace(&mut self.turn.starved, starved) < starved {
+            for replica in &mut self.groups.replicas {
+                apply::trim(replica, 0);
+            }
         }
     }
 

@@ -9,7 +9,7 @@ use wal::{Device, OwnedRecord};
 
 use crate::group::entry::Entry;
 use crate::limits;
-use crate::peers::catch_up::Waiting;
+use crate::peers::catch_up::{Behind, Waiting};
 use crate::peers::packet;
 use crate::shard::Shard;
 use crate::turn::replicate::{Packed, entry_of, fits, pack_append, pack_message};
@@ -35,17 +35,21 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                 continue;
             };
             read = true;
-            let Some(waiting) = self.cluster.catch_up.done(token) else {
+            let Some((waiting, behind)) = self.cluster.catch_up.finish(token) else {
                 continue;
             };
             match records {
-                Ok(records) => self.caught_up(&waiting, &records, now),
+                Ok(records) => self.caught_up(&waiting, behind, &records, now),
                 Err(_) => self.give_back(waiting.to, waiting.slot, &waiting.message, now),
             }
         }
         if read {
             self.ask_again(now);
         }
+        self.send_outbound(now);
+    }
+
+    fn send_outbound(&mut self, now: Time) {
         let mut outbound = std::mem::take(&mut self.turn.outbound);
         self.pack_relayed(&mut outbound, now);
         for (to, slot, message) in outbound.drain(..) {
@@ -62,6 +66,9 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                 self.turn.outbound.push((to, slot, message));
                 continue;
             }
+            let Some(message) = self.cluster.catch_up.line_up(to, slot, message) else {
+                continue;
+            };
             self.metrics.counts.messages_out += 1;
             match pack_message(peer, replica, &[], &message, now) {
                 Packed::Done => {}
@@ -129,7 +136,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     }
 
     /// The log gave entries back: send as many of the message's as there are, in order.
-    fn caught_up(&mut self, waiting: &Waiting, records: &[OwnedRecord], now: Time) {
+    fn caught_up(&mut self, waiting: &Waiting, behind: Behind, records: &[OwnedRecord], now: Time) {
         let Body::Append(append) = &waiting.message.body else {
             return;
         };
@@ -169,12 +176,13 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             &entries,
             now,
         );
-        if back.count() > 0 {
-            let rest = Message {
-                term,
-                body: Body::Append(back),
-            };
-            self.turn.outbound.push((waiting.to, waiting.slot, rest));
-        }
+        let rest = (back.count() > 0 && !behind.is_anew).then_some(Message {
+            term,
+            body: Body::Append(back),
+        });
+        let next = rest.into_iter().chain(behind.messages);
+        self.turn
+            .outbound
+            .splice(..0, next.map(|message| (waiting.to, waiting.slot, message)));
     }
 }

@@ -212,3 +212,15 @@ fn a_request_in_the_log_of_a_deposed_leader_is_in_doubt() {
         Status::Unavailable
     );
 }
+
+#[test]
+fn windows_let_go_of_receive_buffers_when_none_is_free() {
+    let mut world = World::new(3, 1);
+    let follower = world.elect() % 3 + 1;
+    world.add(0, b"held");
+    world.run_for(SECOND);
+    assert!(world.shard(follower).memory().windows > 0);
+    world.wire.0.borrow_mut().counters.starved += 1;
+    world.run_for(SECOND);
+    assert_eq!(world.shard(follower).memory().windows, 0);
+}

@@ -24,6 +24,8 @@ pub(crate) struct Net {
     cut: BTreeSet<(u32, u32)>,
     /// Nodes whose connections accept no more.
     pub(crate) deaf: BTreeSet<u32>,
+    /// What every end reports.
+    pub(crate) counters: Counters,
 }
 
 /// Shared by all nodes of the simulation.
@@ -103,7 +105,7 @@ impl Net {
 
 impl Transport for WireEnd {
     fn counters(&self) -> Counters {
-        Counters::default()
+        self.wire.0.borrow().counters.clone()
     }
 
     fn poll(&mut self, events: &mut Vec<Event>) {
