@@ -44,6 +44,7 @@ pub const KINDS: &[(&str, Finder, &str)] = &[
     ("not_asked", Finder::Status, "`--addresses` lacks a node"),
     ("other_cluster", Finder::Status, "An address belongs to another cluster"),
     ("not_connected", Finder::Status, "Two running nodes cannot reach each other"),
+    ("node_behind", Finder::Status, "A node has not caught up"),
     ("map_differs", Finder::Status, "Maps of regions differ"),
 ];
 

@@ -297,7 +297,7 @@ fn judge(answers: &[Answered]) -> Cluster {
     let whole = nodes
         .iter()
         .all(|node| node.trouble.is_none() && node.storage.as_deref() != Some("full"));
-    let troubles = troubles::find(answers, &without, members);
+    let troubles = troubles::find(answers, &commit, &without, members);
     let works = !troubles.iter().any(|trouble| trouble.is_failure);
     Cluster {
         schema_version: SCHEMA_VERSION,
@@ -589,6 +589,17 @@ mod tests {
             (true, Some(1), 2)
         );
         assert!(render(&all, false).starts_with("healthy: 1 more node(s) may fail\n"));
+    }
+
+    #[test]
+    fn a_node_that_is_far_behind_without_a_leader_is_not_healthy() {
+        let mut pages = [(1, "leader"), (2, "follower"), (3, "follower")]
+            .map(|(node, role)| page(node, role, "ok"));
+        (pages[0].groups[0].commit, pages[1].groups[0].leader) = (30_007, 1);
+        let all = judge(&pages.map(|page| (String::new(), Ok(vec![page]))));
+        let troubles: Vec<String> = all.troubles.iter().map(ToString::to_string).collect();
+        assert_eq!(troubles, ["node 3: is 30000 entries behind"]);
+        assert!(!all.healthy);
     }
 
     #[test]

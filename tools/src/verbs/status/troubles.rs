@@ -11,6 +11,8 @@ use super::{Answered, Page, Told};
 
 /// Problems of one kind on one node that are listed one by one; more are only counted.
 const EACH_MAX: usize = 3;
+/// Entries that a replica may lack without a word.
+const BEHIND_MAX: u64 = 256;
 
 /// One thing that is wrong.
 #[derive(Clone, Debug, Serialize)]
@@ -48,7 +50,12 @@ impl fmt::Display for Trouble {
 }
 
 /// Everything that is wrong, failures first.
-pub(super) fn find(answers: &[Answered], without_leader: &[u64], members: u32) -> Vec<Trouble> {
+pub(super) fn find(
+    answers: &[Answered],
+    commits: &BTreeMap<u64, u64>,
+    without_leader: &[u64],
+    members: u32,
+) -> Vec<Trouble> {
     let mut found = Vec::new();
     let answered = answers.iter().filter(|(_, answer)| answer.is_ok());
     let mut silent = Vec::new();
@@ -84,6 +91,7 @@ pub(super) fn find(answers: &[Answered], without_leader: &[u64], members: u32) -
     for (_, answer) in answers {
         let Ok(pages) = answer else { continue };
         found.extend(of_connections(answers, pages));
+        found.extend(of_lag(commits, pages));
         found.extend(of_node(pages));
     }
     found.sort_by_key(|trouble| !trouble.is_failure);
@@ -150,6 +158,29 @@ fn of_connections(answers: &[Answered], pages: &[Page]) -> Option<Trouble> {
     Some(Trouble {
         node: Some(node),
         ..own("not_connected", text, fix)
+    })
+}
+
+/// A node that lacks many entries. Nodes answer at different moments, so that counts only while it says itself that it is not
+/// ready or has no leader.
+fn of_lag(commits: &BTreeMap<u64, u64>, pages: &[Page]) -> Option<Trouble> {
+    let is_ready = pages
+        .iter()
+        .flat_map(|page| &page.summary)
+        .all(|summary| summary.ready);
+    let replicas = pages.iter().flat_map(|page| &page.groups);
+    let lags = replicas
+        .filter(|replica| !is_ready || replica.leader == 0)
+        .filter_map(|replica| commits.get(&replica.group)?.checked_sub(replica.commit));
+    let text = format!(
+        "is {} entries behind",
+        lags.max().filter(|lag| *lag > BEHIND_MAX)?
+    );
+    let fix =
+        "stop no other node until it has caught up; if the number does not fall, read its log";
+    Some(Trouble {
+        node: Some(pages.first()?.node),
+        ..own("node_behind", text, fix)
     })
 }
 
@@ -246,7 +277,7 @@ mod tests {
         let mut second = page(1, "leader", "ok");
         second.troubles = vec![told("store_fails", None)];
         let answers = [("a:1".to_owned(), Ok(vec![first, second]))];
-        let found = find(&answers, &[], 1);
+        let found = find(&answers, &BTreeMap::new(), &[], 1);
         let texts: Vec<String> = found.iter().map(ToString::to_string).collect();
         assert_eq!(texts, ["node 1: store_fails is wrong, for 10 min"]);
         assert_eq!(found[0].what_to_do, "mend it");
@@ -289,7 +320,7 @@ mod tests {
             ("a:1".to_owned(), Ok(vec![first])),
             ("b:1".to_owned(), Ok(vec![second])),
         ];
-        let found = find(&answers, &[], 2);
+        let found = find(&answers, &BTreeMap::new(), &[], 2);
         assert_eq!(
             found.first().map(ToString::to_string).as_deref(),
             Some("node 1: is not connected to node 2, and both answer")
