@@ -77,7 +77,7 @@ pub struct Folder {
     pub(crate) founders: usize,
     /// The level of the program that formatted it; 0 if that did not say.
     pub(crate) level: u8,
-    _lock: File,
+    _lock: Lock,
 }
 
 /// Makes `dir` the data folder of a node; creates it when it is missing.
@@ -271,8 +271,18 @@ pub fn is_of_file_system(name: &OsStr) -> bool {
         || name.strip_prefix(".Trash-").is_some_and(is_trash)
 }
 
+#[derive(Debug)]
+struct Lock(File);
+
+impl Drop for Lock {
+    fn drop(&mut self) {
+        // Closing is not enough while a child process that is being started has a copy of the descriptor.
+        let _ = flock(&self.0, FlockOperation::Unlock);
+    }
+}
+
 /// Takes the lock and writes this process down as its holder.
-fn lock(dir: &Path) -> Result<File, EngineError> {
+fn lock(dir: &Path) -> Result<Lock, EngineError> {
     use io::ErrorKind::{PermissionDenied, ReadOnlyFilesystem};
     let path = dir.join(LOCK);
     let mut options = OpenOptions::new();
@@ -303,7 +313,7 @@ fn lock(dir: &Path) -> Result<File, EngineError> {
     let _ = file
         .write_all(name.as_bytes())
         .and_then(|()| file.set_len(name.len() as u64));
-    Ok(file)
+    Ok(Lock(file))
 }
 
 /// The number in the line of a description that begins so.
@@ -545,6 +555,7 @@ mod tests {
             Err(EngineError::FolderInUse { pid, .. }) => assert_eq!(pid, Some(std::process::id())),
             other => panic!("the folder is in use: {other:?}"),
         }
+        let _as_in_a_child = first._lock.0.try_clone().expect("a free descriptor");
         drop(first);
         Folder::open(dir.path(), None).expect("it was released");
     }
