@@ -182,6 +182,8 @@ fn seeds_that_failed_once_keep_all_promises() {
     // A follower asked a peer whose snapshot was older than its own state, took its fetch for done, and ignored every
     // later offer of its leader.
     check(4261, campaign.of(4261));
+    // A log that was read anew seemed to end at its first loss, and voted for a candidate that lacked committed entries.
+    check(4_003_188, campaign.of(4_003_188));
     // All voters were new, and each had lost an entry before the configuration that names the others.
     let moving = campaign.doing(Workload::Chains).always_moving();
     check(1148, moving.of(1148));

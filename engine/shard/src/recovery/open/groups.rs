@@ -130,9 +130,10 @@ fn begin_again<D: Device, M: StateMachine>(
 ) -> Result<Recovering<M>, OpenError> {
     // Where its log ends is known when it was read again.
     give_up(wal, group, before.overtaken_upto().map(Overtaken::Upto));
-    let found = scrub_chapters(wal, group, before.first_lost(), &mut anew, now)?;
+    let found = read_again(wal, group, before.first_lost(), &mut anew, now)?;
     anew.damage = recover::worse(before.damage, found);
     (anew.hard_state, anew.is_ambiguous) = (before.hard_state, before.is_ambiguous);
+    anew.take_end_of(before);
     Ok(anew)
 }
 
@@ -179,7 +180,7 @@ fn give_up<D: Device>(wal: &mut Wal<D>, group: GroupId, overtaken: Option<Overta
 }
 
 /// Reads a group's live entries from the log, up to the first unreadable one. Returns its loss, or `lost` if that is set.
-fn scrub_chapters<D: Device, M: StateMachine>(
+fn read_again<D: Device, M: StateMachine>(
     wal: &mut Wal<D>,
     group: GroupId,
     lost: Option<Index>,

@@ -82,6 +82,11 @@ impl<M: StateMachine> Recovering<M> {
         };
     }
 
+    /// A second reading stops at the first loss: only the first one saw where the log ended.
+    pub(crate) fn take_end_of(&mut self, first: &Self) {
+        self.shown_end = first.shown_end.filter(|_| !first.is_adrift);
+    }
+
     /// Where the log ended before it was damaged, if that is known.
     #[must_use]
     pub fn lost_end(&self) -> Option<EntryId> {
