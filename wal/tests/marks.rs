@@ -108,6 +108,24 @@ fn after_a_loss_of_power_as_much_is_missed_as_the_marks_had_on_the_disk() {
 }
 
 #[test]
+fn an_erased_end_marker_reveals_that_unmarked_records_may_be_gone() {
+    let disk = MemoryDisk::new(SEGMENT_BYTES, 0);
+    let mut opened = open(&disk);
+    write(&mut opened.wal, 1, 5);
+    let marker = filled(&disk, 0).next_multiple_of(4096);
+    opened.wal.write_end_marker();
+    settle(&mut opened.wal);
+    assert!(filled(&disk, 0) > marker);
+    opened.wal.submit(1 << 40);
+    write(&mut opened.wal, 5, 9);
+    drop(opened);
+    disk.lose_power();
+    erase(&disk, 0, marker);
+    let again = open(&disk);
+    assert_eq!((shown(&again).len(), again.lost.len()), (4, 1));
+}
+
+#[test]
 fn a_file_that_was_put_back_to_an_earlier_state_is_missed() {
     let disk = MemoryDisk::new(SEGMENT_BYTES, 0);
     let mut opened = open(&disk);

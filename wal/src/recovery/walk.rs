@@ -391,11 +391,12 @@ impl<D: Source> Walk<'_, D> {
         ahead
     }
 
-    /// The last durable block by the marks; 0 if they know of no missing record, or belong to an older incarnation.
+    /// The last durable block by the marks; 0 if they prove that no record is missing, or belong to an older incarnation.
     fn marked(&self) -> u64 {
         let newest = self.origins.newest();
-        let knows_more =
-            |mark: &LogMark| mark.incarnation >= newest && mark.next_lsn > self.next_lsn;
+        // After a power loss even a missing block without records counts: unmarked records may have followed it.
+        let may_miss = |mark: &LogMark| mark.next_lsn > self.next_lsn || !self.has_seen_all;
+        let knows_more = |mark: &LogMark| mark.incarnation >= newest && may_miss(mark);
         self.mark.filter(knows_more).map_or(0, |mark| mark.block)
     }
 
