@@ -26,8 +26,8 @@ const MILLISECOND: u64 = 1_000_000;
 const SECOND: u64 = 1_000 * MILLISECOND;
 /// How long clients continue after all faults have ended.
 const CALM_NS: u64 = 3 * SECOND;
-/// How long after the faults every node knows the majority's time: a link may need two seconds to return.
-const WELL_CLOCKS_NS: u64 = 5 * SECOND / 2;
+/// How long after the faults every node knows the majority's time.
+const WELL_CLOCKS_NS: u64 = 2 * SECOND;
 /// Between two looks at whether all is done.
 const LOOK_NS: u64 = 50 * MILLISECOND;
 /// Within this all must be well again after the last fault was healed; round trips are added.

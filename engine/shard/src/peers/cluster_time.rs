@@ -8,7 +8,8 @@
 //! - Each answer is a range, as wide as the question travelled, and wider as it grows old (Marzullo's algorithm finds what
 //!   most ranges share). Clocks that differ by less than a second agree, and each node then uses its own.
 //! - More than half of all nodes must be known, this one included, and most of these must agree: one clock never overrules two.
-//!   Otherwise every node uses its own clock.
+//! - If enough are known and they disagree, the earliest clock counts that is not behind the groups' own time: a step forward
+//!   can never be taken back. With too few, a node uses its own clock.
 
 use raft::ids::{NodeId, Time};
 
@@ -146,15 +147,21 @@ impl ClusterTime {
         true
     }
 
-    /// Compares the clocks. Returns true when this node's own becomes wrong, or right again.
-    pub(crate) fn look(&mut self, now: Time, wall: u64) -> bool {
+    /// Compares the clocks. Returns true when this node's own becomes wrong, or right again. `newest` gives the latest
+    /// time in any group.
+    pub(crate) fn look(&mut self, now: Time, wall: u64, newest: impl FnOnce() -> u64) -> bool {
         let own = i128::from(wall) - i128::from(now.0);
         let known = self.peers.iter().filter_map(|peer| peer.sample);
         let known = known.filter(|sample| now.since(sample.at) < KNOWN_NS);
         let peers = known.map(|sample| sample.range(now));
         let ranges: Vec<(i128, i128)> = peers.chain([(own, own)]).collect();
-        self.agreed = agreed(&ranges, self.peers.len() + 1, own);
-        let (low, high) = self.agreed.unwrap_or((own, own));
+        let are_enough = 2 * ranges.len() > self.peers.len() + 1;
+        let majority = agreed(&ranges, own).filter(|_| are_enough);
+        self.agreed = match majority {
+            None if are_enough => earliest(&ranges, i128::from(newest()) - i128::from(now.0)),
+            _ => majority,
+        };
+        let (low, high) = majority.unwrap_or((own, own));
         let away_by = own - own.clamp(low, high);
         self.away_by = away_by.clamp(i64::MIN.into(), i64::MAX.into()) as i64;
         let is_away = away_by != 0;
@@ -194,12 +201,16 @@ impl ClusterTime {
     }
 }
 
-/// What most of these ranges share, each with the tolerance around it, if they are a majority of `nodes`: the part that is closest to
-/// `own`.
-fn agreed(ranges: &[(i128, i128)], nodes: usize, own: i128) -> Option<(i128, i128)> {
-    if ranges.len() <= nodes / 2 {
-        return None;
-    }
+/// The earliest of these ranges, with the tolerance around it, that does not end before `floor`.
+fn earliest(ranges: &[(i128, i128)], floor: i128) -> Option<(i128, i128)> {
+    let widened = |(low, high): &(i128, i128)| (low - TOLERANCE_NS, high + TOLERANCE_NS);
+    // Entries may be ahead of a right clock by what another one that agreed with it showed.
+    let is_possible = |(_, high): &(i128, i128)| high + 2 * TOLERANCE_NS >= floor;
+    ranges.iter().map(widened).filter(is_possible).min()
+}
+
+/// What most of these ranges share, each with the tolerance around it: the part that is closest to `own`.
+fn agreed(ranges: &[(i128, i128)], own: i128) -> Option<(i128, i128)> {
     let majority = ranges.len() / 2 + 1;
     // Where ranges begin and end, in order; one that begins where another one ends still meets it.
     let begins = ranges.iter().map(|(low, _)| (low - TOLERANCE_NS, false));
@@ -292,7 +303,11 @@ mod tests {
                 assert!(time.answered(number, Some(shows(*ahead, now)), travelled));
                 assert!(!time.answered(number, Some(0), travelled), "once");
             }
-            time.look(now.plus(50_000_000), shows(own, now.plus(50_000_000)));
+            time.look(
+                now.plus(50_000_000),
+                shows(own, now.plus(50_000_000)),
+                || WALL,
+            );
         }
         let now = now.plus(SECOND);
         let clock = Showing(now, shows(own, now));
@@ -310,13 +325,16 @@ mod tests {
             // Another one is, or cannot be reached.
             (0, &[Some(86_400), Some(0)], (0, false)),
             (0, &[Some(0), None], (0, false)),
-            // No majority agrees, so each node uses its own clock.
-            (7, &[Some(0), None], (7, false)),
-            (7, &[Some(0), Some(3_600)], (7, false)),
+            // No majority agrees: the earliest clock counts, unless it is before the last entry.
+            (7, &[Some(0), None], (0, false)),
+            (7, &[Some(0), Some(3_600)], (0, false)),
+            (0, &[Some(86_400), None], (0, false)),
+            (0, &[Some(-86_400), None], (0, false)),
+            (-86_400, &[Some(0), None], (0, false)),
             (7, &[], (7, false)),
-            (7, &[Some(0)], (7, false)),
+            (7, &[Some(0)], (0, false)),
             (50, &[Some(50), Some(0), Some(0), Some(0)], (0, true)),
-            (50, &[Some(50), Some(0), None, Some(0)], (50, false)),
+            (50, &[Some(50), Some(0), None, Some(0)], (0, false)),
             (50, &[None, Some(0), None, Some(0)], (0, true)),
             (50, &[None, Some(0), None, None], (50, false)),
         ] {
@@ -332,7 +350,7 @@ mod tests {
             time.asked(node, u64::from(node.0), Time(0));
             assert!(time.answered(u64::from(node.0), Some(WALL), Time(0)));
         }
-        assert!(!time.look(Time(0), WALL));
+        assert!(!time.look(Time(0), WALL, || WALL));
         let ahead = Showing(Time(SECOND), WALL + 3_600 * SECOND);
         let shown = time.clock(&ahead, ahead.0).wall();
         assert!(shown.abs_diff(WALL + SECOND) <= 2 * SECOND, "{shown}");

@@ -22,7 +22,9 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         if is_planted(Mutant::OwnClockBelieved) {
             return;
         }
-        if self.cluster.time.look(now, wall) {
+        let times = self.groups.replicas.iter().map(|one| one.machine.time());
+        let newest = || times.max().unwrap_or(0);
+        if self.cluster.time.look(now, wall, newest) {
             let away = self.cluster.time.away();
             self.metrics.health.is_clock_wrong = away.is_some();
             self.turn
