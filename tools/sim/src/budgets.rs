@@ -3,6 +3,7 @@
 //! - A ledger's state may grow only with the commands of its group.
 //! - Each state is also checked by itself, so that the unused budget of others hides no excess.
 
+use crate::machine::Workload;
 use crate::plan::Plan;
 use crate::verdict::{Broken, Scope};
 use crate::world::World;
@@ -18,8 +19,13 @@ const STATE_BYTES: u64 = 256 << 10;
 const STATE_BYTES_PER_BYTE: u64 = 3;
 
 /// Budget of a state whose group has committed commands of this many bytes.
-const fn of_state(agreed_bytes: u64) -> u64 {
-    STATE_BYTES + STATE_BYTES_PER_BYTE * agreed_bytes
+const fn of_state(plan: &Plan, agreed_bytes: u64) -> u64 {
+    // An event of a chain over groups is stored twice: as a reservation, and as the transfer that ends it.
+    let rows = match plan.asked.workload {
+        Workload::Chains => 2,
+        _ => 1,
+    };
+    STATE_BYTES + STATE_BYTES_PER_BYTE * rows * agreed_bytes
 }
 
 /// What a process may hold beside its states.
@@ -37,7 +43,7 @@ impl World {
                 let group = replica.group.0;
                 let scope = Scope { cluster, group };
                 let bytes = replica.machine.bytes() as u64;
-                let allowed = of_state(self.chronicle.agreed_bytes(scope));
+                let allowed = of_state(&self.plan, self.chronicle.agreed_bytes(scope));
                 most += allowed;
                 if bytes > allowed {
                     return Err(Broken::StateOverBudget {
