@@ -39,6 +39,7 @@ impl Raft {
         if !self.take_entries(append) {
             return;
         }
+        self.recovery.is_unmatched = false;
         let verified = append.last.max(self.commit);
         self.follower_state.verified = self.follower_state.verified.max(verified);
         #[cfg(feature = "mutants")]

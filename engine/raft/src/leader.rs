@@ -254,13 +254,16 @@ impl Raft {
                 progress.probe();
             }
         } else if self.leader == Some(node) {
-            self.follower_state.unconfirmed = true;
+            self.follower_state.owes = true;
+            // A connection that opens again and again is no sign of a leader.
+            if core::mem::replace(&mut self.follower_state.unconfirmed, true) {
+                return;
+            }
             self.follower_state.heard = self.now;
             if self.may_lead() {
                 let timeout = self.config.election_timeout;
                 self.alarms = self.election.wait_for_silence(self.now, timeout);
             }
-            self.follower_state.owes = true;
         } else {
             self.ask_again(node);
         }

@@ -388,11 +388,12 @@ impl Raft {
 
     #[inline]
     pub(crate) fn append_reply(&self, outcome: AppendOutcome) -> Body {
+        let is_refusal = matches!(outcome, AppendOutcome::Rejected { .. });
         Body::AppendReply(AppendReply {
             outcome,
             commit: self.commit,
             round: self.follower_state.round,
-            damaged: !self.counts(),
+            damaged: !self.counts() || is_refusal && self.recovery.is_unmatched,
         })
     }
 

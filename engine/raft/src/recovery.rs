@@ -31,6 +31,9 @@ pub(crate) struct Recovery {
     lost_end: Option<EntryId>,
     /// It is not known yet whether this replica remembers all that it promised.
     is_unconfirmed: bool,
+    /// No leader's append has matched since the memory was in doubt. Refusals then report damage: the log may lack an end
+    /// that only the leader remembers, who would otherwise never probe below it.
+    pub(crate) is_unmatched: bool,
 }
 
 impl Recovery {
@@ -45,6 +48,7 @@ impl Raft {
     /// [`Raft::lose_votes`] it stores, and neither votes nor counts.
     pub fn suspect_memory(&mut self) {
         self.recovery.is_unconfirmed = true;
+        self.recovery.is_unmatched = true;
         self.alarms = Alarms::REST;
     }
 

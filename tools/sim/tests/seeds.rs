@@ -184,9 +184,15 @@ fn seeds_that_failed_once_keep_all_promises() {
     check(4261, campaign.of(4261));
     // A log that was read anew seemed to end at its first loss, and voted for a candidate that lacked committed entries.
     check(4_003_188, campaign.of(4_003_188));
+    // After a power loss the erased end began with a block without records, and was not missed.
+    check(4_004_577, campaign.of(4_004_577));
     // All voters were new, and each had lost an entry before the configuration that names the others.
     let moving = campaign.doing(Workload::Chains).always_moving();
     check(1148, moving.of(1148));
+    // A newcomer voted before it had recorded that its log is complete.
+    check(4_000_456, moving.of(4_000_456));
+    // A leader that heard one of two peers believed its own wrong clock.
+    check(4_001_149, moving.of(4_001_149));
 }
 
 /// Short, frequent losses of power over disks that stand still, with a core for each of three nodes.

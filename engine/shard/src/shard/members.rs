@@ -245,8 +245,9 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         let (connection, is_alive) = (peer.connection, peer.alive);
         let since = *self.members.needless.entry(node).or_insert(now);
         let has_learned = now.since(since) >= self.setup.election_timeout;
-        // A stranger may be a leader whose entries have not arrived yet.
-        if connection.is_some() && is_alive && (!is_removed || !has_learned || self.lacks_history())
+        // A stranger may be a leader whose entries, or on a long link even its first heartbeat, have not arrived yet.
+        if connection.is_some()
+            && (!has_learned || is_alive && (!is_removed || self.lacks_history()))
         {
             return;
         }

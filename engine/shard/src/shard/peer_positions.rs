@@ -53,6 +53,8 @@ struct PeerPosition {
     has_answered: bool,
     /// Its answer proves nothing.
     abstains: bool,
+    /// Its last report said that it does not know yet whether its own log is complete.
+    doubts: bool,
     /// The number of requests sent to it: an answer may take longer than the interval between requests, and all of them
     /// look the same.
     asked: u64,
@@ -67,6 +69,7 @@ impl PeerPosition {
             said: None,
             has_answered: false,
             abstains: false,
+            doubts: false,
             asked: 0,
             told: 0,
         }
@@ -132,6 +135,11 @@ impl PeerPositions {
         self.trust != Trust::Proven && !is_planted(Mutant::NobodyAsked)
     }
 
+    /// After a power loss this peer might count as a lost disk.
+    pub(super) fn is_unsettled(&self, node: NodeId) -> bool {
+        self.peers.iter().any(|one| one.node == node && one.doubts)
+    }
+
     fn at(&mut self, node: NodeId) -> Option<(usize, &mut PeerPosition)> {
         let mut all = self.peers.iter_mut().enumerate();
         all.find(|(_, one)| one.node == node)
@@ -172,8 +180,9 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         };
 
         let before = peer.said;
+        peer.doubts = head.group & IS_SURE == 0;
         // A report from a node that is not sure of its log must not replace an earlier one.
-        if before.is_none() || head.group & IS_SURE > 0 {
+        if before.is_none() || !peer.doubts {
             peer.said = Some(said);
             self.io.wal.mark_peer(place, &said);
         }

@@ -20,6 +20,8 @@ const SHARE: usize = 100;
 const STEPS_MIN: usize = 4;
 /// How long all voters must have been well before a commit quorum shrinks by itself.
 const STEADY_NS: u64 = 60_000_000_000;
+/// How long a newcomer may need to record that its log is complete. It never does while another group is halted.
+const SETTLING_NS: u64 = 3_000_000_000;
 
 impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     /// Takes the steps that are due; returns whether a group that is led here has not reached its target.
@@ -68,8 +70,15 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     pub(super) fn next_step(&self, replica: &Replica<M>, now: Time) -> Step {
         let (own, peers, raft) = (self.setup.node, &self.cluster.peers, &replica.raft);
         let is_reachable = |node| node == own || peers.get(node).is_some_and(Peer::is_reachable);
+        let is_recent = |peer: &Peer| now.since(peer.alive_since) < SETTLING_NS;
+        let is_settling = |node| {
+            !raft.membership().is_voter(node)
+                && self.peer_positions.is_unsettled(node)
+                && peers.get(node).is_some_and(is_recent)
+        };
         let is_fit = |node: NodeId| {
-            is_reachable(node) && raft.keeps_up(node) || is_planted(Mutant::EverybodyFit)
+            is_reachable(node) && raft.keeps_up(node) && !is_settling(node)
+                || is_planted(Mutant::EverybodyFit)
         };
         let is_steady = now.since(self.members.unsteady_at) >= STEADY_NS
             && raft

@@ -126,6 +126,34 @@ fn a_group_that_goes_on_takes_the_node_back_without_a_word() {
     }
 }
 
+/// As with a disk that acknowledges writes from its cache.
+#[test]
+fn an_end_that_neither_marks_nor_peers_recorded_is_sent_again() {
+    let mut world = World::new(3, 1);
+    world.elect();
+    world.add(0, &payload(0));
+    world.run_for(SECOND);
+    let disk = world.disks[2].clone();
+    let mut expected = vec![payload(0)];
+    // The marks and peers record positions at intervals: some of these rounds fall between.
+    for number in 1..6 {
+        let earlier = disk.image();
+        world.add(0, &payload(number));
+        world.settle(0);
+        world.kill(3, Crash::Everything);
+        disk.lose_power();
+        for (slot, bytes) in earlier {
+            disk.edit(slot, |now| now.copy_from_slice(&bytes));
+        }
+        world.start(3);
+        expected.push(payload(number));
+        world.run_until(10 * SECOND, "node 3 has it again", |world| {
+            world.payloads(3, 0) == expected && world.shard(3).remembers_all()
+        });
+        world.run_for(SECOND + u64::from(number) * SECOND / 30);
+    }
+}
+
 #[test]
 fn peers_with_younger_disks_do_not_vouch_for_a_new_one() {
     let mut world = World::new(5, 1);
