@@ -4,6 +4,8 @@
 //! - Entries with one hash stay in the order in which they came: that of their places, or of their ids.
 //! - Indexes of the tier below are joined without looking at a row: their entries tell hash and place.
 
+use core::hint::select_unpredictable;
+
 use crate::hash_index::{HashIndex, Shape};
 use crate::limits::FANOUT_BITS;
 
@@ -82,6 +84,7 @@ impl IndexSlice {
             self.sorted[*place as usize] = *entry;
             *place += 1;
         }
+        bubble(&mut self.sorted, shape.place_bits);
         if !insert(&mut self.sorted, shape.place_bits) {
             self.sorted.sort_by_key(|entry| entry >> shape.place_bits);
         }
@@ -127,6 +130,26 @@ impl IndexSlice {
         let words = self.gathered.capacity() + self.sorted.capacity();
         words * size_of::<u64>() + self.heaps.capacity() * size_of::<u32>()
     }
+}
+
+/// Two passes of a bubble sort at once, without branches. They order most heaps, so that the processor predicts [`insert`].
+fn bubble(entries: &mut [u64], bits: u32) {
+    let Some(mut held) = entries.first_chunk::<2>().copied() else {
+        return;
+    };
+    let (places, count) = ((1 << bits) - 1, entries.len());
+    for next in 2..count {
+        let mut least = entries[next];
+        for other in held.iter_mut().rev() {
+            let is_before = least | places < *other;
+            (least, *other) = (
+                select_unpredictable(is_before, least, *other),
+                select_unpredictable(is_before, *other, least),
+            );
+        }
+        entries[next - 2] = least;
+    }
+    entries[count - 2..].copy_from_slice(&held);
 }
 
 /// Sorts what is nearly sorted by all but the last bits, and leaves the order of what is equal; false if it is not, and then
