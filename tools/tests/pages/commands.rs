@@ -1,0 +1,153 @@
+//! Runs the commands of the pages, which stand in blocks marked `sh`.
+//!
+//! Those of a page run one after the other in one shell, in an empty folder and a network of their own, behind the script
+//! of its name in this folder, which sets up what the page assumes. `QUORATE_PAGES` chooses more:
+//!
+//! - `registry`: those that need TigerBeetle's Python client.
+//! - `all`: those of cargo and `.ci`, at the root of the checkout.
+//! - `measurements`: only the pages of measurements, there too, with `target/release/quorate`. They need `QUORATE_RTT`,
+//!   and `tigerbeetle` on the path.
+#![expect(clippy::print_stdout, reason = "what runs or is skipped is said")]
+
+use std::fs;
+use std::process::{Command, Output, Stdio};
+
+use super::{Page, check, pages, quorate, root};
+
+/// How a command begins, and the script that runs it.
+const ELSEWHERE: &[(&str, &str)] = &[
+    ("cargo test --workspace", ".ci/run"),
+    ("bench/official/run", ".ci/run"),
+    ("install target", ".ci/packages"),
+    ("apt install", ".ci/packages"),
+    ("runuser", ".ci/packages"),
+    ("systemctl enable", ".ci/packages"),
+];
+const MEASUREMENTS: [&str; 2] = ["docs/benchmarks.md", "docs/performance.md"];
+const ALONE: [&str; 4] = ["unshare", "--user", "--map-root-user", "--net"];
+
+const PRELUDE: &str = "set -e
+ip link set lo up 2>/dev/null || true
+trap 'kill $(jobs -p) 2>/dev/null; wait' EXIT";
+
+fn is_asked(kind: &str) -> bool {
+    std::env::var("QUORATE_PAGES").is_ok_and(|asked| asked == kind)
+}
+
+fn has_namespaces() -> bool {
+    let tried = Command::new(ALONE[0])
+        .args(&ALONE[1..])
+        .args(["ip", "link"])
+        .output();
+    tried.is_ok_and(|output| output.status.success())
+}
+
+fn lines(page: &Page) -> Vec<String> {
+    let mut blocks = page.blocks("sh");
+    blocks.retain(|block| !block.contains("pip install") || is_asked("registry"));
+    let lines = blocks.iter().flat_map(|block| block.lines());
+    lines.map(str::to_owned).collect()
+}
+
+fn is_for_the_checkout(line: &str) -> bool {
+    // Behind variables of the environment.
+    let program = line.split(' ').find(|word| !word.contains('='));
+    program.is_some_and(|program| program == "cargo" || program.starts_with(".ci/"))
+}
+
+fn path_with(folder: &str) -> String {
+    let path = std::env::var("PATH").unwrap_or_default();
+    format!("{}:{path}", root().join(folder).display())
+}
+
+fn run_in_a_folder(script: &str) -> Output {
+    let folder = tempfile::tempdir().expect("a folder");
+    Command::new("timeout")
+        .args(["--kill-after=10", "500"])
+        .args(if has_namespaces() { &ALONE[..] } else { &[] })
+        .args(["bash", "-c", script])
+        .current_dir(folder.path())
+        .env("PATH", path_with("tools/tests/pages/bin"))
+        .env("QUORATE_BINARY", env!("CARGO_BIN_EXE_quorate"))
+        .env("QUORATE_LOG", "warn")
+        .stdin(Stdio::null())
+        .output()
+        .expect("there is a shell")
+}
+
+fn fails_in_the_checkout(line: &str) -> bool {
+    println!("$ {line}");
+    let status = Command::new("bash")
+        .args(["-c", line])
+        .current_dir(root())
+        .env("PATH", path_with("target/release"))
+        .env_remove("QUORATE_PAGES")
+        .stdin(Stdio::null())
+        .status();
+    !status.expect("there is a shell").success()
+}
+
+fn check_in_a_folder(page: &Page, lines: &[String]) {
+    let name = page.name.trim_start_matches("docs/").replace(".md", ".sh");
+    let assumed = fs::read_to_string(root().join("tools/tests/pages").join(name));
+    if assumed.is_ok() && !(is_asked("registry") && has_namespaces()) {
+        println!(
+            "SKIPPED {}: needs QUORATE_PAGES=registry and namespaces",
+            page.name
+        );
+        return;
+    }
+    let script = [PRELUDE, &assumed.unwrap_or_default(), &lines.join("\n")].join("\n");
+    check(
+        &format!("{}:\n{script}", page.name),
+        &run_in_a_folder(&script),
+    );
+}
+
+#[test]
+fn every_command_runs_as_it_stands() {
+    let (measures, mut long) = (is_asked("measurements"), Vec::new());
+    for page in pages() {
+        let mut lines = lines(&page);
+        lines.retain(|line| !ELSEWHERE.iter().any(|(start, _)| line.starts_with(start)));
+        if MEASUREMENTS.contains(&page.name.as_str()) != measures {
+            continue;
+        }
+        long.extend(lines.extract_if(.., |line| measures || is_for_the_checkout(line)));
+        if !lines.is_empty() {
+            check_in_a_folder(&page, &lines);
+        }
+    }
+    long.retain(|line| (measures || is_asked("all")) && fails_in_the_checkout(line));
+    assert!(long.is_empty(), "failed: {long:#?}");
+}
+
+#[test]
+fn commands_that_run_elsewhere_are_still_there() {
+    let lines: Vec<String> = pages().iter().flat_map(lines).collect();
+    for (start, script) in ELSEWHERE {
+        assert!(lines.iter().any(|line| line.starts_with(start)), "{start}");
+        let text = fs::read_to_string(root().join(script)).expect("a script");
+        assert!(text.contains(start), "{script} lacks {start}");
+    }
+}
+
+#[test]
+fn no_command_hides_in_a_block_of_text() {
+    for block in pages().iter().flat_map(|page| page.blocks("text")) {
+        let is_command = |line: &str| line.starts_with("quorate ") || is_for_the_checkout(line);
+        assert!(!block.lines().any(is_command), "{block}");
+    }
+}
+
+#[test]
+fn measurements_have_flags_that_exist() {
+    let mut pages = pages();
+    pages.retain(|page| MEASUREMENTS.contains(&page.name.as_str()));
+    for line in pages.iter().flat_map(lines) {
+        if let Some(words) = line.strip_prefix("quorate ") {
+            let arguments: Vec<&str> = words.split(' ').chain(["--help"]).collect();
+            check(&line, &quorate(&arguments));
+        }
+    }
+}
