@@ -1,0 +1,213 @@
+//! Measures what watching a node costs: a core's report, `/metrics`, and the ledger's rate beside a busy admin port or an
+//! unread standard error.
+//!
+//! Rates are compared in many short slices in turn, because whole runs differ by more than these effects.
+#![expect(clippy::print_stdout, reason = "a measurement is printed")]
+
+use std::error::Error;
+use std::io::{self, Read, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::thread::{self, park_timeout};
+use std::time::Duration;
+
+use bench::clock::Clock;
+use engine::LedgerClient;
+use ledger::account::Account;
+use ledger::status::CreateTransferStatus;
+use ledger::transfer::Transfer;
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::Value;
+use tempfile::TempDir;
+
+type Outcome<T> = Result<T, Box<dyn Error>>;
+
+const PAIRS: usize = 200;
+const SLICE_NS: u64 = 50_000_000;
+const BATCH: usize = 100;
+const LOOK: Duration = Duration::from_millis(100);
+
+struct Node {
+    child: Child,
+    address: SocketAddr,
+    admin: SocketAddr,
+    _folder: TempDir,
+}
+
+impl Node {
+    /// Its standard error is a pipe that nobody reads.
+    fn start(groups: u32) -> Outcome<Self> {
+        let free = || TcpListener::bind("127.0.0.1:0")?.local_addr();
+        let (folder, address, admin) = (tempfile::tempdir()?, free()?, free()?);
+        std::fs::write(folder.path().join("node.toml"), "")?;
+        let quorate = |line: String| {
+            let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+            command.args(line.split(' ')).arg("--data-dir=node");
+            command.current_dir(folder.path()).stdout(Stdio::null());
+            command
+        };
+        let format = format!("format --cluster=1 --node=1 --nodes=1={address} --groups={groups}");
+        assert!(quorate(format).status()?.success());
+        let mut start = quorate(format!("start --config=node.toml --admin={admin}"));
+        let node = Self {
+            child: start.stderr(Stdio::piped()).spawn()?,
+            address,
+            admin,
+            _folder: folder,
+        };
+        let mut looks = (0..600).inspect(|_| park_timeout(LOOK));
+        assert!(looks.any(|_| node.get("/ready").is_ok()), "it starts");
+        Ok(node)
+    }
+
+    fn send(&self, head: &str) -> io::Result<String> {
+        let (mut stream, mut answer) = (TcpStream::connect(self.admin)?, String::new());
+        stream.write_all(format!("{head}\r\n\r\n").as_bytes())?;
+        stream.read_to_string(&mut answer).map(|_| answer)
+    }
+
+    fn get(&self, path: &str) -> Outcome<String> {
+        let answer = self.send(&format!("GET {path} HTTP/1.0"))?;
+        match answer.split_once("\r\n\r\n") {
+            Some((head, body)) if head.contains("200 OK") => Ok(body.to_owned()),
+            _ => Err(answer.into()),
+        }
+    }
+
+    /// Makes it write a log line.
+    fn reload(&self) {
+        kill_process(Pid::from_child(&self.child), Signal::HUP).expect("it runs");
+    }
+}
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        // One that has ended needs no killing.
+        let _ = self.child.kill().and_then(|()| self.child.wait());
+    }
+}
+
+struct Payer {
+    client: LedgerClient,
+    ids: std::ops::RangeFrom<u128>,
+}
+
+impl Payer {
+    fn of(node: &Node) -> Outcome<Self> {
+        let client = LedgerClient::connect(1, &[node.address])?;
+        let accounts = [1_u128, 2].map(|id| Account {
+            id: id.into(),
+            ledger: 1.into(),
+            code: 1.into(),
+            ..Account::default()
+        });
+        client.create_accounts(&accounts)?.wait()?;
+        Ok(Self { client, ids: 1.. })
+    }
+
+    /// Requests per nanosecond during one slice.
+    fn rate(&mut self) -> Outcome<f64> {
+        let transfer = |id: u128| Transfer {
+            id: id.into(),
+            debit_account_id: 1.into(),
+            credit_account_id: 2.into(),
+            amount: 1.into(),
+            ledger: 1.into(),
+            code: 1.into(),
+            ..Transfer::default()
+        };
+        let (clock, mut requests) = (Clock::start(), 0.0);
+        while clock.now() < SLICE_NS {
+            let batch: Vec<Transfer> = self.ids.by_ref().take(BATCH).map(transfer).collect();
+            let results = self.client.create_transfers(&batch)?.wait()?;
+            assert_eq!(
+                results[0].transfer_status(),
+                Some(CreateTransferStatus::Created)
+            );
+            requests += 1.0;
+        }
+        Ok(requests / clock.now() as f64)
+    }
+
+    /// Prints how the rate changes while `disturb` runs, which is told when its slice is over.
+    fn compare(&mut self, what: &str, disturb: impl Fn(&AtomicBool) + Sync) -> Outcome<()> {
+        let mut changes = Vec::new();
+        for _ in 0..PAIRS {
+            let (plain, is_over) = (self.rate()?, AtomicBool::new(false));
+            let disturbed = thread::scope(|scope| {
+                scope.spawn(|| disturb(&is_over));
+                let rate = self.rate();
+                is_over.store(true, Relaxed);
+                rate
+            })?;
+            changes.push(100.0 * (disturbed / plain - 1.0));
+        }
+        changes.sort_by(f64::total_cmp);
+        // The ranks between which the true median lies in 95 of 100 cases.
+        let (middle, doubt) = (PAIRS / 2, PAIRS.isqrt());
+        let [low, median, high] = [middle - doubt, middle, middle + doubt].map(|at| changes[at]);
+        println!("rate, {what}: {median:+.1} % ({low:+.1} to {high:+.1})");
+        Ok(())
+    }
+}
+
+fn report_and_metrics(groups: u32) -> Outcome<()> {
+    let (node, mut times) = (Node::start(groups)?, Vec::new());
+    for _ in 0..31 {
+        park_timeout(LOOK);
+        let clock = Clock::start();
+        node.get("/metrics")?;
+        times.push(clock.now() / 1_000);
+    }
+    times.sort_unstable();
+    let status: Value = serde_json::from_str(&node.get("/status")?)?;
+    let of_core = |name: &str| {
+        status["cores"][0][name]
+            .to_string()
+            .trim_matches('"')
+            .parse::<u64>()
+    };
+    let report = of_core("reporting_ns")? / of_core("heartbeats")? / 1_000;
+    let metrics = times[times.len() / 2];
+    println!("{groups} groups: a core's report {report} µs, /metrics {metrics} µs");
+    Ok(())
+}
+
+fn main() -> Outcome<()> {
+    report_and_metrics(16)?;
+    report_and_metrics(10_000)?;
+    let node = Node::start(1)?;
+    let mut payer = Payer::of(&node)?;
+    payer.compare("20 scrapes a second", |_| {
+        node.get("/metrics").expect("it answers");
+    })?;
+    let long = format!("GET / HTTP/1.0\r\nLong: {}", "x".repeat(9_000));
+    let bad = [
+        "POST / HTTP/1.0",
+        "GET /status HTTP/1.1\r\nHost: other.example",
+        &long,
+    ];
+    payer.compare("bad requests without a pause", |is_over| {
+        for head in bad.iter().cycle().take_while(|_| !is_over.load(Relaxed)) {
+            assert!(
+                node.send(head)
+                    .is_ok_and(|answer| answer.starts_with("HTTP/1.1 4"))
+            );
+        }
+    })?;
+    let clock = Clock::start();
+    while node
+        .get("/metrics")?
+        .contains("\nquorate_lines_dropped_total 0\n")
+    {
+        assert!(clock.now() < 60_000_000_000, "standard error fills up");
+        for _ in 0..200 {
+            node.reload();
+            park_timeout(Duration::from_millis(1));
+        }
+    }
+    payer.compare("20 lines a second for a full standard error", |_| {
+        node.reload()
+    })
+}
