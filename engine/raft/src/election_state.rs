@@ -74,6 +74,12 @@ impl ElectionState {
         Alarms::campaign(heard.plus(self.backed_off(delay, timeout)))
     }
 
+    /// The connection to the leader has ended: campaign unless it is opened again soon.
+    pub(crate) fn wait_for_reconnect(&mut self, now: Time, timeout: u64) -> Alarms {
+        let delay = timeout / 8 + self.ranked(timeout / 4);
+        Alarms::campaign(now.plus(self.backed_off(delay, timeout)))
+    }
+
     /// A campaign began: repeat it when it brings no result.
     pub(crate) fn wait_for_votes(&mut self, now: Time, timeout: u64) -> Alarms {
         let delay = timeout / 2 + self.ranked(timeout) + self.random(timeout / 2);

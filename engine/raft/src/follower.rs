@@ -60,6 +60,22 @@ impl Raft {
         }
     }
 
+    /// The connection to `node` has ended, as it does when a process dies: its follower does not wait out the election
+    /// timeout. If only this link broke, the others refuse the pre-vote. Does nothing with leases, which rely on the timeout.
+    pub fn peer_closed(&mut self, node: NodeId, now: Time) {
+        self.now = self.now.max(now);
+        let is_harmless = self.config.pre_vote && self.config.lease_drift.is_none();
+        if !is_harmless || !self.follows(node, self.term) {
+            return;
+        }
+        let timeout = self.config.election_timeout;
+        self.follower_state.unconfirmed = true;
+        self.follower_state.heard = Time(self.now.0.saturating_sub(timeout));
+        if self.may_lead() {
+            self.alarms = self.election.wait_for_reconnect(self.now, timeout);
+        }
+    }
+
     /// Whether this replica follows `leader` in `term`, and has heard that over the present connection.
     #[must_use]
     pub fn follows(&self, leader: NodeId, term: Term) -> bool {

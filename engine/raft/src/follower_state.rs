@@ -18,7 +18,7 @@ pub(crate) struct FollowerState {
     pub(crate) heard: Time,
     /// An answer is owed even without news.
     pub(crate) owes: bool,
-    /// The connection to the leader was reopened and it has sent nothing since: it may have restarted, so its node's
+    /// The connection to the leader has ended and it has sent nothing since: it may have restarted, so its node's
     /// heartbeats do not count for it.
     pub(crate) unconfirmed: bool,
 }

@@ -180,9 +180,12 @@ impl<M: StateMachine> Replica<M> {
     }
 
     /// The limit is exceeded by half: the leader, which keeps to its own limit, makes chapters faster than this replica.
+    /// A learner stops at half of the limit, so that it has room when it gets a vote or the lead.
     pub(crate) fn is_overrun(&self) -> bool {
         let (waits, most) = self.machine.backlog();
-        most > 0 && waits >= most.saturating_add(most / 2) && self.machine.due_chapter().is_some()
+        let is_learner = || !self.raft.membership().is_voter(self.raft.id());
+        let is_over = waits >= most / 2 && (waits - most / 2 >= most || is_learner());
+        most > 0 && is_over && self.machine.due_chapter().is_some()
     }
 
     /// The time for entries that are proposed now.

@@ -64,6 +64,12 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                     peer.closed();
                     self.turn.notices.tell(Notice::PeerDisconnected(peer.node));
                     peer.failed(now);
+                    for (slot, replica) in (0..).zip(&mut self.groups.replicas) {
+                        if replica.raft.leader() == Some(peer.node) {
+                            replica.raft.peer_closed(peer.node, now);
+                            decide::carry(replica, slot, &mut self.turn, now);
+                        }
+                    }
                 }
                 None => {
                     self.turn.replies.closed(connection);

@@ -76,8 +76,13 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                 && self.peer_positions.is_unsettled(node)
                 && peers.get(node).is_some_and(is_recent)
         };
+        // Commits would wait for such a node once those that keep up are removed.
+        let is_late = |node| {
+            !raft.membership().is_at_target()
+                && lag_ns(replica, node).is_some_and(|lag| lag > self.setup.election_timeout / 4)
+        };
         let is_fit = |node: NodeId| {
-            is_reachable(node) && raft.keeps_up(node) && !is_settling(node)
+            is_reachable(node) && raft.keeps_up(node) && !is_settling(node) && !is_late(node)
                 || is_planted(Mutant::EverybodyFit)
         };
         let is_steady = now.since(self.members.unsteady_at) >= STEADY_NS
@@ -86,4 +91,11 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                 .all(|peer| peer.node == own || peers.is_steady(peer.node, now, STEADY_NS));
         raft.next_step(is_fit, is_steady)
     }
+}
+
+/// How much older the first command that a follower lacks is than the last committed one, if both are in memory.
+fn lag_ns<M>(replica: &Replica<M>, node: NodeId) -> Option<u64> {
+    let peer = replica.raft.peers().find(|peer| peer.node == node)?;
+    let time = |index| Some(replica.window.get(index)?.head.time.get()).filter(|time| *time > 0);
+    time(replica.commit)?.checked_sub(time(peer.matched.next())?)
 }

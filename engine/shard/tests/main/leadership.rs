@@ -1,6 +1,7 @@
 //! Leadership: an unhealthy node hands its leaderships over, and so does one that stops.
 
 use net::request::Status;
+use wal::device::memory::Crash;
 
 use crate::tally::ADD;
 use crate::world::{ELECTION_NS, SECOND, World};
@@ -156,5 +157,28 @@ fn election_timeouts_grow_with_round_trips_and_return_to_the_configured_one() {
         world.run_for(6 * SECOND);
         let timeout = world.shard(2).replicas()[0].raft.config().election_timeout;
         assert_eq!(timeout, times * ELECTION_NS);
+    }
+}
+
+#[test]
+fn a_leader_whose_process_died_is_replaced_before_the_election_timeout() {
+    let mut world = led_by_the_first();
+    world.kill(1, Crash::Everything);
+    world.run_until(ELECTION_NS / 2, "another node leads", |world| {
+        world.leader(0).is_some()
+    });
+}
+
+#[test]
+fn a_follower_whose_connections_end_deposes_nobody() {
+    let mut world = led_by_the_first();
+    let term = |world: &World| world.shard(1).replicas()[0].raft.term();
+    let before = term(&world);
+    for away in [0, ELECTION_NS / 4, 2 * ELECTION_NS] {
+        world.disconnect(2);
+        world.run_for(away);
+        world.reconnect(2);
+        world.run_for(3 * ELECTION_NS);
+        assert_eq!((world.leader(0), term(&world)), (Some(1), before));
     }
 }

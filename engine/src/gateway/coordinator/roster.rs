@@ -21,6 +21,8 @@ use crate::members;
 const LATER: usize = 1 << 20;
 /// Clients of TigerBeetle have arrays for so many replicas.
 const SEATS_MAX: usize = 6;
+/// Tries that leave a lost node out, about a second's worth: while it starts again, it accepts connections and is silent.
+const TRIES_ELSEWHERE: u32 = 24;
 
 /// A node that is new or has moved: its place, its id, and the address of its core 0.
 pub(crate) type Found = (usize, NodeId, SocketAddr);
@@ -48,6 +50,8 @@ pub(super) struct Roster {
     asked: usize,
     is_outdated: bool,
     pub(super) found: Vec<Found>,
+    /// The place of the node whose connection ended last.
+    pub(super) lost: Option<usize>,
 }
 
 impl Roster {
@@ -69,6 +73,7 @@ impl Roster {
             asked: 0,
             is_outdated: false,
             found: Vec::new(),
+            lost: None,
         }
     }
 
@@ -82,8 +87,13 @@ impl Roster {
     /// Where to try a group whose leader is unknown.
     pub(super) fn candidate(&self, group: u64, tries: u32) -> usize {
         let nodes = self.present.len();
-        let rank = placement::ranks_of(group, nodes).nth(tries as usize % nodes);
-        self.present[rank.expect("below the number of nodes")]
+        let avoided = self.lost.filter(|_| nodes > 1 && tries < TRIES_ELSEWHERE);
+        let places = || {
+            let places = placement::ranks_of(group, nodes).map(|rank| self.present[rank]);
+            places.filter(|place| Some(*place) != avoided)
+        };
+        let place = places().nth(tries as usize % places().count().max(1));
+        place.unwrap_or(self.present[0])
     }
 
     /// The ranks that clients can know.
@@ -210,6 +220,14 @@ mod tests {
             [Some(5), None, None]
         );
         assert_eq!(roster.view(3, 4, 0) % 6, 4);
+    }
+
+    #[test]
+    fn a_lost_node_is_left_out_at_first() {
+        let mut roster = founded(3);
+        roster.lost = Some(0);
+        let tried = [0, 1, 2, 23, 24].map(|tries| roster.candidate(0, tries));
+        assert_eq!(tried, [1, 2, 1, 2, 0]);
     }
 
     #[test]

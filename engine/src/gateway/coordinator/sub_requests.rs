@@ -123,6 +123,7 @@ impl Coordinator {
     /// The connection to a core is lost: its requests are sent again.
     pub fn upstream_lost(&mut self, place: usize, core: u16, now: Time) {
         self.leaders.retain(|_, leader| *leader != place);
+        self.roster.lost = Some(place);
         let lost: Vec<u64> = self
             .sub_requests
             .iter()
@@ -316,7 +317,9 @@ impl Coordinator {
             return;
         }
         let doubled = limits::PAUSE_NS_MIN << sub_request.tries.min(10);
-        let due = now.plus(doubled.min(limits::PAUSE_NS_MAX));
+        // No pause is long beside the wait so far: an election may be over in a tenth of a second.
+        let waited = limits::PAUSE_NS_MIN + now.since(sub_request.began_at) / 4;
+        let due = now.plus(doubled.min(waited).min(limits::PAUSE_NS_MAX));
         sub_request.state = SubRequestState::Waits(due);
         self.due.insert((due, id));
     }
