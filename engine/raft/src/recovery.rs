@@ -69,6 +69,7 @@ impl Raft {
         self.now = self.now.max(now);
         self.recovery.is_unconfirmed = false;
         self.damage = Damage::Votes;
+        self.persist_hard_state_again();
         self.follow(self.term, self.leader);
     }
 

@@ -186,6 +186,8 @@ fn seeds_that_failed_once_keep_all_promises() {
     check(4_003_188, campaign.of(4_003_188));
     // After a power loss the erased end began with a block without records, and was not missed.
     check(4_004_577, campaign.of(4_004_577));
+    // Newcomers in one group of two never recorded that their logs are complete, and all of them started again.
+    check(5_001_910, campaign.of(5_001_910));
     // All voters were new, and each had lost an entry before the configuration that names the others.
     let moving = campaign.doing(Workload::Chains).always_moving();
     check(1148, moving.of(1148));

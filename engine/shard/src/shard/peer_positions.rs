@@ -17,6 +17,7 @@
 //! - Nodes send each other their log positions a few times a second, and record them in the marks beside the log.
 
 mod found_log;
+mod settling;
 
 use net::fetch::{FetchHead, PartHead, PartStatus};
 use net::frame::Kind;
@@ -81,7 +82,7 @@ pub(crate) struct PeerPositions {
     trust: Trust,
     found: FoundLog,
     peers: Vec<PeerPosition>,
-    /// Every replica is known to be complete, and the marks record it.
+    /// Every replica of a joined group is known to be complete, and the marks record it.
     is_adopted: bool,
     /// The marks recorded it when peers were last informed, too.
     is_sure: bool,
@@ -304,10 +305,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         if !self.peer_positions.is_sure {
             // Peers are informed once it is durable.
             self.peer_positions.is_sure = self.peer_positions.is_adopted;
-            let is_sure =
-                |raft: &raft::raft::Raft| !raft.is_unconfirmed() && raft.damage() != Damage::Votes;
-            self.peer_positions.is_adopted =
-                self.groups.replicas.iter().all(|one| is_sure(&one.raft));
+            self.peer_positions.is_adopted = self.settle_replicas(now);
             if self.peer_positions.is_adopted {
                 self.io.wal.adopt_marks();
             }

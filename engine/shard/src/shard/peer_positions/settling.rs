@@ -1,0 +1,43 @@
+//! Decides when a log counts as complete from now on.
+//!
+//! No leader repairs the replica of a group that this node has not joined. That replica records its doubt as lost votes,
+//! so that the others are not in doubt again at every start.
+
+use net::transport::Transport;
+use raft::config::Damage;
+use raft::ids::Time;
+use raft::raft::Raft;
+use raft::state_machine::StateMachine;
+use wal::Device;
+
+use crate::shard::Shard;
+use crate::turn::decide;
+
+fn is_sure(raft: &Raft) -> bool {
+    !raft.is_unconfirmed() && raft.damage() != Damage::Votes
+}
+
+fn is_member(raft: &Raft) -> bool {
+    raft.membership().member(raft.id()).is_some()
+}
+
+impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
+    /// Returns whether no replica needs the peers' memory of this log any more.
+    pub(super) fn settle_replicas(&mut self, now: Time) -> bool {
+        let replicas = &mut self.groups.replicas;
+        let has_joined = (replicas.iter()).any(|one| is_member(&one.raft) && is_sure(&one.raft));
+        let lacks_witnesses = self.peer_positions.peers.iter().any(|peer| peer.abstains);
+        let mut is_settled = true;
+        for (slot, replica) in (0..).zip(replicas) {
+            let is_outside = has_joined && !is_member(&replica.raft);
+            if is_outside && lacks_witnesses && replica.raft.is_unconfirmed() {
+                replica.raft.lose_votes(now);
+                decide::carry(replica, slot, &mut self.turn, now);
+            }
+            let raft = &replica.raft;
+            is_settled &=
+                is_sure(raft) || is_outside && !raft.is_unconfirmed() && raft.keeps_term_and_vote();
+        }
+        is_settled
+    }
+}
