@@ -93,6 +93,8 @@ impl Cut {
         let found = numbers(&self.world.settle(0));
         let is_there = |number: &u32| found.contains(number);
         assert!(self.acknowledged.iter().all(is_there), "{found:?}");
+        // A node that has just fetched a state fetches the entries before it within two looks.
+        self.world.run_for(5 * SECOND);
         for node in 1..=self.nodes {
             assert!(found.starts_with(&whole_history(&self.world, node, 0)));
         }
