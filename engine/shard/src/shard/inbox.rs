@@ -280,10 +280,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         peer.opened(connection, incarnation);
         peer.quiet_since = now;
         self.turn.notices.tell(Notice::PeerConnected(node));
-        if !peer.alive {
-            peer.alive = true;
-            peer.alive_since = now;
-        }
+        // Even after a short break it gets no leadership back at once.
+        (peer.alive, peer.alive_since) = (true, now);
         self.cluster.liveness.heard(node, incarnation, now);
         self.snapshots.fetches.peer_reset(node, now);
         self.tell_position(node);
