@@ -8,8 +8,8 @@
 //! - Each answer is a range, as wide as the question travelled, and wider as it grows old (Marzullo's algorithm finds what
 //!   most ranges share). Clocks that differ by less than a second agree, and each node then uses its own.
 //! - More than half of all nodes must be known, this one included, and most of these must agree: one clock never overrules two.
-//! - If enough are known and they disagree, the earliest clock counts that is not behind the groups' own time: a step forward
-//!   can never be taken back. With too few, a node uses its own clock.
+//! - If enough are known and they disagree, the earliest clock counts that is neither behind the groups' own time nor behind
+//!   the last majority's: a step forward can never be taken back. With too few, a node uses its own clock.
 
 use raft::ids::{NodeId, Time};
 
@@ -60,6 +60,8 @@ pub(crate) struct ClusterTime {
     next_at: Time,
     /// How far the wall clock may be ahead of the monotonic one, according to a majority.
     agreed: Option<(i128, i128)>,
+    /// The lower end of what the last majority agreed on. An idle group's own time is too old to expose a late clock.
+    floor: i128,
     /// Looks in a row that contradict `away_since`.
     contradicted: u32,
     /// Since when this node's clock differs from the majority's.
@@ -80,6 +82,7 @@ impl ClusterTime {
             peers: peers.collect(),
             next_at: Time(0),
             agreed: None,
+            floor: i128::MIN,
             contradicted: 0,
             away_since: None,
             away_by: 0,
@@ -157,8 +160,12 @@ impl ClusterTime {
         let ranges: Vec<(i128, i128)> = peers.chain([(own, own)]).collect();
         let are_enough = 2 * ranges.len() > self.peers.len() + 1;
         let majority = agreed(&ranges, own).filter(|_| are_enough);
+        self.floor = majority.map_or(self.floor, |(low, _)| low);
         self.agreed = match majority {
-            None if are_enough => earliest(&ranges, i128::from(newest()) - i128::from(now.0)),
+            None if are_enough => {
+                let written = i128::from(newest()) - i128::from(now.0);
+                earliest(&ranges, written.max(self.floor))
+            }
             _ => majority,
         };
         let (low, high) = majority.unwrap_or((own, own));
@@ -339,6 +346,17 @@ mod tests {
             (50, &[None, Some(0), None, None], (50, false)),
         ] {
             assert_eq!(judge(own, others), expected, "{own} beside {others:?}");
+        }
+    }
+
+    #[test]
+    fn an_idle_group_does_not_follow_the_only_peer_into_the_past() {
+        let mut time = ClusterTime::new([NodeId(2), NodeId(3)].into_iter());
+        for (number, shown) in [(1, WALL), (2, WALL - 3_600 * SECOND)] {
+            time.asked(NodeId(2), number, Time(0));
+            assert!(time.answered(number, Some(shown), Time(0)));
+            time.look(Time(0), WALL, || 0);
+            assert_eq!(time.clock(&Showing(Time(0), WALL), Time(0)).wall(), WALL);
         }
     }
 
