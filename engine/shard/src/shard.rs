@@ -349,11 +349,11 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             return false;
         }
         let mut budget = Budget::default();
-        let mut left = false;
+        let (mut left, mut served) = (false, 0);
         let ready = std::mem::take(&mut self.turn.ready);
         for slot in ready {
             let replica = &mut self.groups.replicas[slot as usize];
-            let before = replica.applied;
+            let (before, is_served) = (replica.applied, !budget.is_spent());
             replica.is_ready = apply::apply(
                 replica,
                 &mut self.turn.replies,
@@ -377,12 +377,17 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                 self.turn.ready.push(slot);
                 left = true;
             }
+            if is_served {
+                served = self.turn.ready.len();
+            }
             if self.turn.write_queue.snapshot_bytes > 0 && replica.machine.due_chapter().is_some() {
                 self.snapshots.maintenance.want_chapter(slot, replica);
             }
             apply::trim(replica, self.setup.window_bytes);
             decide::carry(replica, slot, &mut self.turn, clock.now());
         }
+        // Groups that the budget did not reach come first next time, or a busy one would starve them.
+        self.turn.ready.rotate_left(served);
         left
     }
 }

@@ -17,12 +17,35 @@ use crate::turn::reply::{Held, Position, Replies};
 
 /// The shortest entry takes as long to apply as so many bytes.
 const ENTRY_BYTES_MIN: usize = 1024;
+/// What a turn applies beyond its budget, so that small requests do not wait for the full batches of other groups.
+const SPARE_BYTES: usize = 16 * 1024;
 
 /// What one turn may still apply.
 #[derive(Debug)]
 pub struct Budget {
     entries: usize,
     bytes: usize,
+    spare_bytes: usize,
+}
+
+impl Budget {
+    /// Only small entries may still be applied, if any.
+    pub(crate) const fn is_spent(&self) -> bool {
+        self.entries == 0 || self.bytes == 0
+    }
+
+    /// Charges for an entry; false if it has to wait.
+    const fn take(&mut self, bytes: usize) -> bool {
+        if !self.is_spent() {
+            self.bytes = self.bytes.saturating_sub(bytes);
+        } else if self.entries > 0 && bytes <= self.spare_bytes {
+            self.spare_bytes -= bytes;
+        } else {
+            return false;
+        }
+        self.entries -= 1;
+        true
+    }
 }
 
 impl Default for Budget {
@@ -30,6 +53,7 @@ impl Default for Budget {
         Self {
             entries: limits::APPLY_ENTRIES_PER_TURN,
             bytes: limits::APPLY_BYTES_PER_TURN,
+            spare_bytes: SPARE_BYTES,
         }
     }
 }
@@ -51,13 +75,14 @@ pub fn apply<M: StateMachine>(
     } else {
         replica.commit
     };
-    while replica.applied < upto && budget.entries > 0 && budget.bytes > 0 {
+    while replica.applied < upto {
         let index = replica.applied.next();
         let Some(entry) = replica.window.get(index) else {
             break;
         };
-        budget.entries -= 1;
-        budget.bytes = budget.bytes.saturating_sub(entry.plain_bytes().max(1));
+        if !budget.take(entry.plain_bytes().max(1)) {
+            break;
+        }
         scratch.clear();
         raise(&mut replica.machine, &mut replica.level, entry.head.level);
         if entry.head.kind() == EntryKind::Command {

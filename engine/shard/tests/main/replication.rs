@@ -224,3 +224,20 @@ fn windows_let_go_of_receive_buffers_when_none_is_free() {
     world.run_for(SECOND);
     assert_eq!(world.shard(follower).memory().windows, 0);
 }
+
+#[test]
+fn groups_of_a_core_take_turns_and_a_small_request_waits_for_none() {
+    let mut world = World::new(1, 3);
+    world.elect();
+    let large = vec![7; shard::limits::APPLY_BYTES_PER_TURN];
+    let [first, second, third, other] =
+        [0, 0, 0, 1].map(|group| world.ask(1, group, ADD, &large, false));
+    let small = world.ask(1, 2, ADD, b"small", false);
+    world.run_for(SECOND);
+    let done = world
+        .replies
+        .iter()
+        .filter(|(head, _)| head.status == Status::Ok);
+    let order: Vec<u64> = done.map(|(head, _)| head.id).collect();
+    assert_eq!(order, [first, small, other, second, third]);
+}
