@@ -10,20 +10,25 @@ use crate::processes::quorate;
 const SITES: &str = "name,iso2,lat,lon\nEast,EA,0,90\nWest,WE,0,-90\n<North>,NO,60,0\n";
 const ROUND_TRIPS: &str =
     "from,to,p50_ms,source\nEast,West,20,told\nEast,<North>,10,told\nWest,<North>,10,told\n";
+const TWO_REGIONS: &str = "--regions ea,we --replicas 1 --decision-nodes 1 --rate 40";
 
 /// A folder with the distances of the world `small`.
 pub(crate) fn distances() -> TempDir {
+    folder_of(SITES)
+}
+
+fn folder_of(sites: &str) -> TempDir {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let file = |kind: &str| folder.path().join(format!("small_{kind}.csv"));
-    std::fs::write(file("sites"), SITES).expect("writable");
+    std::fs::write(file("sites"), sites).expect("writable");
     std::fs::write(file("rtt"), ROUND_TRIPS).expect("writable");
     folder
 }
 
 /// The report of a run that has proved its books.
-fn run(folder: &TempDir, more: &str) -> Value {
-    let flags = "bench --world small --regions ea,we --replicas 1 --decision-nodes 1 --rate 40 --io threads --output json";
-    let flags: Vec<&str> = flags.split(' ').chain(more.split(' ')).collect();
+fn run(folder: &TempDir, regions: &str, more: &str) -> Value {
+    let flags = format!("bench --world small --io threads --output json {regions} {more}");
+    let flags: Vec<&str> = flags.split(' ').collect();
     let mut bench = quorate(&flags);
     bench.current_dir(folder.path());
     let output = bench
@@ -47,8 +52,25 @@ fn bytes_abroad(report: &Value) -> Vec<u64> {
 
 #[test]
 fn no_byte_leaves_a_region_whose_customers_pay_at_home() {
-    let report = run(&distances(), "--abroad 0 --duration 1s");
+    let report = run(&distances(), TWO_REGIONS, "--abroad 0 --duration 1s");
     assert_eq!(bytes_abroad(&report), [0; 3]);
+}
+
+#[test]
+fn long_links_carry_at_most_a_third_of_the_transfers_bytes() {
+    let one_country = folder_of(&SITES.replace("WE", "EA").replace("NO", "EA"));
+    let report = run(
+        &one_country,
+        "--regions ea --replicas 3",
+        "--abroad 0 --rate 50000 --duration 2s",
+    );
+    let created = report["pairs"][0]["created"].as_u64().expect("a number");
+    let carried = report["links"][0]["bytes"].as_u64().expect("a number");
+    let for_two_followers = 2 * 128 * created;
+    assert!(
+        (created..for_two_followers / 3).contains(&carried),
+        "{carried} bytes for {created} transfers"
+    );
 }
 
 #[test]
@@ -56,6 +78,7 @@ fn a_small_world_pays_and_proves_its_books() {
     let folder = distances();
     let report = run(
         &folder,
+        TWO_REGIONS,
         "--cut we --kill-deciders --abroad 25 --duration 6s --picture world.svg",
     );
     assert!(!bytes_abroad(&report).contains(&0));
