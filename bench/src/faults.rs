@@ -136,7 +136,7 @@ pub const FAULTS: &[Fault] = &[
     Fault {
         name: "cut-tail",
         does: "Cuts a node's newest log file shorter or removes it; it and a node that lags start first.",
-        holds: "The two of them lead no group without what was acknowledged; the node starts and is mended.",
+        holds: "The two of them lead no group without what was acknowledged; the node starts and is repaired.",
         shape: THREE,
         strike: Strike::Survived(disks::cut_tail),
     },

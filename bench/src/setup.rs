@@ -20,7 +20,7 @@ use zerocopy::FromBytes;
 /// How often the replicas are queried.
 const ASK_NS: u64 = 20_000_000;
 /// The replicas' thread that prefaults memory, until there is as much as requested.
-const MEMORY_THREAD: &str = "stock";
+const MEMORY_THREAD: &str = "prefault";
 /// Most missing things named in an error.
 const MISSING_MAX: usize = 8;
 

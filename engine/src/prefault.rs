@@ -43,7 +43,7 @@ const AHEAD_MIN: u64 = 2;
 const AHEAD_MAX: u64 = 64;
 
 /// The name of the thread: a benchmark waits until one with a fixed amount to prefault has ended.
-const THREAD: &str = "stock";
+const THREAD: &str = "prefault";
 
 /// Default number of transfers of each group that may wait in memory for their chapter.
 #[must_use]

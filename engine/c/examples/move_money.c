@@ -20,12 +20,12 @@ static void check(const char *what, QuorateStatus status) {
 
 int main(int argc, char **argv) {
     if (argc != 3 && argc != 4) return 2;
-    QuorateTeller *teller = NULL;
+    QuorateClient *client = NULL;
     uint64_t cluster = strtoull(argv[1], NULL, 10);
     if (argc == 3) {
-        check("connect", quorate_connect(cluster, argv[2], &teller));
+        check("connect", quorate_connect(cluster, argv[2], &client));
     } else {
-        check("connect", quorate_connect_tls(cluster, argv[2], argv[3], &teller));
+        check("connect", quorate_connect_tls(cluster, argv[2], argv[3], &client));
     }
 
     QuorateAccount accounts[2];
@@ -36,7 +36,7 @@ int main(int argc, char **argv) {
         accounts[at].ledger = 1;
         accounts[at].code = 1;
     }
-    check("accounts", quorate_create_accounts(teller, accounts, 2, results, TIMEOUT_MS));
+    check("accounts", quorate_create_accounts(client, accounts, 2, results, TIMEOUT_MS));
     if (results[0].status != CREATED || results[1].status != CREATED) return 3;
 
     QuorateTransfer transfer;
@@ -47,28 +47,28 @@ int main(int argc, char **argv) {
     transfer.amount.low = 42;
     transfer.ledger = 1;
     transfer.code = 1;
-    check("transfer", quorate_create_transfers(teller, &transfer, 1, results, TIMEOUT_MS));
+    check("transfer", quorate_create_transfers(client, &transfer, 1, results, TIMEOUT_MS));
     if (results[0].status != CREATED) return 4;
-    check("again", quorate_create_transfers(teller, &transfer, 1, results, TIMEOUT_MS));
+    check("again", quorate_create_transfers(client, &transfer, 1, results, TIMEOUT_MS));
     if (results[0].status != 46) return 5; /* exists */
 
     QuorateU128 ids[3] = {{2, 0}, {99, 0}, {1, 0}};
     QuorateAccount found[3];
     size_t count = 0;
-    check("look up", quorate_lookup_accounts(teller, ids, 3, found, &count, TIMEOUT_MS));
+    check("look up", quorate_lookup_accounts(client, ids, 3, found, &count, TIMEOUT_MS));
     if (count != 2 || found[0].credits_posted.low != 42 || found[1].debits_posted.low != 42) return 6;
 
     QuorateQueryFilter filter;
     QuorateTransfer rows[10];
     memset(&filter, 0, sizeof filter);
     filter.limit = 10;
-    check("query", quorate_query_transfers(teller, &filter, rows, 10, &count, TIMEOUT_MS));
+    check("query", quorate_query_transfers(client, &filter, rows, 10, &count, TIMEOUT_MS));
     if (count != 1 || rows[0].amount.low != 42) return 7;
 
     if (quorate_create_accounts(NULL, accounts, 2, results, 1) != QUORATE_STATUS_INVALID) return 8;
-    if (quorate_create_accounts(teller, NULL, 2, results, 1) != QUORATE_STATUS_INVALID) return 9;
-    if (quorate_room(teller) == 0) return 10;
-    quorate_close(teller);
+    if (quorate_create_accounts(client, NULL, 2, results, 1) != QUORATE_STATUS_INVALID) return 9;
+    if (quorate_room(client) == 0) return 10;
+    quorate_close(client);
     printf("moved %llu\n", (unsigned long long)rows[0].amount.low);
     return 0;
 }

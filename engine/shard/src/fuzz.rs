@@ -18,7 +18,7 @@ use crate::peers::{distances, packet};
 use crate::sessions::snapshot::{self, Restoring};
 use crate::sessions::table::Table;
 
-/// Reads some bytes as the head of an entry, a promise, a manifest, and a packet with a bulk.
+/// Reads some bytes as the head of an entry, a hard state, a manifest, and a packet with a bulk.
 ///
 /// # Panics
 /// If a manifest that was accepted is written in another way.

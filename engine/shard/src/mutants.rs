@@ -14,7 +14,7 @@ pub enum Mutant {
     PersistedBeforeDurable,
     /// Does not check whether the log has failed: an idle core continues.
     FailureUnnoticed,
-    /// A promise vouches for the commit index, whether or not the entries stand before it.
+    /// A hard state has the commit index, whether or not the entries stand before it.
     PromiseVouchesForAll,
     /// Term and vote are not written.
     PromiseUnwritten,

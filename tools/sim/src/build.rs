@@ -53,7 +53,7 @@ impl Build {
     /// If the older program could not have written them.
     pub fn wrote(&mut self, bytes: &mut [u8]) {
         if std::mem::take(&mut self.is_at_start) && self.is_older {
-            assert!(bytes.starts_with(MAGIC), "an image begins with sessions");
+            assert!(bytes.starts_with(MAGIC), "a snapshot begins with sessions");
             assert_eq!(
                 bytes[FLOORS_AT..FLOORS_AT + 4],
                 [0; 4],

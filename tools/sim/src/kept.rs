@@ -39,14 +39,14 @@ impl Kept {
     /// A snapshot of committed entries replaced a log that differs (Raft paper, section 7). It may be on the disk before
     /// the replica knows, and power may fail in between.
     pub(crate) fn is_replaced(&self, committed: &[u64], raft: &Raft) -> bool {
-        let image = raft.first_index().prev();
+        let snapshot = raft.first_index().prev();
         let (first, terms) = &self.open;
         let nth = |list: &[u64], first: u64| {
-            let at = image.0.checked_sub(first)?;
+            let at = snapshot.0.checked_sub(first)?;
             list.get(at as usize).copied()
         };
         let (held, agreed) = (nth(terms, *first), nth(committed, 1));
-        let is = raft.term_at(image).map(|term| term.0);
+        let is = raft.term_at(snapshot).map(|term| term.0);
         held.is_some() && held != agreed && agreed == is
     }
 

@@ -37,12 +37,12 @@ const AUTHORITY: &str = "authority";
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Arguments {
     #[command(subcommand)]
-    pub(crate) order: Order,
+    pub(crate) action: Action,
 }
 
 /// What is done with certificates.
 #[derive(Clone, Debug, Subcommand)]
-pub(crate) enum Order {
+pub(crate) enum Action {
     /// Make the authorities of a cluster, and certificates for its nodes and its first operator, `admin`
     New {
         /// The cluster's domain; the same in all certificates
@@ -84,11 +84,11 @@ pub(crate) enum Order {
         /// The authority's folder [default: `authority` beside each of them]
         #[arg(long, value_name = "DIR")]
         authority: Option<PathBuf>,
-        /// How long they hold
+        /// Days for which they are valid
         #[arg(long, value_name = "N", default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=3650))]
         days: u32,
     },
-    /// Have nodes refuse all certificates that a holder was given so far, and end his connections
+    /// Have nodes refuse all certificates that a holder was given so far, and end its connections
     Revoke {
         /// Folders of holders; those that are lost, too
         #[arg(required = true, value_name = "DIR")]
@@ -97,7 +97,7 @@ pub(crate) enum Order {
         #[arg(long, value_name = "DIR")]
         authority: Option<PathBuf>,
     },
-    /// Tell whose certificates there are, and until when they hold
+    /// Tell whose certificates there are, and until when they are valid
     List {
         /// A folder of a holder, or one with such folders
         #[arg(default_value = "tls", value_name = "DIR")]
@@ -105,13 +105,13 @@ pub(crate) enum Order {
     },
 }
 
-/// Where certificates are written, and how long they hold.
+/// Where certificates are written, and how long they are valid.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Place {
     /// The folder of all holders, with that of their authority
     #[arg(long, default_value = "tls", value_name = "DIR")]
     out: PathBuf,
-    /// How long a certificate holds
+    /// Days for which a certificate is valid
     #[arg(long, value_name = "N", default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=3650))]
     days: u32,
 }
@@ -152,11 +152,11 @@ struct Revocation {
 }
 
 pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
-    let rows = match &arguments.order {
-        Order::Revoke { holders, authority } => {
+    let rows = match &arguments.action {
+        Action::Revoke { holders, authority } => {
             return revoke(holders, authority.as_deref(), output);
         }
-        Order::New {
+        Action::New {
             domain,
             cluster,
             nodes,
@@ -179,12 +179,12 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
             let rows = rows.map(|holder| add(&authority, holder, place));
             rows.collect::<Result<Vec<_>, _>>()?
         }
-        Order::Add { role, name, place } => {
+        Action::Add { role, name, place } => {
             let authority = Authority::open(&place.out.join(AUTHORITY));
             let authority = authority.map_err(|error| told(&error, &place.out))?;
             vec![add(&authority, holder(*role, name)?, place)?]
         }
-        Order::Renew {
+        Action::Renew {
             holders,
             authority,
             days,
@@ -193,7 +193,7 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
             let rows = rows.map(|dir| renew(dir, authority.as_deref(), *days));
             rows.collect::<Result<Vec<_>, _>>()?
         }
-        Order::List { dir } => list(dir)?,
+        Action::List { dir } => list(dir)?,
     };
     let is_sound = rows.iter().all(|row| row.days_left > 0);
     let text = match output {

@@ -120,7 +120,7 @@ pub fn rewrap(perform: Perform<'_>, second: u64) -> Result<Objects, StoreError> 
                 perform(Task::Lock { name, until }).map(drop)
             }
             Err(error) if error.is_passing() => Err(error),
-            // Who uses no locks needs no right to read them.
+            // A bucket without locks needs no right to read them.
             _ => Ok(()),
         }
     })

@@ -20,9 +20,9 @@ use raft::ids::{EntryId, Index, NodeId, Term};
 use zerocopy::little_endian::{U32, U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-/// Bytes of a promise without a base.
+/// Bytes of a hard state without a base.
 pub const HARD_STATE_BYTES: usize = size_of::<Fixed>();
-/// Bytes of a promise with a base.
+/// Bytes of a hard state with a base.
 pub const HARD_STATE_BYTES_MAX: usize = HARD_STATE_BYTES + size_of::<WireBase>();
 
 const ENTRIES_LOST: u32 = 1;
@@ -74,7 +74,7 @@ struct WireBase {
 const _: () = assert!(HARD_STATE_BYTES == 24 && HARD_STATE_BYTES_MAX == 56);
 const _: () = assert!(HARD_STATE_BYTES_MAX <= wal::HEAD_BYTES_MAX);
 
-/// Bytes that are no promise.
+/// Bytes that are no hard state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a hard state record of {0} bytes cannot be read")]
 pub struct HardStateError(pub usize);

@@ -235,7 +235,7 @@ impl Histories {
 
     /// A full log is about to get space, from this node's files or from the store.
     pub(crate) fn expects_space(&self, files: &SpaceProgress, now: Time) -> bool {
-        files.comes(now) || self.offloading.space.comes(now)
+        files.is_expected(now) || self.offloading.space.is_expected(now)
     }
 
     /// Regularly tells the store which groups this core leads.
@@ -345,11 +345,11 @@ impl Histories {
         self.offloading.look_again = true;
         let Some(receipt) = upload_result.receipt else {
             self.sealing.counts.store_failures += 1;
-            self.offloading.space.fails();
+            self.offloading.space.failed();
             self.offloading.retry_at = now.plus(limits::STORE_RETRY_NS);
             return;
         };
-        self.offloading.space.made(now);
+        self.offloading.space.finished(now);
         let replica = &mut context.groups.replicas[slot as usize];
         let payload = Bytes::copy_from_slice(receipt.as_bytes());
         let is_told = decide::propose_receipt(replica, slot, payload, context.turn, now);

@@ -268,7 +268,7 @@ impl Histories {
         let builder = sealing.builder.as_mut().expect("just seen");
         match builder.step(&mut *context.io.archive, now) {
             BuildStep::Goes(bytes) => {
-                context.metrics.space.goes(now);
+                context.metrics.space.progressed(now);
                 slice.bytes = slice.bytes.saturating_sub(bytes.max(1));
                 None
             }
@@ -310,7 +310,7 @@ impl Histories {
             return;
         };
         context.io.archive.abandon(now.0, builder.name);
-        context.metrics.space.fails();
+        context.metrics.space.failed();
         self.sealing.token = None;
         self.sealing.counts.seal_failures += 1;
         self.sealing.retry_at = now.plus(limits::MAINTENANCE_RETRY_NS);
@@ -367,7 +367,7 @@ impl Histories {
             self.seal_failed(context, now);
             return;
         };
-        context.metrics.space.made(now);
+        context.metrics.space.finished(now);
         let counts = &mut self.sealing.counts;
         counts.sealed_files += 1;
         counts.sealed_bytes += file.bytes;

@@ -10,32 +10,32 @@ use crate::limits;
 /// One for the files of a shard, one for its store.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct SpaceProgress {
-    /// When something last came nearer to its end.
+    /// When a file last made progress.
     at: Option<Time>,
-    /// The last that was tried failed.
+    /// The last attempt failed.
     pub(crate) has_failed: bool,
 }
 
 impl SpaceProgress {
     /// A piece of a file was handed over.
-    pub(crate) fn goes(&mut self, now: Time) {
+    pub(crate) fn progressed(&mut self, now: Time) {
         if !self.has_failed {
             self.at = Some(now);
         }
     }
 
     /// A file is durable, or in the store.
-    pub(crate) fn made(&mut self, now: Time) {
+    pub(crate) fn finished(&mut self, now: Time) {
         (self.at, self.has_failed) = (Some(now), false);
     }
 
-    /// The disk or the store did not take one.
-    pub(crate) fn fails(&mut self) {
+    /// The disk or the store refused a file.
+    pub(crate) fn failed(&mut self) {
         (self.at, self.has_failed) = (None, true);
     }
 
-    /// It is worth waiting.
-    pub(crate) fn comes(&self, now: Time) -> bool {
+    /// Whether space is to be expected soon.
+    pub(crate) fn is_expected(&self, now: Time) -> bool {
         self.at
             .is_some_and(|at| now.since(at) < limits::ROOM_PATIENCE_NS)
     }
@@ -46,19 +46,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn room_comes_while_files_do_and_nothing_fails() {
+    fn space_is_expected_while_files_progress_and_nothing_fails() {
         let late = |at: Time| at.plus(limits::ROOM_PATIENCE_NS);
-        let mut room = SpaceProgress::default();
-        assert!(!room.comes(Time(0)), "nothing was ever made");
-        room.goes(Time(1));
-        assert!(room.comes(Time(2)));
-        assert!(!room.comes(late(Time(1))), "it takes too long");
-        room.fails();
-        room.goes(Time(3));
-        assert!(!room.comes(Time(3)), "the same may fail again");
-        room.made(Time(4));
-        assert!(room.comes(Time(5)));
-        room.goes(late(Time(4)));
-        assert!(room.comes(late(Time(5))));
+        let mut space = SpaceProgress::default();
+        assert!(!space.is_expected(Time(0)), "nothing was ever made");
+        space.progressed(Time(1));
+        assert!(space.is_expected(Time(2)));
+        assert!(!space.is_expected(late(Time(1))), "it takes too long");
+        space.failed();
+        space.progressed(Time(3));
+        assert!(!space.is_expected(Time(3)), "the same may fail again");
+        space.finished(Time(4));
+        assert!(space.is_expected(Time(5)));
+        space.progressed(late(Time(4)));
+        assert!(space.is_expected(late(Time(5))));
     }
 }

@@ -28,7 +28,7 @@ pub struct Losses {
 pub struct GroupLosses {
     /// The first entry lost: what follows it waits.
     first: Option<Index>,
-    /// The newest promise may be lost.
+    /// The newest hard state may be lost.
     hard_state: bool,
     /// The number of unnamed losses when the group's last entry was read.
     heard: u64,
@@ -90,7 +90,7 @@ impl GroupLosses {
         self.first
     }
 
-    /// A promise of the group may be lost.
+    /// A hard state of the group may be lost.
     pub fn lose_hard_state(&mut self) {
         self.hard_state = true;
     }

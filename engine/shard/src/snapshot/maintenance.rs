@@ -201,7 +201,7 @@ impl Maintenance {
         now: Time,
     ) {
         metrics.maintenance.archive_failures += 1;
-        metrics.space.fails();
+        metrics.space.failed();
         self.retry_at = now.plus(limits::MAINTENANCE_RETRY_NS);
         match making.what {
             Content::Chapter(_) => self.want_chapter(making.slot, replica),
@@ -308,7 +308,7 @@ impl Maintenance {
                     Handover::Ready(work) => {
                         let making = self.making.take().expect("it was there");
                         self.hand_over(making, work, replica, archive, now());
-                        metrics.space.goes(now());
+                        metrics.space.progressed(now());
                         continue;
                     }
                 }
@@ -324,7 +324,7 @@ impl Maintenance {
             let bytes = piece.len();
             match archive.write(now().0, making.name, piece, place) {
                 Ok(()) => {
-                    metrics.space.goes(now());
+                    metrics.space.progressed(now());
                     making.has_begun = true;
                     making.is_whole = is_last;
                     slice.bytes = slice.bytes.saturating_sub(bytes.max(1));

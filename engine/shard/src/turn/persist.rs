@@ -266,7 +266,7 @@ impl Job {
             hard_state.encode(scratch);
             debug_assert!(
                 scratch.len() <= HARD_STATE_BYTES_MAX,
-                "a promise fits its record"
+                "a hard state fits its record"
             );
             let term = state.term.0;
             let group = replica.group;
@@ -427,7 +427,7 @@ mod tests {
         assert_eq!(
             vouched,
             [Index(0)],
-            "an older entry 1 may still stand in the log when the promise is read"
+            "an older entry 1 may still stand in the log when the hard state is read"
         );
     }
 }

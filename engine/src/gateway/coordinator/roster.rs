@@ -20,7 +20,7 @@ use crate::members;
 /// Places of nodes that the layout lacks begin here, beyond those of other regions.
 const LATER: usize = 1 << 20;
 /// Clients of TigerBeetle have arrays for so many replicas.
-const SEATS_MAX: usize = 6;
+const RANKS_MAX: usize = 6;
 /// Tries that leave a lost node out, about a second's worth: while it starts again, it accepts connections and is silent.
 const TRIES_ELSEWHERE: u32 = 24;
 
@@ -98,7 +98,7 @@ impl Roster {
 
     /// The ranks that clients can know.
     fn ranks(&self) -> &[usize] {
-        &self.present[..self.wanted.min(SEATS_MAX)]
+        &self.present[..self.wanted.min(RANKS_MAX)]
     }
 
     /// `None` for a node that clients cannot be sent to.

@@ -16,7 +16,7 @@ use crate::tls::stream::buffers::{self, BUFFER_BYTES};
 use crate::tls::stream::greeting::Greeting;
 use crate::tls::stream::records::{Content, RECORD_BYTES_MAX, Records, record_bytes};
 
-/// Bytes that one read discards after a fault. Who sends more would keep the core here, so that counts as the end.
+/// Bytes that one read discards after a fault. More would keep the core busy, so it ends the connection.
 const DISCARDED_BYTES_MAX: usize = 2 << 20;
 
 const _: () = assert!(RECORD_BYTES_MAX <= BUFFER_BYTES);

@@ -34,6 +34,8 @@ pub(super) struct Line {
     encrypted: bool,
     term: u64,
     digest: String,
+    snapshot_bytes: u64,
+    /// The same by its former name.
     image_bytes: u64,
     chapters: usize,
     chapter_bytes: u64,
@@ -133,7 +135,7 @@ fn check_encrypted(archive: &Path, manifest: Name, all: &[Name], line: &mut Line
         let path = archive.join(name.to_string());
         let bytes = fs::metadata(&path).map_or(0, |file| file.len());
         match name.kind {
-            FileKind::Snapshot => line.image_bytes = bytes,
+            FileKind::Snapshot => (line.snapshot_bytes, line.image_bytes) = (bytes, bytes),
             FileKind::Chapter => line.chapter_bytes += bytes,
             _ => {}
         }
@@ -161,6 +163,7 @@ fn read(archive: &Path, core: u16, name: Name, encrypted: Option<&[Name]>) -> Li
         encrypted: encrypted.is_some(),
         term: 0,
         digest: String::new(),
+        snapshot_bytes: 0,
         image_bytes: 0,
         chapters: 0,
         chapter_bytes: 0,
@@ -199,7 +202,7 @@ fn read(archive: &Path, core: u16, name: Name, encrypted: Option<&[Name]>) -> Li
     };
     line.term = manifest.last.term.0;
     line.digest = format!("{:032x}", manifest.digest);
-    line.image_bytes = manifest.image.length;
+    (line.snapshot_bytes, line.image_bytes) = (manifest.image.length, manifest.image.length);
     line.chapters = manifest.chapters.len();
     line.chapter_bytes = manifest.chapters.iter().map(|file| file.length).sum();
     for (name, expected) in manifest.files() {
@@ -237,7 +240,7 @@ fn render(report: &Report) -> String {
             line.group,
             line.index,
             known(line.term.to_string()),
-            line.image_bytes,
+            line.snapshot_bytes,
             line.chapters,
             line.chapter_bytes,
             known(line.digest.clone())

@@ -45,7 +45,7 @@ pub enum RecoverError {
         /// The entry.
         index: u64,
     },
-    /// A promise cannot be read.
+    /// A hard state cannot be read.
     #[error("group {group}: {error}")]
     Promise {
         /// The group.

@@ -48,7 +48,7 @@ impl<M: StateMachine> Recovering<M> {
         }
     }
 
-    /// Something is lost at this place of the log: an entry of this group, its promise, an entry that superseded
+    /// Something is lost at this place of the log: an entry of this group, its hard state, an entry that superseded
     /// others. What was known to be committed before cannot have been superseded.
     pub(super) fn lost(&mut self, (entry, hard_state, turns): (Option<Index>, bool, bool)) {
         if hard_state {
@@ -299,7 +299,7 @@ impl<M: StateMachine> Recovering<M> {
         }
     }
 
-    /// Takes an entry or a promise, in log order.
+    /// Takes an entry or a hard state, in log order.
     ///
     /// # Errors
     /// When it cannot be what this node wrote.

@@ -29,3 +29,30 @@ impl From<&MaintenanceCounts> for Renamed {
         }
     }
 }
+
+#[test]
+fn every_renamed_counter_has_both_names() {
+    let counts = MaintenanceCounts {
+        snapshots: 1,
+        snapshot_bytes: 2,
+        entries_relocated: 3,
+        entries_backfilled: 4,
+        groups_covered: 5,
+        chapters_scrubbed: 6,
+        chapters_corrupt: 7,
+        ..MaintenanceCounts::default()
+    };
+    let former = serde_json::to_value(counts).expect("numbers");
+    let present = serde_json::to_value(Renamed::from(&counts)).expect("numbers");
+    for (count, (old, new)) in (1..).zip([
+        ("images", "snapshots"),
+        ("image_bytes", "snapshot_bytes"),
+        ("entries_moved", "entries_relocated"),
+        ("entries_recalled", "entries_backfilled"),
+        ("groups_mended", "groups_covered"),
+        ("chapters_reread", "chapters_scrubbed"),
+        ("chapters_rotten", "chapters_corrupt"),
+    ]) {
+        assert!(former[old] == count && present[new] == count, "{old}");
+    }
+}

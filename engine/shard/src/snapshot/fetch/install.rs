@@ -113,7 +113,7 @@ impl Snapshots {
         FetchStep::Fails
     }
 
-    /// A promise with this base is durable.
+    /// A hard state with this base is durable.
     pub(crate) fn install_recorded(&mut self, slot: u32, base: Index, _now: Time) {
         for fetch in self.fetches.list.iter_mut().filter(|one| one.slot == slot) {
             let stage = std::mem::replace(&mut fetch.stage, FetchStage::fresh());

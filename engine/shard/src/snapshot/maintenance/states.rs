@@ -36,7 +36,7 @@ impl Snapshots {
         contents: Contents,
         now: Time,
     ) {
-        context.metrics.space.made(now);
+        context.metrics.space.finished(now);
         let (slot, file) = (making.slot, making.file());
         let replica = &mut context.groups.replicas[slot as usize];
         match making.what {
@@ -97,7 +97,7 @@ impl Snapshots {
         if replica.machine.attach_chapter(number, lent).is_err() {
             // The state machine rejected its own bytes: the disk returned others.
             context.metrics.maintenance.archive_failures += 1;
-            context.metrics.space.fails();
+            context.metrics.space.failed();
             self.maintenance.retry_at = now.plus(limits::MAINTENANCE_RETRY_NS);
             let archive = &mut *context.io.archive;
             self.maintenance.take_back(slot, replica, archive, now);
