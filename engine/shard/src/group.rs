@@ -10,6 +10,7 @@ pub(crate) mod lone_entry;
 pub mod manifest;
 pub mod packing;
 pub mod receipt;
+pub(crate) mod refetched;
 pub mod replica;
 pub mod sealed_segments;
 pub mod window;

@@ -54,6 +54,8 @@ pub struct Peer {
     pub alive_since: Time,
     /// Since when nothing was received on the connection.
     pub quiet_since: Time,
+    /// When its connection last ended.
+    pub(crate) closed_at: Option<Time>,
     /// Whether the peer was reported as silent, and its log as full.
     pub(crate) was_silent: bool,
     pub(crate) was_full: bool,
@@ -106,6 +108,7 @@ impl Peers {
                 alive: false,
                 alive_since: Time(0),
                 quiet_since: Time(0),
+                closed_at: None,
                 was_silent: false,
                 was_full: false,
                 is_full: false,

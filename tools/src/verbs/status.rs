@@ -89,6 +89,7 @@ struct Page {
 struct Peer {
     node: u32,
     connected: bool,
+    disconnected_ns: Option<u64>,
 }
 
 /// Sealed segments: of a core, or of a node.
@@ -115,6 +116,18 @@ struct Replica {
     /// The nodes that vote, and how many of them elections and commits need; older versions mean a majority of all.
     voters: Option<Vec<u32>>,
     needs: Option<u32>,
+    leaderless_ns: Option<u64>,
+    /// What it lost and has not got back.
+    damage: Option<String>,
+    #[serde(default)]
+    unconfirmed: bool,
+}
+
+impl Replica {
+    /// Whether it counts in quorums.
+    fn is_whole(&self) -> bool {
+        !self.unconfirmed && self.damage.as_ref().is_none_or(|lost| lost == "none")
+    }
 }
 
 /// The cluster in one document.
@@ -319,7 +332,7 @@ fn redundancy<'a>(
 ) -> (u32, Option<u32>) {
     let mut writing: BTreeMap<u64, BTreeMap<u32, &Replica>> = BTreeMap::new();
     for page in pages.filter(|page| page.storage == "ok" || page.storage == "busy") {
-        for replica in &page.groups {
+        for replica in page.groups.iter().filter(|replica| replica.is_whole()) {
             writing
                 .entry(replica.group)
                 .or_default()
@@ -544,6 +557,7 @@ mod tests {
                 .map(|node| Peer {
                     node,
                     connected: true,
+                    disconnected_ns: None,
                 })
                 .collect(),
             troubles: Vec::new(),
@@ -556,6 +570,9 @@ mod tests {
                 commit: 10 - u64::from(node),
                 voters: None,
                 needs: None,
+                leaderless_ns: None,
+                damage: None,
+                unconfirmed: false,
             }],
             next: None,
             beside: None,
@@ -645,6 +662,23 @@ mod tests {
         let mut pages = [1, 2, 3].map(|node| page(node, "follower", "ok"));
         (pages[0].groups[0].voters, pages[0].groups[0].needs) = (Some(vec![1, 2]), Some(2));
         assert_eq!(redundancy(pages.iter(), 1, 3), (3, Some(0)));
+    }
+
+    #[test]
+    fn a_replica_that_lost_data_or_cannot_prove_that_it_did_not_counts_as_a_failure() {
+        for (damage, unconfirmed) in [("entries", false), ("votes", false), ("none", true)] {
+            let mut pages = [(1, "leader"), (2, "follower"), (3, "follower")]
+                .map(|(node, role)| page(node, role, "ok"));
+            let last = &mut pages[2].groups[0];
+            (last.damage, last.unconfirmed) = (Some(damage.to_owned()), unconfirmed);
+            let told = judge(&pages.map(|page| (String::new(), Ok(vec![page]))));
+            assert_eq!((told.healthy, told.failures_tolerated), (false, Some(0)));
+            assert_eq!(
+                told.troubles.len(),
+                usize::from(unconfirmed),
+                "cores tell damage"
+            );
+        }
     }
 
     #[test]

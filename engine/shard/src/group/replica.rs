@@ -23,6 +23,7 @@ use crate::group::filling::Filling;
 use crate::group::group_files::GroupFiles;
 use crate::group::group_time::GroupTime;
 use crate::group::hard_state::{Base, HardStateRecord};
+use crate::group::refetched::Refetched;
 use crate::group::window::Window;
 use crate::mutants::{Mutant, is_planted};
 
@@ -71,9 +72,13 @@ pub struct Replica<M> {
     pub(crate) behind_loss: Option<Box<Membership>>,
     /// The last reported leader and term.
     pub led_by: Option<(Term, NodeId)>,
+    /// When the leader last changed or was lost, and when the replica last lost data; the start, at first.
+    pub(crate) led_since: Time,
+    pub(crate) damaged_since: Time,
     /// The table of the state machine that is full or nearly full, and since when.
     pub(crate) crowded: Option<(TableFill, Time)>,
     pub(crate) filling: Filling,
+    pub(crate) refetched: Refetched,
     /// Older chapters that are still to be read.
     pub(crate) warm: Vec<u64>,
     /// The highest level that the machine was told.
@@ -210,6 +215,9 @@ impl<M> Replica<M> {
             durable: raft.last_index(),
             marked: raft.damage(),
             behind_loss: None,
+            refetched: Refetched::default(),
+            led_since: Time(0),
+            damaged_since: Time(0),
             raft,
             machine,
             window,

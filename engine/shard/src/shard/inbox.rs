@@ -62,6 +62,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             Event::Closed(connection) => match self.cluster.peers.by_connection(connection) {
                 Some(peer) => {
                     peer.closed();
+                    peer.closed_at = Some(now);
                     self.turn.notices.tell(Notice::PeerDisconnected(peer.node));
                     peer.failed(now);
                     for (slot, replica) in (0..).zip(&mut self.groups.replicas) {

@@ -159,6 +159,9 @@ struct PeerStatus {
     node: u32,
     connected: bool,
     alive: bool,
+    /// Nanoseconds for which its connection has been gone; absent if there never was one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    disconnected_ns: Option<u64>,
 }
 
 #[derive(Debug, Serialize)]
@@ -167,6 +170,9 @@ struct GroupStatus {
     role: &'static str,
     term: u64,
     leader: u32,
+    /// Nanoseconds for which no leader has been known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    leaderless_ns: Option<u64>,
     last: u64,
     commit: u64,
     applied: u64,
@@ -183,6 +189,8 @@ struct GroupStatus {
     chapters: usize,
     /// What this replica lost of what it had promised and has not got back: none, entries or votes.
     damage: &'static str,
+    /// It does not vote before its peers have confirmed that its log is complete.
+    unconfirmed: bool,
     /// The level of formats and operations that the group uses.
     level: u8,
     voters: Vec<u32>,
@@ -273,7 +281,7 @@ fn status<D: Device, T: Transport, M: StateMachine>(
             next = Some(replica.group.0);
             break;
         }
-        page.push(group_status(shard, replica));
+        page.push(group_status(shard, replica, now));
     }
     let (metrics, snapshots) = (&shard.metrics, &shard.snapshots);
     let damage = metrics.condition.damage.iter();
@@ -302,6 +310,8 @@ fn status<D: Device, T: Transport, M: StateMachine>(
                 node: peer.node.0,
                 connected: peer.connection.is_some(),
                 alive: peer.alive,
+                disconnected_ns: (peer.closed_at.filter(|_| peer.connection.is_none()))
+                    .map(|at| now.since(at)),
             })
             .collect(),
         troubles,
@@ -345,6 +355,7 @@ fn counters<D: Device, T, M>(shard: &Shard<D, T, M>) -> Counters {
 fn group_status<D: Device, T, M: StateMachine>(
     shard: &Shard<D, T, M>,
     replica: &Replica<M>,
+    now: Time,
 ) -> GroupStatus {
     let membership = replica.raft.membership();
     let voters = membership
@@ -357,6 +368,7 @@ fn group_status<D: Device, T, M: StateMachine>(
         role: role_name(replica.raft.role()),
         term: replica.raft.term().0,
         leader: replica.raft.leader().map_or(0, |node| node.0),
+        leaderless_ns: (replica.raft.leader().is_none()).then(|| now.since(replica.led_since)),
         last: replica.raft.last_index().0,
         commit: replica.commit.0,
         applied: replica.applied.0,
@@ -367,6 +379,7 @@ fn group_status<D: Device, T, M: StateMachine>(
         log_bytes: shard.io.wal.group_bytes(replica.group.0),
         chapters: replica.files.chapters.len(),
         damage: damage_name(replica.raft.damage()),
+        unconfirmed: replica.raft.is_unconfirmed(),
         level: replica.writes,
         voters: voters.map(|member| member.node.0).collect(),
         needs: quorum.election().max(quorum.commit()),

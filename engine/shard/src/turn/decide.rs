@@ -7,6 +7,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use raft::config::Damage;
 use raft::effects::{Append, HardState, Made, Role, RoleChange};
 use raft::ids::{Index, Time};
 use raft::raft::ProposeError;
@@ -197,7 +198,7 @@ pub fn carry<M>(replica: &mut Replica<M>, slot: u32, turn: &mut Turn, now: Time)
     replica.touch(slot, &mut turn.touched);
     turn.effects.clear();
     replica.raft.drain(&mut turn.effects);
-    mark_damage(replica, slot, &mut turn.write_queue, &mut turn.notices);
+    mark_damage(replica, slot, &mut turn.write_queue, &mut turn.notices, now);
     if let Some(persist) = turn.effects.persist.take() {
         if let Some(append) = &persist.append {
             take_entries(replica, &mut turn.stash, append);
@@ -212,7 +213,7 @@ pub fn carry<M>(replica: &mut Replica<M>, slot: u32, turn: &mut Turn, now: Time)
             .map(|(to, message)| (to, slot, message)),
     );
     if let Some(role) = turn.effects.role.take() {
-        tell_leader(replica, &role, &mut turn.notices);
+        tell_leader(replica, &role, &mut turn.notices, now);
         change_role(replica, role, &mut turn.replies);
     }
     if let Some(install) = turn.effects.install.take() {
@@ -253,9 +254,13 @@ fn mark_damage<M>(
     slot: u32,
     write_queue: &mut WriteQueue,
     notices: &mut Notices,
+    now: Time,
 ) {
     let damage = replica.raft.damage();
     if damage != replica.marked {
+        if replica.marked == Damage::None {
+            replica.damaged_since = now;
+        }
         notices.tell(Notice::of_damage(replica));
         replica.marked = damage;
         let hard_state = HardState {
@@ -313,12 +318,15 @@ fn made_entry<M>(replica: &Replica<M>, index: Index, made: &Made) -> Entry {
 }
 
 /// Reports a change of the leader; a campaign alone is not reported.
-fn tell_leader<M>(replica: &mut Replica<M>, change: &RoleChange, notices: &mut Notices) {
+fn tell_leader<M>(replica: &mut Replica<M>, change: &RoleChange, notices: &mut Notices, now: Time) {
     let (group, term) = (replica.group, change.term);
     let leader = change.leader.map(|leader| (term, leader));
     let before = std::mem::replace(&mut replica.led_by, leader);
+    if before == leader {
+        return;
+    }
+    replica.led_since = now;
     match change.leader {
-        _ if before == leader => {}
         _ if change.role == Role::Leader => notices.tell(Notice::Leads { group, term }),
         Some(leader) => notices.tell(Notice::Follows {
             group,

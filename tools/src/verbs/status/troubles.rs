@@ -7,7 +7,7 @@ use admin::kinds::{Finder, finder};
 use admin::words::lasting;
 use serde::{Deserialize, Serialize};
 
-use super::{Answered, Page, Told};
+use super::{Answered, Page, Peer, Told};
 
 /// Problems of one kind on one node that are listed one by one; more are only counted.
 const EACH_MAX: usize = 3;
@@ -36,6 +36,19 @@ pub(super) struct Trouble {
     pub(super) what_to_do: String,
 }
 
+impl Trouble {
+    /// The same, with the longest of these durations, each as a core has told it.
+    fn lasting<'a>(self, durations: impl Iterator<Item = (&'a Page, Option<u64>)>) -> Self {
+        let known = durations.filter_map(|(page, nanos)| Some((nanos?, page.wall_ns)));
+        let longest = known.max();
+        Self {
+            since_ns: longest.map(|(nanos, wall)| wall.saturating_sub(nanos)),
+            seconds: longest.map(|(nanos, _)| nanos / 1_000_000_000),
+            ..self
+        }
+    }
+}
+
 impl fmt::Display for Trouble {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(node) = self.node {
@@ -58,6 +71,7 @@ pub(super) fn find(
 ) -> Vec<Trouble> {
     let mut found = Vec::new();
     let answered = answers.iter().filter(|(_, answer)| answer.is_ok());
+    let pages = || answers.iter().flat_map(|(_, answer)| answer).flatten();
     let mut silent = Vec::new();
     for (address, answer) in answers {
         let Err(silence) = answer else { continue };
@@ -72,7 +86,10 @@ pub(super) fn find(
     if !silent.is_empty() {
         let text = format!("no answer from {}", silent.join(", "));
         let fix = "check on that machine that the node runs, and that no firewall blocks it";
-        found.push(own("no_answer", text, fix));
+        let peers = pages().flat_map(|page| page.peers.iter().map(move |peer| (page, peer)));
+        let gone = peers.filter(|(_, peer)| pages().all(|page| page.node != peer.node));
+        let gone = gone.map(|(page, peer)| (page, peer.disconnected_ns));
+        found.push(own("no_answer", text, fix).lasting(gone));
     }
     if (answers.len() as u32) < members && answered.count() == answers.len() {
         let text = format!("{} of {members} nodes were asked", answers.len());
@@ -85,13 +102,17 @@ pub(super) fn find(
             more => format!("{more} groups have no leader, group {first} is the first"),
         };
         let fix = "start the missing nodes: a group needs most of its replicas, undamaged, to elect a leader";
-        found.push(own("no_leader", text, fix));
+        let leaderless = pages().filter_map(|page| {
+            let replica = page.groups.iter().find(|replica| replica.group == *first)?;
+            Some((page, replica.leaderless_ns))
+        });
+        found.push(own("no_leader", text, fix).lasting(leaderless));
     }
     found.extend(of_maps(answers));
     for (_, answer) in answers {
         let Ok(pages) = answer else { continue };
         found.extend(of_connections(answers, pages));
-        found.extend(of_lag(commits, pages));
+        found.extend(of_lag(commits, pages).or_else(|| of_doubt(pages)));
         found.extend(of_node(pages));
     }
     found.sort_by_key(|trouble| !trouble.is_failure);
@@ -151,13 +172,15 @@ fn of_connections(answers: &[Answered], pages: &[Page]) -> Option<Trouble> {
         .map(|page| page.node)
         .collect();
     let node = pages.first().filter(runs)?.node;
-    let mut peers = pages.iter().flat_map(|page| &page.peers);
-    let apart = peers.find(|peer| !peer.connected && there.contains(&peer.node))?;
+    let (page, apart) = pages.iter().find_map(|page| {
+        let is_apart = |peer: &&Peer| !peer.connected && there.contains(&peer.node);
+        Some((page, page.peers.iter().find(is_apart)?))
+    })?;
     let text = format!("is not connected to node {}, and both answer", apart.node);
     let fix = "look for refused connections in both nodes' logs, and for a firewall between them";
     Some(Trouble {
         node: Some(node),
-        ..own("not_connected", text, fix)
+        ..own("not_connected", text, fix).lasting([(page, apart.disconnected_ns)].into_iter())
     })
 }
 
@@ -181,6 +204,18 @@ fn of_lag(commits: &BTreeMap<u64, u64>, pages: &[Page]) -> Option<Trouble> {
     Some(Trouble {
         node: Some(pages.first()?.node),
         ..own("node_behind", text, fix)
+    })
+}
+
+/// A node that does not vote yet, because its disk is new, was put back, or lost its power.
+fn of_doubt(pages: &[Page]) -> Option<Trouble> {
+    let is_in_doubt = |page: &&Page| page.groups.iter().any(|replica| replica.unconfirmed);
+    let node = pages.iter().find(is_in_doubt)?.node;
+    let text = "does not vote before its peers have confirmed that its log is complete";
+    let fix = "start all nodes, and stop none until this has ended";
+    Some(Trouble {
+        node: Some(node),
+        ..own("node_behind", text.to_owned(), fix)
     })
 }
 
@@ -324,6 +359,26 @@ mod tests {
         assert_eq!(
             found.first().map(ToString::to_string).as_deref(),
             Some("node 1: is not connected to node 2, and both answer")
+        );
+    }
+
+    #[test]
+    fn silent_nodes_and_groups_without_a_leader_are_told_with_their_duration() {
+        let mut first = page(1, "follower", "ok");
+        first.peers[0].disconnected_ns = Some(600_000_000_000);
+        first.groups[0].leaderless_ns = Some(7_000_000_000);
+        let answers = [
+            ("a:1".to_owned(), Ok(vec![first])),
+            ("b:1".to_owned(), Err(crate::nodes::Silence::Report)),
+        ];
+        let found = find(&answers, &BTreeMap::new(), &[0], 2);
+        let texts: Vec<String> = found.iter().map(ToString::to_string).collect();
+        assert_eq!(
+            texts,
+            [
+                "no answer from b:1, for 10 min",
+                "group 0 has no leader, for 7 s"
+            ]
         );
     }
 }

@@ -104,7 +104,12 @@ fn of_replica<M: StateMachine>(
     let (group, lost) = (replica.group, replica.raft.damage());
     let damaged = (lost != Damage::None).then(|| {
         let notice = Notice::of_damage(replica);
-        ("replica_damaged", notice, None, KEEP_PEERS)
+        (
+            "replica_damaged",
+            notice,
+            since(replica.damaged_since),
+            KEEP_PEERS,
+        )
     });
     let refusing = replica.filling.refuses_since(now);
     let refusing = refusing.and_then(|at| Some((replica.machine.fullest_table()?, at)));
