@@ -395,6 +395,14 @@ impl<D: Device> Wal<D> {
             Some((first.index, entries.len() as u64)),
             "what is left out would be superseded"
         );
+        self.append_at_once(entries)
+    }
+
+    /// As [`Wal::append_again`], for the last entries of a group only.
+    ///
+    /// # Errors
+    /// The same.
+    pub fn append_at_once(&mut self, entries: &[Record<'_>]) -> Result<Lsn, AppendError> {
         if let Some(failure) = self.failed {
             return Err(AppendError::Failed(failure));
         }

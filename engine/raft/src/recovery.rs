@@ -8,7 +8,7 @@
 //!
 //! - A damaged replica counts in no commit and confirms no read.
 //! - If no replica can lead because each lost other entries, one that knows its end fetches what it lacks from the others
-//!   one by one ([`Raft::refill`]), and is complete when it reaches that end.
+//!   one by one ([`Raft::refill`]), and is complete when it has reached that end and its disk has them.
 //! - Why the entry is enough: a forgotten vote can only help a candidate from before the entry was proposed, whose log
 //!   lacks it. The voters that hold the entry are a commit quorum without this replica. They refuse that candidate, and
 //!   all others together are fewer than an election needs.
@@ -135,11 +135,21 @@ impl Raft {
             self.configurations.push(id.index, membership);
         }
         self.raise_commit(commit.min(id.index));
-        if id == lost_end {
-            self.recovery.whole_at = Some(id.index);
+        true
+    }
+
+    /// The log is again as long as it was before the loss, at least in memory.
+    #[must_use]
+    pub fn is_refilled(&self) -> bool {
+        self.knows_lost_end() && self.log.last_id() == self.last_known_id()
+    }
+
+    /// A restart would not find the loss again: the replica is complete as soon as its last entry is durable.
+    pub fn end_refill(&mut self) {
+        if self.is_refilled() {
+            self.recovery.whole_at = Some(self.log.last_index());
             self.settle_repair();
         }
-        true
     }
 
     /// Whether it counts in quorums: it is known that nothing is lost.

@@ -11,7 +11,7 @@
 
 use std::collections::VecDeque;
 
-use raft::ids::{GroupId, Time};
+use raft::ids::{GroupId, Index, Time};
 use wal::archive::{Archive, Contents, FileKind, Name};
 use wal::{OwnedRecord, ReadError};
 
@@ -277,6 +277,13 @@ impl Histories {
                 self.request_backfill(context, (next, last), is_installing, now)
             }
             BuildStep::Reads(next, last) => {
+                let replica = &context.groups.replicas[builder.slot as usize];
+                let term = replica.raft.term_at(Index(next));
+                if let Some(record) = term.and_then(|term| replica.refetched.get(Index(next), term))
+                {
+                    builder.take(vec![record]);
+                    return None;
+                }
                 sealing.next_token += 1;
                 let token = READ_BIT | sealing.next_token;
                 let (group, bytes) = (builder.name.group, limits::CATCH_UP_BYTES);

@@ -16,6 +16,7 @@ use raft::ids::{EntryId, GroupId, Index, Time};
 use wal::Damage;
 
 use crate::context::{Context, Interfaces};
+use crate::group::refetched::Refetched;
 use crate::history::Histories;
 use crate::log_space::LogSpace;
 use crate::snapshot::Snapshots;
@@ -106,7 +107,8 @@ impl LogSpace {
             context.io.wal.release(group, last.0);
             context.metrics.maintenance.entries_released += last.0 - first + 1;
         }
-        context.groups.replicas[slot as usize].files.corrupt = Index(0);
+        let replica = &mut context.groups.replicas[slot as usize];
+        (replica.files.corrupt, replica.refetched) = (Index(0), Refetched::default());
         context.metrics.maintenance.groups_covered += 1;
         true
     }

@@ -1,16 +1,16 @@
 //! Gap repair: a replica that lost entries and has no leader to send them again fetches them from the other replicas.
 //!
 //! ```text
-//! entries up to the loss -> the lost ones from any peer that has them -> the entries behind them in the log -> complete: may lead
+//! entries up to the loss -> the lost ones from any peer that has them -> the entries behind them in the log -> durable -> may lead
 //! ```
 //!
 //! - For groups in which every replica lost other entries: none may lead, although each entry has a good copy somewhere.
 //! - The replica knows with which entry its log ended. A peer sends an entry only if it precedes that end: it is
 //!   committed, of the end's term, or the peer's log has the end, too (log matching, Raft paper, 5.3).
-//! - A peer answers only for the part of its log before its own first loss.
-//! - Entries missing at the log's end are appended there. Entries missing in between are restored in memory, and a
-//!   snapshot covers them, as for corruption in a running log ([`crate::log_space::corruption_snapshot`]). Until then a
-//!   restart finds the loss again.
+//! - Behind a peer's own first loss, and before its snapshot, only the entry's term can show that.
+//! - Entries missing at the log's end are appended there. Entries missing in between are restored in memory, then written
+//!   again with all later ones in one block, or covered by a snapshot ([`crate::log_space::corruption_snapshot`]). Only then
+//!   may the replica lead: a leader overwrites the damaged logs of the others, which have the last copies.
 //! - A leader, if there is one, sends everything, as to any follower. Only entries that it lacks on its own disk are still
 //!   requested from the others.
 
@@ -19,18 +19,22 @@ use net::fetch::{PartHead, PartStatus};
 use raft::config::Damage;
 use raft::ids::{EntryId, Index, NodeId, Term, Time};
 use raft::membership::Membership;
-use wal::{OwnedRecord, ReadError};
+use wal::{Lsn, OwnedRecord, ReadError};
 
 use crate::context::{Context, Interfaces};
 use crate::group::entry::{Entry, EntryHead, EntryKind};
-use crate::group::lone_entry::lone_entry;
+use crate::group::lone_entry::{lone_entry, record_of};
+use crate::group::refetched::Refetched;
 use crate::limits;
 use crate::log_space::LogSpace;
 use crate::peers::question::LEADING_TO;
-use crate::turn::decide;
+use crate::turn::{decide, persist};
 
 /// Tokens of our reads of the log have this bit; the others are the group's slot.
 const READ_BIT: u64 = 1 << 59;
+
+/// How long a group stays without a leader because a repair cannot be made durable, as on a full disk.
+const STORING_NS: u64 = 15_000_000_000;
 
 /// One replica on its way back.
 #[derive(Debug)]
@@ -40,8 +44,15 @@ struct GapRepair {
     lost_end: EntryId,
     /// The log's own entries behind a loss are what was there last.
     trusts_log: bool,
-    /// The last entry that the disk lacks.
-    hole: Option<u64>,
+    /// The first and the last entry that the disk lacks.
+    holes: Option<(u64, u64)>,
+    /// Since when they are all in memory.
+    refilled_at: Option<Time>,
+    /// They were written again, and are durable with this record.
+    rewritten: Option<Lsn>,
+    /// The nearest entry of the own log behind a hole, once a peer could not verify that its entry leads to the log's end.
+    behind_hole: Option<EntryId>,
+    was_refused: bool,
     /// The log cannot read this entry, although its index had it.
     unreadable: u64,
     is_reading: bool,
@@ -67,7 +78,11 @@ impl GapRepairs {
             slot,
             lost_end,
             trusts_log,
-            hole: None,
+            holes: None,
+            refilled_at: None,
+            rewritten: None,
+            behind_hole: None,
+            was_refused: false,
             unreadable: 0,
             is_reading: false,
             asked: None,
@@ -100,8 +115,10 @@ impl LogSpace {
     ) -> bool {
         let replica = &context.groups.replicas[one.slot as usize];
         if replica.raft.damage() != Damage::Entries {
-            if one.hole.is_some() && replica.raft.damage() == Damage::None {
-                self.cover_group(context, one.slot, one.hole);
+            if let Some((_, last)) = one.holes
+                && replica.raft.damage() == Damage::None
+            {
+                self.cover_group(context, one.slot, Some(last));
                 context.turn.look_at_log = true;
             }
             return false;
@@ -111,7 +128,12 @@ impl LogSpace {
             one.grown = (last, now);
         }
         if last >= one.lost_end.index {
-            // All that is missing is that the disk has it.
+            let is_late = now.since(*one.refilled_at.get_or_insert(now)) >= STORING_NS;
+            if replica.raft.leader().is_some() || is_late || self.store_holes(context, one) {
+                let replica = &mut context.groups.replicas[one.slot as usize];
+                replica.raft.end_refill();
+                decide::carry(replica, one.slot, context.turn, now);
+            }
             return true;
         }
         let is_given = now.since(one.grown.1) < context.setup.patience();
@@ -127,16 +149,70 @@ impl LogSpace {
             context.io.wal.submit(now.0);
             return true;
         }
+        one.behind_hole.take_if(|behind| behind.index.0 <= next);
+        if std::mem::take(&mut one.was_refused) && one.trusts_log && one.behind_hole.is_none() {
+            let wal = &mut context.io.wal;
+            if let Some(index) = (next + 1..one.lost_end.index.0).find(|at| wal.holds(group, *at)) {
+                let token = READ_BIT | u64::from(one.slot);
+                one.is_reading = wal.read(group, index, index, 1, token).is_ok();
+                wal.submit(now.0);
+                return true;
+            }
+        }
         if one.asked.is_none() || now.since(one.asked_at) >= context.setup.patience() {
+            let end = one.behind_hole.unwrap_or(one.lost_end);
             one.from = context.other_peer(one.from);
             one.asked_at = now;
             // The end that the entry is to lead to, as a distance: logs are never that long behind a loss.
-            let distance = usize::try_from(one.lost_end.index.0 - next).unwrap_or(usize::MAX);
+            let distance = usize::try_from(end.index.0 - next).unwrap_or(usize::MAX);
             let distance = distance.min(u32::MAX as usize);
             let which = (LEADING_TO, next);
-            one.asked = context.ask(one.from, one.slot, which, one.lost_end.term.0, distance);
+            one.asked = context.ask(one.from, one.slot, which, end.term.0, distance);
         }
         true
+    }
+
+    /// Brings the entries that are only in memory to the disk; true when they are there, or never can be.
+    fn store_holes<I: Interfaces>(
+        &mut self,
+        context: &mut Context<'_, I>,
+        one: &mut GapRepair,
+    ) -> bool {
+        let replica = &mut context.groups.replicas[one.slot as usize];
+        if let Some(lsn) = one.rewritten {
+            if context.io.wal.durable() < lsn {
+                return false;
+            }
+            one.holes = None;
+            if replica.files.corrupt == Index(0) {
+                replica.refetched = Refetched::default();
+            }
+        }
+        let (covered, end) = (replica.files.snapshot_index().0, replica.raft.last_index());
+        let Some((first, last)) = one.holes.filter(|(_, last)| *last > covered) else {
+            return true;
+        };
+        if replica.files.is_fetching || !context.turn.write_queue.has_settled(one.slot, end) {
+            return false;
+        }
+        let record = |index| {
+            Some(persist::record_of(
+                replica.group,
+                replica.window.get(Index(index))?,
+            ))
+        };
+        let records: Option<Vec<_>> = (first.max(covered + 1)..=end.0).map(record).collect();
+        one.rewritten = records.and_then(|records| context.io.wal.append_at_once(&records).ok());
+        if one.rewritten.is_some() {
+            return false;
+        }
+        // Too much follows them. What is committed goes into a snapshot; the rest fits a block.
+        let (committed, is_plain) = (replica.commit.0.min(last), replica.files.is_plain);
+        if committed >= first && committed > covered && replica.files.corrupt.0 < committed {
+            self.cover_group(context, one.slot, Some(committed));
+            context.turn.look_at_log = true;
+        }
+        is_plain
     }
 
     /// Handles a result of the log if a gap repair waits for it; otherwise returns it.
@@ -158,8 +234,14 @@ impl LogSpace {
             .0;
         if let Some(one) = self.gap_repairs.of(slot) {
             one.is_reading = false;
-            let is_none = read.as_ref().map_or(true, Vec::is_empty);
-            one.unreadable = if is_none { next } else { one.unreadable };
+            match read.as_deref() {
+                Ok([first, ..]) if first.index > next => {
+                    let (term, index) = (Term(first.term), Index(first.index));
+                    one.behind_hole = Some(EntryId { term, index });
+                }
+                Ok([_, ..]) => {}
+                _ => one.unreadable = next,
+            }
         }
         for record in read.unwrap_or_default() {
             let head = EntryHead::parse(&record.head);
@@ -207,14 +289,17 @@ impl LogSpace {
                 one.asked = None;
                 // The entry did not come from a leader, so there is no need to wait for one before the next request.
                 one.grown.0 = last;
-                one.hole = if is_hole { Some(head.number) } else { one.hole };
+                if is_hole {
+                    let first = one.holes.map_or(head.number, |(first, _)| first);
+                    one.holes = Some((first, head.number));
+                }
             }
             self.repair_gaps(context, now);
         } else if let Some(one) = self.gap_repairs.of(slot)
             && head.status == PartStatus::Missing
         {
             // The next heartbeat asks another peer.
-            one.asked = None;
+            (one.asked, one.was_refused) = (None, true);
         }
         true
     }
@@ -247,6 +332,9 @@ impl LogSpace {
             return false;
         }
         if is_in_log {
+            if !context.io.wal.holds(replica.group.0, id.index.0) {
+                replica.refetched.keep(record_of(replica.group.0, &entry));
+            }
             replica.window.push(entry);
             replica.durable = id.index;
         } else {

@@ -18,7 +18,7 @@ pub(crate) mod inward;
 use std::collections::VecDeque;
 
 use raft::effects::Install;
-use raft::ids::{EntryId, NodeId, Time};
+use raft::ids::{EntryId, Index, NodeId, Time};
 use wal::archive::{Contents, Name};
 
 use self::inward::Inward;
@@ -296,6 +296,11 @@ impl Snapshots {
         let Some((first, count)) = context.io.wal.entries(replica.group.0) else {
             return false;
         };
+        // Those around a hole are applied, and then sealed, once gap repair has filled it.
+        let is_hole = |(missing, _): (Index, Index)| missing.0 < first + count;
+        if history.sealing.history.is_some() && replica.missing_entries().is_some_and(is_hole) {
+            return true;
+        }
         let last = replica.applied.min(replica.durable).0;
         let last = last.min(first + count - 1);
         !replica.is_void && first <= last && history.reaches(slot, replica, first, last) < last

@@ -37,6 +37,8 @@ pub(crate) struct Ask {
     pub(crate) head: FetchHead,
     /// Bytes of the whole file, once known.
     total: u64,
+    /// An entry is sent only if it has this term.
+    term: Option<u64>,
 }
 
 /// A state that a peer fetches.
@@ -136,16 +138,18 @@ impl Serves {
         let ask = self.reading.remove(&token)?;
         let records = read.unwrap_or_default();
         match records.first().filter(|one| one.index == ask.head.number) {
-            Some(one) => {
-                self.answer_entry(ask, lone_head(one.term, &one.head), one.payload.clone())
-            }
+            Some(one) => self.answer_entry(ask, one.term, &one.head, one.payload.clone()),
             None => self.answer(ask, PartStatus::Missing, Bytes::new()),
         }
         None
     }
 
     /// An entry goes out alone.
-    pub(crate) fn answer_entry(&mut self, mut ask: Ask, head: Vec<u8>, payload: Bytes) {
+    pub(crate) fn answer_entry(&mut self, mut ask: Ask, term: u64, head: &[u8], payload: Bytes) {
+        if ask.term.is_some_and(|wanted| wanted != term) {
+            return self.answer(ask, PartStatus::Missing, Bytes::new());
+        }
+        let head = lone_head(term, head);
         ask.total = (head.len() + payload.len()) as u64;
         self.answer_in_parts(ask, PartStatus::Ok, vec![head.into(), payload]);
     }
@@ -204,6 +208,7 @@ impl Snapshots {
             node,
             head,
             total: 0,
+            term: None,
         };
         let serves = &mut self.serves;
         let waiting = serves.waiting.len() + serves.reading.len() + serves.ready.len();
@@ -274,11 +279,10 @@ impl Snapshots {
             return self.begin_to_answer_entry(context, ask, slot, now);
         }
         if head.kind == LEADING_TO {
-            if slot.is_some_and(|slot| self.leads_to_lost_end(context, slot, &head)) {
-                return self.begin_to_answer_entry(context, ask, slot, now);
-            }
-            self.serves.answer(ask, PartStatus::Missing, Bytes::new());
-            return true;
+            // One of the end's term leads there wherever it lies: behind a loss, or before a snapshot.
+            let leads = slot.is_some_and(|slot| self.leads_to_lost_end(context, slot, &head));
+            let term = (!leads).then_some(head.offset);
+            return self.begin_to_answer_entry(context, Ask { term, ..ask }, slot, now);
         }
         if let Some(slot) = slot.filter(|_| head.kind == OLD_ENTRY) {
             return self.begin_to_answer_old_entry(context, ask, slot, now);

@@ -7,7 +7,6 @@ use wal::ReadError;
 use zerocopy::IntoBytes;
 
 use crate::context::{Context, Interfaces};
-use crate::group::lone_entry::lone_head;
 use crate::snapshot::Snapshots;
 use crate::snapshot::serve::{Ask, READ_BIT};
 
@@ -27,8 +26,8 @@ impl Snapshots {
                 .get(Index(index))
         });
         if let Some(entry) = held {
-            let head = lone_head(entry.term.0, entry.head.as_bytes());
-            self.serves.answer_entry(ask, head, entry.payload.clone());
+            let (head, payload) = (entry.head.as_bytes(), entry.payload.clone());
+            self.serves.answer_entry(ask, entry.term.0, head, payload);
             return true;
         }
         let token = READ_BIT | self.serves.next_token;
@@ -43,8 +42,9 @@ impl Snapshots {
                 let sealed = slot.map(|slot| &context.groups.replicas[slot as usize].files.sealed);
                 match sealed.and_then(|sealed| sealed.entry(index).ok().flatten()) {
                     Some(entry) => {
-                        let head = lone_head(entry.term, &entry.head);
-                        self.serves.answer_entry(ask, head, entry.payload.into());
+                        let payload = entry.payload.into();
+                        self.serves
+                            .answer_entry(ask, entry.term, &entry.head, payload);
                     }
                     None => self.serves.answer(ask, PartStatus::Missing, Bytes::new()),
                 }

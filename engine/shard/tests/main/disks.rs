@@ -8,7 +8,7 @@ use wal::archive::memory::MemoryStore;
 use wal::device::memory::Crash;
 
 use crate::snapshots::noise;
-use crate::world::{ELECTION_NS, SECOND, World};
+use crate::world::{ELECTION_NS, SECOND, Terms, World};
 
 /// What happens to the disk of node 3 while nothing runs.
 #[derive(Clone, Copy, Debug)]
@@ -289,6 +289,42 @@ fn damage_in_a_different_place_on_each_replica_is_made_good() {
     }
 }
 
+/// Old holes go into a snapshot, and recent ones are written again, before the others' logs are overwritten.
+#[test]
+fn the_first_leader_after_damage_on_all_replicas_has_everything_on_its_disk() {
+    for (damaged, snapshots) in [([1, 3, 5], true), ([9, 8, 7], false)] {
+        let terms = Terms {
+            chapter: 1_000,
+            ..Terms::default()
+        };
+        let mut world = World::with(3, 1, terms);
+        world.elect();
+        (0..10).for_each(|number| world.add(0, &payload(number)));
+        world.settle(0);
+        (1..=3).for_each(|node| world.kill(node, Crash::Everything));
+        for (node, number) in (1..=3).zip(damaged) {
+            let (slot, at) = place_of(&world, node, number);
+            world.disks[node as usize - 1].flip(slot, at as u64 + 7, 1);
+        }
+        (1..=3).for_each(|node| world.start(node));
+        world.run_until(10 * SECOND, "a leader", |world| world.leader(0).is_some());
+        let leader = world.leader(0).expect("just seen");
+        (1..=3).for_each(|node| world.kill(node, Crash::Nothing));
+        world.start(leader);
+        let replica = &world.shard(leader).replicas()[0];
+        assert_eq!(replica.raft.damage(), Damage::None, "{damaged:?}");
+        assert!(
+            replica.files.manifest.is_some() || !snapshots,
+            "{damaged:?}"
+        );
+        (1..=3)
+            .filter(|node| *node != leader)
+            .for_each(|node| world.start(node));
+        world.elect();
+        assert_eq!(world.settle(0), (0..10).map(payload).collect::<Vec<_>>());
+    }
+}
+
 /// An entry without any copy left: the group halts, and reports the entry.
 #[test]
 fn an_entry_without_a_good_copy_halts_its_group() {
@@ -314,6 +350,15 @@ fn an_entry_without_a_good_copy_halts_its_group() {
     for node in 1..=3 {
         let lacks = world.shard(node).replicas()[0].missing_entries();
         assert_eq!(lacks.map(|(first, _)| first.0), Some(5), "node {node}");
+        let mut report = shard::metrics::report::CoreReport::default();
+        world.shard(node).report(&mut report, raft::ids::Time(0), 1);
+        let told = &report.troubles[0];
+        assert!(
+            told.text
+                .starts_with("group 0: this replica lost entries 5 to"),
+            "{told:?}"
+        );
+        assert!(told.what_to_do.contains("--accept-loss") && told.since_ns.is_some());
     }
     // Once the loss is accepted on two of them, the group continues without that entry and the later ones.
     world.accepts = Accepted::Groups(vec![GroupId(0)]);

@@ -66,14 +66,17 @@ impl<M: StateMachine> Recovering<M> {
             GroupLoss::EntriesUptoLast | GroupLoss::Entries => Damage::Entries,
             GroupLoss::Votes => Damage::Votes,
         };
-        if worse(self.hard_state.damage, marked) != Damage::None {
+        let last = self.log.last_id().max(self.applied);
+        let is_whole = self.losses.first().is_none() && !self.is_adrift && last >= stood;
+        let is_repaired = is_whole
+            && mark.loss == GroupLoss::EntriesUptoLast
+            && self.hard_state.damage != Damage::Votes;
+        if worse(self.hard_state.damage, marked) != Damage::None && !is_repaired {
             // An older loss, which no leader has made good yet.
             self.damage = worse(self.damage, marked);
             self.lost_end = (mark.loss == GroupLoss::EntriesUptoLast).then_some(stood);
             return;
         }
-        let last = self.log.last_id().max(self.applied);
-        let is_whole = self.losses.first().is_none() && !self.is_adrift && last >= stood;
         self.lost_end = Some(stood);
         self.damage = if is_whole {
             Damage::None

@@ -115,7 +115,8 @@ pub(super) fn begin_snapshot<M: StateMachine>(
     let index = replica.applied;
     let known = recorded.or(replica.files.manifest.as_ref());
     let is_news = known.is_none_or(|manifest| manifest.last.index < index);
-    if !replica.is_sound() || replica.files.is_fetching || !is_news {
+    let is_refilled = replica.raft.is_refilled() && !replica.is_void;
+    if !(replica.is_sound() || is_refilled) || replica.files.is_fetching || !is_news {
         return None;
     }
     let term = replica.raft.term_at(index)?;
