@@ -32,7 +32,7 @@ use crate::marks::MarkStore;
 pub const ALIGNMENT: usize = 4096;
 
 /// Replaces unreadable bytes; differs from any record and from space that was never written.
-pub(crate) const UNREADABLE: u8 = 0xEE;
+pub const UNREADABLE: u8 = 0xEE;
 
 /// The operation that failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

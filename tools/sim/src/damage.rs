@@ -14,6 +14,7 @@ use raft::config::Damage;
 use raft::ids::NodeId;
 use raft::membership::Membership;
 use wal::archive::memory::MemoryStore;
+use wal::device::UNREADABLE;
 use wal::device::memory::MemoryDisk;
 
 use crate::faults::{Kind, Slots, Undo};
@@ -40,6 +41,10 @@ fn byte_of(disk: &MemoryDisk, slot: u32, byte: u64) -> Option<u8> {
     disk.edit(slot, |bytes| value = bytes.get(byte as usize).copied());
     value
 }
+
+/// From this seed on, files are also cut, removed and exchanged in part, and damage is scattered where history is kept. Lower
+/// ones are known for what they find without.
+pub(crate) const PARTIAL_LOSSES: u64 = 6_000_000;
 
 /// Tries to find something on the disk to damage.
 const TRIES: usize = 8;
@@ -177,7 +182,7 @@ impl World {
         }
     }
 
-    /// The end of a log of this node becomes zeros, if the atlas allows it; whether it did.
+    /// The end of a log of this node becomes zeros, is cut off, or goes with its file, if the atlas allows it; whether it did.
     pub(crate) fn erase_end(&mut self, node: usize) -> bool {
         if !self.may_damage(node) {
             return false;
@@ -197,7 +202,12 @@ impl World {
             self.remembering.insert(node);
         }
         self.strike(node, Ending::Killed);
-        disk.edit(slot, |bytes| bytes[offset as usize..].fill(0));
+        match self.variant(3) {
+            0 => disk.edit(slot, |bytes| bytes[offset as usize..].fill(0)),
+            // As a folder presents a file that is too short.
+            1 => disk.edit(slot, |bytes| bytes[offset as usize..].fill(UNREADABLE)),
+            _ => disk.remove(slot),
+        }
         true
     }
 
@@ -240,15 +250,28 @@ impl World {
         self.remembering.contains(&node)
     }
 
-    /// Replaces the disks of the node's machine, without telling the node.
+    /// Which of so many forms a loss takes; 0 is the plain one.
+    fn variant(&mut self, forms: usize) -> usize {
+        match self.plan.seed {
+            ..PARTIAL_LOSSES => 0,
+            _ => self.dice.place(forms),
+        }
+    }
+
+    /// Replaces the disks of the node's machine, without telling the node: all of them, those of one core, or only what lies
+    /// beside one log.
     fn give(&mut self, node: usize, disks: Vec<Disk>) {
         self.suspects.insert(node);
         self.judges.excuse(node);
         self.sealed_judges.excuse(node);
         self.end(node, Ending::PowerLoss, "lost its disks");
+        let (form, core) = (self.variant(3), self.variant(disks.len()));
         let machine = &mut self.nodes[node];
-        for (at, (slots, marks, files)) in disks.into_iter().enumerate() {
-            machine.disks[at].exchange_all(slots, marks);
+        let disks = disks.into_iter().enumerate();
+        for (at, (slots, marks, files)) in disks.filter(|(at, _)| form == 0 || *at == core) {
+            if form < 2 {
+                machine.disks[at].exchange_all(slots, marks);
+            }
             machine.stores[at].exchange(&files);
         }
     }

@@ -130,7 +130,7 @@ kinds! {
     MoveGroup "move-group",
     /// A node's program is exchanged for a newer one, which writes snapshots in another version than the one before.
     Upgrade "upgrade",
-    /// The end of a log becomes zeros while its node is down.
+    /// The end of a log becomes zeros, is cut off, or goes with its file, while its node is down.
     ErasedEnd "erased-end",
     /// The files of a log are put back to what they held a while ago, and nothing else is.
     OldLog "old-log",

@@ -3,6 +3,7 @@
 use net::placement;
 use raft::ids::{GroupId, Index};
 
+use crate::damage::PARTIAL_LOSSES;
 use crate::node::Ending;
 use crate::world::World;
 
@@ -10,8 +11,7 @@ impl World {
     /// Kills all nodes of a cluster, and damages other entries of its groups on each. Returns whether there were enough
     /// entries, and no node lacked any before.
     pub(crate) fn scatter(&mut self, node: usize) -> bool {
-        // Where the history is kept, a state may take the place of the last log that has an old entry whole.
-        if self.plan.history.is_some() {
+        if self.plan.history.is_some() && self.plan.seed < PARTIAL_LOSSES {
             return false;
         }
         let cluster = self.nodes[node].cluster;
@@ -38,8 +38,15 @@ impl World {
         }
         // From here on every good copy may be the last one.
         self.scattered.insert(cluster);
+        // After a loss of power, damage in the last writes looks like writes that were never completed.
+        let is_last = |(member, core, (slot, offset, _)): &(usize, usize, (u32, u64, u64))| {
+            let last = self.nodes[*member].disks[*core].written_before(3);
+            last.is_some_and(|(newest, from)| *slot == newest && *offset >= from)
+        };
+        let is_ambiguous = places.iter().any(is_last);
         let ending = match self.dice.below(2) {
             0 => Ending::Killed,
+            _ if is_ambiguous => Ending::Killed,
             _ => Ending::PowerLoss,
         };
         for member in members {

@@ -784,7 +784,11 @@ impl World {
                 replica.commit,
                 replica.applied,
                 raft.damage(),
-                if raft.is_unconfirmed() { " unsure" } else { "" },
+                match replica.missing_entries() {
+                    Some((_, last)) => format!(" up to {last}"),
+                    None if raft.is_unconfirmed() => " unsure".to_owned(),
+                    None => String::new(),
+                },
                 if raft.membership().is_joint() {
                     " joint"
                 } else {

@@ -216,6 +216,23 @@ fn what_a_fetched_state_overtook_does_not_come_back() {
     }
 }
 
+/// Every replica is damaged in another place, and nodes end while they repair each other.
+#[test]
+fn scattered_damage_costs_neither_the_group_nor_its_history() {
+    let mut asked = storm();
+    asked.cores = None;
+    asked.faults = vec![Kind::Power, Kind::Crash, Kind::Partition, Kind::Scattered];
+    // The new leader ended before its repair was durable; the holes lay before a change of the term, or behind a peer's own.
+    for seed in [6_001_149, 6_001_189, 6_001_236, 6_001_294] {
+        check(seed, &asked);
+    }
+    // A fetched state replaced the logs with the last copies of an old entry.
+    asked
+        .faults
+        .splice(3..3, [Kind::ErasedEnd, Kind::OldImage, Kind::EmptyDisk]);
+    check(6_000_082, &asked);
+}
+
 /// A base that was late, since the disk stood still, settled the state it belonged to, and with it went the files of a newer
 /// state that was being fetched: after the next start the replica lacked what it had acknowledged.
 #[test]
