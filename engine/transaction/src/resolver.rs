@@ -173,7 +173,11 @@ fn follow(open: &OpenTransaction, end: &Answer) -> Option<Resolve> {
     let reason = (end.event.get(), end.status.get());
     let is_across = address::cluster(open.first_group.get()) != 0;
     match State::from_number(end.state.get())? {
-        State::Posted => Some(resolve(open, None)),
+        State::Posted => Some(Resolve {
+            // Other regions must not advance the clock of this one.
+            after: if is_across { 0.into() } else { end.timestamp },
+            ..resolve(open, None)
+        }),
         State::Void => Some(resolve(open, Some(reason))),
         // The decider has recorded which of its own events it was, and tells it to the chain's process.
         State::Refused => Some(resolve(open, Some((ELSEWHERE, reason.1)))),

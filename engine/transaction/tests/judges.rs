@@ -65,6 +65,10 @@ pub(crate) fn check_told(
         if stored.is_none_or(|stored| stored.timestamp != result.timestamp) {
             return Err(format!("told and not there: {event:?}, {stored:?}"));
         }
+        // The first group decides, and the clocks of the others are up to 0.9 s apart.
+        if *group != chain[0].0 && home == 0 && result.timestamp <= results[0].timestamp {
+            return Err(format!("posted before the decision: {results:?}"));
+        }
     }
     Ok(())
 }
