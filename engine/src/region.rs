@@ -144,6 +144,11 @@ impl Region {
         &self.map
     }
 
+    /// File and line of the region at this position, for messages.
+    pub(crate) fn origin(&self, place: usize) -> String {
+        format!("{}, line {}", self.path.display(), self.map.line_of(place))
+    }
+
     /// The region's certificates.
     pub(crate) fn tls(&self) -> &Tls {
         &self.tls

@@ -5,6 +5,7 @@
 
 mod bank;
 
+use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
@@ -16,6 +17,7 @@ use net::tls::name::{Holder, Label};
 
 use crate::authority::Authority;
 use crate::caller::{Caller, account, batch, transfer};
+use crate::operator::Node;
 use crate::processes::{quorate, signal, until};
 use crate::regions::bank::{Bank, CREATED, PAYEE, PAYER};
 
@@ -125,7 +127,10 @@ fn wrong_maps_and_expired_certificates_are_told_and_reserve_nothing_for_ever() {
     // The other region's map keeps no account for this one.
     let map = bank.map().replace("de = [", "us = [");
     std::fs::write(base.path().join("other.toml"), map).expect("writable");
-    bank.start(1, "other.toml");
+    drop(bank.regions[1].node.take());
+    let flags = bank.flags(1, "other.toml");
+    let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
+    let mut other = Node::start(Path::new(&bank.regions[1].folder), &flags);
     let mut statuses = Vec::new();
     until("the other region answers", || {
         next += 1;
@@ -138,6 +143,10 @@ fn wrong_maps_and_expired_certificates_are_told_and_reserve_nothing_for_ever() {
         statuses,
         [LINKED_FAILED, Status::DebitAccountNotFound.number()]
     );
+
+    let said = other.says("a payment from region de is refused: it may not debit account");
+    assert!(said.contains("other.toml, line 10"), "{said}");
+    drop(other);
 
     // Its certificate has ended.
     let authority = Authority::open(&base.path().join("bank/authority")).expect("it was made");
@@ -156,8 +165,12 @@ fn wrong_maps_and_expired_certificates_are_told_and_reserve_nothing_for_ever() {
     );
     sent.push(payment);
     assert_eq!(bank.check(&sent), 1);
+}
 
-    // A map that does not have the node's cluster, and one with a mistake, stop the start.
+#[test]
+fn a_map_with_a_mistake_or_without_the_nodes_cluster_stops_the_start() {
+    let base = tempfile::tempdir().expect("a temporary folder");
+    let mut bank = Bank::open(base.path(), &[("de", 49), ("us", 1)], &[]);
     for (wrong, told) in [
         (
             bank.map().replace("cluster = 1\n", "cluster = 2\n"),

@@ -117,6 +117,7 @@ impl PeeringPort {
             transport,
             map: Arc::clone(region.map()),
             own,
+            origin: region.origin(own),
             groups: layout.groups,
             queue,
             answered,
@@ -174,6 +175,8 @@ struct Port {
     map: Arc<Regions>,
     /// The position of the own region in the map.
     own: usize,
+    /// Where it stands in the file.
+    origin: String,
     groups: u64,
     queue: Arc<Queue<Question>>,
     answered: Receiver<Done>,
@@ -243,6 +246,10 @@ impl Port {
         body: &[u8],
     ) -> Result<(), Status> {
         if head.group >= self.groups {
+            let (region, group) = (&self.map.all[from].name, head.group);
+            self.tell(&format!(
+                "region {region} asks for group {group}, which does not exist: the maps differ"
+            ));
             return Err(Status::UnknownGroup);
         }
         let map = Arc::clone(&self.map);
@@ -291,7 +298,7 @@ impl Port {
         let now = SystemClock.now();
         if self.told_at.is_none_or(|at| now.since(at) > TOLD_EVERY_NS) {
             self.told_at = Some(now);
-            log::warn!("peering port: {text}");
+            log::warn!("peering port of the region at {}: {text}", self.origin);
         }
     }
 

@@ -60,7 +60,7 @@ pub struct Region {
 }
 
 /// The map of all regions.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Eq)]
 pub struct Regions {
     /// Time after which an unfinished payment is cancelled.
     pub patience_ns: u64,
@@ -68,6 +68,15 @@ pub struct Regions {
     pub all: Vec<Region>,
     /// Ranges of ledgers with the position of their region, sorted.
     kept: Vec<(u32, u32, usize)>,
+    /// The line at which each region begins.
+    lines: Vec<usize>,
+}
+
+/// Comments and empty lines make no difference.
+impl PartialEq for Regions {
+    fn eq(&self, other: &Self) -> bool {
+        (self.patience_ns, &self.all) == (other.patience_ns, &other.all)
+    }
 }
 
 impl Regions {
@@ -79,7 +88,7 @@ impl Regions {
         read::regions(bytes)
     }
 
-    fn new(patience_ns: u64, all: Vec<Region>) -> Self {
+    fn new(patience_ns: u64, all: Vec<Region>, lines: Vec<usize>) -> Self {
         let kept = all.iter().enumerate().flat_map(|(place, region)| {
             let ledgers = region.ledgers.iter();
             ledgers.map(move |&(from, to)| (from, to, place))
@@ -90,7 +99,14 @@ impl Regions {
             patience_ns,
             all,
             kept,
+            lines,
         }
+    }
+
+    /// The line of the file at which the region at this position begins.
+    #[must_use]
+    pub fn line_of(&self, place: usize) -> usize {
+        self.lines[place]
     }
 
     /// The position of the region that keeps a ledger, if there is one.

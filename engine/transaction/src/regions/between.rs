@@ -21,7 +21,8 @@ impl Source<'_> {
                 }
             }
         }
-        Ok(Regions::new(patience_ns, all))
+        let lines = drafts.iter().map(|draft| self.line(draft.at..draft.at));
+        Ok(Regions::new(patience_ns, all, lines.collect()))
     }
 
     fn complete(&self, place: usize, draft: &Draft) -> Result<Region, MapError> {

@@ -85,7 +85,7 @@ fn too_many(what: &'static str, count: usize, most: usize) -> Result<(), Fault> 
 }
 
 impl Source<'_> {
-    fn line(&self, span: Range<usize>) -> usize {
+    pub(super) fn line(&self, span: Range<usize>) -> usize {
         let before = self.text.get(..span.start).unwrap_or(self.text);
         before.matches('\n').count() + 1
     }
