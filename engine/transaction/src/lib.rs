@@ -16,6 +16,7 @@ pub mod address;
 pub mod border;
 pub mod carrier;
 pub mod decisions;
+pub mod fuzz;
 #[cfg(feature = "mutants")]
 pub mod mutants;
 #[cfg(not(feature = "mutants"))]

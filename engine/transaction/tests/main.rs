@@ -4,6 +4,7 @@ mod carrying;
 mod guessing;
 mod judges;
 mod maps;
+mod peering;
 mod world;
 
 use ledger::mutants as books;

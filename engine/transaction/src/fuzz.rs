@@ -1,0 +1,119 @@
+//! Any bytes as what another region sends: the check of a property test and of a fuzz target.
+
+use ledger::instruction::operation::{RESERVE, RESOLVE};
+use ledger::transaction::{OpenTransaction, number, reserves};
+use ledger::transfer::Transfer;
+use zerocopy::{FromZeros, IntoBytes};
+
+use crate::border::{Border, passed, reply};
+use crate::carrier::{Across, Carrier, Chain};
+use crate::regions::Regions;
+use crate::resolver::{Home, Resolver};
+use crate::{Ask, address};
+
+/// The only account of the first region that the second may debit.
+pub const ALLOWED: u128 = 7;
+
+const MAP: &str = r#"region = [
+    { name = "a", cluster = 1, ledgers = [1], peering = ["127.0.0.1:1"], accounts_of = { b = [7] } },
+    { name = "b", cluster = 2, ledgers = [2], peering = ["127.0.0.1:2"] },
+    { name = "c", cluster = 3, decides = true, peering = ["127.0.0.1:3"] },
+]"#;
+
+/// Reads the bytes as requests at a peering port, and as answers to a carrier and to a resolver. Returns how many transfers
+/// have passed.
+///
+/// # Panics
+/// If a transfer passes that the map forbids.
+#[must_use]
+pub fn check(bytes: &[u8]) -> usize {
+    carry(bytes);
+    resolve(bytes);
+    let regions = &Regions::parse(MAP.as_bytes()).expect("the map is valid");
+    let mut transfers = 0;
+    for (own, operation) in [(0, RESERVE), (0, RESOLVE), (2, RESERVE), (2, RESOLVE)] {
+        let own = &regions.all[own];
+        let Some(verdicts) = (Border { regions, own }).judge(&regions.all[1], 0, operation, bytes)
+        else {
+            continue;
+        };
+        reply(&verdicts, &mut &bytes[..], own.decides);
+        let body = passed(&verdicts);
+        if operation == RESERVE && !own.decides && !body.is_empty() {
+            for (head, events) in reserves(&body).expect("what passes is a body again") {
+                assert_eq!(
+                    (address::owner(head.number.get()), head.after.get()),
+                    (2, 0)
+                );
+                for event in events {
+                    assert_eq!(
+                        (event.ledger.get(), event.debit_account_id.get()),
+                        (1, ALLOWED)
+                    );
+                }
+                transfers += events.len();
+            }
+        }
+    }
+    transfers
+}
+
+/// An answer of the right length for each request, while the bytes last.
+fn answers<'a>(asks: &[Ask], bytes: &mut &'a [u8]) -> Option<Vec<&'a [u8]>> {
+    let answer = |_| bytes.split_off(..size_of::<ledger::transaction::Answer>());
+    asks.iter()
+        .map(answer)
+        .collect::<Option<Vec<_>>>()
+        .filter(|all| !all.is_empty())
+}
+
+fn carry(bytes: &[u8]) {
+    for decider in [None, Some(address::of(3, 0))] {
+        let event = |cluster: u32| {
+            let id = u128::from(cluster).into();
+            (
+                address::of(cluster.into(), 0),
+                Transfer {
+                    id,
+                    ..Transfer::default()
+                },
+            )
+        };
+        let chain = Chain {
+            number: number(1, 1, 1, 0),
+            events: vec![event(1), event(2)],
+            across: Some(Across { home: 1, decider }),
+        };
+        let (mut carrier, mut rest) = (Carrier::new(vec![chain], 0), bytes);
+        loop {
+            let asks = carrier.asks();
+            if asks.is_empty() {
+                let _ = carrier.news();
+                assert_eq!(carrier.results()[0].len(), 2, "a result for each event");
+                break;
+            }
+            if answers(&asks, &mut rest).is_none_or(|all| carrier.answered(&all).is_err()) {
+                break;
+            }
+        }
+    }
+}
+
+fn resolve(mut bytes: &[u8]) {
+    let home = Home {
+        cluster: 1,
+        patience_ns: 0,
+    };
+    let (mut resolver, _) = Resolver::begin_at(0, u64::MAX, Some(home), 0);
+    let open = OpenTransaction {
+        number: number(2, 1, 1, 0).into(),
+        first_group: address::of(2, 0).into(),
+        ..OpenTransaction::new_zeroed()
+    };
+    let mut asks = resolver
+        .answered(&[open.as_bytes()])
+        .expect("its own group's answer");
+    while let Some(all) = answers(&asks, &mut bytes) {
+        asks = resolver.answered(&all).unwrap_or_default();
+    }
+}
