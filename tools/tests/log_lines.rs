@@ -1,9 +1,13 @@
 //! The lines in a node's log about problems: damage, an object store that fails, refused clients.
 
 use std::path::Path;
+use std::time::Duration;
 
 use engine::GroupId;
 use ledger::instruction::operation;
+use ledger::status::CreateTransferStatus as Status;
+use ledger::transfer::TransferFlags;
+use net::client::ClientConnection;
 use net::tigerbeetle::message::Reason;
 use net::tigerbeetle::{Release, operation as theirs};
 use serde_json::Value;
@@ -110,4 +114,47 @@ fn clients_that_are_turned_away_are_told_with_the_reason() {
     old.send(&register);
     assert_eq!(old.reason(), Reason::ReleaseTooLow);
     node.says("is too old; use ");
+
+    let mut stranger = Caller::connect(gateway, 9);
+    stranger.envelope.cluster += 1;
+    let register = stranger.bytes_of(0, theirs::REGISTER, &[0; 256]);
+    stranger.send(&register);
+    node.says(&format!("it asks for cluster {}", caller::CLUSTER + 1));
+
+    let ours = ClientConnection::connect(gateway, CLUSTER, Duration::from_secs(60));
+    assert!(ours.is_err(), "it is another protocol");
+    node.says("this port serves TigerBeetle's clients");
+}
+
+#[test]
+fn chains_over_groups_that_are_wrong_are_told_with_the_reason() {
+    let base = tempfile::tempdir().expect("a temporary folder");
+    let (address, gateway) = (free_address(1), free_address(1));
+    format(
+        base.path(),
+        "1",
+        &format!("1={address}"),
+        &["--groups", "2"],
+    );
+    let pending = TransferFlags::LINKED | TransferFlags::PENDING;
+    for (client, flags, ledger, status) in [
+        (1, pending, 2, Status::FlagsAreMutuallyExclusive),
+        (2, TransferFlags::LINKED, 8, Status::DebitAccountNotFound),
+    ] {
+        // A node of its own for each, because lines of one kind are limited together.
+        let mut node = Node::start(base.path(), &["--tigerbeetle", &gateway.to_string()]);
+        until("the gateway is open", || {
+            std::net::TcpStream::connect(gateway).is_ok()
+        });
+        let mut caller = Caller::connect(gateway, client);
+        caller.envelope.cluster = CLUSTER.into();
+        caller.register();
+        caller.create_accounts(&[caller::account(1, 1), caller::account(2, 1)]);
+        let mut chain = [1, ledger]
+            .map(|ledger| caller::transfer(10 * client + u128::from(ledger), ledger, 1, 2));
+        chain[0].flags = flags.0.into();
+        assert!(caller.create_transfers(&chain).contains(&status.number()));
+        let said = node.says("a chain over several groups is refused");
+        assert!(said.contains(status.name()), "{said}");
+    }
 }

@@ -14,6 +14,7 @@
 mod client_request;
 mod closing;
 mod crossing;
+pub mod fuzz;
 pub(crate) mod notes;
 mod plan;
 mod presence;

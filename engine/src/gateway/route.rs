@@ -316,6 +316,14 @@ impl Spread {
         self.join_all(answers, &[])
     }
 
+    /// The statuses of the events that no group is asked for.
+    pub(crate) fn refusals(&self) -> impl Iterator<Item = u32> {
+        self.places.iter().filter_map(|place| match place {
+            Source::Refused(status) => Some(*status),
+            Source::In(_) | Source::Crossing(..) => None,
+        })
+    }
+
     /// The same with what became of the chains over several groups.
     pub(crate) fn join_all(
         &self,

@@ -281,9 +281,10 @@ impl EventLoop {
     fn remark(&mut self) {
         for (connection, note) in self.coordinator.take_notes() {
             let kind = match note {
-                Note::WrongCluster(_) => "client misdirected",
+                Note::WrongCluster(_) => "client of another cluster",
                 Note::NotAClient => "client malformed",
                 Note::Evicted { .. } => "client evicted",
+                Note::ChainRefused(_) => "chain refused",
             };
             self.connections
                 .remark(connection, kind, &note.text(self.cluster));

@@ -44,7 +44,13 @@ const KINDS: &[(&str, &[&str])] = &[
     ("peer.unresolved", &["a name is unknown"]),
     (
         "client.refused",
-        &["client refused", "client misdirected", "client malformed"],
+        &[
+            "client refused",
+            "client misdirected",
+            "client of another cluster",
+            "client malformed",
+            "chain refused",
+        ],
     ),
     ("client.evicted", &["client evicted"]),
     ("client.disconnected", &["client disconnected"]),

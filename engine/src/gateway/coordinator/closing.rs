@@ -61,7 +61,7 @@ fn is_timeline(operation: u8, body: &[u8]) -> bool {
 }
 
 /// The same filters, which end at this moment if they went beyond it.
-fn until(operation: u8, body: &Bytes, moment: u64) -> Bytes {
+pub(super) fn until(operation: u8, body: &Bytes, moment: u64) -> Bytes {
     let end = filters_end(operation, body);
     let mut body = body.to_vec();
     for filter in body[..end].chunks_exact_mut(filter_bytes(operation)) {

@@ -5,10 +5,12 @@
 
 use bytes::Bytes;
 use ledger::transaction::number;
+use net::tigerbeetle::operation::CREATE_TRANSFERS;
 use raft::ids::Time;
 use transaction::address;
 use transaction::carrier::{Carrier, Chain};
 
+use crate::gateway::coordinator::notes::Note;
 use crate::gateway::coordinator::plan::{Ask, Crossings, Phase};
 use crate::gateway::coordinator::{Coordinator, Effect};
 use crate::gateway::route::crossing::Crossing;
@@ -24,6 +26,7 @@ impl Coordinator {
         let mut crossings = match phase {
             Phase::Spread(spread) if spread.crossings.is_empty() => {
                 let joined = spread.join(&answers);
+                self.note_mistake(id, spread.refusals());
                 return self.reply_created(id, joined, out);
             }
             Phase::Spread(spread) => {
@@ -71,10 +74,22 @@ impl Coordinator {
             let news = crossings.carrier.news().into_iter().map(put).collect();
             let results = crossings.carrier.results();
             let joined = crossings.spread.join_all(&crossings.answers, &results);
+            let statuses = results.iter().flatten().map(|result| result.status.get());
+            self.note_mistake(id, crossings.spread.refusals().chain(statuses));
             self.reply_created(id, joined, out);
             return self.tell(news, now, out);
         }
         self.enter(id, Phase::Cross(crossings), asks, now, out);
+    }
+
+    /// Logs the first mistake among these statuses of a request's chains.
+    fn note_mistake(&mut self, id: u64, mut statuses: impl Iterator<Item = u32>) {
+        let in_flight = &self.in_flight[&id];
+        if in_flight.request.operation == CREATE_TRANSFERS
+            && let Some(note) = statuses.find_map(Note::of_chain)
+        {
+            self.note(in_flight.connection, note);
+        }
     }
 
     /// Is this request at its crossings?

@@ -1,6 +1,7 @@
 //! The reasons why clients are refused, as text for the node's log: what happened, and what to do.
 
 use bytes::Bytes;
+use ledger::status::CreateTransferStatus;
 use net::tigerbeetle::Release;
 use net::tigerbeetle::message::{Eviction, Message, Reason};
 
@@ -19,6 +20,8 @@ pub(crate) enum Note {
         release: Release,
         reason: Reason,
     },
+    /// A chain over several groups was refused for a mistake in it.
+    ChainRefused(CreateTransferStatus),
 }
 
 impl Coordinator {
@@ -63,6 +66,25 @@ impl Coordinator {
 }
 
 impl Note {
+    /// For statuses that show a mistake of the client's program; a payment that lacks funds is no event for the log.
+    pub(super) fn of_chain(status: u32) -> Option<Self> {
+        use CreateTransferStatus as S;
+        let is_mistake = |status: &S| {
+            matches!(
+                status,
+                S::FlagsAreMutuallyExclusive
+                    | S::LinkedEventChainOpen
+                    | S::DebitAccountNotFound
+                    | S::CreditAccountNotFound
+                    | S::AccountsMustHaveTheSameLedger
+                    | S::TransferMustHaveTheSameLedgerAsAccounts
+            )
+        };
+        S::from_number(status)
+            .filter(is_mistake)
+            .map(Self::ChainRefused)
+    }
+
     /// What happened, and what to do about it.
     pub(crate) fn text(&self, cluster: u64) -> String {
         let (oldest, newest) = (Release::OLDEST, Release::MAX);
@@ -71,6 +93,21 @@ impl Note {
                 "it asks for cluster {asked}, and this is cluster {cluster}; start it with that number"
             ),
             Self::NotAClient => "it is not a client: it sends messages of replicas".to_owned(),
+            Self::ChainRefused(status) => {
+                let why = match status {
+                    CreateTransferStatus::FlagsAreMutuallyExclusive => {
+                        "its transfers may have no flag but linked"
+                    }
+                    CreateTransferStatus::LinkedEventChainOpen => {
+                        "its last transfer must not be linked"
+                    }
+                    _ => {
+                        "each transfer needs both accounts in its ledger; other regions must allow the debit"
+                    }
+                };
+                let status = status.name();
+                format!("a chain over several groups is refused with {status}: {why}")
+            }
             Self::Evicted {
                 client,
                 release,

@@ -23,6 +23,8 @@ const LATER: usize = 1 << 20;
 const RANKS_MAX: usize = 6;
 /// Tries that leave a lost node out, about a second's worth: while it starts again, it accepts connections and is silent.
 const TRIES_ELSEWHERE: u32 = 24;
+/// After this time a lost node is tried like any other: it may be the only one that a client reaches.
+const LOST_NS: u64 = 10_000_000_000;
 
 /// A node that is new or has moved: its place, its id, and the address of its core 0.
 pub(crate) type Found = (usize, NodeId, SocketAddr);
@@ -50,8 +52,8 @@ pub(super) struct Roster {
     asked: usize,
     is_outdated: bool,
     pub(super) found: Vec<Found>,
-    /// The place of the node whose connection ended last.
-    pub(super) lost: Option<usize>,
+    /// The place of the node whose connection ended last, and when.
+    pub(super) lost: Option<(usize, Time)>,
 }
 
 impl Roster {
@@ -85,9 +87,12 @@ impl Roster {
     }
 
     /// Where to try a group whose leader is unknown.
-    pub(super) fn candidate(&self, group: u64, tries: u32) -> usize {
+    pub(super) fn candidate(&self, group: u64, tries: u32, now: Time) -> usize {
         let nodes = self.present.len();
-        let avoided = self.lost.filter(|_| nodes > 1 && tries < TRIES_ELSEWHERE);
+        let is_early = |at| nodes > 1 && tries < TRIES_ELSEWHERE && now.since(at) < LOST_NS;
+        let avoided = self
+            .lost
+            .and_then(|(place, at)| is_early(at).then_some(place));
         let places = || {
             let places = placement::ranks_of(group, nodes).map(|rank| self.present[rank]);
             places.filter(|place| Some(*place) != avoided)
@@ -225,9 +230,10 @@ mod tests {
     #[test]
     fn a_lost_node_is_left_out_at_first() {
         let mut roster = founded(3);
-        roster.lost = Some(0);
-        let tried = [0, 1, 2, 23, 24].map(|tries| roster.candidate(0, tries));
+        roster.lost = Some((0, Time(0)));
+        let tried = [0, 1, 2, 23, 24].map(|tries| roster.candidate(0, tries, Time(1)));
         assert_eq!(tried, [1, 2, 1, 2, 0]);
+        assert_eq!(roster.candidate(0, 0, Time(LOST_NS)), 0, "and not for ever");
     }
 
     #[test]

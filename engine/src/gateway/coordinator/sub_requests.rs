@@ -123,7 +123,7 @@ impl Coordinator {
     /// The connection to a core is lost: its requests are sent again.
     pub fn upstream_lost(&mut self, place: usize, core: u16, now: Time) {
         self.leaders.retain(|_, leader| *leader != place);
-        self.roster.lost = Some(place);
+        self.roster.lost = Some((place, now));
         let lost: Vec<u64> = self
             .sub_requests
             .iter()
@@ -264,7 +264,7 @@ impl Coordinator {
         let place = match self.leaders.get(&sub_request.group) {
             // One that did not answer in time is no leader to wait for.
             Some(&place) if sub_request.tries % 4 != 3 => place,
-            _ => self.candidate(sub_request),
+            _ => self.candidate(sub_request, now),
         };
         out.push(self.effect(id, sub_request, place, now));
         self.counters.parts.add(1);
@@ -273,13 +273,14 @@ impl Coordinator {
         sub_request.tries += 1;
     }
 
-    fn candidate(&self, sub_request: &SubRequest) -> usize {
+    fn candidate(&self, sub_request: &SubRequest, now: Time) -> usize {
         let abroad = self.abroad.as_ref().filter(|_| is_abroad(sub_request));
         let way = abroad.and_then(|abroad| abroad.place_of(sub_request.group, sub_request.tries));
         if let Some(place) = way {
             return place;
         }
-        self.roster.candidate(sub_request.group, sub_request.tries)
+        self.roster
+            .candidate(sub_request.group, sub_request.tries, now)
     }
 
     /// The core of a group; a peering port counts as one.
