@@ -39,7 +39,7 @@ pub fn source(folder: &Path) -> io::Result<ChunkSource> {
     let mut tried = chunk(folder, TRIED_BYTES)?;
     tried[0] = 1;
     let folder: PathBuf = folder.to_path_buf();
-    let moved_before = mapping::pages_moved();
+    let (moved_before, told) = (mapping::pages_moved(), std::sync::Once::new());
     Ok(Arc::new(move |bytes| {
         let chunk = if mapping::pages_moved() > moved_before {
             Err(io::ErrorKind::StorageFull.into())
@@ -48,10 +48,10 @@ pub fn source(folder: &Path) -> io::Result<ChunkSource> {
         };
         chunk
             .inspect_err(|error| {
-                log::warn!(
-                    "accounts stay in memory, because there is no space for them in {}: {error}",
-                    folder.display()
-                );
+                let folder = folder.display();
+                told.call_once(|| {
+                    log::warn!("accounts stay in memory, because there is no space for them in {folder}: {error}");
+                });
             })
             .ok()
     }))

@@ -56,25 +56,27 @@ fn main() -> ExitCode {
     let faults: Vec<&Fault> = FAULTS.iter().filter(is_asked).collect();
     let cases = seeds.flat_map(|seed| faults.iter().map(move |fault| (*fault, seed)));
     let cases: Vec<(&Fault, u64)> = cases.collect();
-    let (next, failed) = (AtomicUsize::new(0), AtomicUsize::new(0));
+    let [next, failed, skipped] = [0; 3].map(AtomicUsize::new);
     std::thread::scope(|scope| {
         for _ in 0..arguments.jobs {
             scope.spawn(|| {
                 while let Some((fault, seed)) = cases.get(next.fetch_add(1, Ordering::Relaxed)) {
-                    if !passes(fault, &program, *seed) {
-                        failed.fetch_add(1, Ordering::Relaxed);
-                    }
+                    let passed = passes(fault, &program, *seed);
+                    failed.fetch_add(usize::from(passed == Some(false)), Ordering::Relaxed);
+                    skipped.fetch_add(usize::from(passed.is_none()), Ordering::Relaxed);
                 }
             });
         }
     });
-    let (failed, all) = (failed.into_inner(), cases.len());
-    say(&format!("{failed} of {all} cases failed\n"));
+    let (failed, skipped, all) = (failed.into_inner(), skipped.into_inner(), cases.len());
+    say(&format!(
+        "{failed} of {all} cases failed, {skipped} could not run here\n"
+    ));
     ExitCode::from(u8::from(failed > 0))
 }
 
-/// Runs a case and prints its result.
-fn passes(fault: &Fault, program: &Path, seed: u64) -> bool {
+/// Runs a case and prints its result; `None` if this machine cannot inject the fault.
+fn passes(fault: &Fault, program: &Path, seed: u64) -> Option<bool> {
     let clock = Clock::start();
     let ended = fault.run(program, seed);
     let seconds = clock.now() as f64 / 1e9;
@@ -83,15 +85,15 @@ fn passes(fault: &Fault, program: &Path, seed: u64) -> bool {
         Ok(passed) => {
             let transfers = passed.transfers;
             say(&format!("ok      {case}  {transfers} transfers\n"));
-            true
+            Some(true)
         }
         Err(failed) if matches!(failed.trouble, Trouble::Impossible(_)) => {
             say(&format!("SKIPPED {case}  {}\n", failed.trouble));
-            true
+            None
         }
         Err(failed) => {
             say(&format!("FAILED  {case}\n{failed}\n"));
-            false
+            Some(false)
         }
     }
 }

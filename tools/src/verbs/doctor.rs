@@ -147,7 +147,7 @@ fn to_text(checks: &[Check], count: &Count) -> String {
     let judgement = if count.fatal == 0 {
         "Quorate runs on this machine"
     } else {
-        "Quorate does not run here"
+        "Correct what is fatal first"
     };
     text.push_str(&format!(
         "\n{judgement}: {} ok, {} info, {} warn, {} fatal.\n",
