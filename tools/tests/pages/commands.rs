@@ -77,7 +77,14 @@ fn run_in_a_folder(script: &str) -> Output {
 
 fn fails_in_the_checkout(line: &str) -> bool {
     println!("$ {line}");
-    let status = Command::new("bash")
+    let mut shell = Command::new("bash");
+    // Build scripts watch what cargo has set for this test, and would run again.
+    for (name, _) in std::env::vars() {
+        if name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_") {
+            shell.env_remove(name);
+        }
+    }
+    let status = shell
         .args(["-c", line])
         .current_dir(root())
         .env("PATH", path_with("target/release"))
@@ -120,6 +127,39 @@ fn every_command_runs_as_it_stands() {
     }
     long.retain(|line| (measures || is_asked("all")) && fails_in_the_checkout(line));
     assert!(long.is_empty(), "failed: {long:#?}");
+}
+
+#[test]
+fn every_command_for_tls_leads_to_a_first_transfer() {
+    if !(is_asked("registry") && has_namespaces()) {
+        return println!("SKIPPED: needs QUORATE_PAGES=registry and namespaces");
+    }
+    let blocks: Vec<String> = pages().iter().flat_map(|page| page.blocks("sh")).collect();
+    let with = |part| {
+        blocks
+            .iter()
+            .find(|block| block.contains(part))
+            .expect(part)
+            .as_str()
+    };
+    let steps = [
+        "ADDRESSES=127.0.0.1:4001,",
+        "cert add client",
+        "--tls tls/node-$n",
+        "quorate proxy",
+        "lookup_accounts([2])",
+    ];
+    let script = format!(
+        "{PRELUDE}\n{}\necho after $SECONDS s",
+        steps.map(with).join("\n")
+    );
+    let output = run_in_a_folder(&script);
+    check(&script, &output);
+    let said = String::from_utf8_lossy(&output.stdout);
+    let (_, time) = said
+        .split_once("\n10\nafter ")
+        .expect("the payee has its money");
+    println!("a first transfer over TLS after {time}");
 }
 
 #[test]
