@@ -188,4 +188,14 @@ mod tests {
             "no test runs on so large a machine"
         );
     }
+
+    #[test]
+    fn a_cpu_outside_the_own_mask_can_be_named_as_isolated_ones_are() {
+        let all = core_affinity::get_core_ids().expect("every Linux tells");
+        let pinned = std::thread::spawn(move || {
+            assert!(core_affinity::set_for_current(all[0]));
+            all.iter().all(|cpu| super::can_run_on(cpu.id))
+        });
+        assert!(pinned.join().expect("it pins itself"));
+    }
 }

@@ -294,6 +294,14 @@ fn a_cluster_moves_in_with_its_history_however_often_it_is_interrupted() {
     }
 
     check(&client, &mut caller);
+
+    // Money that moves only here ends the import.
+    let paid = client
+        .create_transfers(&[transfer(51, 1, 1, 2)])
+        .expect("room");
+    paid.wait().expect("an answer");
+    let differs = told(&mut import(&source, &addresses, &[]));
+    assert_eq!(differs["error"]["code"], "E4013", "{differs}");
 }
 
 /// What became of the transfers that are not taken over as they were, and of one that is.

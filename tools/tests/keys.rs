@@ -147,6 +147,35 @@ fn a_folder_of_the_first_release_opens_without_and_with_keys() {
 }
 
 #[test]
+fn the_first_release_opens_its_folder_again_until_it_is_encrypted() {
+    let Ok(older) = std::env::var("OLDER_QUORATE") else {
+        return eprintln!("skipped: OLDER_QUORATE does not name an older program");
+    };
+    let mut bank = Bank::new();
+    bank.format_with(&older);
+    let node = bank.start_older(&older);
+    bank.open_accounts();
+    bank.pay();
+    drop(node);
+    let node = bank.start_with(None, "");
+    bank.pay();
+    let digest = bank.status()["groups"][0]["digest"].clone();
+    drop(node);
+    let has_it = |_node| {
+        until("the state is the same", || {
+            try_status(bank.address()).is_some_and(|told| told["groups"][0]["digest"] == digest)
+        });
+    };
+    has_it(bank.start_older(&older));
+    has_it(bank.start_with(Some("file:k"), ""));
+    let before = files(&bank.path().join("n"));
+    bank.shell(&format!(
+        "'{older}' start --data-dir n 2>&1 | grep -q E3005"
+    ));
+    assert!(before == files(&bank.path().join("n")));
+}
+
+#[test]
 fn a_folder_and_a_store_of_the_first_encrypted_format_open() {
     let bank = Bank::new();
     // Both were rotated, and only the newer key is left.
@@ -173,6 +202,9 @@ fn a_start_waits_for_the_key_service_a_running_node_does_without_and_no_key_show
     bank.write("away", b"");
     let node = bank.start(Some("command:./kms"));
     until("it has asked twice", || bank.read("away").len() >= 2);
+    // Minutes, to see it last.
+    let seconds = std::env::var("QUORATE_KEYS_AWAY").map_or(0, |it| it.parse().expect("seconds"));
+    std::thread::park_timeout(std::time::Duration::from_secs(seconds));
     bank.shell("rm away");
     bank.open_accounts();
     bank.write("away", b"");
@@ -180,8 +212,6 @@ fn a_start_waits_for_the_key_service_a_running_node_does_without_and_no_key_show
         bank.pay();
         !bank.read("away").is_empty()
     });
-    // Minutes, for who wants to see it last.
-    let seconds = std::env::var("QUORATE_KEYS_AWAY").map_or(0, |it| it.parse().expect("seconds"));
     bank.pay_for(seconds);
     let mut said = bank.fails("keys rotate --keys command:./kms --data-dir n", &["E3052"]);
     bank.shell("rm away");
@@ -209,6 +239,9 @@ fn a_start_waits_for_the_key_service_a_running_node_does_without_and_no_key_show
         String::from_utf8(bank.read("wrapped")).expect("base64"),
     );
     assert!(raw.len() >= 4 * 32);
+    let region = String::from_utf8(bank.read("k")).expect("text");
+    let region = region.split_whitespace().max_by_key(|word| word.len());
+    assert!(region.is_some_and(|key| key.len() >= 43 && !said.contains(key)));
     for (key, text) in raw.chunks(32).zip(texts.lines()) {
         assert!(!said.contains(text) && !bank::shows(&said, key));
         assert!(!bank.read("n/keyring").windows(32).any(|it| it == key));

@@ -336,11 +336,12 @@ fn a_node_whose_name_gets_another_address_is_found_by_nodes_that_go_on_running()
     // As a container that comes back elsewhere.
     drop(running.remove(1));
     name("127.0.0.3");
-    let mut moved = start(&dirs[1]);
+    let (clock, mut moved) = (bench::clock::Clock::start(), start(&dirs[1]));
     moved.says(&format!("listens on 127.0.0.3:{}", ports[1]));
     for node in &mut running {
         node.says("node 2 is connected");
     }
+    println!("found after {} ms", clock.now() / 1_000_000);
 }
 
 #[test]

@@ -6,6 +6,8 @@ use engine::GroupId;
 use ledger::instruction::operation;
 use zerocopy::IntoBytes;
 
+use crate::operator::{format, lone};
+use crate::ports::free_address;
 use crate::processes::{Nodes, client, create_accounts, layout, signal, transfers, until};
 
 const NODES: [u32; 3] = [1, 2, 3];
@@ -55,4 +57,21 @@ fn an_idle_node_takes_little_and_one_that_is_told_to_touches_more_while_it_serve
         signal(nodes.pid(node), "-TERM");
     }
     assert!(nodes.end().all(|status| status.success()));
+}
+
+#[test]
+fn a_node_that_is_to_touch_gigabytes_serves_before_it_has() {
+    const MANY: u64 = 1 << 25;
+    let base = tempfile::tempdir().expect("a temporary folder");
+    let address = free_address(1);
+    format(base.path(), "1", &format!("1={address}"), &[]);
+    let flags = [
+        "--reserve-transfers",
+        &MANY.to_string(),
+        "--transfer-memory=16GiB",
+    ];
+    let nodes = Nodes::spawn(&[base.path().display().to_string()], "threads", &flags);
+    create_accounts(&mut client(&lone(address), 1));
+    let bytes = anonymous_bytes(nodes.pid(1));
+    assert!(bytes < MANY * 192, "{bytes} bytes were touched first");
 }

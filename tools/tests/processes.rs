@@ -52,7 +52,8 @@ impl Nodes {
         Self::spawn(folders, io, &["--reserve-transfers", transfers])
     }
 
-    fn spawn(folders: &[String], io: &str, more: &[&str]) -> Self {
+    /// Starts a process per folder with these flags alone.
+    pub(crate) fn spawn(folders: &[String], io: &str, more: &[&str]) -> Self {
         let start = |dir: &String| {
             let mut command = quorate(&["start", "--data-dir", dir, "--io", io]);
             // The lines of many nodes would hide the test's own.

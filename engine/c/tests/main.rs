@@ -48,13 +48,13 @@ fn the_header_is_what_the_source_says() {
 }
 
 /// A node in this process; three consecutive tries at a port that somebody else takes meanwhile.
-fn node(dir: &Path, security: &Security) -> (Node, SocketAddr) {
+fn node(dir: &Path, security: &Security, groups: u64) -> (Node, SocketAddr) {
     for attempt in 0..3 {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let address = listener.local_addr().expect("it is bound");
         drop(listener);
         let dir = dir.join(attempt.to_string());
-        let mut layout = Layout::new(5, vec![NodeAddress { id: 1, address }], 1, 1);
+        let mut layout = Layout::new(5, vec![NodeAddress { id: 1, address }], 1, groups);
         layout.segment_bytes = 4 << 20;
         let options = FormatOptions {
             layout,
@@ -166,7 +166,7 @@ fn compile(source: &str, folder: &Path) -> Command {
 fn a_program_in_c_moves_money() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let mut program = compile("examples/move_money.c", folder.path());
-    let (node, address) = node(folder.path(), &Security::default());
+    let (node, address) = node(folder.path(), &Security::default(), 1);
     let run = program.args(["5", &address.to_string()]).output();
     let run = run.expect("it can be run");
     let (out, err) = (
@@ -175,6 +175,17 @@ fn a_program_in_c_moves_money() {
     );
     assert!(run.status.success(), "{:?}: {out}{err}", run.status);
     assert_eq!(out, "moved 42\n");
+    node.stop().expect("it stops in order");
+}
+
+#[test]
+fn a_program_in_c_pays_over_two_groups_and_reads_the_past() {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let mut program = compile("tests/books.c", folder.path());
+    let (node, address) = node(folder.path(), &Security::default(), 2);
+    let run = program.arg(address.to_string()).output();
+    let run = run.expect("it can be run");
+    assert!(run.status.success(), "{run:?}");
     node.stop().expect("it stops in order");
 }
 
@@ -203,7 +214,7 @@ fn a_program_in_c_moves_money_over_tls() {
     let authorities = Authorities::new();
     let own = certificates(&authorities, "node/1", folder.path());
     let tls = Tls::open(&own).expect("good certificates");
-    let (node, address) = node(folder.path(), &Security::default().with_tls(tls));
+    let (node, address) = node(folder.path(), &Security::default().with_tls(tls), 1);
     let client = certificates(&authorities, "client/payments", folder.path());
     let run = program.args(["5", &address.to_string()]).arg(&client);
     let run = run.output().expect("it can be run");

@@ -165,3 +165,85 @@ impl ChapterSet {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use raft::ids::Index;
+    use raft::state_machine::{Command, StateMachine};
+    use zerocopy::IntoBytes;
+
+    use super::*;
+    use crate::instruction::operation::{CREATE_ACCOUNTS, CREATE_TRANSFERS};
+    use crate::limits::{Limits, PACKING_LEVEL};
+    use crate::{Ledger, account::Account, transfer::Transfer};
+
+    const ROW_BITS: u32 = 12;
+
+    /// One transfer, in the third of eight blocks, has a ledger, a code and an amount of its own.
+    fn chapter() -> Chapter {
+        let limits = Limits {
+            chapter_rows: 1 << ROW_BITS,
+            ..Limits::default()
+        };
+        let mut ledger = Ledger::new(limits).expect("valid limits");
+        ledger.raise(PACKING_LEVEL);
+        let accounts = [2, 3, 4, 5].map(|id: u32| Account {
+            id: u128::from(id).into(),
+            ledger: (id / 2).into(),
+            code: 1.into(),
+            ..Account::default()
+        });
+        let transfers = (1..=5_000_u128).map(|id| {
+            let kind = if id == 1_100 { 2 } else { 1 };
+            Transfer {
+                id: id.into(),
+                debit_account_id: (2 * kind).into(),
+                credit_account_id: (2 * kind + 1).into(),
+                amount: kind.into(),
+                ledger: (kind as u32).into(),
+                code: (kind as u16).into(),
+                ..Transfer::default()
+            }
+        });
+        let transfers: Vec<Transfer> = transfers.collect();
+        for (operation, payload) in [
+            (CREATE_ACCOUNTS, accounts.as_bytes()),
+            (CREATE_TRANSFERS, transfers.as_bytes()),
+        ] {
+            let (index, time) = (Index(1), 1);
+            ledger.apply(
+                Command {
+                    index,
+                    time,
+                    operation,
+                    payload,
+                },
+                &mut Vec::new(),
+            );
+        }
+        let mut bytes = Vec::new();
+        assert_eq!(ledger.due_chapter(), Some(0));
+        while !ledger.next_chapter_piece(1 << 20, &mut bytes) {}
+        Chapter::open(Arc::new(bytes)).expect("its own chapter")
+    }
+
+    #[test]
+    fn a_search_for_a_rare_ledger_code_or_amount_reads_one_block() {
+        let mut set = ChapterSet::new(Some(ROW_BITS));
+        set.add(chapter()).expect("the first one");
+        let rows_read = |ledger, code, amounts| {
+            let (wanted, mut rows) = (Wanted::new(ledger, code, &amounts), 0);
+            let _ = set.read_wanted(0..1 << ROW_BITS, &wanted, false, |_| {
+                rows += 1;
+                ControlFlow::Continue(())
+            });
+            rows
+        };
+        assert_eq!(rows_read(1, 1, 1..=1), 1 << ROW_BITS);
+        assert_eq!(rows_read(2, 0, 0..=u128::MAX), 512);
+        assert_eq!(rows_read(0, 2, 0..=u128::MAX), 512);
+        assert_eq!(rows_read(0, 0, 2..=3), 512);
+    }
+}

@@ -73,7 +73,9 @@ fn busiest(table: &str, numbers: &[u32]) -> Option<usize> {
 
 #[cfg(test)]
 mod tests {
-    use super::busiest;
+    use std::fs;
+
+    use super::{busiest, disk_below, numbers_of};
 
     const TABLE: &str = "           CPU0       CPU2       CPU3
   24:          1          0          0   IO-APIC   5-edge      ACPI:Ged
@@ -106,5 +108,22 @@ mod tests {
         assert_eq!(busiest("", &[36]), None);
         assert_eq!(busiest("CPU0\n36\n36: many\n", &[36]), None);
         assert_eq!(busiest("no processor\n36: 7\n", &[36]), None);
+    }
+
+    #[test]
+    fn the_disk_below_a_mapper_and_a_partition_is_found_whatever_its_name() {
+        for disk in ["nvme/nvme0/nvme0n1/nvme0n1p1", "virtio1/block/vda/vda12"] {
+            let sys = tempfile::tempdir().expect("a temporary folder");
+            let (card, mapper) = (sys.path().join("pci"), sys.path().join("dm-0"));
+            for folder in [
+                card.join(disk),
+                card.join("msi_irqs/36"),
+                mapper.join("slaves"),
+            ] {
+                fs::create_dir_all(folder).expect("room");
+            }
+            std::os::unix::fs::symlink(card.join(disk), mapper.join("slaves/one")).expect("room");
+            assert_eq!(numbers_of(&disk_below(mapper)), Some(vec![36]), "{disk}");
+        }
     }
 }

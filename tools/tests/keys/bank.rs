@@ -208,6 +208,26 @@ impl Bank {
         Running(Some(process), self.path().join("n/core-000/lock"))
     }
 
+    /// Replaces the data folder by an empty one of an older program.
+    pub(super) fn format_with(&self, older: &str) {
+        let address = self.layout.nodes[0].address;
+        self.shell(&format!(
+            "rm -r n && '{older}' format --data-dir n --cluster {CLUSTER} --node 1 --nodes 1={address} --segment 4MiB"
+        ));
+    }
+
+    pub(super) fn start_older(&self, older: &str) -> Running {
+        let mut command = Command::new(older);
+        command.args(["start", "--data-dir=n", "--reserve-transfers=0"]);
+        let process = command.current_dir(self.path()).spawn();
+        let process = Ends(process.expect("the older program runs"));
+        Running(Some(process), self.path().join("n/core-000/lock"))
+    }
+
+    pub(super) fn address(&self) -> std::net::SocketAddr {
+        self.layout.nodes[0].address
+    }
+
     pub(super) fn client(&self) -> Client {
         client(&self.layout, SystemClock.wall().into())
     }

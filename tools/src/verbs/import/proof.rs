@@ -105,3 +105,21 @@ fn difference(account: &Account, other: Option<&Account>) -> Option<String> {
     (here.as_bytes() != there.as_bytes())
         .then(|| "its ledger, code, flags, user data or timestamp".to_owned())
 }
+
+#[test]
+fn every_balance_and_every_field_of_an_account_is_compared() {
+    let account = Account::default();
+    assert!(difference(&account, None).is_some());
+    let imported = Account {
+        flags: AccountFlags::IMPORTED.0.into(),
+        ..account
+    };
+    assert_eq!(difference(&account, Some(&imported)), None);
+    for byte in
+        (0..size_of::<Account>()).filter(|byte| *byte != std::mem::offset_of!(Account, flags))
+    {
+        let mut other = account;
+        other.as_mut_bytes()[byte] = 2;
+        assert!(difference(&account, Some(&other)).is_some(), "byte {byte}");
+    }
+}

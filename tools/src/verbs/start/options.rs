@@ -219,3 +219,37 @@ pub(super) fn ledger_limits(
         ..usual
     }
 }
+
+#[test]
+fn the_flags_of_the_first_release_give_the_options_that_they_gave() {
+    use clap::{Args, Command, FromArgMatches};
+    use engine::ByteSize;
+
+    let line = "start --data d --io threads --cpus 0,1 --connections-max 9 --log-max 16GiB --image-after 3GiB --log-keep 7GiB \
+        --fetch-rate 1MiB --scrub-rate 0 --awake-us 77 --keep-history 1GiB --tigerbeetle 0.0.0.0:3000 --tigerbeetle-anywhere --cluster 7";
+    let matches =
+        Arguments::augment_args(Command::new("start")).get_matches_from(line.split_whitespace());
+    let arguments = Arguments::from_arg_matches(&matches).expect("they were taken then");
+    let expected = Options {
+        io: engine::Io::Threads,
+        cpus: Some(vec![0, 1]),
+        connections_max: 9,
+        log_bytes_max: ByteSize(16 << 30),
+        image_after_bytes: ByteSize(3 << 30),
+        log_keep_bytes: ByteSize(7 << 30),
+        fetch_bytes_per_second: ByteSize(1 << 20),
+        scrub_bytes_per_second: ByteSize(0),
+        awake_us: 77,
+        cluster: Some(7),
+        history: Some(ArchiveOptions {
+            bytes_max: ByteSize(1 << 30),
+            ..ArchiveOptions::default()
+        }),
+        tigerbeetle: Some(GatewayOptions {
+            address: ([0; 4], 3000).into(),
+            anywhere: true,
+        }),
+        ..Options::default()
+    };
+    assert_eq!(options(&arguments).ok(), Some(expected));
+}
