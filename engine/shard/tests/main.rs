@@ -26,6 +26,8 @@ mod every_region;
 mod formats;
 #[path = "main/fuzz.rs"]
 mod fuzz;
+#[path = "main/gap_repair.rs"]
+mod gap_repair;
 #[path = "main/histories.rs"]
 mod histories;
 #[path = "main/laggards.rs"]

@@ -297,7 +297,7 @@ impl Snapshots {
             return false;
         };
         // Those around a hole are applied, and then sealed, once gap repair has filled it.
-        let is_hole = |(missing, _): (Index, Index)| missing.0 < first + count;
+        let is_hole = |(missing, _): (Index, Index)| (first..first + count).contains(&missing.0);
         if history.sealing.history.is_some() && replica.missing_entries().is_some_and(is_hole) {
             return true;
         }

@@ -38,7 +38,7 @@ pub(crate) struct Ask {
     /// Bytes of the whole file, once known.
     total: u64,
     /// An entry is sent only if it has this term.
-    term: Option<u64>,
+    pub(crate) term: Option<u64>,
 }
 
 /// A state that a peer fetches.

@@ -39,6 +39,8 @@ impl Snapshots {
             }
             Err(ReadError::Busy) => return false,
             Err(_) => {
+                // A replica that lost its snapshot is not to apply the whole history.
+                let slot = slot.filter(|_| ask.term.is_none());
                 let sealed = slot.map(|slot| &context.groups.replicas[slot as usize].files.sealed);
                 match sealed.and_then(|sealed| sealed.entry(index).ok().flatten()) {
                     Some(entry) => {

@@ -129,6 +129,8 @@ fn the_mark_stays_until_the_repair_is_done_even_if_the_corruption_is_gone() {
     world.run_for(SECOND);
     world.kill(3, Crash::Nothing);
     world.disks[2].flip(slot, at as u64 + 10, 0);
+    // Marks would show that the log is as long as it was.
+    world.disks[2].lose_power();
     world.start(3);
     assert_eq!(world.found[2], []);
     assert_eq!(damage_of(&world, 3, 0), Damage::Entries);

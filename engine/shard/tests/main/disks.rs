@@ -8,7 +8,7 @@ use wal::archive::memory::MemoryStore;
 use wal::device::memory::Crash;
 
 use crate::snapshots::noise;
-use crate::world::{ELECTION_NS, SECOND, Terms, World};
+use crate::world::{ELECTION_NS, SECOND, World};
 
 /// What happens to the disk of node 3 while nothing runs.
 #[derive(Clone, Copy, Debug)]
@@ -32,7 +32,7 @@ const FATES: [Fate; 5] = [
     Fate::New,
 ];
 
-fn payload(number: u8) -> Vec<u8> {
+pub(crate) fn payload(number: u8) -> Vec<u8> {
     noise(u64::from(number) + 1, 1_000)
 }
 
@@ -237,7 +237,7 @@ fn machines_that_lose_their_power_together_go_on_with_any_two() {
 }
 
 /// Where the bytes of an entry are on a disk: slot and offset.
-fn place_of(world: &World, node: u32, number: u8) -> (u32, usize) {
+pub(crate) fn place_of(world: &World, node: u32, number: u8) -> (u32, usize) {
     crate::damage::place_of(&world.disks[node as usize - 1], &payload(number))
 }
 
@@ -286,42 +286,6 @@ fn damage_in_a_different_place_on_each_replica_is_made_good() {
             (1..=3).all(|node| whole(world, node))
         });
         (1..=3).for_each(|node| assert_eq!(world.payloads(node, 0), expected));
-    }
-}
-
-/// Old holes go into a snapshot, and recent ones are written again, before the others' logs are overwritten.
-#[test]
-fn the_first_leader_after_damage_on_all_replicas_has_everything_on_its_disk() {
-    for (damaged, snapshots) in [([1, 3, 5], true), ([9, 8, 7], false)] {
-        let terms = Terms {
-            chapter: 1_000,
-            ..Terms::default()
-        };
-        let mut world = World::with(3, 1, terms);
-        world.elect();
-        (0..10).for_each(|number| world.add(0, &payload(number)));
-        world.settle(0);
-        (1..=3).for_each(|node| world.kill(node, Crash::Everything));
-        for (node, number) in (1..=3).zip(damaged) {
-            let (slot, at) = place_of(&world, node, number);
-            world.disks[node as usize - 1].flip(slot, at as u64 + 7, 1);
-        }
-        (1..=3).for_each(|node| world.start(node));
-        world.run_until(10 * SECOND, "a leader", |world| world.leader(0).is_some());
-        let leader = world.leader(0).expect("just seen");
-        (1..=3).for_each(|node| world.kill(node, Crash::Nothing));
-        world.start(leader);
-        let replica = &world.shard(leader).replicas()[0];
-        assert_eq!(replica.raft.damage(), Damage::None, "{damaged:?}");
-        assert!(
-            replica.files.manifest.is_some() || !snapshots,
-            "{damaged:?}"
-        );
-        (1..=3)
-            .filter(|node| *node != leader)
-            .for_each(|node| world.start(node));
-        world.elect();
-        assert_eq!(world.settle(0), (0..10).map(payload).collect::<Vec<_>>());
     }
 }
 
