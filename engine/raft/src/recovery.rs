@@ -29,6 +29,8 @@ pub(crate) struct Recovery {
     told_at: Option<Index>,
     /// The last entry of the log before the loss, if that is known.
     lost_end: Option<EntryId>,
+    /// The last entry that is known to precede that end.
+    on_the_way: Option<EntryId>,
     /// It is not known yet whether this replica remembers all that it promised.
     is_unconfirmed: bool,
     /// No leader's append has matched since the memory was in doubt. Refusals then report damage: the log may lack an end
@@ -84,6 +86,11 @@ impl Raft {
         self.recovery.lost_end = Some(last);
     }
 
+    /// No leader has written to the log since the loss, so its present entries precede the lost end.
+    pub fn set_log_untouched(&mut self) {
+        self.recovery.on_the_way = Some(self.log.last_id());
+    }
+
     /// Term and vote were read from another source than the log: they are made durable there before any message leaves.
     pub fn persist_hard_state_again(&mut self) {
         self.storage.hard_state_changed();
@@ -124,6 +131,15 @@ impl Raft {
         if !self.knows_lost_end() || self.role != Role::Follower || !follows || id > lost_end {
             return false;
         }
+        // A later leader may have sent entries of another history, which the lost ones do not continue. Once those are
+        // committed, this log wins no election anyway.
+        let is_same_history = self.recovery.on_the_way == Some(last)
+            || [last.term, self.term].contains(&lost_end.term)
+            || last.index <= self.commit;
+        if !is_same_history {
+            return false;
+        }
+        self.recovery.on_the_way = Some(id);
         self.log.append(id.term, 1);
         if is_in_log {
             self.storage.installed(id.index);
@@ -247,5 +263,32 @@ impl Raft {
             debug_assert_eq!(self.role, Role::Leader, "only leaders know progress");
             self.append_made(Made::Empty);
         }
+    }
+}
+
+#[test]
+fn lost_entries_do_not_continue_what_a_later_leader_may_have_sent() {
+    use crate::config::{Config, Restored};
+    use crate::ids::Term;
+
+    let id = |term, index| EntryId {
+        term: Term(term),
+        index: Index(index),
+    };
+    for (term, is_untouched, continues) in [(3, false, false), (3, true, true), (2, false, true)] {
+        let membership = Membership::of_voters(&[1, 2, 3, 4, 5].map(NodeId)).expect("five voters");
+        let mut restored = Restored {
+            runs: vec![id(1, 1)],
+            last: Index(2),
+            damage: Damage::Entries,
+            ..Restored::initial(membership)
+        };
+        restored.hard_state.term = Term(term);
+        let mut raft = Raft::new(Config::of(NodeId(1)), restored, 0, Time(0)).expect("valid");
+        raft.set_lost_end(id(2, 4));
+        if is_untouched {
+            raft.set_log_untouched();
+        }
+        assert_eq!(raft.refill(id(2, 3), None, Index(0), true), continues);
     }
 }

@@ -101,6 +101,11 @@ pub(super) fn recover<D: Device, M: StateMachine>(
         let mut replica = restore(setup, group, recovering, &wal, now)?;
         let lost_end = replica.raft.last_known_id();
         if replica.raft.knows_lost_end() && lost_end > replica.raft.last_id() {
+            // A leader's entries are written after the loss is marked, and supersede all that lay behind it.
+            let end = wal.entries(group.0).map(|(first, count)| first + count - 1);
+            if replica.marked == Damage::None || trusts_log && end == Some(lost_end.index.0) {
+                replica.raft.set_log_untouched();
+            }
             gap_repairs.begin(replicas.len() as u32, lost_end, trusts_log);
         }
         replica.files = group_files.remove(&group).unwrap_or_default();
