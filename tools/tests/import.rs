@@ -1,5 +1,5 @@
 //! `quorate import` takes a cluster over that speaks TigerBeetle's protocol: a node of ours, or TigerBeetle's own server where
-//! `QUORATE_TIGERBEETLE` has its path.
+//! `REAL_TIGERBEETLE` has its path.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -39,7 +39,7 @@ impl Drop for Source {
 impl Source {
     fn start(folder: &Path) -> Self {
         let address = free_address(1);
-        let mut command = match std::env::var_os("QUORATE_TIGERBEETLE") {
+        let mut command = match std::env::var_os("REAL_TIGERBEETLE") {
             Some(program) => of_theirs(&program.into(), folder, address),
             None => of_ours(folder, address),
         };
