@@ -1,5 +1,5 @@
 //! `quorate import` takes a cluster over that speaks TigerBeetle's protocol: a node of ours, or TigerBeetle's own server where
-//! `REAL_TIGERBEETLE` has its path.
+//! `REAL_TIGERBEETLE` has its path (0.17.9 or later).
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};

@@ -124,6 +124,9 @@ fn wrong_maps_and_expired_certificates_are_told_and_reserve_nothing_for_ever() {
     let mut client = bank.client(0);
     let mut sent = pays(&mut bank, &mut client, (0, 1), &mut next);
 
+    // It posts one trip after the reply, which it could not do with the wrong map and certificate.
+    assert_eq!(bank.check(&sent), 1);
+
     // The other region's map keeps no account for this one.
     let map = bank.map().replace("de = [", "us = [");
     std::fs::write(base.path().join("other.toml"), map).expect("writable");

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use raft::config::{Config, Damage};
-use raft::ids::{GroupId, Index, Time};
+use raft::ids::{EntryId, GroupId, Index, Time};
 use raft::raft::Raft;
 use raft::state_machine::StateMachine;
 use rustc_hash::FxHashMap;
@@ -99,13 +99,7 @@ pub(super) fn recover<D: Device, M: StateMachine>(
         let receipts = std::mem::take(&mut recovering.receipts);
         let trusts_log = !recovering.is_ambiguous;
         let mut replica = restore(setup, group, recovering, &wal, now)?;
-        let lost_end = replica.raft.last_known_id();
-        if replica.raft.knows_lost_end() && lost_end > replica.raft.last_id() {
-            // A leader's entries are written after the loss is marked, and supersede all that lay behind it.
-            let end = wal.entries(group.0).map(|(first, count)| first + count - 1);
-            if replica.marked == Damage::None || trusts_log && end == Some(lost_end.index.0) {
-                replica.raft.set_log_untouched();
-            }
+        if let Some(lost_end) = end_to_repair(&mut replica, &wal, trusts_log) {
             gap_repairs.begin(replicas.len() as u32, lost_end, trusts_log);
         }
         replica.files = group_files.remove(&group).unwrap_or_default();
@@ -123,6 +117,26 @@ pub(super) fn recover<D: Device, M: StateMachine>(
         slots,
         faults,
     })
+}
+
+/// Where the log ended, if the replica knows that and lacks entries before it.
+fn end_to_repair<D: Device, M>(
+    replica: &mut Replica<M>,
+    wal: &Wal<D>,
+    trusts_log: bool,
+) -> Option<EntryId> {
+    let lost_end = replica.raft.last_known_id();
+    if !replica.raft.knows_lost_end() || lost_end <= replica.raft.last_id() {
+        return None;
+    }
+    // A leader's entries are written after the loss is marked, and supersede all that lay behind it.
+    let end = wal
+        .entries(replica.group.0)
+        .map(|(first, count)| first + count - 1);
+    if replica.marked == Damage::None || trusts_log && end == Some(lost_end.index.0) {
+        replica.raft.set_log_untouched();
+    }
+    Some(lost_end)
 }
 
 /// What was read of a group is in doubt: its log is read again, on top of its snapshot alone.
