@@ -58,6 +58,14 @@ fn a_node_whose_clock_alone_is_wrong_uses_the_others_time_and_gives_way() {
     assert_ne!(world.leader(0), Some(leader), "others lead");
     let away = |world: &World| world.shard(leader).clock_error();
     assert!(away(&world).is_some_and(|by| by.unsigned_abs() > 29 * DAY));
+    let mut report = shard::metrics::report::CoreReport::default();
+    world
+        .shard(leader)
+        .report(&mut report, raft::ids::Time(world.now()), 1);
+    assert!(
+        report.troubles.iter().any(|it| it.what == "clock_wrong"),
+        "it says so"
+    );
     world.ahead[leader as usize - 1] = 0;
     world.run_for(5 * SECOND);
     assert_eq!(away(&world), None);
