@@ -210,6 +210,8 @@ pub(crate) fn recover<D: Source>(
         walk.damage(DamageKind::FileMissing, 0, Some(slot), 0, 0);
     }
     let (tail, tail_is_sound) = walk.run();
+    // A program that keeps no marks may have continued the log.
+    walk.has_seen_all &= mark.is_some_and(|mark| mark.incarnation >= walk.origins.newest());
     if is_exchanged {
         walk.visit.lost(Lost::End);
     }

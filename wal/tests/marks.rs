@@ -190,3 +190,22 @@ fn groups_are_marked_and_found_again_on_a_real_disk() {
     };
     assert_eq!(open(&copy).report.trust, expected);
 }
+
+/// The first release continues a log and leaves its marks as they are.
+#[test]
+fn marks_of_an_earlier_start_prove_nothing() {
+    let disk = FileDisk::new();
+    let mut opened = open(&disk);
+    opened.wal.adopt_marks();
+    write(&mut opened.wal, 1, 3);
+    drop(opened);
+    let path = disk.0.path().join("marks");
+    let earlier = std::fs::read(&path).expect("marks");
+    let mut opened = open(&disk);
+    assert_eq!(opened.report.trust, Trust::Proven);
+    write(&mut opened.wal, 3, 5);
+    drop(opened);
+    std::fs::write(&path, earlier).expect("written in place");
+    let report = open(&disk).report;
+    assert_eq!((report.is_marked, report.trust), (false, Trust::Likely));
+}

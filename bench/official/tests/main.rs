@@ -226,7 +226,7 @@ fn queries(client: &tb::Client) {
     assert!(all.len() >= 8);
     assert!(
         all.windows(2)
-            .all(|pair| pair[0].timestamp <= pair[1].timestamp)
+            .all(|pair| pair[0].timestamp < pair[1].timestamp)
     );
     let of_ledger = tb::QueryFilter { ledger: 2, ..query };
     let some = block_on(client.query_transfers(of_ledger)).expect("an answer");

@@ -11,6 +11,50 @@ use crate::{
     A, T, account, all_of, client, create, create_accounts, flagged, resolve, transfer, with,
 };
 
+fn all_hold(groups: u64) {
+    for rule in [
+        limits_hold_and_balancing_moves_what_there_is,
+        an_account_is_closed_and_reopened,
+        what_is_imported_keeps_its_timestamp,
+        a_reservation_expires_by_itself_and_its_history_stays,
+    ] {
+        rule(&Cluster::start(Plan {
+            groups,
+            ..Plan::new(1)
+        }));
+    }
+}
+
+#[test]
+fn all_hold_in_one_group() {
+    all_hold(1);
+}
+
+#[test]
+fn all_hold_in_four_groups() {
+    all_hold(4);
+}
+
+/// The parts of one request reach their groups at the same moment.
+#[test]
+fn pages_of_one_row_show_everything_in_four_groups() {
+    let cluster = Cluster::start(Plan {
+        groups: 4,
+        ..Plan::new(1)
+    });
+    let client = client(&cluster);
+    let accounts: Vec<_> = (1..=200).map(|id| account(id, 1 + id as u32 % 4)).collect();
+    assert_eq!(create_accounts(&client, &accounts), [A::Created; 200]);
+    let (mut query, mut seen) = (tb::QueryFilter::default(), Vec::new());
+    query.limit = 1;
+    while let [row] = &block_on(client.query_accounts(query)).expect("an answer")[..] {
+        query.timestamp_min = row.timestamp + 1;
+        seen.push(row.id);
+    }
+    seen.sort_unstable();
+    assert!(seen.iter().copied().eq(1..=200), "{seen:?}");
+}
+
 fn found(client: &tb::Client, id: u128) -> tb::Account {
     block_on(client.lookup_accounts(&[id])).expect("an answer")[0]
 }
@@ -19,10 +63,8 @@ fn amount_of(client: &tb::Client, id: u128) -> u128 {
     block_on(client.lookup_transfers(&[id])).expect("an answer")[0].amount
 }
 
-#[test]
-fn limits_hold_and_balancing_moves_what_there_is() {
-    let cluster = Cluster::start(Plan::new(1));
-    let client = client(&cluster);
+fn limits_hold_and_balancing_moves_what_there_is(cluster: &Cluster) {
+    let client = client(cluster);
     let accounts = [
         account(1, 1),
         flagged(tb::AccountFlags::DebitsMustNotExceedCredits, account(2, 1)),
@@ -85,10 +127,8 @@ fn limits_hold_and_balancing_moves_what_there_is() {
     assert_eq!((three.debits_posted, three.credits_posted), (57, 57));
 }
 
-#[test]
-fn an_account_is_closed_and_reopened() {
-    let cluster = Cluster::start(Plan::new(1));
-    let client = client(&cluster);
+fn an_account_is_closed_and_reopened(cluster: &Cluster) {
+    let client = client(cluster);
     let accounts = [
         account(1, 1),
         account(2, 1),
@@ -132,10 +172,8 @@ fn an_account_is_closed_and_reopened() {
     );
 }
 
-#[test]
-fn what_is_imported_keeps_its_timestamp() {
-    let cluster = Cluster::start(Plan::new(1));
-    let client = client(&cluster);
+fn what_is_imported_keeps_its_timestamp(cluster: &Cluster) {
+    let client = client(cluster);
     let imported = |id, timestamp| tb::Account {
         timestamp,
         ..flagged(tb::AccountFlags::Imported, account(id, 1))
@@ -195,10 +233,8 @@ fn what_is_imported_keeps_its_timestamp() {
     assert_eq!(found(&client, 2).timestamp, 2_000);
 }
 
-#[test]
-fn a_reservation_expires_by_itself_and_its_history_stays() {
-    let cluster = Cluster::start(Plan::new(1));
-    let client = client(&cluster);
+fn a_reservation_expires_by_itself_and_its_history_stays(cluster: &Cluster) {
+    let client = client(cluster);
     let accounts = [
         flagged(tb::AccountFlags::History, account(1, 1)),
         account(2, 1),

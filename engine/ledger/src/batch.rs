@@ -2,13 +2,14 @@
 //!
 //! Accounts and transfers share this code; a [`Creation`] has what differs.
 //!
-//! - Event i is judged at `base + i`, whether it succeeds or not.
+//! - Event i is judged at the i-th timestamp, whether it succeeds or not.
 //! - A chain is a run of linked events and the one after it. It happens as a whole or not at all: the event that breaks it
 //!   has its own status, the others answer `linked_event_failed`.
 //! - The first event decides if the whole command imports.
 
 use zerocopy::IntoBytes;
 
+use crate::lane::Timestamps;
 use crate::limits::TIMESTAMP_MAX;
 use crate::status::{CreateAccountStatus, CreateResult, CreateTransferStatus};
 
@@ -105,31 +106,30 @@ enum Chain {
 pub(crate) fn run<C: Creation>(
     creation: &mut C,
     events: &[C::Event],
-    base: u64,
+    times: Timestamps,
     reply: &mut Vec<u8>,
 ) {
     let records_start = reply.len();
     reply.reserve(events.len() * size_of::<CreateResult>());
     let imports = events.first().is_some_and(|event| C::head(event).imported);
+    let now = times.at(events.len().saturating_sub(1));
     let mut chain = Chain::None;
     for (place, event) in events.iter().enumerate() {
         creation.look_ahead(place);
-        let at = base + place as u64;
+        let at = times.at(place);
         let head = C::head(event);
         if head.linked && matches!(chain, Chain::None) {
             chain = Chain::Whole { first: place };
             creation.chain_begins();
         }
         let last = place + 1 == events.len();
-        let outcome =
-            match envelope::<C::Status>(head, chain, last, imports, base + events.len() as u64 - 1)
-            {
-                Some(status) => Outcome {
-                    status,
-                    timestamp: at,
-                },
-                None => creation.create(place, event, at),
-            };
+        let outcome = match envelope::<C::Status>(head, chain, last, imports, now) {
+            Some(status) => Outcome {
+                status,
+                timestamp: at,
+            },
+            None => creation.create(place, event, at),
+        };
         if outcome.status != C::Status::CREATED {
             if let Chain::Whole { first } = chain {
                 creation.chain_ends(true);

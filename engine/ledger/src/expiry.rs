@@ -7,18 +7,19 @@
 
 use crate::books::Books;
 use crate::digest::Digest;
+use crate::lane::Timestamps;
 use crate::limits::EXPIRIES_MAX;
 use crate::mutants::{Mutant, is_planted};
 use crate::outcomes::Ended;
 
-/// Expires what is due by `now`; the number of timestamps that were used up.
-pub(crate) fn expire(books: &mut Books, digest: &mut Digest, now: u64) -> u64 {
+/// Expires what is due by the first of these timestamps; how many of them were used up.
+pub(crate) fn expire(books: &mut Books, digest: &mut Digest, times: Timestamps) -> usize {
     let mut expired = 0;
     if is_planted(Mutant::ExpiryForgotten) {
         return expired;
     }
-    while expired < EXPIRIES_MAX as u64 {
-        let Some(slot) = books.pendings.due(now) else {
+    while expired < EXPIRIES_MAX {
+        let Some(slot) = books.pendings.due(times.first) else {
             break;
         };
         let reservation = books.pendings.reservation(slot);
@@ -32,7 +33,7 @@ pub(crate) fn expire(books: &mut Books, digest: &mut Digest, now: u64) -> u64 {
         );
         books
             .transfers
-            .expire(pending, reservation.row, now + expired);
+            .expire(pending, reservation.row, times.at(expired));
         books.transfers.settle(debit, credit);
         digest.expired(pending, debit, credit);
         expired += 1;

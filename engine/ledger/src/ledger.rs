@@ -4,7 +4,7 @@
 //!   affect neither replies nor the digest.
 //! - Time. A command begins at `max(its time, last timestamp + 1)`. Each reservation that expires takes one timestamp from
 //!   there on, then each event takes one, whether it succeeds or fails. So timestamps are unique and rise strictly over
-//!   the whole log, whatever the leaders' clocks do.
+//!   the whole log, whatever the leaders' clocks do. From [`LANES_LEVEL`] on a group takes only those of its lane.
 //! - A command that does not parse changes nothing and has an empty reply: `admit` keeps it out of the log, and a replica
 //!   must not stop over one that came in all the same.
 
@@ -32,9 +32,10 @@ use crate::expiry;
 use crate::gathering::{Gathered, Pool, Previous};
 use crate::id_index::IdHasher;
 use crate::instruction::{InstructionError, Read, Request, Write, operation};
+use crate::lane::{Lane, Timestamps};
 use crate::limits::{
-    AHEAD_MAX, COMMAND_TIME_MAX, CREDIT_LIMITS_LEVEL, LONG_BOOKS_LEVEL, Limits, LimitsError,
-    PACKING_LEVEL, TRANSACTIONS_LEVEL,
+    AHEAD_MAX, COMMAND_TIME_MAX, CREDIT_LIMITS_LEVEL, LANES_LEVEL, LONG_BOOKS_LEVEL, Limits,
+    LimitsError, PACKING_LEVEL, TRANSACTIONS_LEVEL,
 };
 use crate::mutants::{Mutant, is_planted};
 pub use crate::pages::{CHUNK_BYTES, ChunkSource};
@@ -53,6 +54,9 @@ pub struct Ledger {
     books: Books,
     /// The last timestamp that was assigned; 0 before the first.
     timestamp: u64,
+    /// The group's lane, and whether its level has it keep to it.
+    own_lane: Lane,
+    keeps_lane: bool,
     digest: Digest,
     undo_log: UndoLog,
     snapshot: Option<Box<Snapshot>>,
@@ -101,6 +105,8 @@ impl Ledger {
             hasher,
             books: Books::new(&limits, hasher),
             timestamp: 0,
+            own_lane: Lane::ALL,
+            keeps_lane: false,
             digest: Digest::default(),
             undo_log: UndoLog::default(),
             snapshot: None,
@@ -173,23 +179,31 @@ impl Ledger {
         self.books.bytes() + self.pool.bytes()
     }
 
-    /// Advances the time to a command's, and expires pending transfers. Returns the timestamp for the first event.
-    fn begin(&mut self, time: u64) -> u64 {
+    const fn lane(&self) -> Lane {
+        if self.keeps_lane {
+            self.own_lane
+        } else {
+            Lane::ALL
+        }
+    }
+
+    /// Advances the time to a command's, and expires pending transfers. Returns the timestamps for its events.
+    fn begin(&mut self, time: u64) -> Timestamps {
         let earliest = if is_planted(Mutant::TimestampFromClock) {
             1
         } else {
             self.timestamp + 1
         };
-        let now = time.min(COMMAND_TIME_MAX).max(earliest);
+        let times = self
+            .lane()
+            .starting(time.min(COMMAND_TIME_MAX).max(earliest));
         if self.books.accounts.is_elsewhere() {
             self.books.accounts.begin_command();
-            self.books.fetch_due(now);
+            self.books.fetch_due(times.first);
         }
-        let expired = expiry::expire(&mut self.books, &mut self.digest, now);
-        if expired > 0 {
-            self.timestamp = now + expired - 1;
-        }
-        now + expired
+        let expired = expiry::expire(&mut self.books, &mut self.digest, times);
+        self.took(times, expired);
+        times.after(expired)
     }
 
     fn write(&mut self, request: &Write<'_>, time: u64, reply: &mut Vec<u8>) {
@@ -199,30 +213,31 @@ impl Ledger {
                 self.begin(time);
             }
             Write::CreateAccounts(events) => {
-                let base = self.begin(time);
+                let times = self.begin(time);
                 let mut creation = AccountCreation {
                     books: &mut self.books,
                     digest: &mut self.digest,
                     chain: None,
                 };
-                batch::run(&mut creation, events, base, reply);
-                self.took(base, events.len());
+                batch::run(&mut creation, events, times, reply);
+                self.took(times, events.len());
             }
             Write::CreateTransfers(events) => {
-                let base = self.begin(time);
+                let times = self.begin(time);
                 let (books, digest, undo_log) =
                     (&mut self.books, &mut self.digest, &mut self.undo_log);
                 let mut creation = TransferCreation::new(books, digest, undo_log, events);
-                batch::run(&mut creation, events, base, reply);
-                self.took(base, events.len());
+                batch::run(&mut creation, events, times, reply);
+                self.took(times, events.len());
             }
             Write::SetCreditLimits(events) => {
-                let base = self.begin(time);
-                for (at, event) in (base..).zip(*events) {
+                let times = self.begin(time);
+                for (place, event) in events.iter().enumerate() {
+                    let at = times.at(place);
                     let result = self.books.set_limit(&mut self.digest, event, at);
                     reply.extend_from_slice(result.as_bytes());
                 }
-                self.took(base, events.len());
+                self.took(times, events.len());
             }
             Write::Reserve(asked) => {
                 let seen = asked.iter().map(|(head, _)| head.after.get()).max();
@@ -230,7 +245,7 @@ impl Ledger {
                 for (head, own) in asked {
                     reply.extend_from_slice(transacting.reserve(head, own).as_bytes());
                 }
-                let at = transacting.at;
+                let at = transacting.at.first;
                 self.timestamp = self.timestamp.max(at - 1);
             }
             Write::Resolve(asked) => {
@@ -239,7 +254,7 @@ impl Ledger {
                 for one in *asked {
                     reply.extend_from_slice(transacting.resolve(one).as_bytes());
                 }
-                let at = transacting.at;
+                let at = transacting.at.first;
                 self.timestamp = self.timestamp.max(at - 1);
             }
             Write::RaiseLimits(asked) => {
@@ -248,7 +263,7 @@ impl Ledger {
             }
             Write::CloseTime(seen) => {
                 // Beyond everything that the caller has seen; the reply says how far.
-                self.timestamp = self.begin(after(seen.get(), time));
+                self.timestamp = self.begin(after(seen.get(), time)).first;
                 reply.extend_from_slice(&self.timestamp.to_le_bytes());
             }
         }
@@ -256,10 +271,10 @@ impl Ledger {
         self.digest.answered(&reply[start..]);
     }
 
-    /// Events took a timestamp each, from this one on.
-    fn took(&mut self, base: u64, events: usize) {
+    /// Events took one of these timestamps each.
+    fn took(&mut self, times: Timestamps, events: usize) {
         if events > 0 {
-            self.timestamp = base + events as u64 - 1;
+            self.timestamp = times.at(events - 1);
         }
     }
 
@@ -336,7 +351,10 @@ impl Ledger {
     /// Forgets everything.
     fn clear(&mut self) {
         let (source, prefaulted) = (self.source.take(), self.prefaulted.take());
-        *self = Self::empty(self.limits, self.hasher);
+        *self = Self {
+            own_lane: self.own_lane,
+            ..Self::empty(self.limits, self.hasher)
+        };
         if let Some(source) = source {
             self.draw_accounts_from(source);
         }
@@ -453,12 +471,18 @@ impl StateMachine for Ledger {
     fn level(&self) -> u8 {
         let rows = self.books.transfers.rows();
         match rows.chapter_set().shape().whole {
+            Some(_) if self.keeps_lane => LANES_LEVEL,
             Some(_) => LONG_BOOKS_LEVEL,
             None => rows.packed_from().map_or(0, |_| PACKING_LEVEL),
         }
     }
 
+    fn assign_group(&mut self, group: u64, groups: u64) {
+        self.own_lane = Lane::of(group, groups);
+    }
+
     fn raise(&mut self, level: u8) {
+        self.keeps_lane |= level >= LANES_LEVEL;
         let transfers = &mut self.books.transfers;
         if level >= PACKING_LEVEL && transfers.rows().packed_from().is_none() {
             transfers.pack_from(Some(transfers.len()));
@@ -495,7 +519,7 @@ impl StateMachine for Ledger {
     }
 
     fn time(&self) -> u64 {
-        self.timestamp
+        self.timestamp.saturating_sub(self.lane().lead())
     }
 
     fn is_unfinished(&self) -> bool {
@@ -505,6 +529,7 @@ impl StateMachine for Ledger {
     fn begin_snapshot(&mut self) -> bool {
         let clock = Clock {
             timestamp: self.timestamp,
+            keeps_lane: self.keeps_lane,
             digest: self.digest,
         };
         let digest = self.digest();
@@ -546,7 +571,7 @@ impl StateMachine for Ledger {
     fn end_restore(&mut self) -> Result<(), RestoreError> {
         let restore = self.restore.take().ok_or(RestoreError::Incomplete)?;
         let ended = restore.end(&mut self.books).and_then(|(clock, expected)| {
-            self.timestamp = clock.timestamp;
+            (self.timestamp, self.keeps_lane) = (clock.timestamp, clock.keeps_lane);
             self.digest = clock.digest;
             if self.digest() == expected {
                 Ok(())

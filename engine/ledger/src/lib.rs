@@ -44,6 +44,7 @@ pub mod id_index;
 mod id_runs;
 mod index_slice;
 pub mod instruction;
+mod lane;
 pub mod ledger;
 pub mod limits;
 #[cfg(test)]

@@ -84,6 +84,12 @@ pub(crate) const CREDIT_LIMITS_LEVEL: u8 = 1;
 /// The level from which on rows have 64 bits, limits can be raised, and the highest index is written in parts.
 pub const LONG_BOOKS_LEVEL: u8 = 2;
 
+/// The level from which on the groups of a cluster assign different timestamps.
+pub const LANES_LEVEL: u8 = 3;
+
+/// Groups whose timestamps never meet. Each can assign 15 million a second, more than a core applies.
+pub const LANES_MAX: u64 = 64;
+
 /// How far the moments that a request about transactions has seen may take a command's time ahead, in nanoseconds.
 pub(crate) const AHEAD_MAX: u64 = 1_000_000_000;
 

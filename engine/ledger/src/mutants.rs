@@ -32,6 +32,14 @@ pub enum Mutant {
     PromiseExpires,
     /// A transaction that was refused may be tried again.
     RefusalForgotten,
+    /// The void of an unknown transaction leaves nothing behind that fences off its late reservation.
+    NoFence,
+    /// A transaction that has ended is answered as if it ended the way that it is asked to now.
+    DecidedAgain,
+    /// A transaction that was posted is answered as void.
+    PostForgotten,
+    /// All groups assign the same timestamps.
+    LanesShared,
     /// Ids from a snapshot are unknown afterwards.
     IdsNotRestored,
 }

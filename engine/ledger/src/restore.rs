@@ -20,8 +20,8 @@ use crate::digest::Digest;
 use crate::event_row::EventRow;
 use crate::limits::EVENT_ROWS_MAX;
 use crate::snapshot::{
-    Clock, End, FRAME_BYTES_MAX, FrameHead, Head, LONG_BOOKS_VERSION, LongBooks, MAGIC,
-    SNAPSHOT_VERSION, Section,
+    Clock, End, FRAME_BYTES_MAX, FrameHead, Head, LANES_VERSION, LONG_BOOKS_VERSION, LongBooks,
+    MAGIC, SNAPSHOT_VERSION, Section,
 };
 
 /// A restore that is in progress.
@@ -109,7 +109,7 @@ impl Restore {
             .ok_or(self.malformed())?;
         let is_long = self
             .head
-            .is_some_and(|head| head.version.get() == LONG_BOOKS_VERSION);
+            .is_some_and(|head| head.version.get() >= LONG_BOOKS_VERSION);
         let in_order = section.place() >= self.section.place()
             && (section == Section::LongBooks) == (is_long && self.section == Section::Head)
             && (self.head.is_some() || section == Section::Head);
@@ -192,14 +192,14 @@ impl Restore {
         if head.magic != MAGIC || self.head.is_some() {
             return Err(self.malformed());
         }
-        if !(SNAPSHOT_VERSION..=LONG_BOOKS_VERSION).contains(&head.version.get()) {
+        if !(SNAPSHOT_VERSION..=LANES_VERSION).contains(&head.version.get()) {
             return Err(RestoreError::Version(head.version.get()));
         }
         let packed_from = (head.packed_from.get() as usize).checked_sub(1);
         books.transfers.pack_from(packed_from);
         self.head = Some(head);
         match head.version.get() {
-            LONG_BOOKS_VERSION => Ok(()),
+            LONG_BOOKS_VERSION.. => Ok(()),
             _ => self.begin_rows(books, &head),
         }
     }
@@ -269,6 +269,7 @@ impl Restore {
         }
         let clock = Clock {
             timestamp: head.timestamp.get(),
+            keeps_lane: head.version.get() >= LANES_VERSION,
             digest: Digest::of(head.digest.get()),
         };
         Ok((clock, end.digest.get()))

@@ -39,6 +39,9 @@ pub(crate) const LIMITS_VERSION: u32 = 2;
 /// The version from [`crate::limits::LONG_BOOKS_LEVEL`] on.
 pub(crate) const LONG_BOOKS_VERSION: u32 = 3;
 
+/// The version from [`crate::limits::LANES_LEVEL`] on; it has the same frames.
+pub(crate) const LANES_VERSION: u32 = 4;
+
 /// Elements of a frame take at most so many bytes.
 pub(crate) const FRAME_BYTES_MAX: usize = 16 << 10;
 
@@ -47,6 +50,7 @@ pub(crate) const FRAME_BYTES_MAX: usize = 16 << 10;
 pub(crate) struct Clock {
     /// The last timestamp that was assigned.
     pub(crate) timestamp: u64,
+    pub(crate) keeps_lane: bool,
     pub(crate) digest: Digest,
 }
 
@@ -221,7 +225,9 @@ impl Snapshot {
             most: books.capacity().most,
             whole: whole.into(),
         });
-        let version = if long_books.is_some() {
+        let version = if clock.keeps_lane {
+            LANES_VERSION
+        } else if long_books.is_some() {
             LONG_BOOKS_VERSION
         } else if has_limits {
             LIMITS_VERSION

@@ -147,9 +147,9 @@ pub struct Answer {
     pub event: U32,
     /// That event's status.
     pub status: U32,
-    /// Zero.
-    pub reserved: U32,
-    /// Posted: the timestamp of the first own event; each other one has the next. Else the moment of the answer.
+    /// Posted: the nanoseconds left out between the timestamps of two own events. Else zero.
+    pub skipped: U32,
+    /// Posted: the timestamp of the first own event. Else the moment of the answer.
     pub timestamp: U64,
     /// Reserved: the group that decides, as the reservation has it. Else zero.
     pub first_group: U64,

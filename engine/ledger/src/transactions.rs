@@ -13,6 +13,7 @@ use crate::batch;
 use crate::books::Books;
 use crate::create_transfers::TransferCreation;
 use crate::digest::Digest;
+use crate::lane::Timestamps;
 use crate::mutants::{Mutant, is_planted};
 use crate::new_transfer;
 use crate::outcomes::Ended;
@@ -72,8 +73,8 @@ pub(crate) struct Transacting<'a> {
     pub(crate) books: &'a mut Books,
     pub(crate) digest: &'a mut Digest,
     pub(crate) undo_log: &'a mut UndoLog,
-    /// The moment of the next event.
-    pub(crate) at: u64,
+    /// The moments of the next events.
+    pub(crate) at: Timestamps,
 }
 
 impl Transacting<'_> {
@@ -93,7 +94,7 @@ impl Transacting<'_> {
             || !fits && own.len() <= most
             || !self.books.transfers.has_room(2 * own.len() + 1)
         {
-            return Answer::new(State::Busy, self.at);
+            return Answer::new(State::Busy, self.at.first);
         }
         let broken = if own.len() > most {
             Some((0, CreateTransferStatus::PendingsFull))
@@ -111,10 +112,12 @@ impl Transacting<'_> {
             self.note(number, record);
         }
         match record.refusal {
-            Some((event, status)) => Answer::new(State::Refused, self.at).because(event, status),
+            Some((event, status)) => {
+                Answer::new(State::Refused, self.at.first).because(event, status)
+            }
             None => Answer {
                 first_group: head.first_group,
-                ..Answer::new(State::Reserved, self.at)
+                ..Answer::new(State::Reserved, self.at.first)
             },
         }
     }
@@ -156,7 +159,7 @@ impl Transacting<'_> {
         let mut creation =
             TransferCreation::new(self.books, self.digest, self.undo_log, &events).promising();
         batch::run(&mut creation, &events, self.at, &mut results);
-        self.at += events.len() as u64;
+        self.at = self.at.after(events.len());
         let results = <[CreateResult]>::ref_from_bytes(&results).expect("a result for each event");
         let statuses = results.iter().map(|result| {
             CreateTransferStatus::from_number(result.status.get()).expect("a status of ours")
@@ -181,11 +184,14 @@ impl Transacting<'_> {
         let tells = asked.posts.get() == TELL;
         let Some(answer) = self.known(number) else {
             return match tells {
-                true => Answer::new(State::Unknown, self.at),
+                true => Answer::new(State::Unknown, self.at.first),
                 false => self.forbid(asked),
             };
         };
         let is_open = State::from_number(answer.state.get()) == Some(State::Reserved);
+        if is_planted(Mutant::DecidedAgain) && !is_open && asked.posts.get() == 1 {
+            return Answer::new(State::Posted, self.at.first);
+        }
         let record = self.books.transfers.record(id(number, Part::Record, 0));
         let Some(record) = record.filter(|_| is_open && !tells) else {
             return answer;
@@ -202,11 +208,11 @@ impl Transacting<'_> {
             events.push(resolving(&reservation, asked, place));
         }
         self.books.transfers.let_go(events.len());
-        let first = self.at;
-        TransferCreation::new(self.books, self.digest, self.undo_log, &events).resolve_all(first);
-        self.at += events.len() as u64;
+        let (first, next) = (self.at.first, self.at.at(1));
+        TransferCreation::new(self.books, self.digest, self.undo_log, &events).resolve_all(self.at);
+        self.at = self.at.after(events.len());
         if posts {
-            Answer::new(State::Posted, first)
+            posted(first, (events.len() > 1).then_some(next))
         } else {
             Answer::new(State::Void, first).because(asked.event.get(), asked.status.get())
         }
@@ -215,10 +221,10 @@ impl Transacting<'_> {
     /// The group gets the resolution of an unknown transaction. Later requests to reserve it are refused.
     fn forbid(&mut self, asked: &Resolve) -> Answer {
         if asked.posts.get() == 1 {
-            return Answer::new(State::Unknown, self.at);
+            return Answer::new(State::Unknown, self.at.first);
         }
         if self.books.transfers.full() {
-            return Answer::new(State::Busy, self.at);
+            return Answer::new(State::Busy, self.at.first);
         }
         let (event, status) = (asked.event.get(), asked.status.get().max(1));
         let record = Record {
@@ -226,8 +232,10 @@ impl Transacting<'_> {
             first_group: 0,
             events: 0,
         };
-        self.note(asked.number.get(), record);
-        Answer::new(State::Void, self.at).because(event, status)
+        if !is_planted(Mutant::NoFence) {
+            self.note(asked.number.get(), record);
+        }
+        Answer::new(State::Void, self.at.first).because(event, status)
     }
 
     /// Records what is known of a transaction.
@@ -248,7 +256,7 @@ impl Transacting<'_> {
             } else {
                 State::Void
             };
-            return Some(Answer::new(state, self.at).because(event, status));
+            return Some(Answer::new(state, self.at.first).because(event, status));
         }
         let stored = |id: u128| {
             let row = transfers.find_transfer(id);
@@ -259,11 +267,15 @@ impl Transacting<'_> {
         Some(match self.books.pendings.outcome(row) {
             None => Answer {
                 first_group: record.first_group.into(),
-                ..Answer::new(State::Reserved, self.at)
+                ..Answer::new(State::Reserved, self.at.first)
             },
+            Some(Ended::Posted) if is_planted(Mutant::PostForgotten) => {
+                Answer::new(State::Void, self.at.first).because(0, 1)
+            }
             Some(Ended::Posted) => {
-                let (_, post) = stored(reservation.pending_id.get());
-                Answer::new(State::Posted, post.timestamp.get())
+                let time = |of: Transfer| stored(of.pending_id.get()).1.timestamp.get();
+                let second = (record.events > 1).then(|| stored(id(number, Part::Reservation, 1)));
+                posted(time(reservation), second.map(|(_, second)| time(second)))
             }
             Some(Ended::Voided | Ended::Expired) => {
                 let (_, void) = stored(id(number, Part::Void, 0));
@@ -272,6 +284,16 @@ impl Transacting<'_> {
                     .because(event, void.user_data_32.get())
             }
         })
+    }
+}
+
+/// The answer for own events that were posted at these moments, and so on.
+fn posted(first: u64, second: Option<u64>) -> Answer {
+    Answer {
+        skipped: second
+            .map_or(0, |second| (second - first - 1) as u32)
+            .into(),
+        ..Answer::new(State::Posted, first)
     }
 }
 

@@ -15,6 +15,7 @@ mod history;
 mod hostile;
 mod hostility;
 mod imports;
+mod lanes;
 mod limits;
 mod machine;
 mod memory;

@@ -108,10 +108,16 @@ impl Raft {
             .max(self.recovery.lost_end.unwrap_or_default())
     }
 
+    /// Where the log ended before entries were lost, if that is known. The replica has counted for nothing beyond it.
+    #[must_use]
+    pub fn lost_end(&self) -> Option<EntryId> {
+        (self.recovery.lost_end).filter(|_| self.damage == Damage::Entries)
+    }
+
     /// Entries are lost, and it is known where the log ended with them.
     #[must_use]
     pub fn knows_lost_end(&self) -> bool {
-        self.damage == Damage::Entries && self.recovery.lost_end.is_some()
+        self.lost_end().is_some()
     }
 
     /// The entry behind the log's end is known again, and not from a leader: it is the one that was there before the loss.
@@ -231,6 +237,10 @@ impl Raft {
             .take_if(|at| *at <= durable)
             .is_some()
         {
+            if self.knows_lost_end() {
+                // The disk has that end, too, and must not keep it once the replica counts for more.
+                self.persist_hard_state_again();
+            }
             self.damage = Damage::None;
             self.recovery.lost_end = None;
             self.follower_state.owes = self.leader.is_some();

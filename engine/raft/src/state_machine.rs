@@ -65,6 +65,11 @@ pub trait StateMachine {
         self.apply(command, reply);
     }
 
+    /// The machine is that of this group, in a cluster of so many. Called once, before anything is applied or restored.
+    fn assign_group(&mut self, group: u64, groups: u64) {
+        let _ = (group, groups);
+    }
+
     /// From the next command on, every replica's program can write the formats of this level, so the state machine may
     /// write them, too. Levels rise from 0 and are reported again after a restore. All replicas agree on the entry that
     /// brings a level, so its consequences are the same everywhere.

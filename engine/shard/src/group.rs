@@ -13,6 +13,7 @@ pub mod receipt;
 pub(crate) mod refetched;
 pub mod replica;
 pub mod sealed_segments;
+pub(crate) mod shown_terms;
 pub mod window;
 
 use raft::ids::GroupId;

@@ -46,6 +46,10 @@ pub enum Mutant {
     SealedOtherwise,
     /// A replica whose log lacks its end counts as complete.
     EndNotMissed,
+    /// Only the marks have the end of a log that lost entries.
+    LostEndUnwritten,
+    /// A replica leads with entries that it fetched into memory alone.
+    RepairNotStored,
     /// A node whose log proves nothing votes without asking its peers how far they saw it.
     NobodyAsked,
     /// A node writes its own time into entries, regardless of the others' clocks.

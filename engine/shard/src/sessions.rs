@@ -333,6 +333,10 @@ impl<M: StateMachine> StateMachine for Sessions<M> {
         }
     }
 
+    fn assign_group(&mut self, group: u64, groups: u64) {
+        self.inner.assign_group(group, groups);
+    }
+
     fn raise(&mut self, level: u8) {
         self.inner.raise(level);
     }

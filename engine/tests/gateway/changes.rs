@@ -33,11 +33,8 @@ fn resolve(id: u128, pending_id: u128, flags: TransferFlags, amount: u128) -> Tr
     event
 }
 
-/// Several writers, and a reader that pages through all groups meanwhile, as change data capture does: it sees each change once.
-#[test]
-fn whoever_pages_through_several_groups_sees_every_change_once() {
-    const WRITERS: u128 = 3;
-    const EACH: u128 = 150;
+/// Three groups on one core with two accounts each, at the newest level.
+fn three_groups() -> (Bank, Caller) {
     let bank = Bank::open(Io::Threads, 3, 1, 3);
     let mut caller = Caller::registered(bank.gateway(0), 1);
     let accounts: Vec<_> = (1..=6)
@@ -51,6 +48,41 @@ fn whoever_pages_through_several_groups_sees_every_change_once() {
             caller.create_accounts(&accounts);
         }
     }
+    (bank, caller)
+}
+
+fn in_turn(number: u128) -> Transfer {
+    let ledger = (number % 3) as u32 + 1;
+    let debit = u128::from(ledger) * 2 - 1;
+    transfer(number, ledger, debit, debit + 1)
+}
+
+/// The parts of a request reach their groups at the same moment.
+#[test]
+fn pages_of_one_row_skip_nothing() {
+    let (_bank, mut caller) = three_groups();
+    let events: Vec<Transfer> = (1..=6_000).map(in_turn).collect();
+    assert_eq!(caller.create_transfers(&events), [CREATED; 6_000]);
+    let all = changes(&mut caller, 0, 2_000);
+    assert!(all.is_sorted_by(|one, next| one.timestamp < next.timestamp));
+    let mut next = all[1_900].timestamp.get();
+    for expected in &all[1_900..] {
+        let page = changes(&mut caller, next, 1);
+        assert_eq!(page.as_bytes(), expected.as_bytes());
+        next = page[0].timestamp.get() + 1;
+    }
+    for change in all {
+        let group = u64::from(change.ledger.get()) % 3;
+        assert_eq!(change.timestamp.get() % 3, group);
+    }
+}
+
+/// Several writers, and a reader that pages through all groups meanwhile, as change data capture does: it sees each change once.
+#[test]
+fn whoever_pages_through_several_groups_sees_every_change_once() {
+    const WRITERS: u128 = 3;
+    const EACH: u128 = 150;
+    let (bank, mut caller) = three_groups();
     let mut seen = Vec::new();
     std::thread::scope(|scope| {
         for writer in 0..WRITERS {
@@ -58,9 +90,7 @@ fn whoever_pages_through_several_groups_sees_every_change_once() {
             scope.spawn(move || {
                 let mut caller = Caller::registered(gateway, 10 + writer);
                 for number in 0..EACH {
-                    let ledger = (number % 3) as u32 + 1;
-                    let debit = u128::from(ledger) * 2 - 1;
-                    let event = transfer(1 + writer * EACH + number, ledger, debit, debit + 1);
+                    let event = in_turn(1 + writer * EACH + number);
                     assert_eq!(caller.create_transfers(&[event]), [CREATED]);
                 }
             });

@@ -347,11 +347,14 @@ impl Running {
         let here = at_home.next().map_or(0, moment);
         for part in &self.parts {
             let at = if part.is_abroad { here } else { moment(part) };
+            let own_answer = part.answer.filter(|_| !part.is_abroad);
+            let step = 1 + own_answer.map_or(0, |answer| u64::from(answer.skipped.get()));
             for (own, &place) in part.places.iter().enumerate() {
                 results[place] = match self.broken {
-                    None => {
-                        CreateResult::new(at + own as u64, CreateTransferStatus::Created.number())
-                    }
+                    None => CreateResult::new(
+                        at + own as u64 * step,
+                        CreateTransferStatus::Created.number(),
+                    ),
                     Some((event, status)) if event == place => CreateResult::new(at, status),
                     Some(_) => {
                         CreateResult::new(at, CreateTransferStatus::LinkedEventFailed.number())

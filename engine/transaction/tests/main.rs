@@ -71,9 +71,16 @@ fn planted_faults_are_caught() {
         println!("over regions, {fault:?}: {caught:?}");
         assert!(caught.is_some(), "{fault:?} is not noticed over regions");
     }
-    for fault in [B::PromiseForgotten, B::PromiseExpires, B::RefusalForgotten] {
+    for fault in [
+        B::PromiseForgotten,
+        B::PromiseExpires,
+        B::RefusalForgotten,
+        B::DecidedAgain,
+        B::PostForgotten,
+        B::NoFence,
+    ] {
         books::plant(Some(fault));
-        let caught = caught(World::found);
+        let caught = caught(World::found).or_else(|| caught(World::of_regions));
         books::plant(None);
         println!("{fault:?}: {caught:?}");
         assert!(caught.is_some(), "{fault:?} is not noticed");

@@ -3,7 +3,7 @@
 use ledger::account::{Account, AccountFlags};
 use ledger::instruction::operation;
 use ledger::ledger::Ledger;
-use ledger::limits::Limits;
+use ledger::limits::{LANES_LEVEL, LANES_MAX, Limits};
 use ledger::transaction::OpenFilter;
 use ledger::transfer::{Transfer, TransferFlags};
 use raft::ids::Index;
@@ -121,17 +121,12 @@ impl World {
     pub(crate) fn found(seed: u64) -> Self {
         let mut dice = ChaCha8Rng::seed_from_u64(seed);
         let groups = 2 + dice.next_u64() % 2;
-        let ledger = |_| {
-            let mut ledger = Ledger::new(LIMITS).expect("sound limits");
-            ledger.raise(1);
-            ledger
-        };
         let site = |group| Site {
             address: group,
             ledger: (group + groups) as u32,
         };
         let sites = (0..groups).map(site).collect();
-        Self::with(dice, sites, None, ledger)
+        Self::with(dice, sites, None)
     }
 
     /// Two or three regions, and perhaps clusters that decide for them.
@@ -164,20 +159,16 @@ impl World {
             });
         }
         let map = Regions::parse(text.as_bytes()).expect("a good map");
-        let ledger = |_| {
+        Self::with(dice, sites, Some(map))
+    }
+
+    fn with(dice: ChaCha8Rng, sites: Vec<Site>, map: Option<Regions>) -> Self {
+        let ledger = |group| {
             let mut ledger = Ledger::new(LIMITS).expect("sound limits");
+            ledger.assign_group(group, LANES_MAX);
             ledger.raise(1);
             ledger
         };
-        Self::with(dice, sites, Some(map), ledger)
-    }
-
-    fn with(
-        dice: ChaCha8Rng,
-        sites: Vec<Site>,
-        map: Option<Regions>,
-        ledger: impl Fn(u64) -> Ledger,
-    ) -> Self {
         let mut world = Self {
             dice,
             groups: (0..sites.len() as u64).map(ledger).collect(),
@@ -312,6 +303,7 @@ impl World {
     pub(crate) fn restart(&mut self, group: usize) {
         let ledger = &mut self.groups[group];
         let mut restored = Ledger::with_seed(LIMITS, 7).expect("sound limits");
+        restored.assign_group(group as u64, LANES_MAX);
         assert!(ledger.begin_snapshot());
         restored.begin_restore();
         let mut last = false;
@@ -322,6 +314,8 @@ impl World {
         }
         restored.end_restore().expect("its own snapshot");
         assert_eq!(restored.digest(), ledger.digest());
+        // As an upgrade does, in the middle of chains.
+        restored.raise(LANES_LEVEL);
         *ledger = restored;
     }
 

@@ -2,17 +2,19 @@
 //!
 //! What was left alone at the end is ended here, on the state that the history gives, by the code that does it in production.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use ledger::change::{ChangeEvent, ChangeEventsFilter};
 use ledger::instruction::operation;
 use ledger::ledger::Ledger;
+use ledger::limits::LANES_LEVEL;
 use ledger::transaction::Reserve;
 use ledger::transfer::Transfer;
 use raft::ids::Index;
 use raft::state_machine::{Command, StateMachine};
 use transaction::resolver::{PATIENCE_NS, Resolver};
 use transaction::{Ask, border};
-use zerocopy::FromBytes;
+use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
 use crate::chains::ACCOUNTS;
 use crate::chronicle::Applied;
@@ -24,6 +26,9 @@ pub(crate) type Books = BTreeMap<u64, Ledger>;
 
 /// Rounds over all groups in which everything must end.
 const ROUNDS: u64 = 3;
+
+/// A timestamp is less than this ahead of the latest time in any entry.
+const AHEAD_NS: u64 = 100_000_000;
 
 /// Judges the chains of all clusters.
 ///
@@ -61,6 +66,7 @@ pub(crate) fn judge(
             }
         }
     }
+    timestamps_differ(&books, history)?;
     for (number, events) in &chains {
         let is_there =
             |(id, (group, _)): &(&u128, &(Scope, u64))| books[group].transfer(**id).is_some();
@@ -85,6 +91,34 @@ pub(crate) fn judge(
                 scope,
                 node: usize::MAX,
             });
+        }
+    }
+    Ok(())
+}
+
+/// No two changes of a cluster have one timestamp, once all its groups keep their lanes.
+fn timestamps_differ(
+    books: &BTreeMap<Scope, Ledger>,
+    history: &BTreeMap<Scope, BTreeMap<u64, Applied>>,
+) -> Result<(), Broken> {
+    let all = history.values().flat_map(BTreeMap::values);
+    let earlier = all.filter(|applied| applied.level < LANES_LEVEL);
+    let since = earlier.map(|applied| applied.time + AHEAD_NS).max();
+    let (mut seen, mut reply) = (BTreeSet::new(), Vec::new());
+    let keep_lanes = books.iter().filter(|(_, one)| one.level() >= LANES_LEVEL);
+    for (&scope, ledger) in keep_lanes {
+        let mut filter = ChangeEventsFilter::new_zeroed();
+        (filter.timestamp_min, filter.limit) = (since.unwrap_or(0).into(), u32::MAX.into());
+        loop {
+            reply.clear();
+            ledger.query(operation::GET_CHANGE_EVENTS, filter.as_bytes(), &mut reply);
+            let page = <[ChangeEvent]>::ref_from_bytes(&reply).expect("changes");
+            let Some(last) = page.last() else { break };
+            filter.timestamp_min = last.timestamp + 1;
+            let mut times = page.iter().map(|change| change.timestamp.get());
+            if let Some(timestamp) = times.find(|time| !seen.insert((scope.cluster, *time))) {
+                return Err(Broken::TimestampTwice { scope, timestamp });
+            }
         }
     }
     Ok(())

@@ -29,6 +29,8 @@ pub struct Applied {
     pub payload: Vec<u8>,
     /// The client.
     pub client: u128,
+    /// The level of the state machine.
+    pub level: u8,
     /// The reply's hash.
     pub reply: u64,
     /// The state hash afterwards.
@@ -132,7 +134,7 @@ impl Chronicle {
     fn note(
         &self,
         (scope, node): (Scope, usize),
-        (client, command): (u128, Command<'_>),
+        (client, level, command): (u128, u8, Command<'_>),
         reply: u64,
         digest: u128,
     ) {
@@ -151,6 +153,7 @@ impl Chronicle {
                     operation,
                     payload,
                     client,
+                    level,
                     reply,
                     digest,
                     seen_at: inner.now,
@@ -259,7 +262,7 @@ impl StateMachine for Watched {
         let digest = self.machine.digest();
         self.chronicle.note(
             (self.scope, self.node),
-            (asker.client, command),
+            (asker.client, self.level(), command),
             xxh3_64(reply),
             digest,
         );

@@ -101,6 +101,7 @@ mod tests {
                 reserved: 0.into(),
             };
             let applied = Applied {
+                level: 0,
                 client: 1,
                 time: 0,
                 seen_at: 0,

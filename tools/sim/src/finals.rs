@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ledger::instruction::operation;
 use ledger::ledger::Ledger;
+use ledger::limits::LANES_LEVEL;
 use ledger::status::{CreateResult, CreateTransferStatus};
 use ledger::transfer::Transfer;
 use net::request::Consistency;
@@ -99,6 +100,9 @@ fn apply(machine: &mut Machine, index: u64, applied: &Applied, reply: &mut Vec<u
         client: applied.client,
         number: 0,
     };
+    if let Some(kept) = machine.kept_mut().filter(|_| applied.level >= LANES_LEVEL) {
+        kept.raise(applied.level);
+    }
     machine.apply(asker, command, reply);
 }
 

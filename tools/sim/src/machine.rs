@@ -56,6 +56,7 @@ impl Machine {
                 let mut ledger = Ledger::new(limits()).expect("the limits are within bounds");
                 // All programs of this simulation support such chains.
                 ledger.raise(1);
+                ledger.assign_group(group, ledger::limits::LANES_MAX);
                 Self::Ledger(Box::new(ledger))
             }
             Workload::Bank => {

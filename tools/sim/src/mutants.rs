@@ -226,6 +226,9 @@ mod list {
             &[0],
         ),
         ("chains-are-voided-alone", Chains(X::VoidsAlone), &[0]),
+        ("books-share-timestamps", Books(B::LanesShared), &[0]),
+        ("books-forget-a-post", Books(B::PostForgotten), &[0]),
+        ("books-decide-again", Books(B::DecidedAgain), &[0]),
         ("books-let-a-promise-expire", Books(B::PromiseExpires), &[0]),
         (
             "books-accept-a-duplicate",

@@ -95,9 +95,13 @@ impl Planted {
             {
                 return Workload::Register;
             }
-            let expires = Mutant::Books(ledger::mutants::Mutant::PromiseExpires);
-            if let Some(mutant) = self.mutant
-                && (matches!(mutant, Mutant::Chains(_)) || mutant == expires)
+            use ledger::mutants::Mutant::{
+                DecidedAgain, LanesShared, PostForgotten, PromiseExpires,
+            };
+            if let Some(
+                Mutant::Chains(_)
+                | Mutant::Books(PromiseExpires | LanesShared | PostForgotten | DecidedAgain),
+            ) = self.mutant
             {
                 return Workload::Chains;
             }

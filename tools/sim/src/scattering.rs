@@ -51,8 +51,9 @@ impl World {
         };
         for member in members {
             self.strike(member, ending);
-            // Entries repaired before the next power failure count like those that were never lost.
-            self.remembering.insert(member);
+            if is_ambiguous {
+                self.remembering.insert(member);
+            }
         }
         for (member, core, (slot, offset, bytes)) in places {
             let byte = offset + self.dice.below(bytes);

@@ -185,6 +185,14 @@ pub enum Broken {
         /// Transfers of the chain.
         length: u64,
     },
+    /// Paging by time would skip a change.
+    #[error("timestamps are unique in a cluster: {scope} and another group assigned {timestamp}")]
+    TimestampTwice {
+        /// One of the groups.
+        scope: Scope,
+        /// The timestamp.
+        timestamp: u64,
+    },
     /// Money was made or lost.
     #[error("money is conserved: {scope}: debits and credits differ at node {node}")]
     NotConserved {
@@ -531,6 +539,7 @@ impl Broken {
             | Self::NotLinear { scope, .. }
             | Self::NotConserved { scope, .. }
             | Self::HalfAChain { scope, .. }
+            | Self::TimestampTwice { scope, .. }
             | Self::NotReproduced { scope, .. }
             | Self::NotEqual { scope, .. }
             | Self::NotMoved { scope, .. }

@@ -3,6 +3,7 @@
 
 use crate::batch::Creation;
 use crate::create_transfers::{PLACES, TransferCreation};
+use crate::lane::Timestamps;
 use crate::new_transfer;
 use crate::resolution::Resolution;
 use crate::status::CreateTransferStatus;
@@ -17,7 +18,7 @@ impl TransferCreation<'_> {
     }
 
     /// Posts or voids reservations of a transaction, the first of them at `base`. None can fail.
-    pub(crate) fn resolve_all(&mut self, base: u64) {
+    pub(crate) fn resolve_all(&mut self, times: Timestamps) {
         let events = self.events;
         for (place, event) in events.iter().enumerate() {
             self.look_ahead(place);
@@ -32,7 +33,7 @@ impl TransferCreation<'_> {
                 slot,
                 reservation,
                 amount: reservation.transfer.amount.get(),
-                timestamp: base + place as u64,
+                timestamp: times.at(place),
             };
             self.resolve(event, &resolution, &ahead);
         }

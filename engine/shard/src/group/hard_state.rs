@@ -13,6 +13,7 @@
 //! ```
 //!
 //! - The newest record of a group is complete: each repeats the earlier ones.
+//! - With flag 1, the record's own index and term are where the log ended before the loss; index 0 if that is unknown.
 
 use raft::config::Damage;
 use raft::effects::HardState;

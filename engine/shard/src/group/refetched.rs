@@ -36,3 +36,27 @@ impl Refetched {
         record.filter(|record| record.term == term.0).cloned()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn it_keeps_entries_of_their_own_term_up_to_its_bound() {
+        let mut refetched = Refetched::default();
+        for index in 1..=20 {
+            refetched.keep(OwnedRecord {
+                group: 0,
+                index,
+                term: 2,
+                kind: wal::Kind::Entry,
+                head: Bytes::new(),
+                payload: vec![7; 1 << 20].into(),
+                payload_crc: 0,
+            });
+        }
+        let has = |index, term| refetched.get(Index(index), Term(term)).is_some();
+        assert!((1..=15).all(|index| has(index, 2) && !has(index, 3)));
+        assert!((16..=20).all(|index| !has(index, 2)));
+    }
+}

@@ -24,6 +24,7 @@ use crate::group::group_files::GroupFiles;
 use crate::group::group_time::GroupTime;
 use crate::group::hard_state::{Base, HardStateRecord};
 use crate::group::refetched::Refetched;
+use crate::group::shown_terms::ShownTerms;
 use crate::group::window::Window;
 use crate::mutants::{Mutant, is_planted};
 
@@ -70,6 +71,7 @@ pub struct Replica<M> {
     pub marked: Damage,
     /// The newest configuration that the log shows behind a loss. It counts for nothing, but names peers to repair from.
     pub(crate) behind_loss: Option<Box<Membership>>,
+    pub(crate) shown_terms: ShownTerms,
     /// The last reported leader and term.
     pub led_by: Option<(Term, NodeId)>,
     /// When the leader last changed or was lost, and when the replica last lost data; the start, at first.
@@ -215,6 +217,7 @@ impl<M> Replica<M> {
             durable: raft.last_index(),
             marked: raft.damage(),
             behind_loss: None,
+            shown_terms: ShownTerms::default(),
             refetched: Refetched::default(),
             led_since: Time(0),
             damaged_since: Time(0),
@@ -290,15 +293,10 @@ impl<M> Replica<M> {
     /// Writes this replica's log position, vote and losses to the marks beside the log.
     pub fn mark<D: Device>(&self, slot: u32, wal: &mut Wal<D>) {
         let raft = &self.raft;
-        let remembers = raft.knows_lost_end();
-        let durable = raft.durable();
-        let last = match raft.term_at(durable) {
-            _ if remembers => raft.last_known_id(),
-            Some(term) => EntryId {
-                term,
-                index: durable,
-            },
-            None => return,
+        let (remembers, index) = (raft.knows_lost_end(), raft.durable());
+        let durable = raft.term_at(index).map(|term| EntryId { term, index });
+        let Some(last) = durable.max(raft.lost_end()) else {
+            return;
         };
         let fetched = self.base.filter(|base| base.is_fetched);
         let mark = GroupMark {

@@ -7,7 +7,7 @@
 //! - For groups in which every replica lost other entries: none may lead, although each entry has a good copy somewhere.
 //! - The replica knows with which entry its log ended. A peer sends an entry only if it precedes that end: it is
 //!   committed, of the end's term, or the peer's log has the end, too (log matching, Raft paper, 5.3).
-//! - Behind a peer's own first loss, and before its snapshot, only the entry's term can show that.
+//!   That holds behind the peer's own losses, too ([`crate::group::shown_terms`]).
 //! - Entries missing at the log's end are appended there. Entries missing in between are restored in memory, then written
 //!   again with all later ones in one block, or covered by a snapshot ([`crate::log_space::corruption_snapshot`]). Only then
 //!   may the replica lead: a leader overwrites the damaged logs of the others, which have the last copies.
@@ -27,6 +27,7 @@ use crate::group::lone_entry::{lone_entry, record_of};
 use crate::group::refetched::Refetched;
 use crate::limits;
 use crate::log_space::LogSpace;
+use crate::mutants::{Mutant, is_planted};
 use crate::peers::question::LEADING_TO;
 use crate::turn::{decide, persist};
 
@@ -128,7 +129,8 @@ impl LogSpace {
             one.grown = (last, now);
         }
         if last >= one.lost_end.index {
-            let is_late = now.since(*one.refilled_at.get_or_insert(now)) >= STORING_NS;
+            let is_late = now.since(*one.refilled_at.get_or_insert(now)) >= STORING_NS
+                || is_planted(Mutant::RepairNotStored);
             if replica.raft.leader().is_some() || is_late || self.store_holes(context, one) {
                 let replica = &mut context.groups.replicas[one.slot as usize];
                 replica.raft.end_refill();

@@ -95,6 +95,12 @@ impl GroupLosses {
         self.hard_state = true;
     }
 
+    /// The newest hard state that was read may be outdated.
+    #[must_use]
+    pub fn may_lack_hard_state(&self) -> bool {
+        self.hard_state
+    }
+
     /// A hard state was read: older ones no longer matter.
     pub fn found_hard_state(&mut self) {
         self.hard_state = false;

@@ -27,6 +27,7 @@ use crate::group::entry::Entry;
 use crate::group::hard_state::HardStateRecord;
 use crate::group::manifest::Manifest;
 use crate::group::receipt::Receipt;
+use crate::group::shown_terms::ShownTerms;
 use crate::recovery::losses::{self, GroupLosses, Losses};
 
 /// What was recovered of one group.
@@ -65,6 +66,10 @@ pub struct Recovering<M> {
     is_doubtful: bool,
     /// Where the log ended before it was damaged, if that is known.
     lost_end: Option<EntryId>,
+    /// The same according to the newest hard state.
+    recorded_end: Option<EntryId>,
+    /// The entries that the log shows behind its first loss.
+    shown_terms: ShownTerms,
     /// The last entry that the log shows, counted or not, as long as nothing was lost behind it.
     shown_end: Option<EntryId>,
     /// Something may be lost that superseded entries: what the log shows behind a loss may not be what was there last.

@@ -279,9 +279,9 @@ impl Snapshots {
             return self.begin_to_answer_entry(context, ask, slot, now);
         }
         if head.kind == LEADING_TO {
-            // One of the end's term leads there wherever it lies: behind a loss, or before a snapshot.
-            let leads = slot.is_some_and(|slot| self.leads_to_lost_end(context, slot, &head));
-            let term = (!leads).then_some(head.offset);
+            let term = slot.map_or(Some(head.offset), |slot| {
+                Self::term_leading_to(context, slot, &head)
+            });
             return self.begin_to_answer_entry(context, Ask { term, ..ask }, slot, now);
         }
         if let Some(slot) = slot.filter(|_| head.kind == OLD_ENTRY) {

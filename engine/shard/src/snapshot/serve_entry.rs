@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use net::fetch::{FetchHead, PartStatus};
-use raft::ids::{Index, Term, Time};
+use raft::ids::{EntryId, Index, Term, Time};
 use wal::ReadError;
 use zerocopy::IntoBytes;
 
@@ -83,18 +83,30 @@ impl Snapshots {
         true
     }
 
-    /// Whether an entry of this replica's log is the one that led to the end that a peer's log had.
-    pub(crate) fn leads_to_lost_end<I: Interfaces>(
-        &self,
+    /// The term of the entry that led to the end that a peer's log had; `None` if it is the one in this replica's log.
+    pub(crate) fn term_leading_to<I: Interfaces>(
         context: &Context<'_, I>,
         slot: u32,
         head: &FetchHead,
-    ) -> bool {
-        let raft = &context.groups.replicas[slot as usize].raft;
-        let (index, end) = (Index(head.number), Term(head.offset));
-        let at_end = || raft.term_at(Index(head.number.saturating_add(u64::from(head.bytes))));
-        let leads_there =
-            |term: Term| term == end || index <= raft.commit() || at_end() == Some(end);
-        raft.term_at(index).is_some_and(leads_there)
+    ) -> Option<u64> {
+        let replica = &context.groups.replicas[slot as usize];
+        let (raft, index) = (&replica.raft, Index(head.number));
+        let end = EntryId {
+            term: Term(head.offset),
+            index: Index(head.number.saturating_add(u64::from(head.bytes))),
+        };
+        let has_end = || raft.term_at(end.index) == Some(end.term);
+        let leads_there = |term: Term| term == end.term || index <= raft.commit() || has_end();
+        if raft.term_at(index).is_some_and(leads_there) {
+            return None;
+        }
+        // One of the end's term leads there wherever it lies: behind a loss, or before a snapshot.
+        Some(
+            replica
+                .shown_terms
+                .leading_to(index, end)
+                .unwrap_or(end.term)
+                .0,
+        )
     }
 }

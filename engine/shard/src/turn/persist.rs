@@ -221,10 +221,7 @@ impl WriteQueue {
             let hard_state = replica.hard_state();
             self.scratch.clear();
             hard_state.encode(&mut self.scratch);
-            let term = hard_state.state.term.0;
-            let group = replica.group;
-            let note = record(group, Index(0), term, Kind::Meta, &self.scratch, &[], 0);
-            match wal.append_relief(&note) {
+            match wal.append_relief(&hard_state_record(replica, &self.scratch)) {
                 Ok(lsn) => {
                     let base = hard_state.base.map_or(Index(0), |base| base.last.index);
                     self.noted.push_back((lsn, slot, base));
@@ -268,9 +265,7 @@ impl Job {
                 scratch.len() <= HARD_STATE_BYTES_MAX,
                 "a hard state fits its record"
             );
-            let term = state.term.0;
-            let group = replica.group;
-            let written = wal.append(&record(group, Index(0), term, Kind::Meta, scratch, &[], 0));
+            let written = wal.append(&hard_state_record(replica, scratch));
             if written.is_err() {
                 // A hard state written meanwhile must not contain a vote whose own write still waits.
                 replica.recorded = before;
@@ -310,6 +305,15 @@ pub(crate) fn record_of(group: GroupId, entry: &Entry) -> Record<'_> {
         &entry.payload,
         entry.payload_crc,
     )
+}
+
+/// An encoded hard state as the log takes it. Index and term name the lost end: older programs ignore them.
+fn hard_state_record<'a, M>(replica: &Replica<M>, head: &'a [u8]) -> Record<'a> {
+    let (index, term) = match replica.raft.lost_end() {
+        Some(end) if !is_planted(Mutant::LostEndUnwritten) => (end.index, end.term),
+        _ => (Index(0), replica.recorded.term),
+    };
+    record(replica.group, index, term.0, Kind::Meta, head, &[], 0)
 }
 
 fn record<'a>(

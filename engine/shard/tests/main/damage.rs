@@ -2,6 +2,7 @@
 //! was acknowledged.
 
 use raft::config::Damage;
+use shard::mutants::{Mutant, plant};
 use wal::DamageKind;
 use wal::device::memory::{Crash, MemoryDisk};
 
@@ -117,8 +118,8 @@ fn a_damaged_replica_votes_only_for_who_has_what_it_had() {
     }
 }
 
-#[test]
-fn the_mark_stays_until_the_repair_is_done_even_if_the_corruption_is_gone() {
+/// Node 3 alone found corruption, which is gone when it starts again after a power failure.
+fn corruption_gone() -> World {
     let mut world = world(8);
     for node in 1..=3 {
         world.kill(node, Crash::Everything);
@@ -129,10 +130,23 @@ fn the_mark_stays_until_the_repair_is_done_even_if_the_corruption_is_gone() {
     world.run_for(SECOND);
     world.kill(3, Crash::Nothing);
     world.disks[2].flip(slot, at as u64 + 10, 0);
-    // Marks would show that the log is as long as it was.
     world.disks[2].lose_power();
     world.start(3);
     assert_eq!(world.found[2], []);
+    world
+}
+
+#[test]
+fn a_log_that_reaches_its_recorded_end_again_is_whole() {
+    assert_eq!(damage_of(&corruption_gone(), 3, 0), Damage::None);
+}
+
+#[test]
+fn the_mark_stays_until_the_repair_is_done_even_if_the_corruption_is_gone() {
+    // As the first release wrote it.
+    plant(Some(Mutant::LostEndUnwritten));
+    let mut world = corruption_gone();
+    plant(None);
     assert_eq!(damage_of(&world, 3, 0), Damage::Entries);
     world.start(1);
     world.start(2);

@@ -1,47 +1,136 @@
-//! Replicas that fill each other's gaps: a crash during the repair loses nothing.
+//! Replicas that fill each other's gaps: a crash during the repair loses nothing, and halts nothing.
 
 use raft::config::Damage;
+use raft::ids::Index;
+use shard::mutants::{Mutant, plant};
 use wal::device::memory::Crash;
 
 use crate::disks::{payload, place_of};
 use crate::world::{SECOND, Terms, World};
 
+/// Three replicas with so many entries.
+fn written(entries: u8, terms: Terms) -> World {
+    let mut world = World::with(3, 1, terms);
+    world.elect();
+    (0..entries).for_each(|number| world.add(0, &payload(number)));
+    world.settle(0);
+    world
+}
+
+fn cut_power(world: &mut World) {
+    for node in 1..=3 {
+        world.kill(node, Crash::Nothing);
+        world.disks[node as usize - 1].lose_power();
+    }
+}
+
+/// Damages one entry on each of the stopped nodes, and starts them.
+fn damage(world: &mut World, numbers: [u8; 3]) {
+    for (node, number) in (1..=3).zip(numbers) {
+        let (slot, at) = place_of(world, node, number);
+        world.disks[node as usize - 1].flip(slot, at as u64 + 7, 1);
+    }
+    (1..=3).for_each(|node| world.start(node));
+}
+
+fn assert_goes_on(world: &mut World, entries: u8) {
+    world.add(0, b"after");
+    let found = world.settle(0);
+    let expected = (0..entries).map(payload).chain([b"after".to_vec()]);
+    assert!(found.iter().cloned().eq(expected), "{}", found.len());
+}
+
+fn with_snapshots() -> Terms {
+    Terms {
+        chapter: 1_000,
+        segment_bytes: 128 << 10,
+        segments_max: 64,
+        ..Terms::default()
+    }
+}
+
+/// All nodes are killed when the first one leads, and that one is started again.
+fn first_leader(damaged: [u8; 3]) -> (World, u32) {
+    let mut world = written(200, with_snapshots());
+    (1..=3).for_each(|node| world.kill(node, Crash::Everything));
+    damage(&mut world, damaged);
+    world.run_until(10 * SECOND, "a leader", |world| world.leader(0).is_some());
+    let leader = world.leader(0).expect("just seen");
+    (1..=3).for_each(|node| world.kill(node, Crash::Nothing));
+    world.start(leader);
+    (world, leader)
+}
+
 /// Old holes go into a snapshot, and recent ones are written again, before the others' logs are overwritten.
 #[test]
 fn the_first_leader_after_damage_on_all_replicas_has_everything_on_its_disk() {
     for (damaged, snapshots) in [([1, 3, 5], true), ([199, 198, 197], false)] {
-        let terms = Terms {
-            chapter: 1_000,
-            segment_bytes: 128 << 10,
-            segments_max: 64,
-            ..Terms::default()
-        };
-        let mut world = World::with(3, 1, terms);
-        world.elect();
-        (0..200).for_each(|number| world.add(0, &payload(number)));
-        world.settle(0);
-        (1..=3).for_each(|node| world.kill(node, Crash::Everything));
-        for (node, number) in (1..=3).zip(damaged) {
-            let (slot, at) = place_of(&world, node, number);
-            world.disks[node as usize - 1].flip(slot, at as u64 + 7, 1);
-        }
-        (1..=3).for_each(|node| world.start(node));
-        world.run_until(10 * SECOND, "a leader", |world| world.leader(0).is_some());
-        let leader = world.leader(0).expect("just seen");
-        (1..=3).for_each(|node| world.kill(node, Crash::Nothing));
-        world.start(leader);
+        let (mut world, leader) = first_leader(damaged);
         let replica = &world.shard(leader).replicas()[0];
         assert_eq!(replica.raft.damage(), Damage::None, "{damaged:?}");
         assert_eq!(replica.files.manifest.is_some(), snapshots, "{damaged:?}");
         (1..=3)
             .filter(|node| *node != leader)
             .for_each(|node| world.start(node));
-        world.add(0, b"after");
-        let (found, expected) = (world.settle(0), (0..200).map(payload));
-        let is_all = found
-            .iter()
-            .cloned()
-            .eq(expected.chain([b"after".to_vec()]));
-        assert!(is_all, "{damaged:?}: {} entries", found.len());
+        assert_goes_on(&mut world, 200);
     }
+    plant(Some(Mutant::RepairNotStored));
+    let (world, leader) = first_leader([199, 198, 197]);
+    plant(None);
+    let damage = world.shard(leader).replicas()[0].raft.damage();
+    assert_eq!(damage, Damage::Entries, "the planted fault is noticed");
+}
+
+/// The power fails so long after the start on damaged disks.
+fn interrupted(nanos: u64, damaged: [u8; 3]) -> World {
+    let mut world = written(10, Terms::default());
+    world.run_for(SECOND);
+    cut_power(&mut world);
+    damage(&mut world, damaged);
+    world.run_for(nanos);
+    cut_power(&mut world);
+    (1..=3).for_each(|node| world.start(node));
+    world
+}
+
+#[test]
+fn a_power_failure_at_any_moment_of_the_repair_halts_nothing() {
+    for damaged in [[1, 3, 5], [9, 8, 7]] {
+        for nanos in (0..12).map(|step| 100_000 << step).chain([0, SECOND]) {
+            assert_goes_on(&mut interrupted(nanos, damaged), 10);
+        }
+    }
+    plant(Some(Mutant::LostEndUnwritten));
+    let mut world = interrupted(SECOND / 100, [1, 3, 5]);
+    plant(None);
+    world.run_for(20 * SECOND);
+    assert_eq!(world.leader(0), None, "the planted fault is noticed");
+}
+
+/// Nobody knows that the first hole is committed, and the entries behind each hole are of other terms.
+#[test]
+fn neighbouring_holes_at_changes_of_term_are_filled() {
+    let mut world = written(1, Terms::default());
+    let restart = |world: &mut World| {
+        (1..=3).for_each(|node| world.kill(node, Crash::Everything));
+        (1..=3).for_each(|node| world.start(node));
+        world.elect();
+        world.settle(0);
+    };
+    (0..3).for_each(|_| restart(&mut world));
+    world.add(0, &payload(1));
+    world.settle(0);
+    restart(&mut world);
+    world.run_for(SECOND);
+    // Entry 2 is the first payload; 3, 4 and 5 are the empty entries of three leaders.
+    let term = world.shard(1).replicas()[0].raft.term_at(Index(3));
+    let header = [0, 3, term.expect("it is in the log").0].map(u64::to_le_bytes);
+    (1..=3).for_each(|node| world.kill(node, Crash::Everything));
+    let damaged = [&payload(0), header.as_flattened(), header.as_flattened()];
+    for (disk, bytes) in world.disks.iter().zip(damaged) {
+        let (slot, at) = crate::damage::place_of(disk, bytes);
+        disk.flip(slot, at as u64 + 7, 1);
+    }
+    (1..=3).for_each(|node| world.start(node));
+    assert_goes_on(&mut world, 2);
 }

@@ -70,7 +70,7 @@ pub struct Filter {
     pub reversed: bool,
 }
 
-/// The number of rows that fit into a page that ends between two timestamps: groups may assign the same one, and a client
+/// The number of rows that fit into a page that ends between two timestamps: groups that share a lane may assign the same one, and a client
 /// that continues after the last row would miss the other.
 fn whole_moments(rows: &[(u64, &[u8])], limit: usize) -> usize {
     let next = rows[limit].0;

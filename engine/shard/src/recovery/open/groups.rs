@@ -57,6 +57,7 @@ pub(super) fn recover<D: Device, M: StateMachine>(
     now: Time,
     has_read: &mut dyn FnMut(u64),
 ) -> Result<Recovered<D, M>, OpenError> {
+    let machine = &mut |group| assigned(machine(group), group, setup);
     let mut faults = Vec::new();
     let found = snapshots(setup, archive, machine, &mut faults, has_read)?;
     let mut group_files = BTreeMap::new();
@@ -117,6 +118,11 @@ pub(super) fn recover<D: Device, M: StateMachine>(
         slots,
         faults,
     })
+}
+
+fn assigned<M: StateMachine>(mut machine: M, group: GroupId, setup: &Setup) -> M {
+    machine.assign_group(group.0, setup.groups);
+    machine
 }
 
 /// Where the log ended, if the replica knows that and lacks entries before it.
@@ -289,7 +295,9 @@ fn restore<D: Device, M: StateMachine>(
     };
     let seed = setup.seed ^ group.0.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     let mut window = Window::starting_at(applied.next());
-    let (lost_end, is_restated) = (recovering.lost_end(), recovering.is_restated());
+    let lost_end = recovering.lost_end();
+    let is_restated = recovering.is_restated() || recovering.outdates_loss(restored.damage);
+    let shown_terms = recovering.take_shown_terms();
     for entry in recovering.tail {
         window.push(entry);
     }
@@ -304,6 +312,7 @@ fn restore<D: Device, M: StateMachine>(
     let mut replica = Replica::new(group, raft, recovering.machine, window, applied);
     replica.reach(level);
     replica.behind_loss = recovering.behind_loss.map(Box::new);
+    replica.shown_terms = shown_terms;
     (replica.recorded, replica.base, replica.marked) = (recorded, base, marked);
     Ok(replica)
 }

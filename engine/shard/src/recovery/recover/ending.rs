@@ -1,6 +1,7 @@
 //! Decides the state of a group after all its records were read.
 
 use super::{Overtaken, Recovering, worse};
+use crate::group::shown_terms::ShownTerms;
 use crate::mutants::{Mutant, is_planted};
 use raft::config::{Damage, Restored};
 use raft::effects::HardState;
@@ -25,6 +26,9 @@ impl<M: StateMachine> Recovering<M> {
         let Some(mark) = mark else {
             if lacks_end {
                 self.damage = Damage::Votes;
+            } else if let Some(end) = self.recorded_end.filter(|_| self.damage != Damage::Votes) {
+                // Messages wait for the hard state that ends a loss, so nothing beyond this end was promised.
+                self.end_at(end);
             } else if self.hard_state.damage == Damage::None
                 && !self.is_ambiguous
                 && !self.is_adrift
@@ -66,18 +70,20 @@ impl<M: StateMachine> Recovering<M> {
             GroupLoss::EntriesUptoLast | GroupLoss::Entries => Damage::Entries,
             GroupLoss::Votes => Damage::Votes,
         };
-        let last = self.log.last_id().max(self.applied);
-        let is_whole = self.losses.first().is_none() && !self.is_adrift && last >= stood;
-        let is_repaired = is_whole
-            && mark.loss == GroupLoss::EntriesUptoLast
-            && self.hard_state.damage != Damage::Votes;
-        if worse(self.hard_state.damage, marked) != Damage::None && !is_repaired {
-            // An older loss, which no leader has made good yet.
+        if mark.loss == GroupLoss::Entries || worse(self.hard_state.damage, marked) == Damage::Votes
+        {
+            // An older loss of unknown extent, which no leader has made good yet.
             self.damage = worse(self.damage, marked);
-            self.lost_end = (mark.loss == GroupLoss::EntriesUptoLast).then_some(stood);
             return;
         }
-        self.lost_end = Some(stood);
+        self.end_at(stood);
+    }
+
+    /// The replica promised no entry beyond this one.
+    fn end_at(&mut self, end: EntryId) {
+        let last = self.log.last_id().max(self.applied);
+        let is_whole = self.losses.first().is_none() && !self.is_adrift && last >= end;
+        self.lost_end = Some(end);
         self.damage = if is_whole {
             Damage::None
         } else {
@@ -88,6 +94,27 @@ impl<M: StateMachine> Recovering<M> {
     /// A second reading stops at the first loss: only the first one saw where the log ended.
     pub(crate) fn take_end_of(&mut self, first: &Self) {
         self.shown_end = first.shown_end.filter(|_| !first.is_adrift);
+        self.recorded_end = first.recorded_end;
+        self.shown_terms = first.shown_terms.clone();
+    }
+
+    /// Whether the newest hard state has a lost end, or lacks one, that does not fit this damage.
+    pub(crate) fn outdates_loss(&self, damage: Damage) -> bool {
+        let end = self.lost_end.filter(|_| damage == Damage::Entries);
+        self.hard_state.damage == Damage::Entries && end != self.recorded_end
+    }
+
+    /// The entries that are not known to be committed and those behind a loss, unless others may have superseded them.
+    pub(crate) fn take_shown_terms(&mut self) -> ShownTerms {
+        if self.is_ambiguous || self.is_adrift {
+            return ShownTerms::default();
+        }
+        let mut shown = std::mem::take(&mut self.shown_terms);
+        shown.prepend(self.tail.iter().map(|entry| EntryId {
+            term: entry.term,
+            index: entry.index,
+        }));
+        shown
     }
 
     /// Where the log ended before it was damaged, if that is known.

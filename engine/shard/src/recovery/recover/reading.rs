@@ -5,6 +5,7 @@ use crate::group::entry::{Entry, EntryHead, EntryKind};
 use crate::group::hard_state::HardStateRecord;
 use crate::group::manifest::Manifest;
 use crate::group::receipt::Receipt;
+use crate::group::shown_terms::ShownTerms;
 use crate::mutants::{Mutant, is_planted};
 use crate::recovery::losses::{GroupLosses, Losses, Verdict};
 use crate::turn::apply::raise;
@@ -40,6 +41,8 @@ impl<M: StateMachine> Recovering<M> {
             is_adrift: false,
             is_doubtful: false,
             lost_end: None,
+            recorded_end: None,
+            shown_terms: ShownTerms::default(),
             shown_end: None,
             is_ambiguous: false,
             is_accepted: false,
@@ -55,8 +58,15 @@ impl<M: StateMachine> Recovering<M> {
             self.losses.lose_hard_state();
         }
         self.is_ambiguous |= turns;
-        if entry.is_some() {
-            self.shown_end = None;
+        if let Some(index) = entry {
+            // Between an entry of the replica's term and that term itself, there is no other.
+            let term = self.hard_state.state.term;
+            let follows = |end: &EntryId| end.index.next() == index && end.term == term;
+            let before = self
+                .shown_end
+                .filter(|_| !self.losses.may_lack_hard_state());
+            self.shown_end = before.filter(follows).map(|_| EntryId { term, index });
+            self.shown_terms.cut(index);
         }
         let next = self.applied.index.next();
         let first = if turns { Some(next) } else { entry };
@@ -91,14 +101,20 @@ impl<M: StateMachine> Recovering<M> {
     }
 
     fn hard_state(&mut self, group: GroupId, record: &Record<'_>) -> Result<(), RecoverError> {
+        let earlier_base = self.hard_state.base;
         self.hard_state =
             HardStateRecord::parse(record.head).map_err(|error| RecoverError::Promise {
                 group: group.0,
                 error,
             })?;
         self.losses.found_hard_state();
+        let (term, index) = (Term(record.term), Index(record.index));
+        let has_end = self.hard_state.damage == Damage::Entries && index.0 > 0;
+        self.recorded_end = has_end.then_some(EntryId { term, index });
         if let Some(base) = self.hard_state.base.filter(|base| base.is_fetched) {
-            self.shown_end = None;
+            if earlier_base != Some(base) {
+                (self.shown_end, self.shown_terms) = (None, ShownTerms::default());
+            }
             if base.last.index > self.applied.index {
                 // The entries before it in the log do not lead to it.
                 self.drift();
@@ -158,8 +174,10 @@ impl<M: StateMachine> Recovering<M> {
             if head.kind() == EntryKind::Configuration {
                 self.behind_loss = Membership::decode(record.payload).ok();
             }
+            self.shown_terms.push(id);
             return Ok(());
         }
+        self.shown_terms.cut(index);
         if !self.attach(id) {
             return Ok(());
         }
