@@ -749,7 +749,11 @@ impl World {
             let cluster = match event.who {
                 Who::World => None,
                 Who::Node(node) | Who::Core(node, _) => Some(self.nodes[node].cluster),
-                Who::Client(client) => Some(client / self.plan.clients),
+                // One that waits for another region belongs to that region's story.
+                Who::Client(client) => match self.clients[client].waits_for() {
+                    Some(request) => Some(request.scope.cluster),
+                    None => Some(client / self.plan.clients),
+                },
             };
             scope.is_none_or(|scope| cluster.is_none_or(|cluster| cluster == scope.cluster))
         })
