@@ -416,6 +416,10 @@ impl Client {
             current.node = Some(node);
             current.is_sent = false;
             current.until = now + ATTEMPT_NS + 2 * self.setup.slack_ns;
+            if self.is_patient && cluster_id(scope.cluster) != self.setup.cluster_id {
+                // Connecting and asking are three round trips, between some sites of over a second each.
+                current.until += PATIENCE_ABROAD_NS;
+            }
             history.attempts += 1;
             history.asked_again += u64::from(current.is_unclear);
         }
