@@ -210,8 +210,7 @@ pub(crate) fn recover<D: Source>(
         walk.damage(DamageKind::FileMissing, 0, Some(slot), 0, 0);
     }
     let (tail, tail_is_sound) = walk.run();
-    // A program that keeps no marks may have continued the log.
-    walk.has_seen_all &= mark.is_some_and(|mark| mark.incarnation >= walk.origins.newest());
+    walk.doubt_earlier_marks();
     if is_exchanged {
         walk.visit.lost(Lost::End);
     }
@@ -246,6 +245,12 @@ fn new_life(options: &Options, now_ns: u64, marks: &Marks) -> Life {
 }
 
 impl<D: Source> Walk<'_, D> {
+    /// A program that keeps no marks may have continued the log.
+    fn doubt_earlier_marks(&mut self) {
+        let newest = self.origins.newest();
+        self.has_seen_all &= self.mark.is_some_and(|mark| mark.incarnation >= newest);
+    }
+
     /// Ends the reading and completes the report.
     fn finish(&mut self, marks: &Marks) {
         self.window.finish();

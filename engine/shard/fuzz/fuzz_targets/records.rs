@@ -1,4 +1,4 @@
-//! Any bytes as an entry's head, a promise, a manifest behind its digest, and a packet with its bulk.
+//! Any bytes as an entry's head, a hard state, a manifest behind its digest, and a packet with its bulk.
 
 #![no_main]
 
