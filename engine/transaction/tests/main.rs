@@ -77,12 +77,15 @@ fn planted_faults_are_caught() {
         B::RefusalForgotten,
         B::DecidedAgain,
         B::PostForgotten,
-        B::NoFence,
     ] {
         books::plant(Some(fault));
-        let caught = caught(World::found).or_else(|| caught(World::of_regions));
+        let caught = caught(World::found);
         books::plant(None);
         println!("{fault:?}: {caught:?}");
         assert!(caught.is_some(), "{fault:?} is not noticed");
     }
+    books::plant(Some(B::NoFence));
+    let caught = caught(World::of_regions);
+    books::plant(None);
+    assert!(caught.is_some(), "NoFence is not noticed over regions");
 }

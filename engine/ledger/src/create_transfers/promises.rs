@@ -17,7 +17,7 @@ impl TransferCreation<'_> {
         self
     }
 
-    /// Posts or voids reservations of a transaction, the first of them at `base`. None can fail.
+    /// Posts or voids reservations of a transaction, each at the next of `times`. None can fail.
     pub(crate) fn resolve_all(&mut self, times: Timestamps) {
         let events = self.events;
         for (place, event) in events.iter().enumerate() {
