@@ -286,9 +286,11 @@ impl Client {
             current.is_unclear |= current.is_sent;
             let scope = current.request.scope;
             self.leaders.remove(&scope);
-            let (is_once, core) = (current.request.is_once, self.core_of(scope.group));
-            // Sometimes the connection is kept, and its answer comes late.
-            if self.chance.permille(600)
+            let (is_once, is_sent) = (current.request.is_once, current.is_sent);
+            let core = self.core_of(scope.group);
+            // Sometimes the connection is kept, and its answer comes late. One that never opened may be dead: the
+            // simulated network resets a forgotten stream only when something is written to it.
+            if (self.chance.permille(600) || !is_sent)
                 && let Some(wire) = self.wires.remove(&(scope.cluster, node, core))
             {
                 self.network.close(wire.end, false);
@@ -415,11 +417,9 @@ impl Client {
             current.attempts.1 = self.attempts;
             current.node = Some(node);
             current.is_sent = false;
-            current.until = now + ATTEMPT_NS + 2 * self.setup.slack_ns;
-            if self.is_patient && cluster_id(scope.cluster) != self.setup.cluster_id {
-                // Connecting and asking are three round trips, between some sites of over a second each.
-                current.until += PATIENCE_ABROAD_NS;
-            }
+            // Connecting and asking are three round trips.
+            let way_ns = self.network.link(self.setup.machine, nodes[node]).delay_ns;
+            current.until = now + ATTEMPT_NS + (2 * self.setup.slack_ns).max(6 * way_ns);
             history.attempts += 1;
             history.asked_again += u64::from(current.is_unclear);
         }
