@@ -2,6 +2,8 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use net::tls::stream::Reception;
 use net::transport::Transport;
@@ -67,6 +69,8 @@ pub(crate) struct Host<F> {
     pub(crate) notices: Notices,
     /// Where nodes are that are known by name, if there are any.
     pub(crate) lookup: Lookup,
+    /// The latest time in any group; all cores share it.
+    pub(crate) newest_time: Arc<AtomicU64>,
 }
 
 /// A core's shard, and where its notices go.
@@ -289,6 +293,7 @@ where
         recovery.ends(opening.records, opening.bytes);
         shard.set_addresses(addresses);
         shard.hold_level(self.level);
+        shard.share_time(self.newest_time);
         shard.set_founding(self.founding.to_toml());
         let first = shard.replicas().first();
         let is_as_founded = self.founding == self.layout

@@ -115,7 +115,7 @@ impl Node {
         });
         let offload_thread = offload_thread.transpose()?;
         let counters = Arc::<Counters>::default();
-        let reception = security.reception();
+        let (reception, newest_time) = (security.reception(), Arc::default());
         let start = Start {
             dir,
             options,
@@ -143,6 +143,7 @@ impl Node {
             reporter: monitor.map(|monitor| monitor.of_core(core, folder, addresses, report)),
             notices: notices.clone(),
             lookup: lookup.of_core(core),
+            newest_time: Arc::clone(&newest_time),
         })?;
         if let Some(keys) = keys {
             keys.opened();

@@ -18,6 +18,8 @@ use raft::ids::{GroupId, NodeId};
 use shard::shard::unfinished::UNFINISHED;
 use transaction::resolver::{Home, PATIENCE_NS, Resolver};
 use transaction::{Ask, address};
+use zerocopy::FromBytes;
+use zerocopy::little_endian::U64;
 
 use crate::client::{Client, ClientError};
 use crate::clock::SystemClock;
@@ -91,14 +93,14 @@ impl TransactionResolver {
                 next: BTreeMap::new(),
             };
             while !is_over.load(Ordering::Acquire) {
-                for group in unfinished(&mut asker.client, node, &layout) {
+                for (group, time) in unfinished(&mut asker.client, node, &layout) {
                     if is_over.load(Ordering::Acquire) {
                         return;
                     }
                     let rank = layout.ranks_of(group).position(|ranked| ranked == node);
                     if let Some(rank) = rank {
                         // What fails is tried again in the next round.
-                        let _ = asker.resolve(group, rank);
+                        let _ = asker.resolve(group, time, rank);
                     }
                 }
                 thread::park_timeout(EVERY);
@@ -118,8 +120,8 @@ impl Drop for TransactionResolver {
     }
 }
 
-/// The groups with an open transaction. A core that does not answer is asked again in the next round.
-fn unfinished(client: &mut Client, node: NodeId, layout: &Layout) -> Vec<GroupId> {
+/// The groups with an open transaction, and the time of each. A core that does not answer is asked again in the next round.
+fn unfinished(client: &mut Client, node: NodeId, layout: &Layout) -> Vec<(GroupId, u64)> {
     // The first group of each core.
     let cores = (0..layout.cores).filter_map(|core| layout.groups_of(core).next());
     let answers = cores.filter_map(|group| {
@@ -127,14 +129,12 @@ fn unfinished(client: &mut Client, node: NodeId, layout: &Layout) -> Vec<GroupId
             .read_local(node, group, UNFINISHED, Bytes::new())
             .ok()
     });
-    let numbers = |answer: Bytes| {
-        let (numbers, _) = answer.as_chunks();
-        numbers
-            .iter()
-            .map(|number| u64::from_le_bytes(*number))
-            .collect::<Vec<u64>>()
-    };
-    answers.flat_map(numbers).map(GroupId).collect()
+    let mut groups = Vec::new();
+    for answer in answers {
+        let pairs = <[[U64; 2]]>::ref_from_bytes(&answer).unwrap_or_default();
+        groups.extend((pairs.iter()).map(|[group, time]| (GroupId(group.get()), time.get())));
+    }
+    groups
 }
 
 /// Carries the questions of one node's rounds.
@@ -150,9 +150,9 @@ struct Asker {
 
 impl Asker {
     /// Runs one round for one group. A missing or invalid answer from this cluster ends it, and returns `None`.
-    fn resolve(&mut self, group: GroupId, rank: usize) -> Option<()> {
+    fn resolve(&mut self, group: GroupId, time: u64, rank: usize) -> Option<()> {
         let head_start = rank as u64 * PATIENCE_NS / 2;
-        let now = SystemClock.wall().saturating_sub(head_start);
+        let now = time.saturating_sub(head_start);
         let from = self.next.remove(&group).unwrap_or(0);
         let (mut resolver, first) = Resolver::begin_at(group.0, now, self.home, from);
         let mut asks = vec![first];

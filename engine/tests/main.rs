@@ -15,6 +15,7 @@ mod ledger_client;
 mod machines;
 mod measure;
 mod old_names;
+mod one_time;
 mod ports;
 mod refusals;
 mod rest;

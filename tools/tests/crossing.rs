@@ -5,12 +5,15 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use engine::clock::SystemClock;
-use engine::{LedgerClient, LedgerClientError};
+use engine::{Client, GroupId, LedgerClient, LedgerClientError};
 use ledger::account::Account;
+use ledger::instruction::operation;
 use ledger::status::{CreateResult, CreateTransferStatus};
+use ledger::transaction::{Answer, Reserve, State, number};
 use ledger::transfer::{Transfer, TransferFlags};
+use zerocopy::{FromBytes, IntoBytes};
 
-use crate::processes::{Nodes, PATIENCE, layout_of};
+use crate::processes::{Nodes, PATIENCE, layout_of, until};
 
 const GROUPS: u64 = 4;
 const CLIENTS: u128 = 4;
@@ -164,6 +167,35 @@ fn a_chain_over_groups_is_whole_or_absent_whoever_is_killed() {
             .collect()
     });
     check(&admin, &sent);
+}
+
+#[test]
+fn a_reservation_that_its_gateway_has_left_is_given_back() {
+    let base = tempfile::tempdir().expect("a temporary folder");
+    let (layout, folders) = layout_of(base.path(), GROUPS);
+    let _nodes = Nodes::start(&folders, "threads", &[]);
+    let admin = LedgerClient::new(layout.clone()).expect("a client");
+    create_accounts(&admin);
+    // The last transfer of a chain; the group that would decide never hears of it.
+    let event = chain(1, 2)[1];
+    let group = u64::from(event.ledger.get()) % GROUPS;
+    let head = Reserve {
+        number: number(layout.cluster, 1, 1, 0).into(),
+        first_group: ((group + 1) % GROUPS).into(),
+        events: 1.into(),
+        ..Reserve::default()
+    };
+    let body = [head.as_bytes(), event.as_bytes()].concat();
+    let reserved = Client::new(layout, 1).request(GroupId(group), operation::RESERVE, body);
+    let reserved = reserved.expect("an answer");
+    let answer: &Answer = FromBytes::ref_from_bytes(&reserved).expect("one answer");
+    assert_eq!(answer.state.get(), State::Reserved as u32);
+    let (left_at, pending) = (SystemClock.now(), |one: &Account| one.debits_pending.get());
+    until("it is given back", || {
+        sums(&admin).iter().map(pending).sum::<u128>() == 0
+    });
+    eprintln!("after {} ms", SystemClock.now().since(left_at) / 1_000_000);
+    assert!(sums(&admin).iter().all(|one| one.debits_posted == 0));
 }
 
 /// What was left alone ends by itself; then every chain is whole or absent, and the balances are what happened.

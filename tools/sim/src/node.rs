@@ -147,7 +147,7 @@ impl Node {
         assert!(!self.is_up(), "a process runs once");
         network.power_on(self.number);
         (self.may_misread, self.slow_ns) = (false, 0);
-        let mut cores = Vec::new();
+        let (mut cores, newest_time) = (Vec::new(), std::sync::Arc::default());
         for core in 0..plan.cores {
             let (mut shard, opening) =
                 match self.open(core, plan, network, chronicle, incarnation, now) {
@@ -158,6 +158,7 @@ impl Node {
                         return Err(Broken::CannotOpen { node, core, error });
                     }
                 };
+            shard.share_time(std::sync::Arc::clone(&newest_time));
             cores.push(Core {
                 has_cut: opening.cut.is_some(),
                 counted: Counted::of(&shard),

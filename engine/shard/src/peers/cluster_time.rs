@@ -11,6 +11,9 @@
 //! - If enough are known and they disagree, the earliest clock counts that is neither behind the groups' own time nor behind
 //!   the last majority's: a step forward can never be taken back. With too few, a node uses its own clock.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
 use raft::ids::{NodeId, Time};
 
 use crate::clock::Clock;
@@ -68,6 +71,8 @@ pub(crate) struct ClusterTime {
     away_since: Option<Time>,
     /// How far, ns: ahead if positive.
     away_by: i64,
+    /// The latest time in any group of the cluster, as far as it is known. The cores of a node share it.
+    pub(crate) newest: Arc<AtomicU64>,
 }
 
 impl ClusterTime {
@@ -86,7 +91,13 @@ impl ClusterTime {
             contradicted: 0,
             away_since: None,
             away_by: 0,
+            newest: Arc::default(),
         }
+    }
+
+    /// Some group has this time. Returns the latest that is known.
+    pub(crate) fn heard_of(&self, time: u64) -> u64 {
+        self.newest.fetch_max(time, Ordering::Relaxed).max(time)
     }
 
     /// The node's clock counts from here on.

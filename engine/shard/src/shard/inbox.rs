@@ -39,7 +39,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             }
             Event::Opened(_, Remote::Client) => {}
             Event::Received(connection, frame) => match frame.kind {
-                Kind::REQUEST => self.request(connection, frame, now),
+                Kind::REQUEST => self.request(connection, frame, now, clock),
                 Kind::ENVELOPE => self.envelope(connection, &frame, now),
                 Kind::FETCH => {
                     if !self.question(connection, &frame, clock) {
@@ -87,7 +87,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         self.io.transport.close(connection);
     }
 
-    fn request(&mut self, connection: ConnectionId, frame: Frame, now: Time) {
+    fn request(&mut self, connection: ConnectionId, frame: Frame, now: Time, clock: &impl Clock) {
         self.metrics.counts.requests += 1;
         let Some(head) = receive::parse(&frame) else {
             self.malformed(connection);
@@ -133,7 +133,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             return;
         }
         if head.operation == UNFINISHED {
-            self.asked_for_unfinished(connection, &head, slot, now);
+            self.asked_for_unfinished(connection, &head, slot, (now, clock.wall()));
             return;
         }
         let replica = &mut self.groups.replicas[slot as usize];
@@ -183,10 +183,11 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         };
         let (head, bulk) = (&head, &frame.bulk);
         let wall = (head.status == PartStatus::Ok).then_some(head.total);
-        if self.cluster.time.answered(head.id, wall, now)
-            || self.log_end_came(head, bulk)
-            || self.distances_came(head, bulk)
-        {
+        if self.cluster.time.answered(head.id, wall, now) {
+            self.cluster.time.heard_of(wall.map_or(0, |_| head.number));
+            return true;
+        }
+        if self.log_end_came(head, bulk) || self.distances_came(head, bulk) {
             return true;
         }
         let (mut context, snapshots, history, log_space) = self.lend();

@@ -2,6 +2,10 @@
 //!
 //! - A node whose clock differs from the majority's writes the majority's time into entries, reports the problem, and hands
 //!   over its leaderships.
+//! - If clocks were once ahead, groups that were idle then follow those that were written to: the cluster has one time.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use net::fetch::{FetchHead, PartHead, PartStatus};
 use net::frame::Kind;
@@ -15,15 +19,24 @@ use crate::mutants::{Mutant, is_planted};
 use crate::peers::question::CLOCK;
 use crate::shard::Shard;
 
+/// How far a group may be ahead of the clock before the others follow it. A ledger's requests bridge that much themselves.
+const APART_NS: u64 = 1_000_000_000;
+
 impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
+    /// Give all cores of a node the same `newest`: it is how they learn the latest time in each other's groups.
+    pub fn share_time(&mut self, newest: Arc<AtomicU64>) {
+        self.cluster.time.newest = newest;
+    }
+
     /// Call it at every heartbeat: compares this node's wall clock with the others', and requests their readings now and
     /// then.
     pub(crate) fn compare_clocks(&mut self, now: Time, wall: u64) {
         if is_planted(Mutant::OwnClockBelieved) {
             return;
         }
-        let times = self.groups.replicas.iter().map(|one| one.machine.time());
-        let newest = || times.max().unwrap_or(0);
+        let replicas = &mut self.groups.replicas;
+        let times = || replicas.iter().map(|one| one.machine.time());
+        let newest = || times().max().unwrap_or(0);
         if self.cluster.time.look(now, wall, newest) {
             let away = self.cluster.time.away();
             self.metrics.health.is_clock_wrong = away.is_some();
@@ -32,6 +45,12 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                 .tell(away.map_or(Notice::ClockRight, |(_, by)| Notice::ClockWrong(by)));
         }
         if self.cluster.time.is_due(now) {
+            let newest = self.cluster.time.heard_of(newest());
+            if newest > wall.saturating_add(APART_NS) {
+                for replica in replicas {
+                    replica.time.saw(newest, now);
+                }
+            }
             for at in 0..self.setup.nodes.len() {
                 let node = self.setup.nodes[at];
                 if self.cluster.time.may_ask(node, now) {
@@ -69,12 +88,12 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         }
     }
 
-    /// Answers a peer with the reading of this node's own wall clock.
+    /// Answers a peer with the reading of this node's own wall clock, and the latest time in any group.
     pub(crate) fn tell_clock(&mut self, connection: ConnectionId, head: &FetchHead, wall: u64) {
         let answer = PartHead {
             id: head.id,
             group: head.group,
-            number: 0,
+            number: self.cluster.time.heard_of(0),
             total: wall,
             status: PartStatus::Ok,
         };

@@ -1,6 +1,7 @@
 //! Lists the groups of a core with unfinished transactions, which a process outside of the core has to end.
 //!
-//! A request with the operation [`UNFINISHED`], to any group of the core, without a body. The answer is a list of u64, the groups.
+//! A request with the operation [`UNFINISHED`], to any group of the core, without a body. The answer has two u64 for each group: its
+//! number, and its present time. That is the time of its timestamps, which this node's clock need not show.
 
 use net::request::RequestHead;
 use net::transport::{ConnectionId, Transport};
@@ -21,12 +22,14 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         connection: ConnectionId,
         head: &RequestHead,
         slot: u32,
-        now: Time,
+        (now, wall): (Time, u64),
     ) {
-        let replicas = &self.groups.replicas;
-        let unfinished = replicas.iter().filter(|one| one.machine.is_unfinished());
-        let body = unfinished
-            .flat_map(|one| one.group.0.to_le_bytes())
+        let replicas = &mut self.groups.replicas;
+        let body = replicas
+            .iter_mut()
+            .filter(|one| one.machine.is_unfinished())
+            .flat_map(|one| [one.group.0, one.entry_time(now, wall)])
+            .flat_map(u64::to_le_bytes)
             .collect();
         let asked = &replicas[slot as usize];
         let position = Position {

@@ -1,6 +1,8 @@
 //! Wall clocks that were wrong once: a reservation of a minute still ends after about a minute.
 
 use raft::ids::GroupId;
+use raft::state_machine::StateMachine;
+use shard::shard::unfinished::UNFINISHED;
 
 use crate::tally::HOLD;
 use crate::world::{SECOND, World};
@@ -69,4 +71,54 @@ fn a_node_whose_clock_alone_is_wrong_uses_the_others_time_and_gives_way() {
     world.ahead[leader as usize - 1] = 0;
     world.run_for(5 * SECOND);
     assert_eq!(away(&world), None);
+}
+
+/// Reserves something in a group for a minute; returns the entry's time.
+fn hold(world: &mut World, group: u64) -> u64 {
+    let leader = world.leader(group).expect("somebody leads");
+    let id = world.ask(leader, group, HOLD, &MINUTE.to_le_bytes(), false);
+    world.run_until(SECOND, "an answer", |world| world.reply(id).is_some());
+    let machine = world.shard(leader).machine_of(GroupId(group));
+    machine.expect("it is there").time()
+}
+
+/// The time by which a node's resolver judges the age of the first group's reservations.
+fn resolvers_time(world: &mut World, node: u32) -> u64 {
+    world.run_for(SECOND / 10);
+    let id = world.ask(node, 0, UNFINISHED, &[], true);
+    world.run_until(SECOND, "an answer", |world| world.reply(id).is_some());
+    let (numbers, _) = world.reply(id).expect("it came").1.as_chunks();
+    assert_eq!(u64::from_le_bytes(numbers[0]), 0, "the group");
+    u64::from_le_bytes(numbers[1])
+}
+
+#[test]
+fn a_group_that_was_idle_while_clocks_were_ahead_follows_the_others() {
+    let mut world = World::new(3, 2);
+    world.elect();
+    world.ahead.fill(30 * DAY);
+    world.run_for(5 * SECOND);
+    let ahead = hold(&mut world, 0);
+    world.ahead.fill(0);
+    world.run_for(5 * SECOND);
+    let (second, first) = (hold(&mut world, 1), hold(&mut world, 0));
+    assert!((ahead..ahead + 6 * SECOND).contains(&second), "{second}");
+    assert!(first.abs_diff(second) < SECOND);
+}
+
+#[test]
+fn reservations_grow_old_by_their_groups_time_whatever_a_clock_shows() {
+    let mut world = World::new(3, 1);
+    let follower = 1 + world.elect() % 3;
+    world.ahead[follower as usize - 1] = 30 * DAY;
+    world.run_for(5 * SECOND);
+    let since = hold(&mut world, 0);
+    assert!(resolvers_time(&mut world, follower) < since + SECOND);
+    world.ahead.fill(30 * DAY);
+    world.run_for(5 * SECOND);
+    let since = hold(&mut world, 0);
+    world.ahead.fill(0);
+    world.run_for(5 * SECOND);
+    let age = resolvers_time(&mut world, follower) - since;
+    assert!((3 * SECOND..6 * SECOND).contains(&age), "{age}");
 }

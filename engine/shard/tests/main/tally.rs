@@ -183,6 +183,10 @@ impl StateMachine for Tally {
         self.newest
     }
 
+    fn is_unfinished(&self) -> bool {
+        self.held_until.is_some()
+    }
+
     fn due(&self) -> Option<(u64, u8)> {
         self.held_until.map(|until| (until, LET_GO))
     }

@@ -1,0 +1,67 @@
+//! A cluster has one time: groups follow one that was written to while clocks were ahead, on whichever core or node it is.
+
+use engine::clock::SystemClock;
+use engine::{
+    Admission, Client, Command, FormatOptions, GroupId, Io, Layout, Node, NodeAddress, Options,
+    Refusal, StateMachine, format,
+};
+
+use crate::ports::free_address;
+
+const MONTH_NS: u64 = 30 * 86_400 * 1_000_000_000;
+
+/// Answers each command with its time. Its own is the first field.
+struct Stamper(u64);
+
+impl StateMachine for Stamper {
+    fn admit(&self, _operation: u8, _body: &[u8]) -> Result<Admission, Refusal> {
+        Ok(Admission::Write)
+    }
+
+    fn apply(&mut self, command: Command<'_>, reply: &mut Vec<u8>) {
+        self.0 = self.0.max(command.time);
+        reply.extend(command.time.to_le_bytes());
+    }
+
+    fn query(&self, _operation: u8, _body: &[u8], _reply: &mut Vec<u8>) {}
+
+    fn digest(&self) -> u128 {
+        0
+    }
+
+    fn time(&self) -> u64 {
+        self.0
+    }
+}
+
+#[test]
+fn groups_of_other_cores_and_nodes_follow_one_that_is_ahead() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let addresses = (1..=3).map(|id| NodeAddress {
+        id,
+        address: free_address(2),
+    });
+    let layout = Layout::new(9, addresses.collect(), 2, 2);
+    let ahead = SystemClock.wall() + MONTH_NS;
+    // Only the last node knows of it, and only on the core of group 0.
+    let start = |id: u32| {
+        let path = dir.path().join(id.to_string());
+        format(&path, &FormatOptions::new(layout.clone(), id)).expect("a new folder");
+        let options = Options {
+            io: Io::Threads,
+            ..Options::default()
+        };
+        let machine = move |group, _| Stamper(ahead * u64::from(id == 3 && group == GroupId(0)));
+        Node::start(&path, &options, machine).expect("a formatted node")
+    };
+    let _nodes = [1, 2, 3].map(start);
+    let mut client = Client::new(layout.clone(), 1);
+    let deadline = SystemClock.now().plus(100_000_000_000);
+    let mut time = || {
+        let told = client.request(GroupId(1), 1, vec![0]).expect("an answer");
+        u64::from_le_bytes(told[..].try_into().expect("eight bytes"))
+    };
+    while time() < ahead {
+        assert!(SystemClock.now() < deadline, "group 1 stays behind");
+    }
+}
