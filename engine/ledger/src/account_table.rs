@@ -10,6 +10,7 @@ use raft::state_machine::RestoreError;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 
 use crate::account::{Account, AccountFlags};
+use crate::account_blocks::AccountBlocks;
 use crate::filter::Period;
 use crate::freezing::Freezing;
 use crate::id_index::{IdHasher, IdIndex};
@@ -148,6 +149,7 @@ pub(crate) struct AccountTable {
     rows_max: usize,
     index: IdIndex,
     hasher: IdHasher,
+    blocks: AccountBlocks,
     /// Marks of the pages that are probably in memory; present if rows may be in files.
     touched: Option<Touched>,
 }
@@ -159,6 +161,7 @@ impl AccountTable {
             rows_max,
             index: IdIndex::new(rows_max),
             hasher,
+            blocks: AccountBlocks::default(),
             touched: None,
         }
     }
@@ -237,10 +240,12 @@ impl AccountTable {
         (0..self.rows.len()).map(|row| self.rows.get(row))
     }
 
-    /// Rows created within a period, both ends included, in order.
+    /// Rows created within a period, both ends included, in order; at least those with this ledger and code, of which 0 is any.
     pub(crate) fn rows_within(
         &self,
         period: Period,
+        ledger: u32,
+        code: u16,
     ) -> impl DoubleEndedIterator<Item = &AccountState> {
         let first = self
             .rows
@@ -248,7 +253,8 @@ impl AccountTable {
         let end = self
             .rows
             .partition_point(|account| account.timestamp <= period.last);
-        (first..end).map(|row| self.rows.get(row))
+        let rows = self.blocks.candidates(first..end, ledger, code);
+        rows.map(|row| self.rows.get(row))
     }
 
     #[inline]
@@ -316,6 +322,7 @@ impl AccountTable {
         debug_assert!(self.last_timestamp() < account.timestamp, "timestamps rise");
         let row = u32::try_from(self.rows.len()).expect("limits keep row numbers in 31 bits");
         self.index.insert(self.hasher.hash(account.id), row);
+        self.blocks.add(row as usize, account.ledger, account.code);
         self.rows.push(account);
     }
 
@@ -375,12 +382,9 @@ impl AccountTable {
 
     /// Was an account created at this timestamp?
     pub(crate) fn has_timestamp(&self, timestamp: u64) -> bool {
-        self.rows_within(Period {
-            first: timestamp,
-            last: timestamp,
-        })
-        .next()
-        .is_some()
+        let (first, last) = (timestamp, timestamp);
+        let mut rows = self.rows_within(Period { first, last }, 0, 0);
+        rows.next().is_some()
     }
 
     /// Bytes that the accounts and their index occupy in memory, without rows that may leave it.
@@ -389,6 +393,6 @@ impl AccountTable {
             None => self.rows.bytes(),
             Some(touched) => self.rows.copied_bytes() + touched.bytes(),
         };
-        rows + self.index.bytes()
+        rows + self.index.bytes() + self.blocks.bytes()
     }
 }

@@ -10,6 +10,7 @@
 //! - A customer's mistake is a status in the reply, never an error or a panic.
 
 pub mod account;
+mod account_blocks;
 mod account_table;
 pub mod audit;
 mod balance_stream;

@@ -87,13 +87,13 @@ pub(crate) fn account_balances(books: &Books, filter: &AccountFilter, reply: &mu
     });
 }
 
-/// Accounts by their fields. Visits every account of the period until the limit is reached.
+/// Accounts by their fields. Ledger and code have an index, user data has none.
 pub(crate) fn accounts(books: &Books, filter: &QueryFilter, reply: &mut Vec<u8>) {
     let Some(period) = filter.period() else {
         return;
     };
     let limit = RESULTS_MAX.min(filter.limit.get() as usize);
-    let rows = books.accounts.rows_within(period);
+    let rows = (books.accounts).rows_within(period, filter.ledger.get(), filter.code.get());
     let hand_on = |account: &AccountState| reply.extend_from_slice(account.to_wire().as_bytes());
     if filter.reversed() {
         rows.rev()
