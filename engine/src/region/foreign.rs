@@ -103,14 +103,12 @@ fn exchange(
 ) -> Result<(Status, Bytes), ClientError> {
     let body = Bytes::copy_from_slice(body);
     connection.send(head, std::slice::from_ref(&body), crc(&body))?;
-    loop {
-        let frame = connection.receive(PATIENCE)?;
-        if frame.kind != Kind::REPLY {
-            return Err(ClientError::Closed);
+    // A connection is kept only after an answer, so no earlier one can be under way.
+    let frame = connection.receive(PATIENCE)?;
+    match ReplyHead::decode(&frame.head) {
+        Ok(reply) if frame.kind == Kind::REPLY && reply.id == head.id => {
+            Ok((reply.status, frame.bulk))
         }
-        let reply = ReplyHead::decode(&frame.head).map_err(|_| ClientError::Closed)?;
-        if reply.id == head.id {
-            return Ok((reply.status, frame.bulk));
-        }
+        _ => Err(ClientError::Closed),
     }
 }

@@ -5,9 +5,7 @@
 //! - If a group of another region does not answer, its answer is empty, and the chain continues without it.
 
 use ledger::status::CreateResult;
-use ledger::transaction::Answer;
 use ledger::transfer::Transfer;
-use zerocopy::FromBytes;
 
 use crate::running::{Question, Running};
 use crate::{Ask, Garbled, waves};
@@ -103,7 +101,7 @@ impl Carrier {
     /// Takes the answers to all requests, in order; an answer is empty if another region does not respond.
     ///
     /// # Errors
-    /// If an answer does not fit its request.
+    /// If an answer of this cluster does not fit its request.
     pub fn answered<B: AsRef<[u8]>>(&mut self, answers: &[B]) -> Result<(), Garbled> {
         if answers.len() != self.asked.len() {
             return Err(Garbled);
@@ -111,7 +109,8 @@ impl Carrier {
         self.has_to_wait = false;
         let mut touched = Vec::new();
         for (answer, asked) in answers.iter().zip(&self.asked) {
-            if answer.as_ref().is_empty() {
+            let Some(answers) = crate::answers(answer.as_ref(), asked.len()) else {
+                // Another region must not end a client's session: nonsense counts as silence.
                 for &(chain, part) in asked {
                     if !self.chains[chain].is_abroad(part) {
                         return Err(Garbled);
@@ -120,11 +119,7 @@ impl Carrier {
                     touched.push(chain);
                 }
                 continue;
-            }
-            let answers = <[Answer]>::ref_from_bytes(answer.as_ref()).map_err(|_| Garbled)?;
-            if answers.len() != asked.len() {
-                return Err(Garbled);
-            }
+            };
             for (answer, &(chain, part)) in answers.iter().zip(asked) {
                 if !self.chains[chain].is_abroad(part) {
                     self.after = self.after.max(answer.timestamp.get());

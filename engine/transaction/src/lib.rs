@@ -27,6 +27,9 @@ pub mod resolver;
 mod running;
 pub mod waves;
 
+use ledger::transaction::{Answer, State};
+use zerocopy::FromBytes;
+
 /// A request for a group, to be repeated until it is answered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ask {
@@ -44,3 +47,10 @@ pub(crate) const ELSEWHERE: u32 = u32::MAX;
 /// An answer that does not fit its request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Garbled;
+
+/// The answers in a reply; `None` unless it has this many, all valid.
+fn answers(reply: &[u8], count: usize) -> Option<&[Answer]> {
+    let answers = <[Answer]>::ref_from_bytes(reply).ok()?;
+    let is_valid = |answer: &Answer| State::from_number(answer.state.get()).is_some();
+    (answers.len() == count && answers.iter().all(is_valid)).then_some(answers)
+}

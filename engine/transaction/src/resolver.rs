@@ -53,7 +53,7 @@ pub struct Resolver {
 }
 
 impl Resolver {
-    /// Begins a round at a time in nanoseconds since the Unix epoch; the first request is for the group itself.
+    /// Begins a round at the group's time, in nanoseconds since the Unix epoch; the first request is for the group itself.
     #[must_use]
     pub fn begin(group: u64, now: u64) -> (Self, Ask) {
         Self::begin_at(group, now, None, 0)
@@ -99,28 +99,24 @@ impl Resolver {
         home.is_some_and(|home| open.since.get() < self.now.saturating_sub(home.patience_ns))
     }
 
-    /// The outcome of each transaction in the requests; `None` if there was no answer.
-    fn ends<B: AsRef<[u8]>>(&self, answers: &[B]) -> Result<Vec<Option<Answer>>, Garbled> {
+    /// The outcome of each transaction in the requests; `None` if there was no valid answer.
+    fn ends<B: AsRef<[u8]>>(&self, answers: &[B]) -> Vec<Option<Answer>> {
         let mut ends = Vec::new();
         for (answer, asked) in answers.iter().zip(&self.asked) {
-            if answer.as_ref().is_empty() {
-                ends.resize(ends.len() + asked, None);
-                continue;
+            match crate::answers(answer.as_ref(), *asked) {
+                Some(answers) => ends.extend(answers.iter().copied().map(Some)),
+                // One decider's nonsense must not keep the others' transactions open.
+                None => ends.resize(ends.len() + asked, None),
             }
-            let answers = <[Answer]>::ref_from_bytes(answer.as_ref()).map_err(|_| Garbled)?;
-            if answers.len() != *asked {
-                return Err(Garbled);
-            }
-            ends.extend(answers.iter().copied().map(Some));
         }
-        Ok(ends)
+        ends
     }
 
     /// Takes the answers, in order; an answer is empty if another region does not respond. Returns the next requests, or
     /// none when the round is over.
     ///
     /// # Errors
-    /// If an answer does not fit its request.
+    /// If the list is invalid, or the number of answers.
     pub fn answered<B: AsRef<[u8]>>(&mut self, answers: &[B]) -> Result<Vec<Ask>, Garbled> {
         match std::mem::replace(&mut self.phase, Phase::Done) {
             Phase::List => {
@@ -149,7 +145,7 @@ impl Resolver {
                 Ok(asks)
             }
             Phase::Decide(open) => {
-                let ends = self.ends(answers)?;
+                let ends = self.ends(answers);
                 if ends.len() != open.len() {
                     return Err(Garbled);
                 }

@@ -324,12 +324,18 @@ impl Running {
 
     /// The first event that a group refused, or for which the chain was voided.
     fn reason(&self) -> Option<Reason> {
-        let reasons = self.parts.iter().filter_map(|part| {
+        let reasons = self.parts.iter().enumerate().filter_map(|(at, part)| {
             let event = part.answer?.event.get() as usize;
             match part.state()? {
                 State::Refused => {
                     let place = part.places.get(event).or(part.places.first());
                     Some((place.copied().unwrap_or(0), part.status()))
+                }
+                // Another region speaks for its own events only, unless it decides.
+                State::Void
+                    if part.is_abroad && at != self.decider && !part.places.contains(&event) =>
+                {
+                    Some((part.places.first().copied().unwrap_or(0), GIVEN_UP))
                 }
                 State::Void => Some((event, part.status())),
                 _ => None,

@@ -4,6 +4,7 @@ mod carrying;
 mod guessing;
 mod judges;
 mod maps;
+mod nonsense;
 mod peering;
 mod world;
 
