@@ -18,9 +18,9 @@ pub enum EngineError {
     #[error("the configuration is refused: {0}")]
     Config(#[from] ConfigError),
     /// The object store's address names no place.
-    #[error("--cold {address}: {source}")]
+    #[error("--cold: {source}")]
     ColdAddress {
-        /// The address.
+        /// The address. The message leaves it out, because it may hold a secret.
         address: String,
         /// Why not.
         source: cold::location::LocationError,

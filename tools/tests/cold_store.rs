@@ -375,17 +375,24 @@ fn a_place_where_nothing_is_found_is_never_called_intact() {
 
 #[test]
 fn addresses_that_name_no_place_are_refused() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let node = format!("--data-dir {}/node", folder.path().display());
+    let address = crate::ports::free_address(1);
+    let format = format!("format --cluster 1 --node 1 --nodes 1={address} {node}");
+    assert!(quorate(&format).status.success());
     for (address, said) in [
         ("gs://bucket", "objects cannot be kept in gs://"),
         ("file:///no/such/folder", "there is no folder"),
-        ("s3://key:secret@bucket/x", "credentials do not belong"),
+        ("s3://key:sesame@bucket/x", "credentials do not belong"),
     ] {
-        let run = quorate(&format!("cold ls --cold {address}"));
-        let told = String::from_utf8_lossy(&run.stderr).into_owned();
-        assert!(
-            run.status.code() == Some(2) && told.contains("E6001"),
-            "{told}"
-        );
-        assert!(told.contains(said), "{told}");
+        for command in ["cold ls".to_owned(), format!("start --admin none {node}")] {
+            let run = quorate(&format!("{command} --cold {address}"));
+            let told = String::from_utf8_lossy(&run.stderr).into_owned();
+            assert!(
+                run.status.code() == Some(2) && told.contains("E6001"),
+                "{told}"
+            );
+            assert!(told.contains(said) && !told.contains("sesame"), "{told}");
+        }
     }
 }

@@ -261,7 +261,10 @@ fn a_cluster_moves_in_with_its_history_however_often_it_is_interrupted() {
         account.debits_pending.get() == 1
     });
 
-    let plan = told(&mut import(&source, &addresses, &["--dry-run"]));
+    let mut dry = import(&source, &addresses, &["--dry-run"]);
+    let progress = String::from_utf8(dry.output().expect("it runs").stderr).expect("text");
+    assert!(progress.contains("of the history are read"), "{progress}");
+    let plan = told(&mut dry);
     assert_eq!(
         (plan["expired"].as_u64(), plan["open"].as_u64()),
         (Some(1), Some(1)),
@@ -295,7 +298,14 @@ fn a_cluster_moves_in_with_its_history_however_often_it_is_interrupted() {
 
     check(&client, &mut caller);
 
-    // Money that moves only here ends the import.
+    // Money that moves only here fails the proof, if the source has the id in another ledger.
+    let paid = client.create_transfers(&[transfer(21, 1, 1, 2)]);
+    paid.expect("room").wait().expect("an answer");
+    let differs = told(&mut import(&source, &addresses, &[]));
+    assert_eq!(differs["error"]["code"], "E4015", "{differs}");
+    assert!(differs.to_string().contains("1: debits_posted differs"));
+
+    // Under an id of its own it ends the import earlier.
     let paid = client
         .create_transfers(&[transfer(51, 1, 1, 2)])
         .expect("room");

@@ -91,3 +91,10 @@ pub fn random<const N: usize>() -> io::Result<[u8; N]> {
     filled.map_err(|_| io::Error::other("the system gives no random bytes"))?;
     Ok(bytes)
 }
+
+/// A panic prints its values in this form.
+#[test]
+fn debug_output_has_no_key() {
+    let keys = DataKeys::new(&[7; KEY_BYTES], &[[8; KEY_BYTES]]);
+    assert_eq!(format!("{keys:?}"), "DataKeys(2)");
+}

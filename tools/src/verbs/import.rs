@@ -89,7 +89,7 @@ struct Import<'a> {
     target: Ledger<'a>,
     from: &'a [Place],
     /// When it was said last how far the work is.
-    said_at: u64,
+    said_at: Option<u64>,
     total: u64,
 }
 
@@ -100,7 +100,7 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
         source: source.map_err(|error| silent(&arguments.from, &error))?,
         target,
         from: &arguments.from,
-        said_at: SystemClock.now().0,
+        said_at: None,
         total: 0,
     };
     let stands = (
@@ -243,10 +243,10 @@ impl Import<'_> {
     }
 }
 
-fn say(said_at: &mut u64, what: impl FnOnce() -> String) {
+fn say(said_at: &mut Option<u64>, what: impl FnOnce() -> String) {
     let now = SystemClock.now().0;
-    if now - *said_at >= SAY.as_nanos() as u64 {
-        *said_at = now;
+    if said_at.is_none_or(|at| now - at >= SAY.as_nanos() as u64) {
+        *said_at = Some(now);
         log::info!(target: "quorate", "{}", what());
     }
 }

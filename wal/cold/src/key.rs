@@ -289,4 +289,13 @@ mod tests {
             Some(KeyError::File(_))
         ));
     }
+
+    /// A panic prints its values in this form.
+    #[test]
+    fn debug_output_has_no_key() {
+        let mut keeper = FileKeeper::parse(&line("one", 'a')).expect("a key");
+        let (key, _) = keeper.generate().expect("a key");
+        let all = format!("{keeper:?} {key:?}");
+        assert!(all.len() < 40, "too short for 32 bytes: {all}");
+    }
 }

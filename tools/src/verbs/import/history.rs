@@ -1,4 +1,4 @@
-//! What has happened in the cluster that is read, as far as it matters to whoever takes it over.
+//! The source cluster's history, as far as the import needs it.
 //!
 //! - Imported transfers cannot have timeouts (TigerBeetle's own rule). So a pending transfer that has one can be taken over where
 //!   it stands only once it is decided: posted, voided or expired.

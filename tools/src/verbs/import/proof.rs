@@ -91,8 +91,9 @@ fn difference(account: &Account, other: Option<&Account>) -> Option<String> {
             other.credits_pending,
         ),
     ];
-    if let Some((name, here, there)) = amounts.iter().find(|(_, here, there)| here != there) {
-        return Some(format!("{name} {here} there and {there} here"));
+    // Errors end up in logs, where no amount belongs.
+    if let Some((name, ..)) = amounts.iter().find(|(_, here, there)| here != there) {
+        return Some(format!("{name} differs"));
     }
     let own = |account: &Account| {
         let flags = account
