@@ -372,6 +372,13 @@ fn read_description(path: &Path) -> Result<String, EngineError> {
     String::from_utf8(bytes).map_err(|_| malformed())
 }
 
+/// For fuzzing: reads any text as a description, also behind the right version and checksum.
+#[doc(hidden)]
+pub fn check_description(text: &str) {
+    let (path, sealed) = (Path::new(""), guarded(format!("{VERSION_LINE}1\n{text}")));
+    let _ = [text, &sealed].map(|text| undescribe(path, path, text));
+}
+
 /// Checks the version first, then the checksum, then the content.
 fn undescribe(dir: &Path, path: &Path, text: &str) -> Result<(NodeId, Layout), EngineError> {
     let malformed = || EngineError::FolderMalformed {

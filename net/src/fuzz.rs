@@ -6,6 +6,7 @@
 use bytes::Bytes;
 
 use crate::checksum::crc;
+use crate::demand::Demand;
 use crate::envelope::{Envelope, EnvelopeBuilder};
 use crate::fetch::{FetchHead, PartHead};
 use crate::frame::Kind;
@@ -52,6 +53,10 @@ pub fn check_head(head: &[u8]) -> usize {
             .ok()
             .map(|report| report.encode().to_vec()),
     ];
+    let field = RequestHead::decode(head).map_or(0, |request| request.group);
+    if let Some((demand, group)) = Demand::decode(field) {
+        assert_eq!(demand.encode(group), field);
+    }
     let accepted = again.iter().flatten();
     accepted.clone().for_each(|again| assert_eq!(again, head));
     let others =

@@ -1,4 +1,4 @@
-//! Any text as a layout, options, an address and a size.
+//! Any text as a layout, a folder's description, options, an address and a size.
 
 #![no_main]
 
@@ -8,6 +8,7 @@ fuzz_target!(|text: &str| {
     if let Ok(layout) = engine::Layout::parse(text) {
         assert_eq!(engine::Layout::parse(&layout.to_toml()).ok(), Some(layout));
     }
+    engine::folder::check_description(text);
     let _ = engine::Options::parse(text);
     let _ = text.parse::<engine::addresses::place::Place>();
     let _ = text.parse::<engine::ByteSize>();

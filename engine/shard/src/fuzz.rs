@@ -5,10 +5,12 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use raft::ids::Index;
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::group::entry::EntryHead;
 use crate::group::hard_state::HardStateRecord;
+use crate::group::lone_entry::lone_entry;
 use crate::group::manifest::Manifest;
 use crate::group::packing::Packed;
 use crate::group::receipt::Receipt;
@@ -34,7 +36,7 @@ pub fn check_record(bytes: &[u8], bulk: &[u8]) {
     }
 }
 
-/// Reads some bytes as packed rows, a receipt, round trips, a label, and an answer about history.
+/// Reads some bytes as packed rows, a receipt, round trips, a label, a single entry, and an answer about history.
 ///
 /// # Panics
 /// If a label that was accepted is written in another way.
@@ -45,6 +47,7 @@ pub fn check_payload(bytes: &[u8]) {
     if let Some((label, packet)) = Label::parse(bytes) {
         assert_eq!([&label.encode(), packet].concat(), bytes);
     }
+    let _ = lone_entry(&Bytes::copy_from_slice(bytes), Index(1));
     let _ = crate::history::parse(bytes);
 }
 

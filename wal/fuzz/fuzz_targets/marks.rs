@@ -1,4 +1,5 @@
-//! The marks of a log, changed behind right checksums: the log opens or is refused. And the list of unchanged chapters.
+//! The marks of a log, changed behind right checksums: the log opens or is refused. And the list of unchanged chapters,
+//! and a file's name.
 
 #![no_main]
 
@@ -8,7 +9,9 @@ use wal::{Identity, Options, Wal};
 
 fuzz_target!(|input: (Vec<(u16, u8)>, u16)| {
     let (edits, cut) = input;
-    wal::archive::check_unchanged(&edits.iter().map(|edit| edit.1).collect::<Vec<_>>());
+    let bytes: Vec<u8> = edits.iter().map(|edit| edit.1).collect();
+    wal::archive::check_unchanged(&bytes);
+    let _ = wal::archive::Name::parse(&String::from_utf8_lossy(&bytes));
     let (cluster, node, log) = (1, 2, 3);
     let disk = MemoryDisk::new(24 << 10, 1);
     let options = Options::small(Identity { cluster, node, log }, 600);
