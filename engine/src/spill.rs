@@ -48,9 +48,11 @@ pub fn source(folder: &Path) -> io::Result<ChunkSource> {
         };
         chunk
             .inspect_err(|error| {
-                let folder = folder.display();
                 told.call_once(|| {
-                    log::warn!("accounts stay in memory, because there is no space for them in {folder}: {error}");
+                    let folder = folder.display();
+                    let line = format!("accounts stay in memory, because there is no space for them in {folder}: {error}");
+                    // This is a core's turn, and a logger may block.
+                    let _ = std::thread::Builder::new().spawn(move || log::warn!("{line}"));
                 });
             })
             .ok()

@@ -284,7 +284,7 @@ impl EventLoop {
                 Note::WrongCluster(_) => "client of another cluster",
                 Note::NotAClient => "client malformed",
                 Note::Evicted { .. } => "client evicted",
-                Note::ChainRefused(_) => "chain refused",
+                Note::ChainRefused(_) | Note::ChainTooEarly => "chain refused",
             };
             self.connections
                 .remark(connection, kind, &note.text(self.cluster));

@@ -63,6 +63,7 @@ struct Page {
     /// The node's clock as it answered.
     #[serde(default)]
     wall_ns: u64,
+    running_ns: Option<u64>,
     storage: String,
     peers: Vec<Peer>,
     /// The core's own list of problems; missing in older versions.
@@ -552,6 +553,7 @@ mod tests {
             groups_total: 1,
             storage: storage.to_owned(),
             wall_ns: 1_700_000_000_000_000_000,
+            running_ns: Some(90_000_000_000),
             peers: (1..=3)
                 .filter(|peer| *peer != node)
                 .map(|node| Peer {

@@ -4,11 +4,12 @@ use raft::ids::Time;
 use raft::state_machine::TableFill;
 
 use crate::limits;
+use crate::metrics::report::TABLES_MAX;
 
-/// How fast the fullest table fills, since this node looks at it.
+/// How fast each table fills, since this node looks at it.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Filling {
-    first: Option<(TableFill, Time)>,
+    first: [Option<(TableFill, Time)>; TABLES_MAX],
     /// The first and the last of the recent refusals for lack of room.
     refused: Option<(Time, Time)>,
 }
@@ -25,17 +26,15 @@ impl Filling {
         (now.since(last) < limits::TABLE_REFUSAL_NS).then_some(first)
     }
 
-    /// Is the table nearly full, or will it be full soon if it goes on as it did?
-    pub(crate) fn is_crowded(&mut self, table: &TableFill, now: Time) -> bool {
-        if self
-            .first
-            .is_some_and(|(first, _)| first.rows_max != table.rows_max)
-        {
-            *self = Self::default();
+    /// Is the machine's `nth` table nearly full, or will it be full soon if it goes on as it did?
+    pub(crate) fn is_crowded(&mut self, nth: usize, table: &TableFill, now: Time) -> bool {
+        let known = &mut self.first[nth.min(TABLES_MAX - 1)];
+        let is_same = |first: &TableFill| first.name == table.name && first.rows <= table.rows;
+        let mut first = known.filter(|(first, _)| is_same(first));
+        if first.is_some_and(|(first, _)| first.rows_max != table.rows_max) {
+            (first, self.refused) = (None, None);
         }
-        let is_known = |first: &TableFill| first.name == table.name && first.rows <= table.rows;
-        let first = self.first.filter(|(first, _)| is_known(first));
-        let (first, since) = *self.first.insert(first.unwrap_or((*table, now)));
+        let (first, since) = *known.insert(first.unwrap_or((*table, now)));
         let (grown, elapsed) = (table.rows - first.rows, now.since(since));
         let left = u128::from(table.rows_max.saturating_sub(table.rows));
         let is_soon = left * u128::from(elapsed)
@@ -59,14 +58,25 @@ mod tests {
         };
         let told_after = |per_day: u64| {
             let mut filling = Filling::default();
-            (0..2_000).find(|day| filling.is_crowded(&table(day * per_day), Time(day * DAY)))
+            (0..2_000).find(|day| {
+                let now = Time(day * DAY);
+                // A fuller one that does not grow hides nothing.
+                assert!(!filling.is_crowded(1, &table(890_000), now));
+                filling.is_crowded(0, &table(day * per_day), now)
+            })
         };
         assert_eq!(told_after(10_000), Some(70), "full after 100 days");
         assert_eq!(told_after(1_000), Some(900), "nine tenths come first");
         assert_eq!(told_after(0), None);
         let mut filling = Filling::default();
-        assert!(!filling.is_crowded(&table(0), Time(0)));
-        assert!(!filling.is_crowded(&table(9_000), Time(1_000)), "a burst");
-        assert!(!filling.is_crowded(&table(0), Time(DAY)), "another state");
+        assert!(!filling.is_crowded(0, &table(0), Time(0)));
+        assert!(
+            !filling.is_crowded(0, &table(9_000), Time(1_000)),
+            "a burst"
+        );
+        assert!(
+            !filling.is_crowded(0, &table(0), Time(DAY)),
+            "another state"
+        );
     }
 }

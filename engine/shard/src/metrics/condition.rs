@@ -25,6 +25,8 @@ pub(crate) enum SpaceLeft {
 /// One per shard.
 #[derive(Debug, Default)]
 pub(crate) struct Condition {
+    /// When the core began to read its log.
+    pub(crate) opened_at: Time,
     pub(crate) room: SpaceLeft,
     /// Since when it is as it is.
     pub(crate) room_since: Time,
@@ -70,9 +72,15 @@ impl StoreHealth {
 impl<M: StateMachine> Replica<M> {
     /// Reports a table that is nearly full, and one that is full.
     pub(crate) fn look_at_tables(&mut self, now: Time) -> Option<Notice> {
-        let table = self.machine.fullest_table();
-        let table = table.filter(|table| self.filling.is_crowded(table, now));
-        let Some(table) = table else {
+        let (mut nth, mut fullest) = (0, None::<TableFill>);
+        self.machine.tables(&mut |table| {
+            let is_crowded = self.filling.is_crowded(nth, &table, now);
+            if is_crowded && fullest.is_none_or(|other| other.percent() < table.percent()) {
+                fullest = Some(table);
+            }
+            nth += 1;
+        });
+        let Some(table) = fullest else {
             self.crowded = None;
             return None;
         };

@@ -237,6 +237,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         }
         replica.mark(slot, &mut self.io.wal);
         (replica.led_since, replica.damaged_since) = (now, now);
+        self.metrics.condition.opened_at = now;
         let lost = replica.raft.damage();
         if lost != Damage::None && lost == replica.marked {
             self.turn.notices.tell(Notice::of_damage(replica));

@@ -45,6 +45,8 @@ struct Status {
     version: &'static str,
     /// The time on the node when it answers, nanoseconds since the Unix epoch.
     wall_ns: u64,
+    /// Time since the start.
+    running_ns: u64,
     node: u32,
     core: u16,
     cores: u16,
@@ -187,7 +189,7 @@ struct GroupStatus {
     log_bytes: u64,
     /// Chapters beside the log.
     chapters: usize,
-    /// What this replica lost of what it had promised and has not got back: none, entries or votes.
+    /// What this replica has lost and not got back: none, entries or votes.
     damage: &'static str,
     /// It does not vote before its peers have confirmed that its log is complete.
     unconfirmed: bool,
@@ -289,6 +291,7 @@ fn status<D: Device, T: Transport, M: StateMachine>(
         schema_version: 1,
         version: env!("CARGO_PKG_VERSION"),
         wall_ns: wall,
+        running_ns: now.since(metrics.condition.opened_at),
         node: shard.setup.node.0,
         core: shard.setup.core,
         cores: shard.setup.cores,

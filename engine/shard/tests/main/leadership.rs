@@ -3,6 +3,8 @@
 use net::request::Status;
 use wal::device::memory::Crash;
 
+use shard::notice::Notice;
+
 use crate::tally::ADD;
 use crate::world::{ELECTION_NS, SECOND, World};
 
@@ -63,6 +65,22 @@ fn a_leader_whose_disk_is_slow_gives_way() {
     let mut world = led_by_the_first();
     world.disks[0].set_latency_ns(150_000_000, 200_000_000);
     check_that_another_leads_and_stays(&mut world, a_second_of_writes);
+}
+
+#[test]
+fn a_disk_that_stalls_is_in_the_log_and_in_the_status() {
+    let mut world = led_by_the_first();
+    world.disks[0].set_latency_ns(5 * SECOND, 5 * SECOND);
+    world.ask(1, 0, crate::tally::ADD, b"slow", false);
+    world.run_for(SECOND);
+    let mut report = shard::metrics::report::CoreReport::default();
+    let now = raft::ids::Time(world.now());
+    world.shard(1).report(&mut report, now, 100 * SECOND);
+    let slow = report.troubles.iter().find(|it| it.what == "disk_slow");
+    assert!(slow.expect("it says so").since_ns.is_some());
+    let mut is_told = false;
+    (world.shard_mut(1)).take_notices(|notice| is_told |= matches!(notice, Notice::DiskStalls(_)));
+    assert!(is_told);
 }
 
 #[test]

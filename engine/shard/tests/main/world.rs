@@ -562,6 +562,11 @@ impl World {
             .expect("the node runs")
     }
 
+    pub(crate) fn shard_mut(&mut self, node: u32) -> &mut TestShard {
+        let shard = self.shards[node as usize - 1].as_mut();
+        shard.expect("the node runs")
+    }
+
     /// Waits until every running replica of the group has applied the same commands, and returns them.
     pub(crate) fn settle(&mut self, group: u64) -> Vec<Vec<u8>> {
         self.run_until(20 * SECOND, "replicas agree", |world| {

@@ -108,6 +108,9 @@ impl Coordinator {
             let results: Vec<_> = results.collect();
             crossings.spread.join_all(&crossings.answers, &results)
         });
+        if let Some(in_flight) = self.in_flight.get(&id) {
+            self.note(in_flight.connection, Note::ChainTooEarly);
+        }
         self.reply_created(id, joined, out);
     }
 }

@@ -22,6 +22,8 @@ pub(crate) enum Note {
     },
     /// A chain over several groups was refused for a mistake in it.
     ChainRefused(CreateTransferStatus),
+    /// A group's level is too low for a chain over several groups.
+    ChainTooEarly,
 }
 
 impl Coordinator {
@@ -31,8 +33,12 @@ impl Coordinator {
     }
 
     pub(super) fn note(&mut self, connection: ClientConnectionId, note: Note) {
-        // A ledger client has no node's log.
+        let is_of_chain = matches!(note, Note::ChainRefused(_) | Note::ChainTooEarly);
         if self.place.is_some() {
+            self.notes.push((connection, note));
+        } else if is_of_chain && self.notes.iter().all(|(_, told)| *told != note) {
+            // A ledger client has no node's log: it tells each reason once, in that of its program.
+            log::warn!(target: "quorate", "{}", note.text(self.layout.cluster));
             self.notes.push((connection, note));
         }
     }
@@ -93,6 +99,9 @@ impl Note {
                 "it asks for cluster {asked}, and this is cluster {cluster}; start it with that number"
             ),
             Self::NotAClient => "it is not a client: it sends messages of replicas".to_owned(),
+            Self::ChainTooEarly => {
+                "a chain over several groups is refused: their level is too low; run `quorate upgrade`".to_owned()
+            }
             Self::ChainRefused(status) => {
                 let why = match status {
                     CreateTransferStatus::FlagsAreMutuallyExclusive => {

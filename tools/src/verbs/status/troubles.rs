@@ -201,21 +201,25 @@ fn of_lag(commits: &BTreeMap<u64, u64>, pages: &[Page]) -> Option<Trouble> {
     );
     let fix =
         "stop no other node until it has caught up; if the number does not fall, read its log";
+    let durations = pages.iter().flat_map(|page| {
+        let starting = page.running_ns.filter(|_| !is_ready);
+        (page.groups.iter()).map(move |replica| (page, replica.leaderless_ns.or(starting)))
+    });
     Some(Trouble {
         node: Some(pages.first()?.node),
-        ..own("node_behind", text, fix)
+        ..own("node_behind", text, fix).lasting(durations)
     })
 }
 
 /// A node that does not vote yet, because its disk is new, was put back, or lost its power.
 fn of_doubt(pages: &[Page]) -> Option<Trouble> {
     let is_in_doubt = |page: &&Page| page.groups.iter().any(|replica| replica.unconfirmed);
-    let node = pages.iter().find(is_in_doubt)?.node;
+    let page = pages.iter().find(is_in_doubt)?;
     let text = "does not vote before its peers have confirmed that its log is complete";
     let fix = "start all nodes, and stop none until this has ended";
     Some(Trouble {
-        node: Some(node),
-        ..own("node_behind", text.to_owned(), fix)
+        node: Some(page.node),
+        ..own("node_behind", text.to_owned(), fix).lasting([(page, page.running_ns)].into_iter())
     })
 }
 
