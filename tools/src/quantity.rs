@@ -34,6 +34,15 @@ pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
     parse_duration_in(text, "s")
 }
 
+/// The life of a certificate in days, which a bare number counts.
+pub(crate) fn parse_days(text: &str) -> Result<u32, String> {
+    let seconds = parse_duration_in(text, "d")?.as_secs();
+    match seconds / 86_400 {
+        days @ 1..=3_650 if seconds.is_multiple_of(86_400) => Ok(days as u32),
+        _ => Err("expected 1 to 3650 whole days, as in 90, 90d or 13w".to_owned()),
+    }
+}
+
 /// A time. A bare number counts these units.
 pub(crate) fn parse_duration_in(text: &str, usual: &str) -> Result<Duration, String> {
     let cause =
@@ -112,6 +121,8 @@ mod tests {
             parse_duration_in("200", "us"),
             Ok(Duration::from_micros(200))
         );
+        let days = ["90", "13w", "48h", "36h", "0", "3651"].map(|text| parse_days(text).ok());
+        assert_eq!(days, [Some(90), Some(91), Some(2), None, None, None]);
         assert_eq!(parse_duration_in("2ms", "us"), Ok(Duration::from_millis(2)));
         for wrong in [
             "",

@@ -269,6 +269,7 @@ fn quorums_change_and_what_cannot_work_is_refused() {
         ("--rest 1,2,3,4", "none lead"),
         ("--add 5", "5=HOST:PORT"),
         ("--replace 2=2", "--lost-disk"),
+        ("--add 4,4", "two newcomers are node 4"),
         (
             &format!("--add 5={}", site.places[1][0]),
             "node 1 listens at",

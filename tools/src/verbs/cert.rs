@@ -16,6 +16,7 @@ use crate::authority::{Authority, AuthorityError, REGIONS, REVOKED, read};
 use crate::catalogue::{cluster, usage};
 use crate::failure::Failure;
 use crate::quantity::parse_cluster;
+use crate::quantity::parse_days;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -85,7 +86,7 @@ pub(crate) enum Action {
         #[arg(long, value_name = "DIR")]
         authority: Option<PathBuf>,
         /// Days for which they are valid
-        #[arg(long, value_name = "N", default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=3650))]
+        #[arg(long, value_name = "N", default_value_t = 365, value_parser = parse_days)]
         days: u32,
     },
     /// Have nodes refuse all certificates that a holder was given so far, and end its connections
@@ -112,7 +113,7 @@ pub(crate) struct Place {
     #[arg(long, default_value = "tls", value_name = "DIR")]
     out: PathBuf,
     /// Days for which a certificate is valid
-    #[arg(long, value_name = "N", default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=3650))]
+    #[arg(long, value_name = "N", default_value_t = 365, value_parser = parse_days)]
     days: u32,
 }
 

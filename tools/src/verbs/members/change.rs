@@ -95,7 +95,7 @@ impl Change {
     ) -> Result<Target, String> {
         let mut target = present.clone();
         let added = self.add.iter().map(|new| (None, new));
-        let mut leaving = self.remove.clone();
+        let (mut coming, mut leaving) = (Vec::new(), self.remove.clone());
         leaving.extend(self.replace.iter().map(|(old, _)| *old));
         for (old, new) in self
             .replace
@@ -104,6 +104,12 @@ impl Change {
             .chain(added)
         {
             let new = new.enter(&mut target, cluster, node_at)?;
+            if coming.contains(&new) {
+                return Err(format!(
+                    "two newcomers are node {new}; format one of them again, with `--node` and a free number"
+                ));
+            }
+            coming.push(new);
             if leaving.contains(&new.0) {
                 return Err(format!(
                     "node {new} is to come and to go; a new disk under the same number needs only `quorate start --lost-disk`"
