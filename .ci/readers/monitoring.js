@@ -109,11 +109,14 @@ async function checkKeyboard(page) {
 async function main() {
   // A cluster of its own has its minute with a stopped core meanwhile.
   const lone = start(4, CLUSTER, "4=127.0.0.1:4040", "");
+  fs.mkdirSync("5");
+  execFileSync("mount", ["-t", "tmpfs", "-o", "size=96m", "tmpfs", "5"]);
+  const small = start(5, 8, "5=127.0.0.1:4050", "");
   const nodes = [["Frankfurt", "50.1, 8.7"], ["Dublin", "53.3, -6.3"], ["Stockholm", "59.3, 18.1"]].map(([name, place], at) => {
     const settings = `tigerbeetle = "127.0.0.1:300${at + 1}"\nlocation = '${name}'\ncoordinates = [${place}]\n`;
     return start(at + 1, 7, "1=127.0.0.1:4010,2=127.0.0.1:4020,3=127.0.0.1:4030", settings);
   });
-  for (const node of [1, 2, 3, 4]) await eventually(isStatus(200, url(node, "ready")));
+  for (const node of [1, 2, 3, 4, 5]) await eventually(isStatus(200, url(node, "ready")));
   assert.equal(JSON.parse(await text(url(4, "status"))).cluster_text, CLUSTER);
   stopCore(lone, 1);
   pay();
@@ -135,6 +138,12 @@ async function main() {
   }
   await open(page, url(4));
   await look(page, "stuck", "core 1 has done nothing", "restart that node");
+
+  assert.throws(() => fs.writeFileSync("5/ballast", Buffer.alloc(100 << 20)), { code: "ENOSPC" });
+  await eventually(async () => assert((await text(url(5))).includes("are free")));
+  await open(page, url(5));
+  await look(page, "full", "of 96 MiB are free", "enlarge the disk");
+  small.kill("SIGKILL");
 
   const settings = fs.readFileSync("3.toml", "utf8");
   fs.writeFileSync("3.toml", settings.replace("Stockholm", HOSTILE));

@@ -61,6 +61,11 @@ async function everything(groups) {
   const query = { user_data_128: 0n, user_data_64: 0n, user_data_32: 0, ledger: 0, code: 0, timestamp_min: 0n, timestamp_max: 0n, limit: 10, flags: 0 };
   assert.strictEqual((await client.queryTransfers(query)).length, 4);
   assert.strictEqual((await client.queryAccounts(query)).length, 4);
+  const over = (id, credit) => [transfer(id, 1, 1n, 2n, { flags: tb.TransferFlags.linked }), transfer(id + 1n, 2, 3n, credit)];
+  assert.deepStrictEqual(statuses(await client.createTransfers(over(10n, 4n))), [CREATED, CREATED]);
+  assert.deepStrictEqual(statuses(await client.createTransfers(over(12n, 9n))),
+    [tb.CreateTransferStatus.linked_event_failed, tb.CreateTransferStatus.credit_account_not_found]);
+  assert.deepStrictEqual((await client.lookupTransfers([10n, 11n, 12n, 13n])).map((found) => found.id), [10n, 11n]);
   // Many at once: the client puts them into one message, batch by batch.
   const many = Array.from({ length: 100 }, (_, at) => client.createTransfers([transfer(1000n + BigInt(at), 1, 1n, 2n)]));
   for (const results of await Promise.all(many)) assert.deepStrictEqual(statuses(results), [CREATED]);
@@ -68,8 +73,8 @@ async function everything(groups) {
   await cluster.end();
 }
 
-async function rules() {
-  const cluster = await Cluster.start(1, 1);
+async function rules(groups) {
+  const cluster = await Cluster.start(1, groups);
   const client = tb.createClient({ cluster_id: 7n, replica_addresses: cluster.addresses });
   const { AccountFlags: A, TransferFlags: F, CreateTransferStatus: S } = tb;
   const imported = { ...account(9n, 1), flags: A.imported, timestamp: 1000n };
@@ -145,9 +150,10 @@ async function killedLeader() {
 }
 
 (async () => {
-  await everything(1);
-  await everything(4);
-  await rules();
+  for (const groups of [1, 4]) {
+    await everything(groups);
+    await rules(groups);
+  }
   await killedLeader();
   console.log('node: create, look up, query, two-phase, linked, errors, limits, balancing, closing, imports, expiry, history, many at once, a killed leader: ok');
   process.exit(0);

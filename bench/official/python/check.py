@@ -91,11 +91,17 @@ def everything(binary, groups):
             thread.join(timeout=180)
         assert not failures, failures
         assert client.lookup_accounts([1])[0].debits_posted == 106
+        linked = tb.TransferFlags.LINKED
+        over = [transfer(10, 1, 3, 6, flags=linked), transfer(11, 2, 1, 4, flags=linked), transfer(12, 3, 2, 5)]
+        assert statuses(client.create_transfers(over)) == ["CREATED"] * 3
+        broken = [transfer(13, 1, 3, 6, flags=linked), transfer(14, 3, 2, 99)]
+        assert statuses(client.create_transfers(broken)) == ["LINKED_EVENT_FAILED", "CREDIT_ACCOUNT_NOT_FOUND"]
+        assert [found.id for found in client.lookup_transfers([10, 11, 12, 13, 14])] == [10, 11, 12]
 
 
-def rules(binary):
+def rules(binary, groups):
     flags, account_flags = tb.TransferFlags, tb.AccountFlags
-    with Cluster(binary, 1, 1) as cluster, tb.ClientSync(cluster_id=7, replica_addresses=cluster.addresses) as client:
+    with Cluster(binary, 1, groups) as cluster, tb.ClientSync(cluster_id=7, replica_addresses=cluster.addresses) as client:
         imported = account(9, 1, account_flags.IMPORTED)
         imported.timestamp = 1000
         assert statuses(client.create_accounts([imported])) == ["CREATED"]
@@ -185,9 +191,9 @@ if __name__ == "__main__":
     if "--old" in sys.argv:
         older(sys.argv[1])
     else:
-        everything(sys.argv[1], 1)
-        everything(sys.argv[1], 4)
-        rules(sys.argv[1])
+        for groups in (1, 4):
+            everything(sys.argv[1], groups)
+            rules(sys.argv[1], groups)
         killed_leader(sys.argv[1])
         print("python: create, look up, query, two-phase, linked, errors, limits, balancing, closing, imports, expiry, history,"
               " threads, a killed leader: ok")

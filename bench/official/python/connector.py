@@ -58,8 +58,8 @@ def main(binary, tigerbeetle, port):
             connector.wait()
     assert sorted(int(change["transfer"]["id"]) for change in changes) == list(range(1, count + 1))
     times = [int(change["timestamp"]) for change in changes]
-    assert times == sorted(times)
-    print(f"{count} changes, each once; {count - len(set(times))} share a timestamp with another")
+    assert times == sorted(set(times))
+    print(f"{count} changes, each once and with a timestamp of its own")
 
 
 if __name__ == "__main__":

@@ -280,4 +280,26 @@ fn no_digit_of_the_status_is_lost_to_a_reader_with_doubles() {
         status["peers"]["2"]["clock_ahead_ns_text"],
         i64::MIN.to_string()
     );
+    // The same for all other numbers, each at its maximum.
+    let mut all = status;
+    let count = numbers(&mut all, &mut |number| *number = u64::MAX.into());
+    let written = crate::json::write(&all);
+    assert!(count > 50, "{count}");
+    assert_eq!(written.matches(&format!("\"{}\"", u64::MAX)).count(), count);
+}
+
+/// Visits every whole number that is not negative, and counts them.
+fn numbers(value: &mut serde_json::Value, visit: &mut dyn FnMut(&mut serde_json::Value)) -> usize {
+    match value {
+        serde_json::Value::Object(fields) => {
+            fields.retain(|name, _| !name.ends_with("_text"));
+            fields.values_mut().map(|it| numbers(it, visit)).sum()
+        }
+        serde_json::Value::Array(all) => all.iter_mut().map(|it| numbers(it, visit)).sum(),
+        number if number.is_u64() => {
+            visit(number);
+            1
+        }
+        _ => 0,
+    }
 }
