@@ -38,7 +38,7 @@ pub const COMBINE_BYTES_MIN: usize = 8 * KIB;
 /// Bulk below this is not worth compressing.
 pub const COMPRESS_BYTES_MIN: usize = KIB;
 
-/// While receive buffers are wanting, nobody keeps one for an unfinished frame longer than this without sending more of it.
+/// While receive buffers are scarce, a connection may pause for this long within a frame.
 pub const HOARD_IDLE_NS: u64 = 1_000_000_000;
 /// Nor longer than this from the frame's first byte.
 pub const HOARD_NS: u64 = 10_000_000_000;

@@ -127,7 +127,7 @@ thread_local! {
     static LAST_ERROR: RefCell<String> = const { RefCell::new(String::new()) };
 }
 
-/// Keeps the words for whoever asks for them; C gets the number.
+/// Saves the error's text for a later call, and returns its status.
 fn status_of(error: LedgerClientError) -> QuorateStatus {
     LAST_ERROR.set(error.to_string());
     error.into()

@@ -21,7 +21,7 @@ pub(crate) struct Mail {
     items: Box<MailItems>,
 }
 
-/// The letters themselves.
+/// The messages themselves.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct MailItems {
     /// Messages that wait for nothing but the next drain.
@@ -32,7 +32,7 @@ pub(crate) struct MailItems {
 }
 
 impl Mail {
-    /// To add letters.
+    /// To add messages.
     pub(crate) fn open(&mut self) -> &mut MailItems {
         self.waits = true;
         &mut self.items

@@ -35,7 +35,7 @@ const NAMES: [&str; 10] = [
     "node.ready",
     "node.failed",
     "node.trouble",
-    "state.installed",
+    "snapshot.installed",
 ];
 
 /// The form of a line.

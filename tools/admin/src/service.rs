@@ -137,10 +137,10 @@ fn look(state: &State, logged: &mut BTreeMap<String, u64>) {
     }
     if installs > 0 {
         let text = format!(
-            "node {node}: has fetched the state of {} from its peers",
+            "node {node}: has fetched a snapshot of {} from its peers",
             count(installs, "group")
         );
-        events::say(Level::Info, "state.installed", text);
+        events::say(Level::Info, "snapshot.installed", text);
     }
     logged.retain(|_, seen| now.saturating_sub(*seen) < FORGOTTEN_NS);
     let is_unlogged =

@@ -124,7 +124,7 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
     }))
 }
 
-/// What has not come yet is known to nobody.
+/// Refuses a date in the future.
 fn check(arguments: &Arguments, now: u64) -> Result<(), Failure> {
     let asked = [("--at", arguments.at), ("--from", arguments.from)];
     for (flag, moment) in asked {

@@ -450,7 +450,7 @@ struct Partial {
 /// Files being made, by the path of their folder.
 type Partials = FxHashMap<(usize, Name), Partial>;
 
-/// The disk's thread: one job after the other, until nobody is left to give one.
+/// The disk's thread: runs jobs in order until the channel closes.
 fn work(commands: &Receiver<Job>) {
     let mut partials = Partials::default();
     let mut leaving = Departures::default();

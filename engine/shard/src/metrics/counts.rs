@@ -49,7 +49,7 @@ pub struct MaintenanceCounts {
     /// Entries of groups that finish nothing, written again so that the log's oldest segment could go.
     #[serde(rename = "entries_moved")]
     pub entries_relocated: u64,
-    /// States installed from peers.
+    /// Snapshots installed from peers.
     pub installs: u64,
     /// Installations that failed.
     pub installs_failed: u64,

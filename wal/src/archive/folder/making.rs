@@ -110,7 +110,7 @@ impl Lanes {
     }
 }
 
-/// The thread: until nobody is left to ask for anything.
+/// The thread's loop; it ends when the channel closes.
 pub(super) fn work(orders: &Receiver<Order>, disk: &Sender<Job>) {
     let (back, free) = channel();
     for _ in 0..PIECES {
