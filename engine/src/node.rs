@@ -145,9 +145,7 @@ impl Node {
             lookup: lookup.of_core(core),
             newest_time: Arc::clone(&newest_time),
         })?;
-        if let Some(keys) = keys {
-            keys.opened();
-        }
+        keys.inspect(|keys| keys.opened());
         Ok(node)
     }
 

@@ -385,7 +385,9 @@ fn addresses_that_name_no_place_are_refused() {
         ("file:///no/such/folder", "there is no folder"),
         ("s3://key:sesame@bucket/x", "credentials do not belong"),
     ] {
-        for command in ["cold ls".to_owned(), format!("start --admin none {node}")] {
+        // A node makes a folder that is missing.
+        let start = (!address.starts_with("file")).then(|| format!("start --admin none {node}"));
+        for command in start.into_iter().chain(["cold ls".to_owned()]) {
             let run = quorate(&format!("{command} --cold {address}"));
             let told = String::from_utf8_lossy(&run.stderr).into_owned();
             assert!(

@@ -298,20 +298,14 @@ fn a_cluster_moves_in_with_its_history_however_often_it_is_interrupted() {
 
     check(&client, &mut caller);
 
-    // Money that moves only here fails the proof, if the source has the id in another ledger.
-    let paid = client.create_transfers(&[transfer(21, 1, 1, 2)]);
-    paid.expect("room").wait().expect("an answer");
-    let differs = told(&mut import(&source, &addresses, &[]));
-    assert_eq!(differs["error"]["code"], "E4015", "{differs}");
-    assert!(differs.to_string().contains("1: debits_posted differs"));
-
-    // Under an id of its own it ends the import earlier.
-    let paid = client
-        .create_transfers(&[transfer(51, 1, 1, 2)])
-        .expect("room");
-    paid.wait().expect("an answer");
-    let differs = told(&mut import(&source, &addresses, &[]));
-    assert_eq!(differs["error"]["code"], "E4013", "{differs}");
+    // Money that moves only here ends the import; if the source has its id in another ledger, only the proof notices.
+    for (id, code, cause) in [(21, "E4015", "1: debits_posted differs"), (51, "E4013", "")] {
+        let paid = client.create_transfers(&[transfer(id, 1, 1, 2)]);
+        paid.expect("room").wait().expect("an answer");
+        let differs = told(&mut import(&source, &addresses, &[]));
+        assert_eq!(differs["error"]["code"], code, "{differs}");
+        assert!(differs.to_string().contains(cause), "{differs}");
+    }
 }
 
 /// What became of the transfers that are not taken over as they were, and of one that is.

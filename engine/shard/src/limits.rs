@@ -175,6 +175,8 @@ pub const TABLE_FULL_WITHIN_NS: u64 = 30 * 24 * 3_600 * 1_000_000_000;
 
 /// For that, it was looked at for so long.
 pub const TABLE_WATCHED_NS: u64 = 600_000_000_000;
+/// Tables of a state machine that are watched and reported.
+pub const TABLES_MAX: usize = 4;
 
 /// For so long after a request found no room its table counts as full; those that wait are repeated more often.
 pub const TABLE_REFUSAL_NS: u64 = 2_000_000_000;

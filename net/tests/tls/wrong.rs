@@ -170,7 +170,7 @@ fn wrong(authorities: &Authorities) -> Vec<(Option<Shown>, &'static str)> {
             named(&[other_domain]),
             "client/payments is for another domain",
         ),
-        (clients, Wish::holder("auditor/anna"), "is not spiffe:"),
+        (clients, Wish::holder("owner/payments"), "is not spiffe:"),
         (clients, named(&[]), "has no URI"),
         (clients, named(&twice), "has several URIs"),
         (clients, named(&["https://bank.example"]), "is not spiffe:"),

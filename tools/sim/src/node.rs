@@ -232,7 +232,6 @@ impl Node {
         let keys = crate::plan::log_keys(plan, incarnation);
         let device = self.disks[usize::from(core)].device().with_keys(keys);
         let archive = Box::new(self.stores[usize::from(core)].archive());
-
         let (mut shard, opening) =
             Shard::open(setup, device, archive, options, tcp, machine, Time(local))?;
         let address = |(_, machine)| transport::address(machine, 0);

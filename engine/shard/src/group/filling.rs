@@ -3,8 +3,7 @@
 use raft::ids::Time;
 use raft::state_machine::TableFill;
 
-use crate::limits;
-use crate::metrics::report::TABLES_MAX;
+use crate::limits::{self, TABLES_MAX};
 
 /// How fast each table fills, since this node looks at it.
 #[derive(Clone, Copy, Debug, Default)]

@@ -5,11 +5,9 @@ use std::net::SocketAddr;
 use raft::state_machine::TableFill;
 use serde::Serialize;
 
+pub use crate::limits::TABLES_MAX;
 use crate::metrics::counts::{Counts, MaintenanceCounts};
 use crate::metrics::stopwatch::{Buckets, STAGES};
-
-/// Tables of a state machine that are reported.
-pub const TABLES_MAX: usize = 4;
 
 /// One per core.
 #[derive(Clone, Debug, Default)]

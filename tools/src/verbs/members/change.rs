@@ -97,12 +97,8 @@ impl Change {
         let added = self.add.iter().map(|new| (None, new));
         let (mut coming, mut leaving) = (Vec::new(), self.remove.clone());
         leaving.extend(self.replace.iter().map(|(old, _)| *old));
-        for (old, new) in self
-            .replace
-            .iter()
-            .map(|(old, new)| (Some(NodeId(*old)), new))
-            .chain(added)
-        {
+        let replacing = (self.replace.iter()).map(|(old, new)| (Some(NodeId(*old)), new));
+        for (old, new) in replacing.chain(added) {
             let new = new.enter(&mut target, cluster, node_at)?;
             if coming.contains(&new) {
                 return Err(format!(
