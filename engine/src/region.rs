@@ -131,6 +131,14 @@ impl Region {
         })
     }
 
+    /// For `quorate status`: the parts of the map, each with its place in the file and a hash.
+    pub(crate) fn parts(&self) -> impl Iterator<Item = serde_json::Value> {
+        self.map.parts().map(|(what, line, hash)| {
+            let origin = format!("{}, line {line}", self.path.display());
+            serde_json::json!({ "what": what, "origin": origin, "hash": hash })
+        })
+    }
+
     /// Sets the listening address of the peering port, if it differs from the one in the map.
     #[must_use]
     pub fn listening_on(mut self, address: Option<SocketAddr>) -> Self {

@@ -266,6 +266,9 @@ impl Report {
         if let Some(map) = &self.map {
             told["map"] = json!(map);
         }
+        if let Some(region) = &self.security.region {
+            told["map_parts"] = region.parts().collect();
+        }
         let troubles = self.troubles();
         if !troubles.is_empty() {
             told["troubles"] = troubles.iter().map(Trouble::to_json).collect();
@@ -334,8 +337,10 @@ fn of_certificate(tls: &Tls, whose: &str, found: &mut Vec<Trouble>) {
             what: "certificate_ends",
             is_failure: now + ENDS_NOW >= until,
             text: format!("{whose} {ends} on {}", Date(until)),
-            what_to_do: "quorate cert renew, then copy cert.pem and key.pem to the node: it reads them while it runs"
-                .to_owned(),
+            what_to_do: format!(
+                "quorate cert renew, then copy cert.pem and key.pem to {}: the node reads them while it runs",
+                tls.dir().display()
+            ),
         });
     }
 }

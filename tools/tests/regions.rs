@@ -10,16 +10,21 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use engine::clock::SystemClock;
+use engine::{Client, GroupId, Layout, NodeAddress};
+use ledger::account::Account;
+use ledger::instruction::operation::RESERVE;
 use ledger::status::CreateTransferStatus as Status;
+use ledger::transaction::{Reserve, number};
 use ledger::transfer::Transfer;
-use net::tigerbeetle::operation::CREATE_TRANSFERS;
+use net::tigerbeetle::operation::{CREATE_TRANSFERS, LOOKUP_ACCOUNTS};
 use net::tls::name::{Holder, Label};
+use zerocopy::IntoBytes;
 
 use crate::authority::Authority;
 use crate::caller::{Caller, account, batch, transfer};
 use crate::operator::Node;
 use crate::processes::{quorate, signal, until};
-use crate::regions::bank::{Bank, CREATED, PAYEE, PAYER};
+use crate::regions::bank::{Bank, CREATED, PAYEE, PAYER, look_up};
 
 const LINKED_FAILED: u32 = Status::LinkedEventFailed.number();
 
@@ -98,7 +103,7 @@ fn a_payment_is_whole_or_absent_whoever_is_killed_and_whoever_decides() {
                 &others[..1]
             };
             let payment = bank.payment(next, from, to, 1 + number);
-            let body = batch(zerocopy::IntoBytes::as_bytes(&payment[..]), 128);
+            let body = batch(payment.as_bytes(), 128);
             if number < 7 {
                 client.request(CREATE_TRANSFERS, &body);
             } else {
@@ -159,7 +164,10 @@ fn wrong_maps_and_expired_certificates_are_told_and_reserve_nothing_for_ever() {
     until("it has ended", || {
         SystemClock.wall() / 1_000_000_000 > until_then
     });
-    bank.start(1, "bank.toml");
+    let flags = bank.flags(1, "bank.toml");
+    let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
+    let mut other = Node::start(Path::new(&bank.regions[1].folder), &flags);
+    assert!(other.says("ended on").contains("bank/region-us"));
     let payment = bank.payment(5000, 0, &[1], 5);
     let statuses = client.create_transfers(&payment);
     assert_eq!(
@@ -168,6 +176,50 @@ fn wrong_maps_and_expired_certificates_are_told_and_reserve_nothing_for_ever() {
     );
     sent.push(payment);
     assert_eq!(bank.check(&sent), 1);
+}
+
+#[test]
+fn reservations_that_wait_for_a_lost_region_are_freed_by_the_map() {
+    let base = tempfile::tempdir().expect("a temporary folder");
+    let mut bank = Bank::open(base.path(), &[("de", 49), ("us", 1)], &[]);
+    // As the port would have passed it on from cluster 77, which decides itself.
+    let head = Reserve {
+        number: number(77, 1, 1, 0).into(),
+        first_group: transaction::address::of(77, 0).into(),
+        events: 1.into(),
+        ..Reserve::default()
+    };
+    let event = transfer(5, bank.regions[0].ledger(), PAYER, PAYEE);
+    let address = bank.regions[0].listen;
+    let layout = Layout::new(49, vec![NodeAddress { id: 1, address }], 1, 1);
+    let body = [head.as_bytes(), event.as_bytes()].concat();
+    let reserved = Client::new(layout, 1).request(GroupId(0), RESERVE, body);
+    reserved.expect("an answer");
+    let payer = look_up::<Account>(&mut bank.client(0), LOOKUP_ACCOUNTS, &[PAYER]);
+    assert_eq!(payer[0].debits_pending, 1);
+
+    let map = format!("lost = [77]\n{}", bank.map());
+    std::fs::write(base.path().join("lost.toml"), map).expect("writable");
+    bank.start(0, "lost.toml");
+    assert_eq!(bank.check(&[vec![event]]), 0);
+}
+
+#[test]
+fn a_region_that_exceeds_the_rate_has_to_wait() {
+    let base = tempfile::tempdir().expect("a temporary folder");
+    let mut bank = Bank::open(base.path(), &[("de", 49), ("us", 1)], &[]);
+    let map = format!("rate = 1\n{}", bank.map());
+    std::fs::write(base.path().join("slow.toml"), map).expect("writable");
+    drop(bank.regions[1].node.take());
+    let flags = bank.flags(1, "slow.toml");
+    let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
+    let mut slow = Node::start(Path::new(&bank.regions[1].folder), &flags);
+    let (mut client, mut next, mut sent) = (bank.client(0), 0, Vec::new());
+    for _ in 0..5 {
+        sent.extend(pays(&mut bank, &mut client, (0, 1), &mut next));
+    }
+    slow.says("region de has to wait: it exceeds rate = 1");
+    assert_eq!(bank.check(&sent), 5);
 }
 
 #[test]
@@ -180,6 +232,8 @@ fn a_map_with_a_mistake_or_without_the_nodes_cluster_stops_the_start() {
             "cluster = 1",
         ),
         (bank.map().replace("1000..1999", "1000..49000"), "line 14"),
+        (format!("lost = [49]\n{}", bank.map()), "region de"),
+        (format!("rate = 0\n{}", bank.map()), "rate is 0"),
     ] {
         std::fs::write(base.path().join("wrong.toml"), wrong).expect("writable");
         drop(bank.regions[1].node.take());

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use ledger::transaction::{Answer, Resolve};
 use net::checksum::crc;
 use net::client::{ClientConnection, ClientError, ClientOptions};
 use net::frame::Kind;
@@ -13,6 +14,7 @@ use net::request::{ReplyHead, RequestHead, Status};
 use net::tls::name::{Holder, Label};
 use raft::ids::Time;
 use transaction::{Ask, address};
+use zerocopy::IntoBytes;
 
 use crate::clock::SystemClock;
 use crate::region::{Region, host_name};
@@ -44,6 +46,11 @@ impl Foreign {
     /// The answer; empty if there is none.
     pub(crate) fn ask(&mut self, ask: &Ask) -> Bytes {
         let (cluster, now) = (address::cluster(ask.group), SystemClock.now());
+        if self.region.map().has_lost(cluster) {
+            // As if it had come back with empty disks.
+            let count = ask.body.len() / size_of::<Resolve>();
+            return Answer::default().as_bytes().repeat(count).into();
+        }
         if self
             .silent_until
             .get(&cluster)

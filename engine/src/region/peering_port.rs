@@ -8,10 +8,11 @@
 //! - One thread handles all connections, and a few workers query the groups. Waiting requests for one group are sent
 //!   together.
 //! - [`transaction::border`] decides which requests are allowed; nothing else of the node can be reached here.
-//! - The number of waiting requests is limited for each region: one that sends too many gets "busy", and others are not
+//! - Waiting requests and their rate are limited for each region: one that sends too many gets "busy", and others are not
 //!   affected.
 
 mod queue;
+mod rates;
 mod worker;
 
 use std::collections::BTreeMap;
@@ -43,6 +44,7 @@ use crate::driver::listen;
 use crate::error::EngineError;
 use crate::region::Region;
 use crate::region::peering_port::queue::Queue;
+use crate::region::peering_port::rates::Rates;
 use crate::region::peering_port::worker::{Done, Question, Worker};
 use crate::tls::Tls;
 
@@ -122,6 +124,7 @@ impl PeeringPort {
             queue,
             answered,
             waiting: BTreeMap::new(),
+            rates: Rates::default(),
             told_at: None,
         };
         let thread = thread::Builder::new().name("peering".to_owned());
@@ -182,6 +185,7 @@ struct Port {
     answered: Receiver<Done>,
     /// Waiting requests of each region, by its position.
     waiting: BTreeMap<usize, usize>,
+    rates: Rates,
     told_at: Option<Time>,
 }
 
@@ -252,7 +256,20 @@ impl Port {
             ));
             return Err(Status::UnknownGroup);
         }
-        let map = Arc::clone(&self.map);
+        let (map, key, now) = (
+            Arc::clone(&self.map),
+            (from, head.operation),
+            SystemClock.now(),
+        );
+        if let Some(rate) = map.rate
+            && !self.rates.admits(key, body.len(), rate, now)
+        {
+            let region = &map.all[from].name;
+            self.tell(&format!(
+                "region {region} has to wait: it exceeds rate = {rate}"
+            ));
+            return Err(Status::Busy);
+        }
         let border = Border {
             regions: &map,
             own: &map.all[self.own],

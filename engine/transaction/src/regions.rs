@@ -2,6 +2,8 @@
 //!
 //! ```toml
 //! patience = "10s"                       # an unfinished payment is cancelled after this time
+//! rate = 10000                           # transfers a second that a port takes from one region
+//! lost = [7]                             # clusters that are gone for good
 //!
 //! [[region]]
 //! name = "de"                            # as in the region's certificate
@@ -28,7 +30,7 @@ mod text;
 
 use std::collections::BTreeMap;
 
-use xxhash_rust::xxh3::Xxh3;
+use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
 use crate::regions::fault::MapError;
 use crate::regions::peering::Peering;
@@ -64,6 +66,10 @@ pub struct Region {
 pub struct Regions {
     /// Time after which an unfinished payment is cancelled.
     pub patience_ns: u64,
+    /// Transfers a second that a peering port takes from one region, and as many posts and voids; `None` is any number.
+    pub rate: Option<u64>,
+    /// Clusters that are gone for good: whatever waits for their decision is voided.
+    pub lost: Vec<u64>,
     /// All regions, in the order of the file.
     pub all: Vec<Region>,
     /// Ranges of ledgers with the position of their region, sorted.
@@ -75,7 +81,7 @@ pub struct Regions {
 /// Comments and empty lines make no difference.
 impl PartialEq for Regions {
     fn eq(&self, other: &Self) -> bool {
-        (self.patience_ns, &self.all) == (other.patience_ns, &other.all)
+        (self.settings(), &self.all) == (other.settings(), &other.all)
     }
 }
 
@@ -97,6 +103,8 @@ impl Regions {
         kept.sort_unstable();
         Self {
             patience_ns,
+            rate: None,
+            lost: Vec::new(),
             all,
             kept,
             lines,
@@ -130,12 +138,48 @@ impl Regions {
         all.find(|region| region.cluster as u32 == cluster)
     }
 
+    /// Whether the cluster with this lower half of its number is gone for good.
+    #[must_use]
+    pub fn has_lost(&self, cluster: u32) -> bool {
+        self.lost.iter().any(|lost| *lost as u32 == cluster)
+    }
+
+    /// The keys before the first region, as in a file.
+    fn settings(&self) -> String {
+        format!(
+            "patience = \"{}ms\"\n{}",
+            self.patience_ns / 1_000_000,
+            self.optional_settings()
+        )
+    }
+
+    fn optional_settings(&self) -> String {
+        let mut text = self
+            .rate
+            .map_or(String::new(), |rate| format!("rate = {rate}\n"));
+        if !self.lost.is_empty() {
+            text += &format!("lost = {:?}\n", self.lost);
+        }
+        text
+    }
+
+    /// The parts of the file, to find where two maps differ: what each is, its first line, and a hash of its content.
+    pub fn parts(&self) -> impl Iterator<Item = (String, usize, u32)> {
+        let part = |what, line, text: String| (what, line, xxh3_64(text.as_bytes()) as u32);
+        let regions = (self.all.iter().zip(&self.lines)).map(move |(one, line)| {
+            part(format!("region {}", one.name), *line, format!("{one:?}"))
+        });
+        let settings = part("patience, rate or lost".to_owned(), 1, self.settings());
+        std::iter::once(settings).chain(regions)
+    }
+
     /// A hash of the content: equal for two maps that differ only in comments and the order of keys.
     #[must_use]
     pub fn digest(&self) -> u64 {
         let mut hash = Xxh3::new();
         // The debug text contains every field, with lengths where needed.
         hash.update(format!("{} {:?}", self.patience_ns, self.all).as_bytes());
+        hash.update(self.optional_settings().as_bytes());
         hash.digest()
     }
 
@@ -143,7 +187,7 @@ impl Regions {
     #[must_use]
     pub fn to_toml(&self) -> String {
         let quoted = |texts: Vec<String>| format!("[\"{}\"]", texts.join("\", \""));
-        let mut text = format!("patience = \"{}ms\"\n", self.patience_ns / 1_000_000);
+        let mut text = self.settings();
         for region in &self.all {
             text += &format!(
                 "\n[[region]]\nname = \"{}\"\ncluster = {}\ngroups = {}\n",

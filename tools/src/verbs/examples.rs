@@ -77,21 +77,25 @@ quorate status --cluster 7 --addresses 10.0.0.1:4000,10.0.0.2:4000,10.0.0.3:4000
 # One authority signs for all regions; each gets its folder of bank/.
 quorate cert new --domain bank.example --regions de,us --out bank
 
-# bank.toml, the same file everywhere:
-#   [[region]]
-#   name = \"de\"
-#   cluster = 49
-#   ledgers = [\"4900000..4999999\"]
-#   peering = [\"203.0.113.7:4900\"]
-#   accounts_of = { us = [\"2001\"] }
-#   [[region]]
-#   name = \"us\"
-#   cluster = 1
-#   ledgers = [\"1000000..1999999\"]
-#   peering = [\"198.51.100.7:4900\"]
-#   accounts_of = { de = [\"2049\"] }
+# The same file everywhere:
+cat > bank.toml <<'END'
+[[region]]
+name = 'de'
+cluster = 49
+ledgers = ['4900000..4999999']
+peering = ['203.0.113.7:4900']
+accounts_of = { us = ['2001'] }
 
-# On each node of cluster 49, and the same in cluster 1 with region-us:
+[[region]]
+name = 'us'
+cluster = 1
+ledgers = ['1000000..1999999']
+peering = ['198.51.100.7:4900']
+accounts_of = { de = ['2049'] }
+END
+
+# On the node of de; on that of us the same with cluster 1 and region-us:
+quorate format --data-dir /var/lib/quorate --cluster 49 --node 1 --nodes 1=127.0.0.1:4000
 quorate start --data-dir /var/lib/quorate --tigerbeetle 127.0.0.1:3000 --map bank.toml --region-tls bank/region-de
 ",
     },
@@ -248,5 +252,17 @@ mod tests {
             failure.starts_with("error[E1005]") && failure.contains("cluster"),
             "{failure}"
         );
+    }
+
+    #[test]
+    fn the_map_of_regions_can_be_copied() {
+        let map = TOPICS
+            .iter()
+            .find_map(|topic| topic.text.split_once("<<'END'"));
+        let (map, _) = map
+            .and_then(|(_, rest)| rest.split_once("END"))
+            .expect("a file");
+        let map = transaction::regions::Regions::parse(map.as_bytes());
+        assert_eq!(map.map(|map| map.all.len()), Ok(2));
     }
 }

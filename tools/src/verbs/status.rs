@@ -1,5 +1,6 @@
 //! `quorate status`: shows whether a cluster is healthy, and which nodes lead.
 
+mod maps;
 mod troubles;
 mod watch;
 

@@ -25,7 +25,7 @@ pub(super) struct Region {
     decides: bool,
     pub(super) node: Option<Nodes>,
     pub(super) folder: String,
-    listen: SocketAddr,
+    pub(super) listen: SocketAddr,
     pub(super) gateway: SocketAddr,
     peering: SocketAddr,
 }
@@ -296,7 +296,7 @@ impl Bank {
     }
 }
 
-fn look_up<
+pub(super) fn look_up<
     T: FromBytes + zerocopy::Immutable + zerocopy::KnownLayout + zerocopy::Unaligned + Copy,
 >(
     client: &mut Caller,

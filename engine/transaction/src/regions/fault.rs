@@ -88,6 +88,12 @@ pub enum Fault {
         /// The name.
         name: String,
     },
+    /// `lost` names the cluster of a region.
+    #[error("lost names the cluster of region {region}, which the map still has")]
+    NotLost {
+        /// The region.
+        region: String,
+    },
     /// A region that decides must not have ledgers of its own.
     #[error("region {region} decides, and has {key} too")]
     DecidesAndKeeps {
@@ -127,6 +133,7 @@ impl Fault {
             Self::Twice { key, .. } => format!("give each its own {key}"),
             Self::Overlap { .. } => "let each ledger be kept by one region".to_owned(),
             Self::UnknownRegion { .. } => "write a name that a [[region]] has".to_owned(),
+            Self::NotLost { .. } => "remove that region if it is gone for good".to_owned(),
             Self::DecidesAndKeeps { key, .. } => {
                 format!(
                     "remove {key}, or  decides = true : a cluster that decides does nothing else"

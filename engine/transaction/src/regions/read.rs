@@ -18,7 +18,7 @@ const ACCOUNTS_MAX: usize = 1024;
 const GROUPS_MAX: u64 = 1 << 20;
 const NAME_BYTES_MAX: usize = 40;
 const SECOND: u64 = 1_000_000_000;
-const KEYS: &str = "patience, region";
+const KEYS: &str = "patience, rate, lost, region";
 const KEYS_OF_REGION: &str = "name, cluster, groups, ledgers, peering, accounts_of, decides";
 
 type Value<'i> = Spanned<DeValue<'i>>;
@@ -58,10 +58,21 @@ pub(super) fn regions(bytes: &[u8]) -> Result<Regions, MapError> {
         MapError { line, fault }
     })?;
     let mut patience_ns = PATIENCE_NS_DEFAULT;
-    let mut drafts = Vec::new();
+    let (mut rate, mut lost, mut drafts) = (None, Vec::new(), Vec::new());
     for (key, value) in table.get_ref() {
         match key.get_ref().as_ref() {
             "patience" => patience_ns = source.patience(value)?,
+            "rate" => {
+                let expected = "10000, transfers a second up to a billion";
+                rate = Some(source.bounded(value, "rate", SECOND, expected)?);
+            }
+            "lost" => {
+                let expected = "[49], numbers of clusters";
+                for item in source.list(value, "lost", expected)? {
+                    let cluster = source.bounded(item, "lost", i64::MAX as u64, expected)?;
+                    lost.push((cluster, item.span().start));
+                }
+            }
             "region" => {
                 for item in source.list(value, "region", "[[region]], in double brackets")? {
                     drafts.push(source.region(item)?);
@@ -74,7 +85,16 @@ pub(super) fn regions(bytes: &[u8]) -> Result<Regions, MapError> {
     if drafts.is_empty() {
         return Err(fail(Fault::Empty));
     }
-    source.finish(patience_ns, drafts)
+    let mut map = source.finish(patience_ns, drafts)?;
+    map.rate = rate;
+    for (cluster, at) in lost {
+        if let Some(region) = map.of_cluster(cluster as u32) {
+            let region = region.name.clone();
+            return Err(source.fail(at, Fault::NotLost { region }));
+        }
+        map.lost.push(cluster);
+    }
+    Ok(map)
 }
 
 fn too_many(what: &'static str, count: usize, most: usize) -> Result<(), Fault> {

@@ -69,7 +69,7 @@ pub(crate) struct World {
     #[arg(long, requires = "world")]
     pub(crate) kill_deciders: bool,
 
-    /// Draw the report with a world map into this SVG file
+    /// Draw the report with a world map into this SVG file [default: world.svg, with text output]
     #[arg(long, value_name = "FILE", requires = "world")]
     pub(crate) picture: Option<PathBuf>,
 }
@@ -113,7 +113,9 @@ fn measure(arguments: &Arguments, prefix: &Path, output: Output) -> Result<Answe
         };
         failure(&error, &options.stopped)
     };
-    if let Some(path) = &world.picture {
+    let usual = (output == Output::Text).then(|| PathBuf::from("world.svg"));
+    let picture = world.picture.clone().or(usual);
+    if let Some(path) = &picture {
         // A wrong path shows before the run, and an earlier picture stays until its end.
         let opened = std::fs::File::options()
             .append(true)
@@ -123,8 +125,9 @@ fn measure(arguments: &Arguments, prefix: &Path, output: Output) -> Result<Answe
     }
     let report = bench::world::run(&options);
     let report = report.map_err(|error| failure(&error, &options.stopped))?;
-    if let Some(path) = &world.picture {
+    if let Some(path) = &picture {
         std::fs::write(path, picture::draw(&report)).map_err(|error| unwritable(path, error))?;
+        log::info!(target: "quorate", "the report is drawn in {}", path.display());
     }
     let text = match output {
         Output::Text => report.to_string(),

@@ -137,20 +137,8 @@ fn of_maps(answers: &[Answered]) -> Option<Trouble> {
     let pages = answers
         .iter()
         .filter_map(|(_, answer)| answer.as_ref().ok()?.first());
-    let maps = pages.map(|page| {
-        let map = page.beside.as_ref().and_then(|told| told.get("map"));
-        (page.node, map.and_then(serde_json::Value::as_str))
-    });
-    let maps: Vec<_> = maps.collect();
-    let (first, map) = *maps.first()?;
-    let (node, other) = *maps.iter().find(|(_, other)| *other != map)?;
-    let told =
-        |map: Option<&str>| map.map_or("none".to_owned(), |map| format!("that with digest {map}"));
-    let text = format!(
-        "its map of regions is {}, and that of node {first} is {}",
-        told(other),
-        told(map)
-    );
+    let nodes = pages.map(|page| (page.node, page.beside.as_ref().unwrap_or_default()));
+    let (node, text) = super::maps::difference(nodes)?;
     let fix = "copy one file to all nodes, and start those again that have another one: quorate start --map";
     Some(Trouble {
         node: Some(node),

@@ -1,0 +1,59 @@
+//! Compares the nodes' maps of regions, and finds the place where they differ.
+
+use serde_json::Value;
+
+/// The first node whose map is not the first one's, and how it differs. Each comes with what runs beside its core 0.
+pub(super) fn difference<'a>(
+    mut nodes: impl Iterator<Item = (u32, &'a Value)>,
+) -> Option<(u32, String)> {
+    let (first, usual) = nodes.next()?;
+    let (node, other) = nodes.find(|(_, other)| other["map"] != usual["map"])?;
+    let cause = match (lacks(usual, other), lacks(other, usual)) {
+        (Some((what, origin)), _) => format!("{what} differs at {origin}"),
+        (_, Some((what, origin))) => format!("it lacks {what}, there at {origin}"),
+        // Older programs tell no parts.
+        _ => format!("the digests are {} and {}", other["map"], usual["map"]),
+    };
+    Some((
+        node,
+        format!("its map of regions is not that of node {first}: {cause}"),
+    ))
+}
+
+/// The first part of the other map that this one does not have.
+fn lacks<'a>(this: &Value, other: &'a Value) -> Option<(&'a str, &'a str)> {
+    let known = this["map_parts"].as_array()?;
+    let is_new = |part: &&Value| known.iter().all(|own| own["hash"] != part["hash"]);
+    let part = other["map_parts"].as_array()?.iter().find(is_new)?;
+    Some((part["what"].as_str()?, part["origin"].as_str()?))
+}
+
+#[test]
+fn the_first_difference_is_told_with_file_and_line() {
+    let node = |text: &str| {
+        let map = transaction::regions::Regions::parse(text.as_bytes()).expect("a map");
+        let part = |(what, line, hash): (String, usize, u32)| serde_json::json!({ "what": what, "origin": format!("bank.toml, line {line}"), "hash": hash });
+        let parts: Value = map.parts().map(part).collect();
+        serde_json::json!({ "map": map.digest().to_string(), "map_parts": parts })
+    };
+    let de = "[[region]]\nname = 'de'\ncluster = 49\nledgers = [1]\npeering = ['de:1']\n";
+    let us = "[[region]]\nname = 'us'\ncluster = 1\nledgers = [2]\npeering = ['us:1']\n";
+    let usual = node(&format!("{de}{us}"));
+    let told = |other: Value| difference([(1, &usual), (2, &other)].into_iter());
+    assert_eq!(told(node(&format!("# The same.\n{de}{us}"))), None);
+    for (other, cause) in [
+        (
+            node(&format!("{de}{}", us.replace("[2]", "[3]"))),
+            "region us differs at bank.toml, line 6",
+        ),
+        (
+            node(&format!("rate = 5\n{de}{us}")),
+            "patience, rate or lost differs at bank.toml, line 1",
+        ),
+        (node(de), "it lacks region us, there at bank.toml, line 6"),
+        (Value::Null, "the digests are null and"),
+    ] {
+        let (node, text) = told(other).expect("it differs");
+        assert!(node == 2 && text.contains(cause), "{text}");
+    }
+}
