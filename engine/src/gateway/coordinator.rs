@@ -401,8 +401,9 @@ impl Coordinator {
         if !self.leaders.get(&0).is_some_and(is_elsewhere) {
             return false;
         }
-        // Registering twice is harmless, and a registration says nothing about the gateways that the client uses.
-        if envelope.view < self.view || request.operation == REGISTER {
+        // With a newer view than ours, this node may be the leader without its gateway knowing it yet. Registering twice is
+        // harmless, and a registration says nothing about the gateways that the client uses.
+        if envelope.view != self.view || request.operation == REGISTER {
             self.ways.was_lost(request.client, request.number, now);
             return false;
         }

@@ -52,6 +52,12 @@ fn a_follower_leaves_a_request_to_the_leader_and_takes_up_what_comes_twice() {
     let mut lost = caller.reconnect(bank.gateway(follower));
     lost.number = 1;
     assert_eq!(lost.create_accounts(&[account(2, 1)]), [CREATED]);
+    // So is one that has heard of a later leader than the gateway.
+    let ahead = Caller::registered(bank.gateway(leads), 8);
+    let mut ahead = ahead.reconnect(bank.gateway(follower));
+    ahead.envelope.view += 300;
+    assert_eq!(ahead.create_accounts(&[account(3, 1)]), [CREATED]);
+    assert_eq!(bank.count(follower, "left_to_leader"), 1);
 }
 
 #[test]
