@@ -8,16 +8,19 @@ pub(super) fn difference<'a>(
 ) -> Option<(u32, String)> {
     let (first, usual) = nodes.next()?;
     let (node, other) = nodes.find(|(_, other)| other["map"] != usual["map"])?;
-    let cause = match (lacks(usual, other), lacks(other, usual)) {
-        (Some((what, origin)), _) => format!("{what} differs at {origin}"),
-        (_, Some((what, origin))) => format!("it lacks {what}, there at {origin}"),
-        // Older programs tell no parts.
-        _ => format!("the digests are {} and {}", other["map"], usual["map"]),
+    let name = |told: &Value| match told["map"].as_str() {
+        Some(digest) => format!("that with digest {digest}"),
+        None => "none".to_owned(),
     };
-    Some((
-        node,
-        format!("its map of regions is not that of node {first}: {cause}"),
-    ))
+    let cause = match (lacks(usual, other), lacks(other, usual)) {
+        (Some((what, origin)), _) => format!(": {what} differs at {origin}"),
+        (_, Some((what, origin))) => format!(": it lacks {what}, there at {origin}"),
+        // Older programs tell no parts.
+        _ => String::new(),
+    };
+    let (other, usual) = (name(other), name(usual));
+    let text = format!("its map of regions is {other}, and that of node {first} is {usual}{cause}");
+    Some((node, text))
 }
 
 /// The first part of the other map that this one does not have.
@@ -51,7 +54,7 @@ fn the_first_difference_is_told_with_file_and_line() {
             "patience, rate or lost differs at bank.toml, line 1",
         ),
         (node(de), "it lacks region us, there at bank.toml, line 6"),
-        (Value::Null, "the digests are null and"),
+        (Value::Null, "its map of regions is none"),
     ] {
         let (node, text) = told(other).expect("it differs");
         assert!(node == 2 && text.contains(cause), "{text}");
