@@ -3,6 +3,7 @@
 mod asking;
 mod bad_streams;
 mod choices;
+mod client_log;
 mod clusters;
 mod counter;
 mod credit_limits;

@@ -243,11 +243,19 @@ fn refusal(error: &clap::Error, line: &[OsString]) -> Failure {
         .skip(1)
         .map(|word| word.to_string_lossy())
         .collect();
-    let place = format!("the command line:  quorate {}", words.join(" "));
+    let hide = |text: String| {
+        let secrets = words
+            .iter()
+            .filter_map(|word| word.split_once("://")?.1.rsplit_once('@'));
+        secrets.fold(text, |text, (secret, _)| {
+            text.replace(&format!("//{secret}@"), "//(hidden)@")
+        })
+    };
+    let place = hide(format!("the command line:  quorate {}", words.join(" ")));
     if error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand {
         return Failure::new(&usage::COMMAND_LINE, "no command was given", place);
     }
-    let message = error.render().to_string();
+    let message = hide(error.render().to_string());
     let mut paragraphs = message.split("\n\n").map(str::trim);
     let cause = paragraphs
         .next()
@@ -346,6 +354,20 @@ mod tests {
             text.contains("where     the command line:  quorate bench --replica 3"),
             "{text}"
         );
+    }
+
+    #[test]
+    fn a_wrong_line_is_repeated_without_its_credentials() {
+        for line in ["start --colt s3://key:sesame@b", "start s3://key:sesame@b"] {
+            let Reading::Refused(_, failure) = read(&format!("quorate {line}")) else {
+                panic!("{line} is wrong");
+            };
+            let text = failure.to_string();
+            assert!(
+                text.contains("s3://(hidden)@b") && !text.contains("sesame"),
+                "{text}"
+            );
+        }
     }
 
     #[test]

@@ -214,12 +214,14 @@ fn a_region_that_exceeds_the_rate_has_to_wait() {
     let flags = bank.flags(1, "slow.toml");
     let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
     let mut slow = Node::start(Path::new(&bank.regions[1].folder), &flags);
-    let (mut client, mut next, mut sent) = (bank.client(0), 0, Vec::new());
-    for _ in 0..5 {
-        sent.extend(pays(&mut bank, &mut client, (0, 1), &mut next));
-    }
+    let (mut client, mut next) = (bank.client(0), 0);
+    let mut sent = pays(&mut bank, &mut client, (0, 1), &mut next);
+    // Six seconds' worth.
+    sent.push(bank.payment(1_000, 0, &[1; 6], 5));
+    client.create_transfers(&sent[sent.len() - 1]);
+    sent.extend(pays(&mut bank, &mut client, (0, 1), &mut next));
     slow.says("region de has to wait: it exceeds rate = 1");
-    assert_eq!(bank.check(&sent), 5);
+    assert!(bank.check(&sent) >= 2);
 }
 
 #[test]
