@@ -53,9 +53,9 @@ points! {
     /// Entries were read back from the log for a laggard.
     ReadBack "read-back",
     /// What was corrupted in a running log was written again where it lies.
-    RotRepaired "rot-repaired",
+    CorruptionRepaired "corruption-repaired",
     /// What was corrupted in a running log was covered by a snapshot.
-    RotCovered "rot-covered",
+    CorruptionCovered "corruption-covered",
     /// A log began another segment.
     Rotated "rotated",
     /// The log had no room for what was to be written.
@@ -95,9 +95,9 @@ points! {
     /// A group has the voters that an operator requested, including nodes with new ids.
     Redrawn "voters-redrawn",
     /// A program read a snapshot that an older one wrote.
-    OlderImage "older-image-read",
+    OlderSnapshot "older-snapshot-read",
     /// A program was given a snapshot that a newer one wrote, and refused it.
-    NewerImage "newer-image-refused",
+    NewerSnapshot "newer-snapshot-refused",
     /// A group is on its way to voters none of which voted before.
     Moved "group-moved",
 }

@@ -65,7 +65,7 @@ impl World {
         let at = |offset: u64| usize::try_from(offset).expect("within a disk in memory");
         let range = at(offset)..at(offset + bytes);
         match kind {
-            Kind::Rot => {
+            Kind::Corruption => {
                 let byte = offset + self.dice.below(bytes);
                 disk.flip(slot, byte, self.dice.below(8) as u8);
             }
@@ -105,7 +105,7 @@ impl World {
     }
 
     /// A bit on a running node's disk is corrupted, if the atlas allows it; whether it did. It is for the scrubber to find.
-    pub(crate) fn rot_quietly(&mut self, node: usize) -> bool {
+    pub(crate) fn corrupt_quietly(&mut self, node: usize) -> bool {
         if !self.nodes[node].is_up() || !self.may_damage(node) {
             return false;
         }

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use crate::chance::Chance;
 use crate::network::Machine;
+use crate::old_names::former;
 
 const MILLISECOND: u64 = 1_000_000;
 
@@ -89,7 +90,7 @@ kinds! {
     /// A disk is full for a while.
     Full "full",
     /// A bit of something durable is corrupted, and shows when the log is read again.
-    Rot "rot",
+    Corruption "corruption",
     /// Something durable turns out never to have been written.
     LostWrite "lost-write",
     /// A durable write turns out to lie where another one should.
@@ -117,7 +118,7 @@ kinds! {
     /// Listings of the object store are those of a while ago.
     StoreStale "store-stale",
     /// A bit of something durable is corrupted while the node runs, and reads its log again.
-    QuietRot "quiet-rot",
+    QuietCorruption "quiet-corruption",
     /// Answers of the object store are lost, also those of conditional writes: the operation was done, or was not.
     StoreMute "store-mute",
     /// A node under a new id joins all groups of its cluster.
@@ -243,7 +244,7 @@ impl Swarm {
             .iter()
             .copied()
             .filter(|kind| match kind {
-                Kind::QuietRot => apart.permille(ODDS_OF_QUIET_ROT),
+                Kind::QuietCorruption => apart.permille(ODDS_OF_QUIET_ROT),
                 Kind::ErasedEnd | Kind::OldLog | Kind::Scattered => apart.permille(ODDS_OF_LOSS),
                 _ => chance.permille(odds),
             })
@@ -276,7 +277,7 @@ pub fn parse(list: &str) -> Result<Vec<Kind>, String> {
                 let found = Kind::ALL
                     .iter()
                     .copied()
-                    .find(|kind| kind.name() == name.trim());
+                    .find(|kind| former(kind.name()) == former(name.trim()));
                 let names: Vec<&str> = Kind::ALL.iter().map(|kind| kind.name()).collect();
                 found.ok_or_else(|| {
                     format!(

@@ -68,8 +68,12 @@ impl World {
             Kind::SlowDisk | Kind::StallDisk | Kind::Eio | Kind::Full => {
                 self.spoil(kind, node, lasts)
             }
-            Kind::QuietRot => return self.rot_quietly(node),
-            Kind::Rot | Kind::LostWrite | Kind::Misdirected | Kind::BadSector | Kind::StaleRead => {
+            Kind::QuietCorruption => return self.corrupt_quietly(node),
+            Kind::Corruption
+            | Kind::LostWrite
+            | Kind::Misdirected
+            | Kind::BadSector
+            | Kind::StaleRead => {
                 return self.damage(kind, node, lasts);
             }
             Kind::EmptyDisk => return self.lose_disks(node),

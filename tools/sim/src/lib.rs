@@ -63,6 +63,8 @@ pub mod node;
 pub mod object_store;
 pub mod object_workload;
 pub mod objects;
+#[doc(hidden)]
+pub mod old_names;
 mod outages;
 pub mod plan;
 mod planted;

@@ -12,6 +12,7 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use sim::arguments::{Arguments, Output};
 use sim::atlas::AtlasError;
 use sim::campaign::Campaign;
+use sim::old_names::former;
 use sim::plan::{Asked, Planted};
 use sim::replay;
 use sim::report::{self, Report};
@@ -148,7 +149,9 @@ fn sit_exam(seeds_max: u64, only: &str, output: Output) -> ExitCode {
     let mut failed = 0;
     let mut rows = Vec::new();
     let candidates = exam::candidates().into_iter();
-    for candidate in candidates.filter(|candidate| candidate.name.contains(only)) {
+    for candidate in
+        candidates.filter(|one| one.name.contains(only) || former(one.name).contains(only))
+    {
         let mark = exam::sit(candidate, seeds_max);
         failed += u32::from(!mark.is_passed());
         let verdict = mark.verdict.as_ref().map_or_else(
@@ -202,7 +205,7 @@ fn asked(arguments: &Arguments) -> Result<Asked, String> {
         None => Planted::default(),
         Some(name) => exam::candidates()
             .into_iter()
-            .find(|candidate| candidate.name == name)
+            .find(|candidate| former(candidate.name) == former(name))
             .map(|candidate| candidate.planted)
             .ok_or_else(|| format!("no candidate of the exam is called `{name}` in this build"))?,
     };

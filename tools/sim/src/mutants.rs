@@ -251,7 +251,7 @@ mod list {
         ),
         ("books-never-expire", Books(B::ExpiryForgotten), &[0]),
         (
-            "books-forget-ids-with-an-image",
+            "books-forget-ids-with-a-snapshot",
             Books(B::IdsNotRestored),
             &[1],
         ),

@@ -198,7 +198,7 @@ impl Node {
         };
         let mut options = Options::small(identity, RECORD_BYTES);
         options.segments_max = SEGMENTS_MAX;
-        if plan.swarm.kinds.contains(&Kind::QuietRot) {
+        if plan.swarm.kinds.contains(&Kind::QuietCorruption) {
             options.scrub_bytes_per_second = SCRUB_RATE;
         }
         let setup = Setup {

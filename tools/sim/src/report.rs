@@ -225,7 +225,7 @@ impl Report {
                 })
             })
             .collect();
-        let document = json!({
+        let mut document = json!({
             "schema_version": 1,
             "passed": self.passed,
             "failed": failed,
@@ -238,6 +238,7 @@ impl Report {
                 .map(|(point, kind)| format!("{} with {}", point.name(), kind.name())).collect::<Vec<_>>(),
             "only": self.only.as_ref().map(|only| &only.numbers),
         });
+        crate::old_names::repeat_fields(&mut document);
         format!("{document:#}\n")
     }
 }

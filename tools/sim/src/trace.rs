@@ -202,7 +202,7 @@ impl What {
     fn numbers(self) -> [u64; 4] {
         let text = |words: &str| u64::from(crc32fast::hash(words.as_bytes()));
         match self {
-            Self::Fault(name, number) => [1, text(name), number, 0],
+            Self::Fault(name, number) => [1, text(crate::old_names::former(name)), number, 0],
             Self::Started(incarnation) => [2, incarnation, 0, 0],
             Self::Ended(why) => [3, text(why), 0, 0],
             Self::Moved(group, role, term, commit, applied) => {

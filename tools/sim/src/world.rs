@@ -692,8 +692,8 @@ impl World {
             let was = std::mem::replace(&mut core.counted, Counted::of(&core.shard));
             let is = &core.counted;
             sometimes!(coverage, is.reads > was.reads => ReadBack, now);
-            sometimes!(coverage, is.repaired > was.repaired => RotRepaired, now);
-            sometimes!(coverage, is.covered > was.covered => RotCovered, now);
+            sometimes!(coverage, is.repaired > was.repaired => CorruptionRepaired, now);
+            sometimes!(coverage, is.covered > was.covered => CorruptionCovered, now);
             sometimes!(coverage, is.segments > was.segments => Rotated, now);
             sometimes!(coverage, is.log_busy > was.log_busy => LogBusy, now);
             sometimes!(coverage, is.storage_full > was.storage_full => StorageFull, now);
@@ -715,8 +715,8 @@ impl World {
         sometimes!(coverage, joined > self.joined => StoreJoined, now);
         self.joined = joined;
         let met = self.chronicle.met();
-        sometimes!(coverage, met[0] > self.met[0] => OlderImage, now);
-        sometimes!(coverage, met[1] > self.met[1] => NewerImage, now);
+        sometimes!(coverage, met[0] > self.met[0] => OlderSnapshot, now);
+        sometimes!(coverage, met[1] > self.met[1] => NewerSnapshot, now);
         self.met = met;
         let history = &self.history;
         let is = [

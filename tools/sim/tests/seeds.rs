@@ -88,14 +88,19 @@ fn what_is_corrupted_in_running_logs_is_repaired() {
     let (mut repaired, mut covered, mut struck) = (0, 0, 0);
     for seed in 8..16 {
         let mut asked = asked(3 + 2 * (seed as usize % 2), 10);
-        asked.faults = vec![Kind::QuietRot, Kind::Power, Kind::Crash, Kind::Partition];
+        asked.faults = vec![
+            Kind::QuietCorruption,
+            Kind::Power,
+            Kind::Crash,
+            Kind::Partition,
+        ];
         asked.faults.truncate(1 + seed as usize % 4);
         (asked.all_on, asked.keeps_history) = (true, seed % 3 == 0);
         let outcome = check(seed, &asked);
-        repaired += outcome.coverage.counts()["rot-repaired"];
-        covered += outcome.coverage.counts()["rot-covered"];
-        let rotted = outcome.numbers.faults.get(Kind::QuietRot.name());
-        struck += rotted.copied().unwrap_or(0);
+        repaired += outcome.coverage.counts()["corruption-repaired"];
+        covered += outcome.coverage.counts()["corruption-covered"];
+        let corrupted = outcome.numbers.faults.get(Kind::QuietCorruption.name());
+        struck += corrupted.copied().unwrap_or(0);
     }
     let told = format!("{repaired} repaired, {covered} covered of {struck}");
     assert!(repaired > struck / 4 && covered > 0, "{told}");
@@ -140,8 +145,8 @@ fn programs_are_exchanged_while_the_cluster_runs() {
         ];
         (asked.all_on, asked.rate) = (true, Some(60));
         let coverage = check(seed, &asked).coverage;
-        older += coverage.count(Point::OlderImage);
-        newer += coverage.count(Point::NewerImage);
+        older += coverage.count(Point::OlderSnapshot);
+        newer += coverage.count(Point::NewerSnapshot);
     }
     assert!(older > 0 && newer > 0, "{older} read, {newer} refused");
 }
