@@ -2,7 +2,8 @@
 
 use wal::device::memory::Fault;
 
-use crate::faults::{Kind, Undo};
+use crate::faults::Kind::{self, BadSector, Corruption, LostWrite, Misdirected, StaleRead};
+use crate::faults::Undo;
 use crate::network::Machine;
 use crate::node::Ending;
 use crate::trace::{What, Who};
@@ -69,23 +70,18 @@ impl World {
                 self.spoil(kind, node, lasts)
             }
             Kind::QuietCorruption => return self.corrupt_quietly(node),
-            Kind::Corruption
-            | Kind::LostWrite
-            | Kind::Misdirected
-            | Kind::BadSector
-            | Kind::StaleRead => {
+            Corruption | LostWrite | Misdirected | BadSector | StaleRead => {
                 return self.damage(kind, node, lasts);
             }
             Kind::EmptyDisk => return self.lose_disks(node),
             Kind::ErasedEnd => return self.erase_end(node),
             Kind::Scattered => return self.scatter(node),
+            // These two strike when they are put back.
             Kind::OldLog => {
-                // It strikes when it is put back.
                 self.put_log_aside(node, lasts);
                 return false;
             }
             Kind::OldImage => {
-                // It strikes when it is put back.
                 self.put_aside(node, lasts);
                 return false;
             }
