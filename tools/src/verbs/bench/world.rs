@@ -113,9 +113,7 @@ fn measure(arguments: &Arguments, prefix: &Path, output: Output) -> Result<Answe
         };
         failure(&error, &options.stopped)
     };
-    let usual = (output == Output::Text).then(|| PathBuf::from("world.svg"));
-    let picture = world.picture.clone().or(usual);
-    if let Some(path) = &picture {
+    if let Some(path) = &world.picture {
         // A wrong path shows before the run, and an earlier picture stays until its end.
         let opened = std::fs::File::options()
             .append(true)
@@ -125,12 +123,16 @@ fn measure(arguments: &Arguments, prefix: &Path, output: Output) -> Result<Answe
     }
     let report = bench::world::run(&options);
     let report = report.map_err(|error| failure(&error, &options.stopped))?;
-    if let Some(path) = &picture {
+    if let Some(path) = &world.picture {
         std::fs::write(path, picture::draw(&report)).map_err(|error| unwritable(path, error))?;
-        log::info!(target: "quorate", "the report is drawn in {}", path.display());
     }
     let text = match output {
-        Output::Text => report.to_string(),
+        Output::Text if world.picture.is_some() => report.to_string(),
+        // Nobody asked for the picture, so the report does not fail with it.
+        Output::Text => match std::fs::write("world.svg", picture::draw(&report)) {
+            Ok(()) => format!("{report}drawn in world.svg\n"),
+            Err(error) => format!("{report}not drawn in world.svg: {error}\n"),
+        },
         Output::Json => to_json(&report),
     };
     let exit = match report.is_sound() {
