@@ -50,9 +50,12 @@ fn certificates_are_exchanged_while_connections_go_on() {
     });
 }
 
+/// With `QUORATE_RENEW_MS=1000` each round is followed by a second of load, so that it takes a minute.
 #[test]
 fn certificates_exchanged_again_and_again_cost_no_request() {
     const ROUNDS: u64 = 60;
+    let load_ms = std::env::var("QUORATE_RENEW_MS").map_or(0, |it| it.parse().expect("a number"));
+    let now_ms = || (options().clock)() / 1_000_000;
     let authorities = Authorities::new();
     let shown = authorities.credentials("node/1");
     let own = authorities.credentials("client/a");
@@ -67,6 +70,10 @@ fn certificates_exchanged_again_and_again_cost_no_request() {
                 ask(&mut open, WRITES, bulk(1, 100_000)).expect("an open connection goes on");
                 let mut new = connect().expect("a new one is believed");
                 ask(&mut new, WRITES, bulk(1, 100)).expect("and served");
+            }
+            let until = now_ms() + load_ms;
+            while now_ms() < until {
+                ask(&mut open, WRITES, bulk(1, 100_000)).expect("it goes on under load");
             }
         }
     });
