@@ -81,7 +81,8 @@ pub struct Regions {
 /// Comments and empty lines make no difference.
 impl PartialEq for Regions {
     fn eq(&self, other: &Self) -> bool {
-        (self.settings(), &self.all) == (other.settings(), &other.all)
+        (self.patience_ns, self.rate, &self.lost, &self.all)
+            == (other.patience_ns, other.rate, &other.lost, &other.all)
     }
 }
 

@@ -216,7 +216,7 @@ pub enum Undo {
 }
 
 /// In so many runs of a thousand, where it is allowed.
-const ODDS_OF_QUIET_ROT: u64 = 200;
+const ODDS_OF_QUIET_CORRUPTION: u64 = 200;
 
 /// In so many runs of a thousand each, where they are allowed.
 const ODDS_OF_LOSS: u64 = 300;
@@ -244,7 +244,7 @@ impl Swarm {
             .iter()
             .copied()
             .filter(|kind| match kind {
-                Kind::QuietCorruption => apart.permille(ODDS_OF_QUIET_ROT),
+                Kind::QuietCorruption => apart.permille(ODDS_OF_QUIET_CORRUPTION),
                 Kind::ErasedEnd | Kind::OldLog | Kind::Scattered => apart.permille(ODDS_OF_LOSS),
                 _ => chance.permille(odds),
             })

@@ -17,6 +17,8 @@ const ACCOUNTS_MAX: usize = 1024;
 /// Maximum number of groups of a cluster.
 const GROUPS_MAX: u64 = 1 << 20;
 const NAME_BYTES_MAX: usize = 40;
+/// Maximum `rate`: one transfer a nanosecond.
+const RATE_MAX: u64 = 1_000_000_000;
 const SECOND: u64 = 1_000_000_000;
 const KEYS: &str = "patience, rate, lost, region";
 const KEYS_OF_REGION: &str = "name, cluster, groups, ledgers, peering, accounts_of, decides";
@@ -64,7 +66,7 @@ pub(super) fn regions(bytes: &[u8]) -> Result<Regions, MapError> {
             "patience" => patience_ns = source.patience(value)?,
             "rate" => {
                 let expected = "10000, transfers a second up to a billion";
-                rate = Some(source.bounded(value, "rate", SECOND, expected)?);
+                rate = Some(source.bounded(value, "rate", RATE_MAX, expected)?);
             }
             "lost" => {
                 let expected = "[49], numbers of clusters";
