@@ -119,14 +119,14 @@ impl AccountState {
     }
 
     /// Would the account need credit for this further debit?
-    #[inline]
+    #[inline(always)]
     pub(crate) fn debit_exceeds_credits(&self, amount: u128) -> bool {
         self.flags.has(AccountFlags::DEBITS_MUST_NOT_EXCEED_CREDITS)
             && self.debits_pending + self.debits_posted + amount > self.credits_posted
     }
 
     /// The same for this further credit.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn credit_exceeds_debits(&self, amount: u128) -> bool {
         self.flags.has(AccountFlags::CREDITS_MUST_NOT_EXCEED_DEBITS)
             && self.credits_pending + self.credits_posted + amount > self.debits_posted
@@ -257,12 +257,12 @@ impl AccountTable {
         rows.map(|row| self.rows.get(row))
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn row(&self, row: AccountRow) -> &AccountState {
         self.rows.get(row.0 as usize)
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn row_mut(&mut self, row: AccountRow) -> &mut AccountState {
         self.rows.get_mut(row.0 as usize)
     }
@@ -282,7 +282,7 @@ impl AccountTable {
     }
 
     /// Hints that an id with this hash will be looked for.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn prefetch_index(&self, hash: u64) {
         self.index.prefetch(hash);
     }
@@ -309,6 +309,7 @@ impl AccountTable {
         if self.row(row).id == id {
             Some(row)
         } else {
+            core::hint::cold_path();
             self.find_hashed(id, hash)
         }
     }

@@ -8,6 +8,7 @@
 //! - The same balances give the same bytes. A row costs 8 bytes if all is zero, some 26 in practice, 152 at most.
 //! - Reading a row skips at most 63 others.
 
+use rows::widest;
 use zerocopy::FromBytes;
 use zerocopy::little_endian::U32;
 
@@ -22,8 +23,8 @@ const NUMBERS: usize = 8;
 /// Bytes of a row, at most: 19 times seven bits for 128 of them.
 const ROW_BYTES_MAX: usize = NUMBERS * 19;
 
-/// The same for numbers of 64 bits.
-const LINE_BYTES_MAX: usize = NUMBERS * 10;
+/// Numbers below this power of two fit a word together with the zero before them.
+const SHORT_BITS: u32 = 49;
 
 /// Appends the balances after rows from `place` on, all of which have 64 bits at most.
 pub(crate) fn append_lines(
@@ -32,53 +33,82 @@ pub(crate) fn append_lines(
     numbers: &mut Vec<u8>,
     starts: &mut Vec<u8>,
 ) {
-    let mut end = numbers.len();
-    // Each number is stored as a whole word; the next one overwrites what is too much of it.
-    numbers.resize(end + lines.len() * LINE_BYTES_MAX + size_of::<u64>(), 0);
-    for (place, line) in (place..).zip(lines) {
-        if place.is_multiple_of(STRIDE) {
-            let start = u32::try_from(end).expect("a chapter's balances are below 4 GiB");
-            starts.extend_from_slice(&start.to_le_bytes());
-        }
-        // Mostly nothing is pending, and half of the numbers need no work.
-        let is_settled = line.iter().step_by(2).fold(0, |all, pending| all | pending) == 0;
-        for (nth, number) in line.iter().enumerate() {
-            if is_settled && nth % 2 == 0 {
-                numbers[end] = 0;
-                end += 1;
-                continue;
-            }
-            let mut rest = *number;
-            while rest >> 56 != 0 {
-                numbers[end] = rest as u8 | 0x80;
-                (rest, end) = (rest >> 7, end + 1);
-            }
-            let (groups, bytes) = spread(rest);
-            numbers[end..end + size_of::<u64>()].copy_from_slice(&groups.to_le_bytes());
-            end += bytes;
-        }
+    let (mut place, mut rest) = (place, lines);
+    while !rest.is_empty() {
+        let (together, after) = rest.split_at(rest.len().min(STRIDE - place % STRIDE));
+        note_start(place, numbers, starts);
+        widest!(append_together(together, numbers));
+        (place, rest) = (place + together.len(), after);
     }
-    numbers.truncate(end);
 }
 
-/// The seven-bit groups of a number below 2^56, a byte each, the lowest first, and how many there are.
-#[inline]
-fn spread(number: u64) -> (u64, usize) {
-    let halves = (number & 0x00FF_FFFF_F000_0000) << 4 | number & 0x0FFF_FFFF;
-    let quarters = (halves & 0x0FFF_C000_0FFF_C000) << 2 | halves & 0x0000_3FFF_0000_3FFF;
-    let groups = (quarters & 0x3F80_3F80_3F80_3F80) << 1 | quarters & 0x007F_007F_007F_007F;
-    let bits = u64::BITS - (number | 1).leading_zeros();
-    let bytes = bits.div_ceil(7);
-    let goes_on = 0x8080_8080_8080_8080 & ((1 << (8 * (bytes - 1))) - 1);
-    (groups | goes_on, bytes as usize)
-}
-
-/// Appends the balances after row `place`; rows are appended in order.
-pub(crate) fn append(both: &Both, place: usize, numbers: &mut Vec<u8>, starts: &mut Vec<u8>) {
+fn note_start(place: usize, numbers: &[u8], starts: &mut Vec<u8>) {
     if place.is_multiple_of(STRIDE) {
         let start = u32::try_from(numbers.len()).expect("a chapter's balances are below 4 GiB");
         starts.extend_from_slice(&start.to_le_bytes());
     }
+}
+
+/// Appends the lines between two starts. Each number is stored as a whole word; the next one overwrites what is too much of it.
+#[inline(always)]
+fn append_together(lines: &[[u64; NUMBERS]], numbers: &mut Vec<u8>) {
+    let mut any = [0; NUMBERS];
+    for line in lines {
+        any.iter_mut()
+            .zip(line)
+            .for_each(|(any, number)| *any |= number);
+    }
+    if any.iter().any(|any| any >> SHORT_BITS != 0) {
+        let wide = lines.iter().map(|line| Both(line.map(u128::from)));
+        return wide.for_each(|both| append_numbers(&both, numbers));
+    }
+    // The words first, which vector instructions make several at a time.
+    let mut words = [0; STRIDE * NUMBERS];
+    let all = lines.as_flattened();
+    // Mostly nothing is pending: then each zero shares a word with the number after it.
+    let is_settled = any.iter().step_by(2).all(|pending| *pending == 0);
+    let (count, least) = if is_settled {
+        for (word, pair) in words.iter_mut().zip(all.as_chunks::<2>().0) {
+            *word = spread(pair[1]) << 8;
+        }
+        (all.len() / 2, 1 << 8)
+    } else {
+        for (word, number) in words.iter_mut().zip(all) {
+            *word = spread(*number);
+        }
+        (all.len(), 1)
+    };
+    let (mut bytes, mut end) = ([0; (STRIDE * NUMBERS + 1) * 8], 0);
+    for word in &words[..count] {
+        // The remainder changes nothing; it spares a check of bounds.
+        let at = end % (STRIDE * NUMBERS * 8);
+        bytes[at..at + 8].copy_from_slice(&word.to_le_bytes());
+        end += (word | least).ilog2() as usize / 8 + 1;
+    }
+    numbers.extend_from_slice(&bytes[..end]);
+}
+
+/// The bytes of a number below 2^56, the first lowest.
+#[inline(always)]
+const fn spread(number: u64) -> u64 {
+    const HIGH_BITS: u64 = 0x8080_8080_8080_8080;
+    let halves = (number & 0x00FF_FFFF_F000_0000) << 4 | number & 0x0FFF_FFFF;
+    let quarters = (halves & 0x0FFF_C000_0FFF_C000) << 2 | halves & 0x0000_3FFF_0000_3FFF;
+    let groups = (quarters & 0x3F80_3F80_3F80_3F80) << 1 | quarters & 0x007F_007F_007F_007F;
+    // A byte is continued if one above it is not zero.
+    let mut above = ((groups + !HIGH_BITS) & HIGH_BITS) >> 8;
+    above |= above >> 8;
+    above |= above >> 16;
+    groups | above | above >> 32
+}
+
+/// Appends the balances after row `place`; rows are appended in order.
+pub(crate) fn append(both: &Both, place: usize, numbers: &mut Vec<u8>, starts: &mut Vec<u8>) {
+    note_start(place, numbers, starts);
+    append_numbers(both, numbers);
+}
+
+fn append_numbers(both: &Both, numbers: &mut Vec<u8>) {
     let (mut line, mut end) = ([0; ROW_BYTES_MAX], 0);
     let mut put = |byte: u8| {
         line[end] = byte;
@@ -155,10 +185,18 @@ mod tests {
 
     #[test]
     fn lines_are_written_like_single_rows() {
-        let numbers =
-            (0..64).flat_map(|bit| [(1_u64 << bit) - 1, 1 << bit, 3 << bit, u64::MAX >> bit]);
-        let numbers: Vec<u64> = numbers.chain(0..256).collect();
-        let (lines, _) = numbers.as_chunks::<8>();
+        for bits in 1..=64 {
+            for pending in [0, u64::MAX] {
+                let all = |bit: u32| [(1_u64 << bit) - 1, 1 << bit, 3 << bit, u64::MAX >> bit];
+                let numbers = (0..64).flat_map(all).chain(0..256);
+                let numbers = numbers.map(|number| number & u64::MAX >> (64 - bits));
+                let pairs = numbers.flat_map(|number| [number & pending, number]);
+                compare(pairs.collect::<Vec<u64>>().as_chunks().0);
+            }
+        }
+    }
+
+    fn compare(lines: &[[u64; 8]]) {
         let (mut one, mut other) = ((Vec::new(), Vec::new()), (vec![7], Vec::new()));
         one.0.push(7);
         for (place, line) in (100..).zip(lines) {

@@ -27,7 +27,7 @@ pub(crate) struct Both(pub(crate) [u128; 8]);
 
 impl Both {
     /// As two accounts stand.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn of(debit: &AccountState, credit: &AccountState) -> Self {
         Self([
             debit.debits_pending,
@@ -42,7 +42,7 @@ impl Both {
     }
 
     /// Does a balance not fit 64 bits?
-    #[inline]
+    #[inline(always)]
     pub(crate) fn is_wide(&self) -> bool {
         self.0.iter().fold(0_u128, |high, sum| high | sum) >> 64 != 0
     }
@@ -96,21 +96,21 @@ impl BalanceLines {
     }
 
     /// Remembers the balances after the next row; true if they are wide.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn push(&mut self, both: &Both) -> bool {
         let wide = both.is_wide();
         #[expect(clippy::cast_possible_truncation, reason = "what is wide stands aside")]
         let line = both.0.map(|sum| sum as u64);
+        self.lines.push(line);
         if wide {
             self.widen(*both);
         }
-        self.lines.push(line);
         wide
     }
 
     #[cold]
     fn widen(&mut self, both: Both) {
-        let row = self.lines.len() as u64;
+        let row = self.lines.len() as u64 - 1;
         self.wide.insert(row, both);
     }
 

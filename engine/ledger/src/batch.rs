@@ -102,7 +102,7 @@ enum Chain {
 }
 
 /// Runs all events and appends one record for each to `reply`.
-#[inline]
+#[inline(always)]
 pub(crate) fn run<C: Creation>(
     creation: &mut C,
     events: &[C::Event],
@@ -154,7 +154,7 @@ pub(crate) fn run<C: Creation>(
 }
 
 /// The rules of chains and imports, in order of precedence.
-#[inline]
+#[inline(always)]
 fn envelope<S: Status>(head: Head, chain: Chain, last: bool, imports: bool, now: u64) -> Option<S> {
     if head.linked && last {
         return Some(S::LINKED_EVENT_CHAIN_OPEN);

@@ -88,7 +88,8 @@ impl Books {
     /// Indexes the transfers that a command has added.
     pub(crate) fn index(&mut self) {
         let transfers = &self.transfers;
-        self.blocks.extend(transfers.len(), |row| {
+        let stay = transfers.rows().chapter_set().row_bits().is_none();
+        self.blocks.extend(transfers.len(), stay, |row| {
             transfers.event(TransferRow::new(row))
         });
         self.transfers.forget();
@@ -129,12 +130,13 @@ impl Books {
         let rows = self.transfers.rows();
         let border = rows.attached().clamp(range.start, range.end);
         let (old, new) = (range.start..border, border..range.end);
+        let row = |row| rows.get(TransferRow::new(row));
         if reversed {
-            self.blocks.visit(new, key, reversed, &mut visit)?;
+            self.blocks.visit(new, key, reversed, row, &mut visit)?;
             rows.chapter_set().visit(old, key, reversed, visit)
         } else {
             rows.chapter_set().visit(old, key, reversed, &mut visit)?;
-            self.blocks.visit(new, key, reversed, visit)
+            self.blocks.visit(new, key, reversed, row, visit)
         }
     }
 

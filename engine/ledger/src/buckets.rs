@@ -33,13 +33,9 @@ impl Bucket {
     };
 
     /// A bit for each entry that has this tag.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn matches(&self, tag: u32) -> u32 {
-        let mut mask = 0;
-        for (place, other) in self.tags.iter().enumerate() {
-            mask |= u32::from(*other == tag) << place;
-        }
-        mask
+        rows::vector::equal(&self.tags, tag)
     }
 
     #[inline]
@@ -49,7 +45,7 @@ impl Bucket {
 
     #[inline]
     pub(crate) fn len(&self) -> usize {
-        self.tags.iter().map(|tag| usize::from(*tag != 0)).sum()
+        (self.matches(0) | 1 << WIDTH).trailing_zeros() as usize
     }
 
     /// Adds an entry to a bucket that has room.
@@ -85,7 +81,7 @@ impl Buckets {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn get(&self, bucket: usize) -> &Bucket {
         self.pages.get(bucket)
     }

@@ -8,6 +8,7 @@ pub(crate) mod room;
 use std::sync::{Arc, OnceLock};
 
 use raft::state_machine::ChapterWork;
+use rows::widest;
 use rows::{BLOCK_ROWS, SLACK};
 use xxhash_rust::xxh3::Xxh3;
 use zerocopy::{FromBytes, FromZeros, IntoBytes, little_endian::U128};
@@ -18,10 +19,9 @@ use crate::chapter::{
 };
 use crate::collisions::{Collisions, Homes};
 use crate::common_values;
-use crate::event_row::{EventRow, RowKind};
-use crate::find_blocks::{Field, Key, keys};
+use crate::event_row::EventRow;
 use crate::gathering::{Buffers, Gathered, Pool};
-use crate::hash_index::{Shape, joined, write_directory};
+use crate::hash_index::{Shape, write_directory};
 use crate::packed_rows::PackedRows;
 
 /// Bytes of rows or balances that a step hands on.
@@ -220,21 +220,10 @@ impl ChapterWriter {
         }
         let events = <[EventRow]>::ref_from_bytes(&block).expect("whole rows at any address");
         let (shape, room) = (self.shape, &mut self.from.buffers.writing);
-        let mut enter = |key: Key, place: usize| {
-            let hash = key.hash();
-            room.fields[shape.slice_of(hash)].push(joined(hash, place as u32));
-        };
-        common_values::keys(self.from.is_packed, events, |key| enter(key, first));
-        for (place, event) in (first..).zip(events) {
-            keys(event, |key| enter(key, place));
-            if event.kind() != RowKind::Expiry {
-                let id = event.fields().id.get();
-                let hash = Key::new(Field::Id, id).hash();
-                room.ids[shape.slice_of(hash)].push(joined(hash, place as u32));
-                self.footer.id_min = self.footer.id_min.get().min(id).into();
-                self.footer.id_max = self.footer.id_max.get().max(id).into();
-            }
-        }
+        let is_packed = self.from.is_packed;
+        let (least, largest) = widest!(room.enter(shape, (first, events), is_packed));
+        self.footer.id_min = self.footer.id_min.get().min(least).into();
+        self.footer.id_max = self.footer.id_max.get().max(largest).into();
         room.block = block;
         if end < 1 << self.from.row_bits {
             ChapterStage::Keys(end)
@@ -284,7 +273,7 @@ impl ChapterWriter {
         room.slices.push(start);
         let part = self.from.name.part();
         if part.is_none_or(|part| part == self.shape.part_of(slice)) {
-            self.write_entries(index, slice);
+            widest!(self.write_entries(index, slice));
         }
         if slice + 1 < self.shape.slices() {
             ChapterStage::Slice(index, slice + 1)
@@ -293,6 +282,7 @@ impl ChapterWriter {
         }
     }
 
+    #[inline(always)]
     fn write_entries(&mut self, index: Index, slice: usize) {
         let room = &mut self.from.buffers.writing;
         let mut entries = core::mem::take(&mut room.slice);

@@ -33,26 +33,29 @@ pub(crate) fn are_told(chapter: &Gathered) -> bool {
 }
 
 /// The keys of a block's transfers, if it is packed. Some may come again.
+#[inline(always)]
 pub(crate) fn keys(is_packed: bool, block: &[EventRow], mut add: impl FnMut(Key)) {
     if !is_packed {
         return;
     }
-    let (mut ledgers, mut codes, mut sizes) = ([0; RECENT], [0; RECENT], 0_u128);
+    let (mut ledgers, mut codes, mut sizes) = ([0; RECENT], [0; RECENT], [false; 128]);
     for event in block.iter().filter(|row| row.kind() == RowKind::Transfer) {
         let fields = event.fields();
         let (ledger, code) = (fields.ledger.get(), fields.code.get());
         // Neither is ever 0.
         let known = &mut ledgers[ledger as usize % RECENT];
-        if core::mem::replace(known, ledger) != ledger {
+        if *known != ledger {
+            *known = ledger;
             add(Key::new(Field::Ledger, ledger.into()));
         }
         let known = &mut codes[usize::from(code) % RECENT];
-        if core::mem::replace(known, code) != code {
+        if *known != code {
+            *known = code;
             add(Key::new(Field::Code, code.into()));
         }
         let size = size_of_amount(fields.amount.get());
-        if sizes >> size & 1 == 0 {
-            sizes |= 1 << size;
+        if !sizes[size as usize] {
+            sizes[size as usize] = true;
             add(Key::new(Field::AmountSize, size.into()));
         }
     }

@@ -9,8 +9,12 @@
 //! - Guessing reads only indexes that this command does not change (accounts), or hints (transfers).
 //! - A judgement that passes cannot fail to be carried out.
 
+mod ahead;
 mod promises;
 
+use rows::widest;
+
+use self::ahead::{AHEAD, Ahead};
 use crate::account::AccountFlags;
 use crate::account_table::{AccountRow, AccountState};
 use crate::batch::{Creation, Head, Outcome};
@@ -20,42 +24,17 @@ use crate::mutants::{Mutant, is_planted};
 use crate::new_transfer::{self, Movement};
 use crate::outcomes::Ended;
 use crate::pending::Reservation;
+use crate::prefetch::prefetch;
 use crate::resolution::{self, Resolution};
 use crate::status::CreateTransferStatus;
 use crate::transfer::{Transfer, TransferFlags};
 use crate::transfer_table::{Known, TransferRow};
 use crate::undo_log::{UndoLog, UndoStep};
 
-/// Events between one step of the loop and the next: enough for memory to answer, few enough for the
-/// first cache to keep what came.
-const AHEAD: usize = 16;
-
-/// Places for events on their way; a power of two above `2 * AHEAD`.
+/// Places for events on their way; a power of two, for three steps.
 const PLACES: usize = 64;
 
-const _: () = assert!(PLACES.is_power_of_two() && PLACES > 2 * AHEAD);
-
-/// What is found out about an event before its turn.
-#[derive(Clone, Copy)]
-struct Ahead {
-    id_hash: u64,
-    debit_hash: u64,
-    credit_hash: u64,
-    pending_hash: u64,
-    debit: Option<AccountRow>,
-    credit: Option<AccountRow>,
-}
-
-impl Ahead {
-    const NOTHING: Self = Self {
-        id_hash: 0,
-        debit_hash: 0,
-        credit_hash: 0,
-        pending_hash: 0,
-        debit: None,
-        credit: None,
-    };
-}
+const _: () = assert!(PLACES.is_power_of_two() && PLACES >= 3 * AHEAD);
 
 /// Creates the transfers of one command.
 pub(crate) struct TransferCreation<'a> {
@@ -86,57 +65,46 @@ impl<'a> TransferCreation<'a> {
             ahead: [Ahead::NOTHING; PLACES],
             promises: false,
         };
-        for place in 0..2 * AHEAD {
-            creation.hash(place);
-        }
-        for place in 0..AHEAD {
-            creation.guess(place);
-        }
+        creation.hash(0);
+        creation.hash(AHEAD);
+        creation.guess(0);
         creation
     }
 
-    /// Hashes the ids of an event and fetches their buckets.
-    #[inline]
-    fn hash(&mut self, place: usize) {
-        let Some(event) = self.events.get(place) else {
-            return;
-        };
-        let (accounts, transfers) = (&self.books.accounts, &self.books.transfers);
-        let hasher = self.books.hasher;
-        let ahead = &mut self.ahead[place % PLACES];
-        let id = event.id.get();
-        ahead.id_hash = hasher.hash(id);
-        transfers.prefetch_index(id, ahead.id_hash, 2 * AHEAD);
-        if event.flags().has(TransferFlags::RESOLVING) {
-            let pending_id = event.pending_id.get();
-            ahead.pending_hash = hasher.hash(pending_id);
-            self.books.pendings.prefetch(ahead.pending_hash);
-            return;
+    /// Hashes the ids of [`AHEAD`] events and fetches their buckets.
+    fn hash(&mut self, first: usize) {
+        let books = &*self.books;
+        for event in step(self.events, first + AHEAD) {
+            prefetch(event);
         }
-        if event.flags().has(TransferFlags::PENDING) {
-            self.books.pendings.prefetch(ahead.id_hash);
-        }
-        ahead.debit_hash = hasher.hash(event.debit_account_id.get());
-        ahead.credit_hash = hasher.hash(event.credit_account_id.get());
-        accounts.prefetch_index(ahead.debit_hash);
-        accounts.prefetch_index(ahead.credit_hash);
+        widest!({
+            for (event, ahead) in step(self.events, first)
+                .iter()
+                .zip(&mut self.ahead[first % PLACES..])
+            {
+                ahead.hash(books, event);
+            }
+        });
     }
 
-    /// Guesses the rows that an event names and fetches them.
-    #[inline]
-    fn guess(&mut self, place: usize) {
-        let Some(event) = self.events.get(place) else {
-            return;
-        };
-        self.books.transfers.prefetch_entries(event.id.get());
-        let ahead = &mut self.ahead[place % PLACES];
-        if event.flags().has(TransferFlags::RESOLVING) {
-            self.books.pendings.prefetch_slot(ahead.pending_hash);
-            return;
-        }
-        ahead.debit = self.books.accounts.guess(ahead.debit_hash);
-        ahead.credit = self.books.accounts.guess(ahead.credit_hash);
+    /// Guesses the rows that [`AHEAD`] events name and fetches them.
+    fn guess(&mut self, first: usize) {
+        let books = &*self.books;
+        widest!({
+            for (event, ahead) in step(self.events, first)
+                .iter()
+                .zip(&mut self.ahead[first % PLACES..])
+            {
+                ahead.guess(books, event);
+            }
+        });
     }
+}
+
+/// The events of the step that begins at this place.
+#[inline(always)]
+fn step(events: &[Transfer], first: usize) -> &[Transfer] {
+    &events[first.min(events.len())..(first + AHEAD).min(events.len())]
 }
 
 impl Creation for TransferCreation<'_> {
@@ -153,13 +121,15 @@ impl Creation for TransferCreation<'_> {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn look_ahead(&mut self, place: usize) {
-        self.hash(place + 2 * AHEAD);
-        self.guess(place + AHEAD);
+        if place.is_multiple_of(AHEAD) && place + AHEAD < self.events.len() {
+            self.hash(place + 2 * AHEAD);
+            self.guess(place + AHEAD);
+        }
     }
 
-    #[inline]
+    #[inline(always)]
     fn create(&mut self, place: usize, event: &Transfer, at: u64) -> Outcome<CreateTransferStatus> {
         let ahead = self.ahead[place % PLACES];
         match self.settle(event, &ahead, at) {
@@ -197,7 +167,7 @@ impl Creation for TransferCreation<'_> {
 
 impl TransferCreation<'_> {
     /// Judges an event and carries it out; its timestamp, or the first broken rule.
-    #[inline]
+    #[inline(always)]
     fn settle(
         &mut self,
         event: &Transfer,
@@ -247,7 +217,7 @@ impl TransferCreation<'_> {
     }
 
     /// Stores a transfer and moves or reserves its amount.
-    #[inline]
+    #[inline(always)]
     fn carry_out(&mut self, event: &Transfer, movement: &Movement, hash: u64) {
         let Movement {
             debit,
@@ -311,7 +281,7 @@ impl TransferCreation<'_> {
     }
 
     /// Notes the balances from before, if a chain may have to take them back.
-    #[inline]
+    #[inline(always)]
     fn note(
         &mut self,
         row: TransferRow,
@@ -331,7 +301,7 @@ impl TransferCreation<'_> {
     }
 
     /// Takes the new balances into the newest row and the digest.
-    #[inline]
+    #[inline(always)]
     fn record(&mut self, stored: &Transfer, debit: AccountRow, credit: AccountRow) {
         let accounts = &self.books.accounts;
         let (debit, credit) = (accounts.row(debit), accounts.row(credit));

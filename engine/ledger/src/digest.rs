@@ -44,7 +44,7 @@ const LANES: [u64; 16] = [
 ];
 
 /// A 128-bit product folded to 64 bits: one pair of lanes.
-#[inline]
+#[inline(always)]
 fn pair(value: u128, lane: usize) -> u64 {
     #[expect(clippy::cast_possible_truncation, reason = "the two halves")]
     let (low, high) = (value as u64, (value >> 64) as u64);
@@ -71,7 +71,7 @@ impl Digest {
         Self { state }
     }
 
-    #[inline]
+    #[inline(always)]
     fn fold(&mut self, value: u64) {
         self.state = (self.state ^ u128::from(value))
             .wrapping_mul(STRIDE)
@@ -79,7 +79,7 @@ impl Digest {
     }
 
     /// A transfer was stored and moved the balances of two accounts.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn moved(
         &mut self,
         transfer: &Transfer,
@@ -132,7 +132,7 @@ impl Digest {
     }
 }
 
-#[inline]
+#[inline(always)]
 fn balances(account: &AccountState) -> u64 {
     pair(account.debits_pending, 0)
         .wrapping_add(pair(account.debits_posted, 2))
@@ -144,7 +144,7 @@ fn balances(account: &AccountState) -> u64 {
         ))
 }
 
-#[inline]
+#[inline(always)]
 fn stored(t: &Transfer) -> u64 {
     let (user_data_64, user_data_32) = (t.user_data_64.get(), t.user_data_32.get());
     let words = u128::from(user_data_64) << 64

@@ -159,7 +159,7 @@ impl EventRows {
     }
 
     /// Adds a row. Its balances follow with [`Self::settle`].
-    #[inline]
+    #[inline(always)]
     pub(crate) fn push(&mut self, row: EventRow) -> TransferRow {
         let number = TransferRow::new(self.rows.len());
         self.rows.push(Aligned(row));

@@ -7,10 +7,12 @@
 //! its period; each costs two or three cache lines if it has nothing. The newest transfers, not yet a
 //! block, are visited one by one.
 //!
-//! - A block never changes. It is built after a command, so that a broken chain meets no block.
+//! - A block never changes. It is complete after a command, so that a broken chain meets no block.
+//! - It is built when it is first searched: under load most rows are in a chapter before that.
 //! - Entries name candidates: the caller compares the row.
 //! - About 20 bytes for each transfer that has all three user data.
 
+use core::cell::OnceCell;
 use core::ops::{ControlFlow, Range};
 
 use crate::event_row::{EventRow, RowKind, RowRef};
@@ -52,7 +54,7 @@ pub(crate) struct Key(u32);
 const REST_BITS: u32 = HASH_BITS - (u32::BITS - PLACE_BITS);
 
 impl Key {
-    #[inline]
+    #[inline(always)]
     pub(crate) fn new(field: Field, value: u128) -> Self {
         const SALTS: [u64; 8] = [
             0x9E37_79B9_7F4A_7C15,
@@ -142,25 +144,40 @@ impl Block {
 /// The blocks of a transfer table.
 #[derive(Default)]
 pub(crate) struct FindBlocks {
-    blocks: Vec<Block>,
+    blocks: Vec<OnceCell<Block>>,
     /// Released blocks at the front.
     given_up: usize,
-    /// Where entries are gathered; kept for the next block.
-    gathered: Vec<u32>,
 }
 
 impl FindBlocks {
-    /// Builds the blocks that have become complete.
-    pub(crate) fn extend<'a>(&mut self, transfers: usize, row: impl Fn(usize) -> RowRef<'a>) {
+    /// Notes the blocks that have become complete, and builds them if their rows stay in memory.
+    pub(crate) fn extend<'a>(
+        &mut self,
+        transfers: usize,
+        stay: bool,
+        row: impl Fn(usize) -> RowRef<'a>,
+    ) {
         while (self.given_up + self.blocks.len() + 1) * BLOCK <= transfers {
-            let first = (self.given_up + self.blocks.len()) * BLOCK;
-            self.gathered.clear();
-            let mut counts = [0; GROUPS];
-            for place in 0..BLOCK {
-                gather(&row(first + place), place, &mut self.gathered, &mut counts);
+            self.blocks.push(OnceCell::new());
+            if stay {
+                self.built(self.given_up + self.blocks.len() - 1, &row);
             }
-            self.blocks.push(Block::deal(&self.gathered, &counts));
         }
+    }
+
+    fn built<'a>(&self, block: usize, row: &impl Fn(usize) -> RowRef<'a>) -> &Block {
+        self.blocks[block - self.given_up].get_or_init(|| {
+            let (mut entries, mut counts) = (Vec::with_capacity(3 * BLOCK), [0; GROUPS]);
+            for place in 0..BLOCK {
+                gather(
+                    &row(block * BLOCK + place),
+                    place,
+                    &mut entries,
+                    &mut counts,
+                );
+            }
+            Block::deal(&entries, &counts)
+        })
     }
 
     /// Begins with the block that has this row.
@@ -178,11 +195,12 @@ impl FindBlocks {
 
     /// Visits the rows of a range that may have the key, in order or in reverse, until `visit` ends it. A row may be visited
     /// twice in succession. The range begins at or after the first kept block.
-    pub(crate) fn visit(
+    pub(crate) fn visit<'a>(
         &self,
         range: Range<usize>,
         key: Key,
         reversed: bool,
+        row: impl Fn(usize) -> RowRef<'a>,
         visit: impl FnMut(usize) -> ControlFlow<()>,
     ) -> ControlFlow<()> {
         if range.is_empty() {
@@ -193,7 +211,8 @@ impl FindBlocks {
         let blocks = range.start / BLOCK..blocks_end.div_ceil(BLOCK).min(end);
         let newest = blocks_end..range.end;
         let in_blocks = blocks.flat_map(|block| {
-            let rows = self.blocks[block - self.given_up]
+            let rows = self
+                .built(block, &row)
                 .places(key)
                 .map(move |place| block * BLOCK + place);
             rows.filter(|row| range.contains(row))
@@ -205,6 +224,7 @@ impl FindBlocks {
     pub(crate) fn bytes(&self) -> usize {
         self.blocks
             .iter()
+            .filter_map(OnceCell::get)
             .map(|block| block.entries.len() * 4 + block.starts.len() * 2)
             .sum()
     }
@@ -224,7 +244,7 @@ pub(crate) fn each(
 }
 
 /// What a row can be found by.
-#[inline]
+#[inline(always)]
 pub(crate) fn keys(row: &EventRow, mut add: impl FnMut(Key)) {
     if row.kind() == RowKind::Spent {
         return;
@@ -278,9 +298,10 @@ mod tests {
     fn a_search_visits_all_that_match_in_order_within_its_range() {
         let rows = transfers(20_000);
         let events: Vec<EventRow> = rows.iter().map(EventRow::of).collect();
+        let event = |row: usize| RowRef::InMemory(&events[row]);
         let mut blocks = FindBlocks::default();
         for transfers in [1_000, 4_095, 4_096, 13_000, 20_000] {
-            blocks.extend(transfers, |row| RowRef::InMemory(&events[row]));
+            blocks.extend(transfers, transfers < 5_000, event);
         }
         let by_account =
             |id: u128| move |t: &Transfer| t.debit_account_id == id || t.credit_account_id == id;
@@ -312,7 +333,7 @@ mod tests {
                     range.clone().filter(|row| matches(&rows[*row])).collect();
                 for reversed in [false, true] {
                     let mut found = Vec::new();
-                    _ = blocks.visit(range.clone(), *key, reversed, |row| {
+                    _ = blocks.visit(range.clone(), *key, reversed, event, |row| {
                         if matches(&rows[row]) && found.last() != Some(&row) {
                             found.push(row);
                         }
@@ -331,12 +352,14 @@ mod tests {
     fn a_search_for_what_is_rare_skips_nearly_all() {
         let rows: Vec<EventRow> = transfers(16_384).iter().map(EventRow::of).collect();
         let mut blocks = FindBlocks::default();
-        blocks.extend(rows.len(), |row| RowRef::InMemory(&rows[row]));
+        let event = |row: usize| RowRef::InMemory(&rows[row]);
+        blocks.extend(rows.len(), false, event);
         let mut visited = 0;
         _ = blocks.visit(
             0..rows.len(),
             Key::new(Field::UserData128, 5_000),
             false,
+            event,
             |_| {
                 visited += 1;
                 ControlFlow::Continue(())

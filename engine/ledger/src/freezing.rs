@@ -52,12 +52,12 @@ impl<T: FromBytes + IntoBytes + Immutable + KnownLayout + Copy> Freezing<T> {
         self.rows.len()
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn get(&self, row: usize) -> &T {
         self.rows.get(row)
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn get_mut(&mut self, row: usize) -> &mut T {
         if row < self.frozen && row >= self.taken {
             self.keep(row / PAGE);

@@ -63,7 +63,8 @@ impl Shape {
     /// The slice that a hash belongs to.
     #[inline]
     pub(crate) const fn slice_of(self, hash: u32) -> usize {
-        self.group(hash) / self.slice_groups()
+        // With fewer groups than a slice may have, there is one slice.
+        self.group(hash) / SLICE_GROUPS
     }
 
     /// The part that has a slice, where the index is in parts.

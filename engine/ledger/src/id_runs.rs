@@ -56,7 +56,7 @@ impl Run {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn push(&mut self, id: u128, row: u64) {
         if self.rows.len() == 0 {
             self.first = id;
@@ -187,6 +187,9 @@ pub(crate) struct IdRuns {
     highest: u128,
     /// Strays since a run last took an id.
     strays: usize,
+    /// The run that took the last id. It is the nearest one for ids up to `nearest_until`.
+    current: usize,
+    nearest_until: u128,
 }
 
 impl IdRuns {
@@ -195,6 +198,8 @@ impl IdRuns {
             runs: core::array::from_fn(|_| Run::new()),
             highest: 0,
             strays: 0,
+            current: 0,
+            nearest_until: 0,
         }
     }
 
@@ -223,9 +228,19 @@ impl IdRuns {
     }
 
     /// Records a new id, or returns that it is a stray.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn record(&mut self, id: u128, row: u64) -> Recorded {
         self.highest = self.highest.max(id);
+        let run = &mut self.runs[self.current % RUNS];
+        if run.last < id && id <= self.nearest_until {
+            run.push(id, row);
+            self.strays = 0;
+            return Recorded::InRun;
+        }
+        self.record_elsewhere(id, row)
+    }
+
+    fn record_elsewhere(&mut self, id: u128, row: u64) -> Recorded {
         let mut nearest: Option<usize> = None;
         for (place, run) in self.runs.iter().enumerate() {
             let nearer = nearest.is_none_or(|other| run.last >= self.runs[other].last);
@@ -236,6 +251,12 @@ impl IdRuns {
         match nearest {
             Some(place) => {
                 self.runs[place].push(id, row);
+                let above = self
+                    .runs
+                    .iter()
+                    .map(|run| run.last)
+                    .filter(|last| *last > id);
+                (self.current, self.nearest_until) = (place, above.min().unwrap_or(u128::MAX));
                 self.strays = 0;
                 Recorded::InRun
             }
@@ -260,11 +281,13 @@ impl IdRuns {
             return None;
         }
         let mut run = core::mem::replace(shortest, Run::new());
+        self.nearest_until = 0;
         Some(core::iter::from_fn(move || run.rows.pop()))
     }
 
     /// Takes back the id that was recorded last; false if it is a stray.
     pub(crate) fn take_back(&mut self, row: u64, id_of: impl Fn(u64) -> u128) -> bool {
+        self.nearest_until = 0;
         let run = self
             .runs
             .iter_mut()

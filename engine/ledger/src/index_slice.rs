@@ -26,6 +26,7 @@ pub(crate) struct IndexSlice {
 
 impl IndexSlice {
     /// Takes the entries of rows whose hashes and places are given, in order of their places.
+    #[inline(always)]
     pub(crate) fn gather(&mut self, shape: Shape, slice: usize, entries: &[u64]) {
         self.begin(shape);
         let shift = shape.rest_bits() - DEAL_BITS;
@@ -38,6 +39,7 @@ impl IndexSlice {
     }
 
     /// Takes the entries of the same hashes in all indexes of the tier below, in the order of their rows.
+    #[inline(always)]
     pub(crate) fn join<'a>(
         &mut self,
         shape: Shape,
@@ -70,18 +72,20 @@ impl IndexSlice {
     }
 
     /// Sorts the entries by their hashes.
+    #[inline(always)]
     pub(crate) fn sort(&mut self, shape: Shape) {
+        self.sorted.resize(self.gathered.len(), 0);
+        let (heaps, sorted) = (&mut self.heaps[..], &mut self.sorted[..]);
         for entry in &self.gathered {
-            self.heaps[(entry >> 32) as usize] += 1;
+            heaps[(entry >> 32) as usize] += 1;
         }
         let mut sum = 0;
-        for heap in &mut self.heaps {
+        for heap in &mut *heaps {
             (*heap, sum) = (sum, sum + *heap);
         }
-        self.sorted.resize(self.gathered.len(), 0);
         for entry in &self.gathered {
-            let place = &mut self.heaps[(entry >> 32) as usize];
-            self.sorted[*place as usize] = *entry;
+            let place = &mut heaps[(entry >> 32) as usize];
+            sorted[*place as usize] = *entry;
             *place += 1;
         }
         bubble(&mut self.sorted, shape.place_bits);
@@ -91,6 +95,7 @@ impl IndexSlice {
     }
 
     /// Visits the entries that share a hash with others, each hash by itself, so that they can be put in another order.
+    #[inline(always)]
     pub(crate) fn each_collision(&mut self, shape: Shape, mut order: impl FnMut(&mut [u64])) {
         let hash = |entry: u64| entry >> shape.place_bits;
         let mut next = 1;
@@ -107,6 +112,7 @@ impl IndexSlice {
     }
 
     /// Appends the slice: where its groups begin, and the entries.
+    #[inline(always)]
     pub(crate) fn write(&self, out: &mut Vec<u8>) {
         let start = out.len();
         let groups = self.heaps.len() >> DEAL_BITS;
@@ -133,6 +139,7 @@ impl IndexSlice {
 }
 
 /// Two passes of a bubble sort at once, without branches. They order most heaps, so that the processor predicts [`insert`].
+#[inline(always)]
 fn bubble(entries: &mut [u64], bits: u32) {
     let Some(mut held) = entries.first_chunk::<2>().copied() else {
         return;
@@ -154,6 +161,7 @@ fn bubble(entries: &mut [u64], bits: u32) {
 
 /// Sorts what is nearly sorted by all but the last bits, and leaves the order of what is equal; false if it is not, and then
 /// it may not be sorted yet.
+#[inline(always)]
 fn insert(entries: &mut [u64], bits: u32) -> bool {
     // Of two or three of each heap one has to move by one place.
     let mut left = entries.len() * MOVES_MAX;

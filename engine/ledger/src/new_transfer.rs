@@ -24,7 +24,7 @@ pub(crate) struct Movement {
 pub(crate) type Sides = (Option<AccountRow>, Option<AccountRow>);
 
 /// Checks a transfer with a new id, at the time `at`.
-#[inline]
+#[inline(always)]
 pub(crate) fn judge(
     books: &Books,
     event: &Transfer,
@@ -84,7 +84,7 @@ pub(crate) fn judge(
 }
 
 /// The first rule that the event breaks by itself.
-#[inline]
+#[inline(always)]
 fn malformed(event: &Transfer, flags: TransferFlags) -> Result<(), CreateTransferStatus> {
     use CreateTransferStatus as S;
     let (debit_id, credit_id) = (event.debit_account_id.get(), event.credit_account_id.get());
@@ -152,7 +152,7 @@ pub(crate) fn imported_timestamp(
 }
 
 /// The amount to move: the event's, or less with a balancing flag.
-#[inline]
+#[inline(always)]
 fn balanced(
     amount: u128,
     flags: TransferFlags,
@@ -173,7 +173,7 @@ fn balanced(
 
 /// Which sum the amount would carry past 2^128 - 1. Pending plus posted of a side never overflows, so
 /// that one sum of three decides whether any does.
-#[inline]
+#[inline(always)]
 fn overflows(
     amount: u128,
     flags: TransferFlags,

@@ -15,11 +15,15 @@
 //! - A table may have another source of chunks: mapped files, of which the system keeps the used parts in memory. If the
 //!   source has none, anonymous memory is used.
 
+mod chunk;
+
 use core::ops::Range;
 use std::sync::Arc;
 
 use memmap2::{Advice, MmapMut};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
+
+use self::chunk::Chunk;
 
 /// Bytes of a chunk after the first: four huge pages.
 pub const CHUNK_BYTES: usize = 8 << 20;
@@ -42,11 +46,11 @@ pub(crate) struct Pages<T> {
     head_rows: usize,
     source: Option<ChunkSource>,
     prefaulted: Option<ChunkSource>,
-    chunks: Vec<MmapMut>,
+    chunks: Vec<Chunk<T>>,
     /// Released chunks at the front.
     given_up: usize,
     /// Released chunks for reuse.
-    spare: Vec<MmapMut>,
+    spare: Vec<Chunk<T>>,
     /// Chunks that are not returned to the system, in use or spare.
     kept: usize,
     /// The first row that is here.
@@ -98,7 +102,7 @@ impl<T: FromBytes + IntoBytes + Immutable + KnownLayout> Pages<T> {
             let chunk = next / Self::CHUNK;
             let until = end.min((chunk + 1) * Self::CHUNK);
             let (start, bytes) = (next % Self::CHUNK, (until - next) * size_of::<T>());
-            let chunk = &self.chunks[chunk - self.given_up];
+            let chunk = self.chunks[chunk - self.given_up].map();
             // Only a hint: without it the first access waits.
             #[cfg(target_os = "linux")]
             let _ = chunk.advise_range(Advice::WillNeed, start * size_of::<T>(), bytes);
@@ -143,15 +147,12 @@ impl<T: FromBytes + IntoBytes + Immutable + KnownLayout> Pages<T> {
     }
 
     /// The row with this number; panics if there is none, since numbers come from the tables alone.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn get(&self, row: usize) -> &T {
         if row < self.head_rows {
             return &self.head[row];
         }
-        let start = row % Self::CHUNK * size_of::<T>();
-        let chunk = &self.chunks[row / Self::CHUNK - self.given_up];
-        let bytes = &chunk[start..start + size_of::<T>()];
-        T::ref_from_bytes(bytes).expect("chunks are page-aligned and rows a power of two")
+        &self.chunks[row / Self::CHUNK - self.given_up].rows()[row % Self::CHUNK]
     }
 
     /// These rows, if they lie together.
@@ -159,60 +160,65 @@ impl<T: FromBytes + IntoBytes + Immutable + KnownLayout> Pages<T> {
         if rows.start < self.head_rows {
             return self.head.get(rows);
         }
-        let bytes = rows.len() * size_of::<T>();
-        let start = rows.start % Self::CHUNK * size_of::<T>();
+        let start = rows.start % Self::CHUNK;
         let chunk = &self.chunks[rows.start / Self::CHUNK - self.given_up];
-        let bytes = chunk.get(start..start + bytes)?;
-        Some(<[T]>::ref_from_bytes(bytes).expect("chunks are page-aligned and rows a power of two"))
+        chunk.rows().get(start..start + rows.len())
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn get_mut(&mut self, row: usize) -> &mut T {
         if row < self.head_rows {
             return &mut self.head[row];
         }
-        let start = row % Self::CHUNK * size_of::<T>();
-        let chunk = &mut self.chunks[row / Self::CHUNK - self.given_up];
-        let bytes = &mut chunk[start..start + size_of::<T>()];
-        T::mut_from_bytes(bytes).expect("chunks are page-aligned and rows a power of two")
+        &mut self.chunks[row / Self::CHUNK - self.given_up].rows_mut()[row % Self::CHUNK]
     }
 
     #[inline(always)]
     pub(crate) fn push(&mut self, row: T) {
-        if self.len < self.head_rows {
-            self.head.push(row);
-            self.len += 1;
-            return;
-        }
-        if self.len / Self::CHUNK == self.given_up + self.chunks.len() {
-            self.add_chunk();
-        }
-        self.len += 1;
-        *self.get_mut(self.len - 1) = row;
+        *self.add() = row;
     }
 
-    /// Maps one more chunk. Like every allocation here it stops the process if there is no memory at all.
-    #[cold]
-    fn add_chunk(&mut self) {
-        if let Some(chunk) = self.spare.pop() {
-            self.chunks.push(chunk);
-            return;
+    /// Room for one more row, with any content.
+    #[inline(always)]
+    pub(crate) fn add(&mut self) -> &mut T {
+        let row = self.len;
+        if row < self.head_rows || row / Self::CHUNK == self.given_up + self.chunks.len() {
+            self.grow();
         }
+        self.len = row + 1;
+        self.get_mut(row)
+    }
+
+    #[cold]
+    fn grow(&mut self) {
+        if self.len < self.head_rows {
+            self.head.push(T::new_zeroed());
+        } else {
+            self.add_chunk();
+        }
+    }
+
+    fn add_chunk(&mut self) {
+        let chunk = self.spare.pop();
+        let chunk = chunk.unwrap_or_else(|| Chunk::of(self.map_chunk()));
+        self.chunks.push(chunk);
+    }
+
+    /// Like every allocation here it stops the process if there is no memory at all.
+    fn map_chunk(&self) -> MmapMut {
         let elsewhere = self.source.as_ref().and_then(|source| source(CHUNK_BYTES));
         if let Some(chunk) = elsewhere {
             #[cfg(target_os = "linux")]
             // Only a hint: without it the system also reads neighbouring pages.
             let _ = chunk.advise(Advice::Random);
-            self.chunks.push(chunk);
-            return;
+            return chunk;
         }
         if let Some(chunk) = self
             .prefaulted
             .as_ref()
-            .and_then(|prefaulted| prefaulted(CHUNK_BYTES))
+            .and_then(|ready| ready(CHUNK_BYTES))
         {
-            self.chunks.push(chunk);
-            return;
+            return chunk;
         }
         let chunk =
             MmapMut::map_anon(CHUNK_BYTES).expect("the system has memory for one more chunk");
@@ -221,7 +227,7 @@ impl<T: FromBytes + IntoBytes + Immutable + KnownLayout> Pages<T> {
             // Only a hint: without it pages are small.
             let _ = chunk.advise(Advice::HugePage);
         }
-        self.chunks.push(chunk);
+        chunk
     }
 
     /// Prefaults the memory of the first `rows` rows. As much stays ready when rows are released at the front.
@@ -240,7 +246,7 @@ impl<T: FromBytes + IntoBytes + Immutable + KnownLayout> Pages<T> {
             #[cfg(target_os = "linux")]
             if let Some(chunk) = self.chunks.last() {
                 // Only a hint: without it pages are touched when they are written.
-                let _ = chunk.advise(Advice::PopulateWrite);
+                let _ = chunk.map().advise(Advice::PopulateWrite);
             }
         }
     }
@@ -285,111 +291,4 @@ impl<T: FromBytes + IntoBytes + Immutable + KnownLayout> Pages<T> {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::sync::Arc;
-    use std::sync::atomic::AtomicUsize;
-    use std::sync::atomic::Ordering::Relaxed;
-
-    use memmap2::MmapMut;
-
-    use super::{ChunkSource, Pages};
-
-    #[test]
-    fn rows_come_back_across_chunks() {
-        let mut rows: Pages<[u64; 512]> = Pages::new();
-        for n in 0..5_000_u64 {
-            rows.push([n; 512]);
-        }
-        rows.get_mut(4_095)[7] = 1;
-        assert_eq!(
-            (rows.len(), rows.get(2_047)[3], rows.get(2_048)[511]),
-            (5_000, 2_047, 2_048)
-        );
-        assert_eq!((rows.get(4_095)[7], rows.get(4_095)[8]), (1, 4_095));
-        assert_eq!(rows.partition_point(0, |row| row[0] < 3_000), 3_000);
-        for n in (0..5_000_u64).rev() {
-            assert_eq!(rows.pop().map(|row| row[0]), Some(n));
-        }
-        assert_eq!((rows.pop(), rows.last(), rows.len()), (None, None, 0));
-        rows.reserve(9_000);
-        assert_eq!((rows.last().is_none(), rows.len()), (true, 0));
-        rows.push([9; 512]);
-        assert_eq!(rows.last().map(|row| row[0]), Some(9));
-    }
-
-    #[test]
-    fn few_rows_map_nothing_and_go_on_in_the_first_chunk() {
-        let mut rows: Pages<u64> = Pages::new();
-        let head = rows.head_rows as u64;
-        for n in 0..head {
-            rows.push(n);
-        }
-        assert_eq!((rows.chunks.len(), rows.len() as u64), (0, head));
-        rows.push(head);
-        *rows.get_mut(5) = 50;
-        assert_eq!((rows.chunks.len(), rows.last()), (1, Some(&head)));
-        assert_eq!((*rows.get(5), *rows.get(6)), (50, 6));
-        assert_eq!((rows.pop(), rows.pop()), (Some(head), Some(head - 1)));
-        rows.push(1);
-        rows.push(2);
-        assert_eq!(
-            (rows.pop(), rows.pop(), rows.pop()),
-            (Some(2), Some(1), Some(head - 2))
-        );
-        assert_eq!(rows.partition_point(6, |row| *row < 100), 100);
-        rows.start_at(3);
-        rows.push(7);
-        assert_eq!((*rows.get(3), rows.chunks.len()), (7, 1));
-        let mut rows: Pages<u64> = Pages::new();
-        rows.reserve(head as usize + 1);
-        rows.push(4);
-        assert_eq!((*rows.get(0), rows.head.len()), (4, 0));
-    }
-
-    #[test]
-    fn chunks_given_up_at_the_front_serve_again_at_the_end() {
-        let mut rows: Pages<[u64; 512]> = Pages::new();
-        for n in 0..7_000_u64 {
-            rows.push([n; 512]);
-        }
-        rows.release_before(5_000);
-        assert_eq!((rows.given_up, rows.spare.len(), rows.len()), (2, 2, 7_000));
-        for n in 7_000..12_000_u64 {
-            rows.push([n; 512]);
-        }
-        assert!((4_096..12_000).all(|row| rows.get(row)[9] == row as u64));
-        assert_eq!(rows.partition_point(4_096, |row| row[0] < 9_000), 9_000);
-        rows.reserve(12_000 + 4 * 2_048);
-        rows.release_before(12_000);
-        let (chunks, spare) = (rows.chunks.len(), rows.spare.len());
-        assert_eq!(chunks + spare, 8, "what was reserved stays");
-        for n in 12_000..24_000_u64 {
-            rows.push([n; 512]);
-            rows.release_before(n as usize - 5_000);
-        }
-        assert_eq!(rows.chunks.len() + rows.spare.len(), 8);
-        rows.start_at(5_000);
-        assert!(rows.last().is_none());
-        rows.push([1; 512]);
-        assert_eq!((rows.len(), rows.get(5_000)[0]), (5_001, 1));
-    }
-
-    #[test]
-    fn chunks_that_are_prefaulted_come_first_and_stay_and_without_them_it_goes_on() {
-        let left = AtomicUsize::new(3);
-        let prefaulted: ChunkSource = Arc::new(move |bytes| {
-            let took = left.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1));
-            took.ok().and_then(|_| MmapMut::map_anon(bytes).ok())
-        });
-        let mut rows: Pages<[u64; 512]> = Pages::new();
-        rows.draw_on(prefaulted);
-        rows.start_at(100);
-        for n in 100..12_000_u64 {
-            rows.push([n; 512]);
-        }
-        assert!((100..12_000).all(|row| rows.get(row)[9] == row as u64));
-        assert_eq!(rows.chunks.len(), 6);
-        rows.release_before(12_000);
-        assert_eq!(rows.chunks.len() + rows.spare.len(), 6, "all stay");
-    }
-}
+mod tests;

@@ -37,7 +37,7 @@ impl<T, const CHUNK: usize> Rows<T, CHUNK> {
         &self.chunks[row / CHUNK - self.given_up][row % CHUNK]
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn push(&mut self, row: T) {
         let chunk = self.len / CHUNK - self.given_up;
         if chunk == self.chunks.len() {

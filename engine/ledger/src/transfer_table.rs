@@ -208,8 +208,15 @@ impl TransferTable {
     }
 
     /// The entry for an id with a known hash.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn find_hashed(&self, id: u128, hash: u64) -> Option<Known> {
+        if self.runs.surely_new(id) {
+            return None;
+        }
+        self.find_older(id, hash)
+    }
+
+    fn find_older(&self, id: u128, hash: u64) -> Option<Known> {
         let row = self.find_row(id, hash)?;
         Some(match self.rows.get(row).kind() {
             RowKind::Spent => Known::Spent,
@@ -259,7 +266,7 @@ impl TransferTable {
     }
 
     /// Hints that an id will be looked for, after this many others.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn prefetch_index(&self, id: u128, hash: u64, others: usize) {
         if !self.runs.surely_new(id) {
             let row = |row| self.rows.prefetch_id(TransferRow(row));
@@ -271,7 +278,7 @@ impl TransferTable {
     }
 
     /// Hints it once more, when that is here.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn prefetch_entries(&self, id: u128) {
         if !self.runs.surely_new(id) {
             let chapter_set = self.rows.chapter_set();
@@ -280,7 +287,7 @@ impl TransferTable {
     }
 
     /// Adds a transfer that is not there yet; `hash` is its id's. What it did follows with [`Self::settle`].
-    #[inline]
+    #[inline(always)]
     pub(crate) fn push(&mut self, transfer: &Transfer, hash: u64) -> TransferRow {
         assert!(
             !self.full(),
@@ -300,7 +307,7 @@ impl TransferTable {
     }
 
     /// The accounts of the newest transfer or expiry, as they are after it.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn settle(&mut self, debit: &AccountState, credit: &AccountState) {
         self.rows.settle(debit, credit);
     }
@@ -344,7 +351,7 @@ impl TransferTable {
     }
 
     /// Makes an id findable: at the end of a run, or in the hash index.
-    #[inline]
+    #[inline(always)]
     fn enter(&mut self, id: u128, hash: u64, row: TransferRow) {
         if self.runs.record(id, row.0) == Recorded::Stray {
             self.stray(hash, row.0);

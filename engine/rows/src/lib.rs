@@ -17,6 +17,8 @@
 //! - Equal rows give equal packed bytes.
 //! - Bytes from disk or network become a validated [`Block`] or `None`.
 
+pub mod vector;
+
 /// Bytes of a row.
 pub const ROW_BYTES: usize = 128;
 
@@ -136,12 +138,12 @@ pub fn pack(rows: &[Row], packed: &mut Vec<u8>) {
     // Each word is stored whole; the next one overwrites what is too much of it.
     packed.resize(start + bytes + SLACK, 0);
     let to = &mut packed[start..];
-    unrolled!(spans, gather(rows, to));
+    widest!(unrolled!(spans, gather(rows, to)));
     packed.truncate(start + bytes);
 }
 
 /// Writes the varying bytes of all rows one after the other.
-#[inline]
+#[inline(always)]
 fn gather(spans: &[Span], rows: &[Row], to: &mut [u8]) {
     let mut at = 0;
     for row in rows {
@@ -159,13 +161,15 @@ fn spans_of(rows: &[Row]) -> Spans {
         "a block has 1 to 512 rows"
     );
     let first = words(&rows[0]);
-    let mut differing = [0; WORDS];
-    for row in rows {
-        let row = words(row);
-        for word in 0..WORDS {
-            differing[word] |= row[word] ^ first[word];
+    let differing = widest!({
+        let mut differing = [0; WORDS];
+        for row in rows {
+            for (number, differing) in differing.iter_mut().enumerate() {
+                *differing |= word(row, number) ^ first[number];
+            }
         }
-    }
+        differing
+    });
     let mut spans = Spans::default();
     for (word, differing) in differing.into_iter().enumerate() {
         if let Some(span) = Span::of(word, differing) {
@@ -266,12 +270,15 @@ impl<'a> Block<'a> {
             "the caller knows how many rows there are"
         );
         let rows = rows.as_chunks_mut::<ROW_BYTES>().0;
-        unrolled!(self.spans, scatter(self.template, self.packed, rows));
+        widest!(unrolled!(
+            self.spans,
+            scatter(self.template, self.packed, rows)
+        ));
     }
 }
 
 /// Writes rows: the constant bytes, and the varying ones that lie one after the other.
-#[inline]
+#[inline(always)]
 fn scatter(spans: &[Span], template: &Row, packed: &[u8], rows: &mut [Row]) {
     let mut at = 0;
     for row in rows {

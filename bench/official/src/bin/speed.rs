@@ -48,7 +48,11 @@ const RESERVED_MAX: u64 = 16 * M;
 /// 1 GiB when its file is made.
 const PREALLOCATED: u64 = 256 << 20;
 const PREALLOCATED_MAX: u64 = 2 << 30;
-const LOGGED: u64 = 160;
+
+/// Bytes that a case writes to the log, at most: a request may have a sector to itself.
+fn logged(case: &Case, transfers: u64) -> u64 {
+    transfers * 160.max(4096 / case.batch)
+}
 
 /// A row of the table.
 #[derive(Clone, Copy)]
@@ -254,7 +258,7 @@ fn measure(case: &Case, options: &Options) {
             Reserve::Transfers(transfers) => Some(transfers),
             Reserve::Auto => None,
         },
-        preallocate_bytes: PREALLOCATED.max((transfers * LOGGED).min(PREALLOCATED_MAX)),
+        preallocate_bytes: PREALLOCATED + logged(case, transfers).min(PREALLOCATED_MAX),
         data_dir: options.data_dir.clone(),
         ..Plan::new(case.replicas)
     };

@@ -31,7 +31,7 @@ use std::time::Instant;
 
 use ledger::instruction::operation;
 use ledger::ledger::Ledger;
-use ledger::limits::Limits;
+use ledger::limits::{LANES_LEVEL, Limits};
 use raft::ids::Index;
 use raft::state_machine::{Command, StateMachine};
 
@@ -59,6 +59,7 @@ const LARGE: usize = 1_000_000;
 const CASES: &[Case] = &[
     Case::new("10k uniform", SMALL, Accounts::Uniform, Ids::TimeBased, Kind::Plain, SIMPLE),
     Case::new("10k uniform, chapters", SMALL, Accounts::Uniform, Ids::TimeBased, Kind::Plain, SIMPLE).with_chapters(),
+    Case::new("10k bare, chapters", SMALL, Accounts::Uniform, Ids::Counting, Kind::Bare, SIMPLE).with_chapters(),
     Case::new("10k uniform, ids in order", SMALL, Accounts::Uniform, Ids::Counting, Kind::Plain, SIMPLE),
     Case::new("10k uniform, random ids", SMALL, Accounts::Uniform, Ids::Random, Kind::Plain, SIMPLE),
     Case::new("10k random ids, chapters", SMALL, Accounts::Uniform, Ids::Random, Kind::Plain, SIMPLE).with_chapters(),
@@ -184,11 +185,15 @@ fn measure(case: &Case, transfers: usize) {
         unshelved_max: transfers + 2 * BATCH,
     };
     let mut ledger = Ledger::new(limits).expect("the limits of a case are sound");
+    ledger.raise(LANES_LEVEL);
     let mut generator = Generator::new(case);
     let mut hand = Hand::new();
     hand.open_accounts(&mut ledger, &mut generator, case.accounts);
     let bytes_before = ledger.bytes();
-    if !case.chapters {
+    if case.chapters {
+        // As in a node, memory is used again.
+        ledger.draw_transfers_from(Arc::new(|_| None));
+    } else {
         ledger.reserve(transfers);
     }
     let batches = transfers / BATCH;

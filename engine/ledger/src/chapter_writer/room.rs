@@ -1,5 +1,9 @@
 //! Memory for the making of chapters.
 
+use crate::common_values;
+use crate::event_row::{EventRow, RowKind};
+use crate::find_blocks::{Field, Key, keys};
+use crate::hash_index::{Shape, joined};
 use crate::index_slice::IndexSlice;
 
 /// Room for the work, used for one chapter after another.
@@ -28,6 +32,32 @@ impl Room {
         }
     }
 
+    /// Deals the keys of a block, which begins at a place, to their slices; its least id and its largest.
+    #[inline(always)]
+    pub(super) fn enter(
+        &mut self,
+        shape: Shape,
+        (first, events): (usize, &[EventRow]),
+        is_packed: bool,
+    ) -> (u128, u128) {
+        let (ids, fields) = (&mut self.ids[..], &mut self.fields[..]);
+        common_values::keys(is_packed, events, |key| deal(fields, shape, key, first));
+        let (mut least, mut largest) = (u128::MAX, 0);
+        for (place, event) in (first..).zip(events) {
+            keys(
+                event,
+                #[inline(always)]
+                |key| deal(fields, shape, key, place),
+            );
+            if event.kind() != RowKind::Expiry {
+                let id = event.fields().id.get();
+                deal(ids, shape, Key::new(Field::Id, id), place);
+                (least, largest) = (least.min(id), largest.max(id));
+            }
+        }
+        (least, largest)
+    }
+
     /// Bytes of it.
     pub(crate) fn bytes(&self) -> usize {
         let entries = [&self.ids, &self.fields].into_iter().flatten();
@@ -35,4 +65,9 @@ impl Room {
         let bytes = self.out.capacity() + self.block.capacity() + self.slice.bytes();
         words * size_of::<u64>() + bytes
     }
+}
+
+#[inline(always)]
+fn deal(slices: &mut [Vec<u64>], shape: Shape, key: Key, place: usize) {
+    slices[shape.slice_of(key.hash())].push(joined(key.hash(), place as u32));
 }

@@ -9,13 +9,14 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 
 use super::{Command, FolderState, Job};
-use crate::archive::{Maker, Name, Place};
+use crate::archive::{Maker, Name, PIECE_BYTES_MAX, Place};
 
-/// Bytes of a piece, about.
-const PIECE_BYTES: usize = 256 << 10;
+/// Bytes of every piece but the last. Aligned pieces of this size cost the system less than half of what others do: it keeps
+/// each in one large page.
+const PIECE_BYTES: usize = PIECE_BYTES_MAX;
 
 /// Pieces that are on their way to the disk.
-const PIECES: usize = 4;
+const PIECES: usize = 3;
 
 /// What the thread is asked for.
 pub(super) enum Order {
@@ -42,9 +43,25 @@ struct Making {
     name: Name,
     maker: Maker,
     has_begun: bool,
+    is_made: bool,
+    /// Made, and in no piece yet.
+    rest: Vec<u8>,
 }
 
 impl Making {
+    /// Fills the next piece; true if it is the last.
+    fn fill(&mut self, piece: &mut Vec<u8>) -> bool {
+        piece.clear();
+        piece.append(&mut self.rest);
+        while piece.len() < PIECE_BYTES && !self.is_made {
+            self.is_made = (self.maker)(&mut self.rest);
+            let taken = self.rest.len().min(PIECE_BYTES - piece.len());
+            piece.extend_from_slice(&self.rest[..taken]);
+            self.rest.drain(..taken);
+        }
+        self.is_made && self.rest.is_empty()
+    }
+
     fn is_of(&self, state: &Arc<FolderState>, group: u64) -> bool {
         self.name.group == group && Arc::ptr_eq(&self.state, state)
     }
@@ -65,6 +82,8 @@ impl Lanes {
                     name,
                     maker,
                     has_begun: false,
+                    is_made: false,
+                    rest: Vec::new(),
                 };
                 match lane {
                     Some(lane) => lane.push_back(making),
@@ -89,8 +108,7 @@ impl Lanes {
             return;
         };
         let making = &mut lane[0];
-        bytes.clear();
-        let is_last = (making.maker)(&mut bytes);
+        let is_last = making.fill(&mut bytes);
         let place = Place {
             is_first: !making.has_begun,
             is_last,

@@ -1,0 +1,62 @@
+//! What is found out about a transfer before its turn, while memory answers.
+
+use crate::account_table::AccountRow;
+use crate::books::Books;
+use crate::transfer::{Transfer, TransferFlags};
+
+/// Events of one step: enough for memory to answer until the next, few enough for the first cache to keep what came.
+pub(super) const AHEAD: usize = 16;
+
+/// The hashes of an event's ids, and the likely rows of its accounts.
+#[derive(Clone, Copy)]
+pub(super) struct Ahead {
+    pub(super) id_hash: u64,
+    pub(super) debit_hash: u64,
+    pub(super) credit_hash: u64,
+    pub(super) pending_hash: u64,
+    pub(super) debit: Option<AccountRow>,
+    pub(super) credit: Option<AccountRow>,
+}
+
+impl Ahead {
+    pub(super) const NOTHING: Self = Self {
+        id_hash: 0,
+        debit_hash: 0,
+        credit_hash: 0,
+        pending_hash: 0,
+        debit: None,
+        credit: None,
+    };
+
+    /// Hashes the ids and fetches their buckets.
+    #[inline(always)]
+    pub(super) fn hash(&mut self, books: &Books, event: &Transfer) {
+        let (hasher, id) = (books.hasher, event.id.get());
+        self.id_hash = hasher.hash(id);
+        books.transfers.prefetch_index(id, self.id_hash, 2 * AHEAD);
+        if event.flags().has(TransferFlags::RESOLVING) {
+            self.pending_hash = hasher.hash(event.pending_id.get());
+            books.pendings.prefetch(self.pending_hash);
+            return;
+        }
+        if event.flags().has(TransferFlags::PENDING) {
+            books.pendings.prefetch(self.id_hash);
+        }
+        self.debit_hash = hasher.hash(event.debit_account_id.get());
+        self.credit_hash = hasher.hash(event.credit_account_id.get());
+        books.accounts.prefetch_index(self.debit_hash);
+        books.accounts.prefetch_index(self.credit_hash);
+    }
+
+    /// Guesses the rows and fetches them.
+    #[inline(always)]
+    pub(super) fn guess(&mut self, books: &Books, event: &Transfer) {
+        books.transfers.prefetch_entries(event.id.get());
+        if event.flags().has(TransferFlags::RESOLVING) {
+            books.pendings.prefetch_slot(self.pending_hash);
+            return;
+        }
+        self.debit = books.accounts.guess(self.debit_hash);
+        self.credit = books.accounts.guess(self.credit_hash);
+    }
+}

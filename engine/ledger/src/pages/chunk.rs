@@ -1,0 +1,45 @@
+//! One mapping of a table, seen as rows without a check at each access.
+#![expect(
+    unsafe_code,
+    reason = "length and alignment are checked once instead of ten times for each transfer"
+)]
+
+use core::marker::PhantomData;
+
+use memmap2::MmapMut;
+use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
+
+use super::CHUNK_BYTES;
+
+/// [`CHUNK_BYTES`] of rows.
+pub(super) struct Chunk<T> {
+    map: MmapMut,
+    rows: PhantomData<T>,
+}
+
+impl<T: FromBytes + IntoBytes + Immutable + KnownLayout> Chunk<T> {
+    const ROWS: usize = CHUNK_BYTES / size_of::<T>();
+
+    pub(super) fn of(map: MmapMut) -> Self {
+        let rows = <[T]>::ref_from_prefix_with_elems(&map, Self::ROWS);
+        assert!(rows.is_ok(), "a chunk is a whole, page-aligned mapping");
+        let rows = PhantomData;
+        Self { map, rows }
+    }
+
+    pub(super) const fn map(&self) -> &MmapMut {
+        &self.map
+    }
+
+    #[inline(always)]
+    pub(super) fn rows(&self) -> &[T] {
+        // SAFETY: `of` checked length and alignment, a mapping never moves, and any bytes are a `T`.
+        unsafe { core::slice::from_raw_parts(self.map.as_ptr().cast(), Self::ROWS) }
+    }
+
+    #[inline(always)]
+    pub(super) fn rows_mut(&mut self) -> &mut [T] {
+        // SAFETY: as in `rows`; the mapping is borrowed exclusively, and a `T` has no padding.
+        unsafe { core::slice::from_raw_parts_mut(self.map.as_mut_ptr().cast(), Self::ROWS) }
+    }
+}
