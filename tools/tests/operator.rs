@@ -28,7 +28,7 @@ impl Node {
     }
 
     /// The command is our program, in whatever surroundings.
-    fn start_as(mut command: Command, dir: &Path, flags: &[&str]) -> Self {
+    pub(crate) fn start_as(mut command: Command, dir: &Path, flags: &[&str]) -> Self {
         command.args(["start", "--io", "threads", "--reserve-transfers", "0"]);
         command.arg("--data-dir").arg(dir).args(flags);
         let mut child = command
@@ -69,7 +69,7 @@ pub(crate) fn format(dir: &Path, node: &str, nodes: &str, more: &[&str]) {
     format_as(quorate(&[]), dir, node, nodes, more);
 }
 
-fn format_as(mut command: Command, dir: &Path, node: &str, nodes: &str, more: &[&str]) {
+pub(crate) fn format_as(mut command: Command, dir: &Path, node: &str, nodes: &str, more: &[&str]) {
     let cluster = CLUSTER.to_string();
     let flags = ["--cluster", &cluster, "--node", node, "--segment", "4MiB"];
     command.args(["format", "--nodes", nodes]);

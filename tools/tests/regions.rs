@@ -12,9 +12,9 @@ use std::time::Duration;
 use engine::clock::SystemClock;
 use engine::{Client, GroupId, Layout, NodeAddress};
 use ledger::account::Account;
-use ledger::instruction::operation::RESERVE;
+use ledger::instruction::operation::{RESERVE, RESOLVE};
 use ledger::status::CreateTransferStatus as Status;
-use ledger::transaction::{Reserve, number};
+use ledger::transaction::{Reserve, Resolve, number};
 use ledger::transfer::Transfer;
 use net::tigerbeetle::operation::{CREATE_TRANSFERS, LOOKUP_ACCOUNTS};
 use net::tls::name::{Holder, Label};
@@ -202,6 +202,53 @@ fn reservations_that_wait_for_a_lost_region_are_freed_by_the_map() {
     std::fs::write(base.path().join("lost.toml"), map).expect("writable");
     bank.start(0, "lost.toml");
     assert_eq!(bank.check(&[vec![event]]), 0);
+}
+
+#[test]
+fn a_region_that_never_ends_its_payments_stops_no_others() {
+    let base = tempfile::tempdir().expect("a temporary folder");
+    let mut bank = Bank::open(base.path(), &[("de", 49), ("us", 1), ("in", 91)], &[]);
+    drop(bank.regions[1].node.take());
+    let flags = bank.flags(1, "bank.toml");
+    let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
+    let mut us = Node::start(Path::new(&bank.regions[1].folder), &flags);
+    let address = bank.regions[1].listen;
+    let mut core = Client::new(
+        Layout::new(1, vec![NodeAddress { id: 1, address }], 1, 1),
+        1,
+    );
+    // A sixth of half a million, as the port would have passed them on; their decider never answers.
+    let numbers = (1..=11).map(|request| number(49, u32::MAX, request, 0));
+    for (nth, number) in (1_u128..).zip(numbers.clone()) {
+        let head = Reserve {
+            number: number.into(),
+            first_group: transaction::address::of(77, 0).into(),
+            events: 8_000.into(),
+            ..Reserve::default()
+        };
+        let event = |place| transfer(nth << 32 | place, bank.regions[1].ledger(), PAYER, PAYEE);
+        let events: Vec<Transfer> = (0..8_000).map(event).collect();
+        let body = [head.as_bytes(), events.as_bytes()].concat();
+        core.request(GroupId(0), RESERVE, body).expect("an answer");
+    }
+    let (mut de, mut india, mut next) = (bank.client(0), bank.client(2), 0);
+    let mut sent = pays(&mut bank, &mut india, (2, 1), &mut next);
+    sent.push(bank.payment(1_000, 0, &[1], 5));
+    assert_eq!(
+        de.create_transfers(&sent[sent.len() - 1]),
+        [LINKED_FAILED, Status::PendingTransferExpired.number()]
+    );
+    us.says("region de has to wait: its open payments fill its share");
+    for number in numbers {
+        let void = Resolve {
+            number: number.into(),
+            ..Resolve::default()
+        };
+        let body = void.as_bytes().to_vec();
+        core.request(GroupId(0), RESOLVE, body).expect("an answer");
+    }
+    sent.extend(pays(&mut bank, &mut de, (0, 1), &mut next));
+    assert_eq!(bank.check(&sent), 2);
 }
 
 #[test]

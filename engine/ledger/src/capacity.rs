@@ -7,7 +7,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use crate::books::Books;
 use crate::instruction::operation;
-use crate::limits::ROWS_MAX;
+use crate::limits::{Limits, ROWS_MAX};
 use crate::operations::records::{Account, Transfer};
 use crate::transfer::TransferFlags;
 
@@ -47,7 +47,53 @@ pub struct Capacity {
     pub most: TableRows,
 }
 
+/// The reservations of one cluster's chains in a group.
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned,
+)]
+#[repr(C)]
+pub struct Reserved {
+    /// Those that are open.
+    pub open: U64,
+    /// How many all clusters together may have.
+    pub most: U64,
+}
+
 impl Books {
+    /// Half of the pending transfers that there may be are left to others.
+    pub(crate) fn reservations_max(&self) -> usize {
+        self.pendings.most() / 2
+    }
+
+    pub(crate) fn reserved(&self, cluster: u64) -> Reserved {
+        Reserved {
+            open: self.transactions.reservations_of(cluster as u32).into(),
+            most: (self.reservations_max() as u64).into(),
+        }
+    }
+
+    /// The limits, with those of `wanted` in place of lower ones that still are as they were at `first`.
+    pub(crate) fn grown(&self, first: &Limits, wanted: &TableRows) -> TableRows {
+        let most = self.capacity().most;
+        let grown = |most: U64, first: usize, wanted: U64| match most.get() == first as u64 {
+            true => most.max(wanted.min(U64::new(ROWS_MAX as u64))),
+            false => most,
+        };
+        TableRows {
+            accounts: grown(most.accounts, first.accounts_max, wanted.accounts),
+            pendings: grown(most.pendings, first.pendings_max, wanted.pendings),
+            ..most
+        }
+    }
+
+    /// Is a table half full whose limit is below this one?
+    pub(crate) fn needs(&self, grown: &TableRows) -> bool {
+        let Capacity { used, most } = self.capacity();
+        let needs = |used: U64, most: U64, grown: U64| grown > most && used.get() >= most.get() / 2;
+        needs(used.accounts, most.accounts, grown.accounts)
+            || needs(used.pendings, most.pendings, grown.pendings)
+    }
+
     pub(crate) fn capacity(&self) -> Capacity {
         let counts = self.transfers.counts();
         let rows = |rows: usize| U64::new(rows as u64);

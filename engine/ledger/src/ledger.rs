@@ -15,13 +15,14 @@ use raft::state_machine::{
     Admission, ChapterBytes, ChapterWork, Command, Handover, Refusal, RestoreError, StateMachine,
     TableFill,
 };
+use rows::widest;
 use zerocopy::IntoBytes;
 
 use crate::account::Account;
 use crate::audit::{Audit, Totals};
 use crate::batch;
 use crate::books::Books;
-use crate::capacity::Capacity;
+use crate::capacity::TableRows;
 use crate::changes;
 use crate::chapter::{Chapter, Footer, Name};
 use crate::chapter_writer::ChapterWriter;
@@ -73,6 +74,8 @@ pub struct Ledger {
     source: Option<ChunkSource>,
     /// Memory for transfers that was touched before.
     prefaulted: Option<ChunkSource>,
+    /// See [`Self::grow_to`].
+    growth: Option<TableRows>,
 }
 
 impl Ledger {
@@ -117,6 +120,7 @@ impl Ledger {
             making: VecDeque::new(),
             source: None,
             prefaulted: None,
+            growth: None,
         }
     }
 
@@ -132,6 +136,12 @@ impl Ledger {
     pub fn draw_transfers_from(&mut self, prefaulted: ChunkSource) {
         self.books.transfers.draw_on(Arc::clone(&prefaulted));
         self.prefaulted = Some(prefaulted);
+    }
+
+    /// Has a leader raise the limit of accounts, or of pending transfers, to this one when the table is half full, unless
+    /// somebody has raised it before. Replicas may differ in it: the limit changes through the log.
+    pub const fn grow_to(&mut self, most: TableRows) {
+        self.growth = Some(most);
     }
 
     /// The account with this id, as it stands.
@@ -227,7 +237,7 @@ impl Ledger {
                 let (books, digest, undo_log) =
                     (&mut self.books, &mut self.digest, &mut self.undo_log);
                 let mut creation = TransferCreation::new(books, digest, undo_log, events);
-                batch::run(&mut creation, events, times, reply);
+                widest!(batch::run(&mut creation, events, times, reply));
                 self.took(times, events.len());
             }
             Write::SetCreditLimits(events) => {
@@ -308,6 +318,11 @@ impl Ledger {
             }
             Read::GetCreditLimits(filter) => books.limits_of(filter, reply),
             Read::GetLimits(()) => reply.extend_from_slice(books.capacity().as_bytes()),
+            Read::GetReserved(clusters) => {
+                for cluster in *clusters {
+                    reply.extend_from_slice(books.reserved(cluster.get()).as_bytes());
+                }
+            }
             Read::Audit(()) => reply.extend_from_slice(self.audit().as_bytes()),
         }
     }
@@ -353,6 +368,7 @@ impl Ledger {
         let (source, prefaulted) = (self.source.take(), self.prefaulted.take());
         *self = Self {
             own_lane: self.own_lane,
+            growth: self.growth,
             ..Self::empty(self.limits, self.hasher)
         };
         if let Some(source) = source {
@@ -382,8 +398,19 @@ impl Ledger {
                         .iter()
                         .all(|event| transfers.find(event.id.get()).is_none())
             }
+            Write::Reserve(asked) if self.level() >= LONG_BOOKS_LEVEL => {
+                let mut asked = asked.iter();
+                asked.len() > 0
+                    && asked.all(|(head, own)| transactions::lacks_room(&self.books, head, own))
+            }
             _ => false,
         }
+    }
+
+    /// The limits that the tables will have when they need them.
+    fn grown(&self) -> TableRows {
+        let wanted = self.growth.filter(|_| self.level() >= LONG_BOOKS_LEVEL);
+        self.books.grown(&self.limits, &wanted.unwrap_or_default())
     }
 }
 
@@ -446,7 +473,7 @@ impl StateMachine for Ledger {
     }
 
     fn tables(&self, each: &mut dyn FnMut(TableFill)) {
-        let Capacity { used, most } = self.books.capacity();
+        let (used, most) = (self.books.capacity().used, self.grown());
         let tables = [
             ("accounts", used.accounts, most.accounts),
             ("transfers", used.transfers, most.transfers),
@@ -515,7 +542,17 @@ impl StateMachine for Ledger {
     }
 
     fn due(&self) -> Option<(u64, u8)> {
+        if self.growth.is_some() && self.books.needs(&self.grown()) {
+            return Some((self.time(), operation::RAISE_LIMITS));
+        }
         self.next_expiry().map(|at| (at, operation::PULSE))
+    }
+
+    fn due_body(&self, operation: u8) -> Vec<u8> {
+        match operation {
+            operation::RAISE_LIMITS => self.grown().as_bytes().to_vec(),
+            _ => Vec::new(),
+        }
     }
 
     fn time(&self) -> u64 {

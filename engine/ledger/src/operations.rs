@@ -83,6 +83,8 @@ macro_rules! operations {
                     {find_transfers, quorate_find_transfers};
                 /// What the group's tables hold, and their limits.
                 212 GET_LIMITS GetLimits () => (Capacity) {};
+                /// The open reservations of chains that these clusters began.
+                213 GET_RESERVED GetReserved [U64; EVENTS_MAX] => (Reserved) {};
             }
         }
     };
@@ -94,7 +96,7 @@ pub mod records {
 
     pub use crate::account::{Account, AccountBalance};
     pub use crate::audit::Audit;
-    pub use crate::capacity::{Capacity, TableRows};
+    pub use crate::capacity::{Capacity, Reserved, TableRows};
     pub use crate::change::{Change, ChangeEvent, ChangeEventsFilter, ChangesFilter};
     pub use crate::credit_limit::{CreditLimit, CreditLimitFilter};
     pub use crate::filter::{AccountFilter, QueryFilter, TransferFilter};

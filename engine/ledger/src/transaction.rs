@@ -62,6 +62,11 @@ pub(crate) const fn number_of(reservation: u128) -> u128 {
     reservation >> NUMBER_BITS << NUMBER_BITS
 }
 
+/// The lower half of the number of the cluster that began a reservation's transaction.
+pub(crate) const fn cluster_of(reservation: u128) -> u32 {
+    (reservation >> 96) as u32
+}
+
 /// Is it the first reservation of its transaction?
 pub(crate) const fn is_first(reservation: u128) -> bool {
     reservation == id(number_of(reservation), Part::Reservation, 0)

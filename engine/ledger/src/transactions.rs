@@ -19,7 +19,7 @@ use crate::new_transfer;
 use crate::outcomes::Ended;
 use crate::status::{CreateResult, CreateTransferStatus};
 use crate::transaction::{Answer, OpenFilter, OpenTransaction, Part, Reserve, Resolve, State, id};
-use crate::transaction::{TELL, is_first, number_of};
+use crate::transaction::{TELL, cluster_of, is_first, number_of};
 use crate::transfer::{Transfer, TransferFlags};
 use crate::transfer_table::Record;
 use crate::undo_log::UndoLog;
@@ -31,6 +31,8 @@ pub(crate) struct OpenTransactions {
     since: BTreeMap<u128, u64>,
     /// Ids of the transfers that reservations will become.
     promised: BTreeSet<u128>,
+    /// By the cluster that began them: how many reservations there are.
+    counts: BTreeMap<u32, u64>,
 }
 
 impl OpenTransactions {
@@ -52,10 +54,16 @@ impl OpenTransactions {
         self.promised.len()
     }
 
+    /// Those of them whose transactions this cluster began.
+    pub(crate) fn reservations_of(&self, cluster: u32) -> u64 {
+        self.counts.get(&cluster).copied().unwrap_or(0)
+    }
+
     /// A reservation is there.
     pub(crate) fn add(&mut self, reservation: &Transfer) {
         let id = reservation.id.get();
         self.promised.insert(reservation.pending_id.get());
+        *self.counts.entry(cluster_of(id)).or_default() += 1;
         if is_first(id) {
             self.since
                 .insert(number_of(id), reservation.timestamp.get());
@@ -65,6 +73,11 @@ impl OpenTransactions {
     fn remove(&mut self, reservation: &Transfer) {
         self.promised.remove(&reservation.pending_id.get());
         self.since.remove(&number_of(reservation.id.get()));
+        let cluster = cluster_of(reservation.id.get());
+        match self.counts.get_mut(&cluster) {
+            Some(count) if *count > 1 => *count -= 1,
+            _ => drop(self.counts.remove(&cluster)),
+        }
     }
 }
 
@@ -86,13 +99,12 @@ impl Transacting<'_> {
         }
         let open = &self.books.transactions;
         let is_promised = own.iter().any(|event| open.has_promised(event.id.get()));
-        // Half of the reservations that there may be are left to others.
-        let most = self.books.pendings.most() / 2;
+        let most = self.books.reservations_max();
         let fits =
             open.reservations() + own.len() <= most && self.books.pendings.has_room(own.len());
         if is_promised
             || !fits && own.len() <= most
-            || !self.books.transfers.has_room(2 * own.len() + 1)
+            || !self.books.transfers.has_room(rows_for(own))
         {
             return Answer::new(State::Busy, self.at.first);
         }
@@ -285,6 +297,17 @@ impl Transacting<'_> {
             }
         })
     }
+}
+
+/// The rows of a group's part: a record, and for each event its reservation and its end.
+const fn rows_for(own: &[Transfer]) -> usize {
+    2 * own.len() + 1
+}
+
+/// Is this a new transaction for which the table of transfers has no room?
+pub(crate) fn lacks_room(books: &Books, head: &Reserve, own: &[Transfer]) -> bool {
+    let record = id(head.number.get(), Part::Record, 0);
+    !books.transfers.has_room(rows_for(own)) && books.transfers.record(record).is_none()
 }
 
 /// The answer for own events that were posted at these moments, and so on.

@@ -93,10 +93,15 @@ pub trait StateMachine {
         0
     }
 
-    /// The next change that depends on time alone: its time (nanoseconds, as in [`Command::time`]), and the operation,
-    /// without a body, that triggers it. A leader proposes it then if nothing else is proposed.
+    /// The next change that no client asks for: its time (nanoseconds, as in [`Command::time`]), and the operation that
+    /// triggers it. A leader proposes it then if nothing else is proposed.
     fn due(&self) -> Option<(u64, u8)> {
         None
+    }
+
+    /// The body of the operation that is [due](Self::due).
+    fn due_body(&self, _operation: u8) -> Vec<u8> {
+        Vec::new()
     }
 
     /// Whether another process has to end something in the state. Called often: it must be as cheap as reading a count.

@@ -357,6 +357,10 @@ impl<M: StateMachine> StateMachine for Sessions<M> {
         self.inner.due()
     }
 
+    fn due_body(&self, operation: u8) -> Vec<u8> {
+        self.inner.due_body(operation)
+    }
+
     fn time(&self) -> u64 {
         self.inner.time()
     }

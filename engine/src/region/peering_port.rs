@@ -8,11 +8,12 @@
 //! - One thread handles all connections, and a few workers query the groups. Waiting requests for one group are sent
 //!   together.
 //! - [`transaction::border`] decides which requests are allowed; nothing else of the node can be reached here.
-//! - Waiting requests and their rate are limited for each region: one that sends too many gets "busy", and others are not
-//!   affected.
+//! - Waiting requests, their rate and open reservations are limited for each region: one that has too many gets "busy", and
+//!   others are not affected.
 
 mod queue;
 mod rates;
+mod shares;
 mod worker;
 
 use std::collections::BTreeMap;
@@ -45,6 +46,7 @@ use crate::error::EngineError;
 use crate::region::Region;
 use crate::region::peering_port::queue::Queue;
 use crate::region::peering_port::rates::Rates;
+use crate::region::peering_port::shares::Shares;
 use crate::region::peering_port::worker::{Done, Question, Worker};
 use crate::tls::Tls;
 
@@ -109,9 +111,16 @@ impl PeeringPort {
         };
         let (answers, answered) = sync_channel(region.map().all.len() * WAITING_PER_REGION);
         let founds = Some(region.map()).filter(|map| map.all[own].decides);
+        let shares = Arc::new(Shares::new(region.map().all.len(), layout.nodes.len()));
         for place in 0..WORKERS {
             let (queue, waker) = (Arc::clone(&queue), Arc::clone(&open.waker));
-            let worker = Worker::new(layout, tls.clone(), founds.cloned(), answers.clone(), waker);
+            let worker = Worker::new(
+                layout,
+                tls.clone(),
+                founds.cloned(),
+                Arc::clone(&shares),
+                (answers.clone(), waker),
+            );
             let thread = thread::Builder::new().name(format!("peering-{place}"));
             thread.spawn(move || worker.run(&queue)).map_err(failed)?;
         }
@@ -207,6 +216,12 @@ impl Port {
                 if let Some(waiting) = self.waiting.get_mut(&done.from) {
                     *waiting = waiting.saturating_sub(1);
                 }
+                if done.is_beyond_share {
+                    let region = &self.map.all[done.from].name;
+                    self.tell(&format!(
+                        "region {region} has to wait: its open payments fill its share of group {}; `quorate limits --pendings-max` raises all shares", done.head.group
+                    ));
+                }
                 self.answer(done.connection, &done.head, done.status, done.body);
             }
             while let Some(ended) = self.transport.next_ended() {
@@ -290,6 +305,7 @@ impl Port {
         let question = Question {
             connection,
             from,
+            cluster: map.all[from].cluster,
             head: *head,
             passed: passed(&verdicts),
             decides: border.own.decides,

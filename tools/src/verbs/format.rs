@@ -57,7 +57,8 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=1 << 20))]
     pub(crate) groups: u64,
 
-    /// Accounts that one group may hold; `quorate limits` raises it later [default: 1048576]
+    /// Accounts that one group may hold; `quorate limits` raises it later [default: 1048576, which means as many as
+    /// a quarter of the memory holds]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..), help_heading = "Limits")]
     pub(crate) accounts_max: Option<u64>,
 

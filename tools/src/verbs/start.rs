@@ -257,9 +257,11 @@ fn serve(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
     let security = options::with_keys(arguments, security)?;
     let waiting_max = waiting_max(arguments);
     let prefault = prefault(arguments, waiting_max);
+    let growth = options::growth(arguments);
     let machine = move |group, limits| {
         let ledger = Ledger::new(ledger_limits(limits, waiting_max));
         let mut ledger = ledger.expect("limits within what rows can be numbered");
+        ledger.grow_to(growth);
         if let Some(source) = &accounts {
             ledger.draw_accounts_from(Arc::clone(source));
         }

@@ -11,6 +11,7 @@ use raft::config::Damage;
 use raft::effects::{Append, HardState, Made, Role, RoleChange};
 use raft::ids::{Index, Time};
 use raft::raft::ProposeError;
+use raft::state_machine::StateMachine;
 
 use crate::group::entry::{Entry, EntryHead, EntryKind};
 use crate::group::replica::{Asked, Replica, Request};
@@ -135,7 +136,7 @@ fn proposed<M>(
 }
 
 /// Proposes what the group's state machine has due; no client waits for it. If it is not accepted now, it stays due.
-pub fn propose_due<M>(
+pub fn propose_due<M: StateMachine>(
     replica: &mut Replica<M>,
     slot: u32,
     operation: u8,
@@ -143,13 +144,14 @@ pub fn propose_due<M>(
     now: Time,
     wall: u64,
 ) {
-    if let Ok(range) = replica.raft.propose(1, 0) {
+    let body = replica.machine.due_body(operation);
+    if let Ok(range) = replica.raft.propose(1, body.len() as u64) {
         turn.stash.push_back(Entry {
             index: *range.start(),
             term: replica.raft.term(),
             head: EntryHead::command(replica.raft.commit(), wall, 0, 0, operation),
-            payload: Bytes::new(),
-            payload_crc: crc32fast::hash(&[]),
+            payload_crc: crc32fast::hash(&body),
+            payload: Bytes::from(body),
         });
     }
     carry(replica, slot, turn, now);

@@ -1,12 +1,14 @@
 //! Sends the requests of other regions to this cluster's groups, combined by group.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
 use std::time::Duration;
 
 use bytes::Bytes;
+use ledger::capacity::Reserved;
 use ledger::instruction::operation;
-
+use ledger::transaction::reserves;
 use mio::Waker;
 use net::request::{RequestHead, Status};
 use net::transport::ConnectionId;
@@ -14,12 +16,13 @@ use raft::ids::GroupId;
 use transaction::border::{self, Verdict};
 use transaction::decisions;
 use transaction::regions::Regions;
-use zerocopy::IntoBytes;
+use zerocopy::{FromBytes, IntoBytes};
 
 use crate::client::{Client, ClientError};
 use crate::clock::SystemClock;
 use crate::config::Layout;
 use crate::region::peering_port::queue::Queue;
+use crate::region::peering_port::shares::Shares;
 use crate::tls::Tls;
 
 /// Timeout of a group. The other region repeats its request.
@@ -31,6 +34,7 @@ pub(super) struct Question {
     pub(super) connection: ConnectionId,
     /// The region's position in the map.
     pub(super) from: usize,
+    pub(super) cluster: u64,
     pub(super) head: RequestHead,
     pub(super) verdicts: Vec<Verdict>,
     /// The body for the group.
@@ -46,12 +50,14 @@ pub(super) struct Done {
     pub(super) head: RequestHead,
     pub(super) status: Status,
     pub(super) body: Bytes,
+    pub(super) is_beyond_share: bool,
 }
 
 pub(super) struct Worker {
     client: Client,
     /// If this cluster decides for other regions: the map, to create their accounts first.
     founds: Option<Arc<Regions>>,
+    shares: Arc<Shares>,
     answers: SyncSender<Done>,
     waker: Arc<Waker>,
 }
@@ -61,8 +67,8 @@ impl Worker {
         layout: &Layout,
         tls: Option<Tls>,
         founds: Option<Arc<Regions>>,
-        answers: SyncSender<Done>,
-        waker: Arc<Waker>,
+        shares: Arc<Shares>,
+        (answers, waker): (SyncSender<Done>, Arc<Waker>),
     ) -> Self {
         let identity = u128::from(SystemClock.wall()) << 64 | 1 << 63;
         let mut client = Client::new(layout.clone(), identity);
@@ -73,6 +79,7 @@ impl Worker {
         Self {
             client,
             founds,
+            shares,
             answers,
             waker,
         }
@@ -97,8 +104,18 @@ impl Worker {
         }
     }
 
-    fn ask(&mut self, together: Vec<Question>) {
+    fn ask(&mut self, mut together: Vec<Question>) {
         let head = together[0].head;
+        for (cluster, events) in reservations(&together) {
+            let status = match self.fits((head.group, cluster), events) {
+                Ok(true) => continue,
+                Ok(false) => Status::Busy,
+                Err(status) => status,
+            };
+            for question in together.extract_if(.., |question| question.cluster == cluster) {
+                self.answer(&question, status, Vec::new(), status == Status::Busy);
+            }
+        }
         let body: Vec<u8> = together
             .iter()
             .flat_map(|question| &question.passed)
@@ -121,25 +138,55 @@ impl Worker {
                 Status::Ok => border::reply(&question.verdicts, &mut answers, question.decides),
                 _ => Vec::new(),
             };
-            let Question {
-                connection,
-                from,
-                head,
-                ..
-            } = question;
-            let body = body.into();
-            let done = Done {
-                connection,
-                from,
-                head,
-                status,
-                body,
-            };
-            if self.answers.send(done).is_err() {
-                return;
-            }
+            self.answer(&question, status, body, false);
         }
         // It fails only when the counter in the kernel is at its end: then the port wakes in any case.
         let _ = self.waker.wake();
     }
+
+    /// Whether a group has room for so many more reservations of a cluster.
+    fn fits(&mut self, key @ (group, cluster): (u64, u64), events: u64) -> Result<bool, Status> {
+        if self.shares.take(key, events) {
+            return Ok(true);
+        }
+        let body = cluster.to_le_bytes().to_vec();
+        match self
+            .client
+            .request(GroupId(group), operation::GET_RESERVED, body)
+        {
+            Ok(answer) => {
+                let reserved =
+                    Reserved::read_from_bytes(&answer).map_err(|_| Status::Unavailable)?;
+                Ok(self.shares.grant(key, events, reserved))
+            }
+            // An older program leads, which does not count.
+            Err(ClientError::Refused(Status::UnknownOperation)) => Ok(true),
+            Err(_) => Err(Status::Unavailable),
+        }
+    }
+
+    fn answer(&self, question: &Question, status: Status, body: Vec<u8>, is_beyond_share: bool) {
+        // A port that has closed does not listen.
+        let _ = self.answers.send(Done {
+            connection: question.connection,
+            from: question.from,
+            head: question.head,
+            status,
+            body: body.into(),
+            is_beyond_share,
+        });
+    }
+}
+
+/// By cluster: the reservations that these requests ask for.
+fn reservations(questions: &[Question]) -> BTreeMap<u64, u64> {
+    let mut counts = BTreeMap::new();
+    for question in questions {
+        let asked =
+            (question.head.operation == operation::RESERVE).then(|| reserves(&question.passed));
+        for (_, events) in asked.flatten().into_iter().flatten() {
+            *counts.entry(question.cluster).or_default() += events.len() as u64;
+        }
+    }
+    counts
 }

@@ -7,6 +7,7 @@ use engine::folder::Folder;
 use engine::gateway::GatewayOptions;
 use engine::region::Region;
 use engine::security::Security;
+use ledger::capacity::TableRows;
 use ledger::ledger::ChunkSource;
 
 use super::Arguments;
@@ -197,6 +198,32 @@ pub(crate) fn driver(asked: Option<Io>) -> engine::config::Io {
     match io {
         Io::Glommio => engine::config::Io::Glommio,
         Io::Threads => engine::config::Io::Threads,
+    }
+}
+
+/// The limits of a group for which none were given: accounts may take a quarter of the memory, pending transfers a sixteenth.
+pub(super) fn growth(arguments: &Arguments) -> TableRows {
+    let Ok(folder) = Folder::open(&arguments.data_dir, arguments.cluster) else {
+        return TableRows::default();
+    };
+    let (layout, usual) = (folder.layout(), engine::config::Limits::default());
+    let eighth = engine::prefault::share(layout, folder.node()) / layout.groups;
+    let account_bytes = if arguments.accounts_dir.is_some() {
+        18
+    } else {
+        180
+    };
+    let unless_given = |is_usual: bool, rows: u64| if is_usual { rows } else { 0 }.into();
+    TableRows {
+        accounts: unless_given(
+            layout.limits.accounts_max == usual.accounts_max,
+            2 * eighth / account_bytes,
+        ),
+        pendings: unless_given(
+            layout.limits.transfers_max >= usual.transfers_max,
+            eighth / 2 / 190,
+        ),
+        transfers: 0.into(),
     }
 }
 

@@ -1,0 +1,73 @@
+//! Keeps each region to its share of a group's space for reservations, so that one that never ends its payments stops no others.
+//!
+//! - The group is asked only when a region has used what it was granted at the last question.
+//! - Each node's port grants a part of the free share; all of them together take less than twice the share, besides the requests
+//!   that are under way.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use ledger::capacity::Reserved;
+
+/// A group, and a region's cluster.
+type Key = (u64, u64);
+
+/// One per port.
+#[derive(Debug)]
+pub(super) struct Shares {
+    regions: u64,
+    nodes: u64,
+    granted: Mutex<BTreeMap<Key, u64>>,
+}
+
+impl Shares {
+    pub(super) fn new(regions: usize, nodes: usize) -> Self {
+        Self {
+            regions: regions as u64,
+            nodes: nodes as u64,
+            granted: Mutex::default(),
+        }
+    }
+
+    fn granted(&self) -> MutexGuard<'_, BTreeMap<Key, u64>> {
+        self.granted.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Takes so many reservations from what was granted; false if the group has to be asked.
+    pub(super) fn take(&self, key: Key, events: u64) -> bool {
+        let mut granted = self.granted();
+        let granted = granted.entry(key).or_default();
+        let left = granted.checked_sub(events);
+        *granted = left.unwrap_or(0);
+        left.is_some()
+    }
+
+    /// The group has answered: whether they fit. One request does where the region has nothing open.
+    pub(super) fn grant(&self, key: Key, events: u64, Reserved { open, most }: Reserved) -> bool {
+        let free = (most.get() / (2 * self.regions)).saturating_sub(open.get());
+        self.granted()
+            .insert(key, free.saturating_sub(events) / self.nodes);
+        events <= free || open.get() == 0
+    }
+}
+
+#[test]
+fn ports_that_save_their_grants_take_less_than_twice_the_share() {
+    let ports = [(); 3].map(|()| Shares::new(5, 3));
+    let (mut open, mut questions) = (0_u64, 0);
+    let first = ports.iter();
+    for port in first.chain(ports.iter().flat_map(|port| [port; 2_000])) {
+        let fits = port.take((0, 7), 1) || {
+            questions += 1;
+            let (open, most) = (open.into(), 10_000.into());
+            port.grant((0, 7), 1, Reserved { open, most })
+        };
+        open += u64::from(fits);
+        assert!(
+            open > 900 || questions < 12,
+            "{questions} questions for {open}"
+        );
+    }
+    assert!((1_000..2_000).contains(&open), "{open}");
+    assert!(!ports[0].take((0, 8), 1), "another region is asked about");
+}
