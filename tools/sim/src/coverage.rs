@@ -100,6 +100,8 @@ points! {
     NewerSnapshot "newer-snapshot-refused",
     /// A group is on its way to voters none of which voted before.
     Moved "group-moved",
+    /// A quorum answered a read while its group had no leader.
+    ReadWithoutLeader "read-without-leader",
 }
 
 /// Of one run.
@@ -116,6 +118,12 @@ impl Coverage {
     pub fn struck(&mut self, kind: Kind, now: u64, lasts_ns: u64) {
         let until = self.until.entry(kind).or_default();
         *until = (*until).max(now + lasts_ns.max(ECHO_NS));
+    }
+
+    /// Until when the last fault of this kind counts.
+    #[must_use]
+    pub fn counts_until(&self, kind: Kind) -> Option<u64> {
+        self.until.get(&kind).copied()
     }
 
     /// A point was reached.

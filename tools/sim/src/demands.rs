@@ -4,8 +4,10 @@
 
 use net::demand::{Demand, Durability, Freshness};
 use raft::config::Damage;
+use raft::effects::Role;
 
 use crate::chance::Chance;
+use crate::coverage::Point;
 use crate::faults::Kind;
 use crate::history::Done;
 use crate::machine::Workload;
@@ -34,11 +36,15 @@ impl World {
             .take()
             .zip(self.history.done.last())
         {
-            // A clock that stands still cannot tell an age.
-            Some((Demand::Fresh(Freshness::WithinMs(age)), done))
-                if !self.faults.contains_key(Kind::Freeze.name()) =>
-            {
-                self.is_within(done, age)
+            Some((Demand::Fresh(Freshness::WithinMs(age)), done)) => self.is_within(done, age),
+            Some((Demand::Fresh(Freshness::Quorum), done)) => {
+                let scope = done.request.scope;
+                let nodes = self.nodes_of(scope.cluster).into_iter();
+                let mut replicas = nodes.filter_map(|node| node.replica(scope));
+                if replicas.all(|replica| replica.raft.role() != Role::Leader) {
+                    self.coverage.reached(Point::ReadWithoutLeader, self.now);
+                }
+                Ok(())
             }
             Some((Demand::Durable(durability), done)) => self.has_copies(done, durability),
             _ => Ok(()),
@@ -47,7 +53,13 @@ impl World {
 
     fn is_within(&self, read: &Done, age_ms: u32) -> Result<(), Broken> {
         let (scope, index) = (read.request.scope, read.index);
-        let bound = read.asked_at.saturating_sub(u64::from(age_ms) * 1_000_000);
+        let age = u64::from(age_ms) * 1_000_000;
+        // A clock that stood still takes a state from before for younger than it is; twice the age allows for its drift.
+        let thawed = self.coverage.counts_until(Kind::Freeze);
+        if thawed.is_some_and(|thawed| read.asked_at <= thawed + 2 * age) {
+            return Ok(());
+        }
+        let bound = read.asked_at.saturating_sub(age);
         let before = self
             .history
             .done
