@@ -44,6 +44,7 @@ pub fn run(
         clock,
         dice: Dice::new(options.seed, "roll"),
         events: Vec::new(),
+        order_ms: 500,
     };
     operator.measure(older).map_err(|error| match error {
         BenchError::Cancelled { .. } => error,
@@ -60,6 +61,8 @@ struct Operator<'a> {
     clock: Clock,
     dice: Dice,
     events: Vec<Event>,
+    /// How long the last order took after its disturbances.
+    order_ms: usize,
 }
 
 impl Operator<'_> {
@@ -143,8 +146,9 @@ impl Operator<'_> {
     fn order_disturbed(&mut self, words: &[&str]) -> Result<(), BenchError> {
         self.fleet.begin_command(words)?;
         for victim in self.dice.order(2) {
-            self.fleet
-                .wait(Duration::from_millis(self.dice.within(0..250) as u64))?;
+            self.fleet.wait(Duration::from_millis(
+                self.dice.within(0..self.order_ms / 2 + 1) as u64,
+            ))?;
             if victim == 0 {
                 if self.fleet.kill_command() {
                     self.note(format!("quorate {} is killed", words[0]), false);
@@ -161,8 +165,11 @@ impl Operator<'_> {
             }
         }
         self.fleet.await_answers()?;
+        let began = self.clock.now();
         self.fleet.begin_command(words)?;
-        self.fleet.await_command()
+        self.fleet.await_command()?;
+        self.order_ms = ((self.clock.now() - began) / 1_000_000) as usize;
+        Ok(())
     }
 
     /// So many fifths of the run's duration without a change.

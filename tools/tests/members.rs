@@ -187,6 +187,15 @@ fn a_cluster_grows_from_one_node_and_outlives_its_founder() {
         site.order(&format!("{add} --timeout 1s")),
         "node 3 does not answer",
     );
+    let halfway = done(site.order("members"));
+    assert_eq!(
+        column(&halfway, "to_be"),
+        json!(["voter", "voter", "voter"])
+    );
+    assert!(
+        halfway["open"].to_string().contains("node 3"),
+        "{halfway:#}"
+    );
     site.start(3, &[]);
     done(site.order(&add));
     let rested = done(site.order("members --rest 1"));
@@ -260,6 +269,13 @@ fn quorums_change_and_what_cannot_work_is_refused() {
         let report = done(site.order(line));
         json!([report["election"], report["commit"]])
     };
+    assert_eq!(sizes("members --commit 3"), json!([3, 3]));
+    for (line, to_be) in [
+        ("members --rest 4", "resting"),
+        ("members --resume 4", "voter"),
+    ] {
+        assert_eq!(column(&done(site.order(line)), "to_be")[3], to_be);
+    }
     assert_eq!(sizes("members --election 4"), json!([4, 2]));
     for (flags, cause) in [
         ("--remove 4", "do not fit 3 nodes"),

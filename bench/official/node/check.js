@@ -1,5 +1,5 @@
 // The official Node client against real processes: create, look up, query, two-phase, linked, errors, a killed leader.
-// check.js CLUSTER_BINARY
+// check.js CLUSTER_BINARY [--old]
 
 const { spawn } = require('node:child_process');
 const readline = require('node:readline');
@@ -37,7 +37,7 @@ const transfer = (id, ledger, debit, credit, more = {}) => ({
   user_data_64: 0n, user_data_32: 0, timeout: 0, ledger, code: 1, flags: 0, timestamp: 0n, ...more,
 });
 
-const CREATED = tb.CreateTransferStatus.created;
+const CREATED = tb.CreateTransferStatus?.created;
 const statuses = (results) => results.map((result) => result.status);
 
 async function everything(groups) {
@@ -149,7 +149,27 @@ async function killedLeader() {
   await cluster.end();
 }
 
+// Releases before 0.17 are told only of failures.
+async function old() {
+  const cluster = await Cluster.start(3, 2);
+  const client = tb.createClient({ cluster_id: 7n, replica_addresses: cluster.addresses });
+  assert.deepStrictEqual(await client.createAccounts([account(1n, 1), account(2n, 1)]), []);
+  assert.deepStrictEqual(await client.createTransfers([transfer(1n, 1, 1n, 2n), transfer(2n, 1, 1n, 9n)]),
+    [{ index: 1, result: tb.CreateTransferError.credit_account_not_found }]);
+  assert.strictEqual((await client.lookupAccounts([2n]))[0].credits_posted, 1n);
+  const filter = {
+    account_id: 2n, user_data_128: 0n, user_data_64: 0n, user_data_32: 0, code: 0, timestamp_min: 0n, timestamp_max: 0n,
+    limit: 10, flags: tb.AccountFilterFlags.credits,
+  };
+  assert.deepStrictEqual((await client.getAccountTransfers(filter)).map((found) => found.id), [1n]);
+  client.destroy();
+  await cluster.end();
+  console.log('node: create, errors, look up, history: ok');
+  process.exit(0);
+}
+
 (async () => {
+  if (process.argv[3] === '--old') await old();
   for (const groups of [1, 4]) {
     await everything(groups);
     await rules(groups);

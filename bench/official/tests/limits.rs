@@ -1,6 +1,7 @@
-//! The official client at a table that is full.
+//! The official client at limits: a table that is full, and more nodes than the six that it can know.
 
 use official::{Cluster, Plan, wait_for};
+use tigerbeetle as tb;
 
 use crate::{A, T, account, block_on, client, create, create_accounts, transfer};
 
@@ -35,4 +36,26 @@ fn a_client_waits_at_a_full_table_and_goes_on_when_its_limit_is_raised() {
     });
     let found = block_on(client.lookup_accounts(&[2])).expect("an answer");
     assert_eq!(found[0].credits_posted, 120);
+}
+
+#[test]
+fn a_client_with_six_addresses_pays_while_the_seventh_node_leads_and_after_its_end() {
+    let mut cluster = Cluster::start(Plan::new(7));
+    let all = cluster.addresses();
+    let (six, _) = all.rsplit_once(',').expect("seven addresses");
+    let client = tb::Client::new(Cluster::ID, six).expect("six are allowed");
+    let pays = |id| assert_eq!(create(&client, &[transfer(id, 1, 1, 2, 1)]), [T::Created]);
+    assert_eq!(
+        create_accounts(&client, &[account(1, 1), account(2, 1)]),
+        [A::Created; 2]
+    );
+    wait_for("the seventh node to lead", || {
+        cluster.ask(&["members", "--rest", "1,2,3,4,5,6"]);
+        cluster.leader() == 6
+    });
+    pays(1);
+    let late = tb::Client::new(Cluster::ID, six).expect("six are allowed");
+    assert_eq!(create(&late, &[transfer(2, 1, 1, 2, 1)]), [T::Created]);
+    cluster.kill(6);
+    pays(3);
 }
