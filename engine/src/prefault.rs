@@ -33,8 +33,9 @@ const RESTS: u32 = 3;
 
 /// Part of the memory that transfers may have while they wait for their chapter.
 const MEMORY_SHARE: u64 = 8;
-/// The most of it by default, for each core: a second of full load, several times the longest pause between two chapters.
-const CORE_BYTES: u64 = 640 << 20;
+/// The most of it by default, for each core: several times the longest pause between two chapters at full load, and
+/// little enough for a follower, which may have half as much again, to stay below a gigabyte.
+const CORE_BYTES: u64 = 512 << 20;
 /// Memory of a transfer that waits for its chapter: its row, its balances and its index entries.
 const WAITING_TRANSFER_BYTES: u64 = 240;
 

@@ -8,6 +8,7 @@
 //! - The same balances give the same bytes. A row costs 8 bytes if all is zero, some 26 in practice, 152 at most.
 //! - Reading a row skips at most 63 others.
 
+use rows::vector::alone;
 use rows::widest;
 use zerocopy::FromBytes;
 use zerocopy::little_endian::U32;
@@ -53,7 +54,7 @@ fn note_start(place: usize, numbers: &[u8], starts: &mut Vec<u8>) {
 #[inline(always)]
 fn append_together(lines: &[[u64; NUMBERS]], numbers: &mut Vec<u8>) {
     let mut any = [0; NUMBERS];
-    for line in lines {
+    for line in lines.iter().map(alone) {
         any.iter_mut()
             .zip(line)
             .for_each(|(any, number)| *any |= number);

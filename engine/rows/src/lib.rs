@@ -36,6 +36,8 @@ pub const WORDS: usize = ROW_BYTES / WORD_BYTES;
 
 const WORD_BYTES: usize = size_of::<u64>();
 
+const SCATTERED_ROWS: usize = 64;
+
 /// One row.
 pub type Row = [u8; ROW_BYTES];
 
@@ -163,7 +165,7 @@ fn spans_of(rows: &[Row]) -> Spans {
     let first = words(&rows[0]);
     let differing = widest!({
         let mut differing = [0; WORDS];
-        for row in rows {
+        for row in rows.iter().map(vector::alone) {
             for (number, differing) in differing.iter_mut().enumerate() {
                 *differing |= word(row, number) ^ first[number];
             }
@@ -253,8 +255,7 @@ impl<'a> Block<'a> {
         );
         let packed = &self.packed[number * self.spans.stride..];
         let mut row = [[0; ROW_BYTES]];
-        let spans = &self.spans.spans[..self.spans.count];
-        scatter(spans, self.template, packed, &mut row);
+        scatter(&self.spans, self.template, packed, &mut row);
         row[0]
     }
 
@@ -270,25 +271,29 @@ impl<'a> Block<'a> {
             "the caller knows how many rows there are"
         );
         let rows = rows.as_chunks_mut::<ROW_BYTES>().0;
-        widest!(unrolled!(
-            self.spans,
-            scatter(self.template, self.packed, rows)
-        ));
+        // Column by column, as many rows at a time as stay in the first cache.
+        widest!(
+            for (nth, rows) in rows.chunks_mut(SCATTERED_ROWS).enumerate() {
+                let packed = &self.packed[nth * SCATTERED_ROWS * self.spans.stride..];
+                scatter(&self.spans, self.template, packed, rows);
+            }
+        );
     }
 }
 
 /// Writes rows: the constant bytes, and the varying ones that lie one after the other.
 #[inline(always)]
-fn scatter(spans: &[Span], template: &Row, packed: &[u8], rows: &mut [Row]) {
-    let mut at = 0;
-    for row in rows {
-        *row = *template;
-        for span in spans {
+fn scatter(spans: &Spans, template: &Row, packed: &[u8], rows: &mut [Row]) {
+    rows.fill(*template);
+    let mut first = 0;
+    for span in spans.iter() {
+        let (constant, mut at) = (word(template, span.word), first);
+        for row in &mut *rows {
             let varying = (load(packed, at) & span.mask) << span.shift;
-            let constant = word(template, span.word);
-            store(row, span.word * WORD_BYTES, constant | varying);
-            at += span.bytes;
+            store(row, span.word % WORDS * WORD_BYTES, constant | varying);
+            at += spans.stride;
         }
+        first += span.bytes;
     }
 }
 

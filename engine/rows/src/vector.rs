@@ -54,6 +54,13 @@ pub fn is_wide() -> bool {
     false
 }
 
+/// An item of a loop whose body is vector work by itself. Otherwise the compiler gathers the words of several items into vectors,
+/// which takes four times as long.
+#[inline(always)]
+pub const fn alone<T>(item: &T) -> &T {
+    core::hint::black_box(item)
+}
+
 /// A bit for each of the numbers that equals this one, the first lowest.
 #[must_use]
 #[inline(always)]

@@ -75,7 +75,7 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "N")]
     pub(crate) reserve_transfers: Option<u64>,
 
-    /// Memory for transfers that are not in a chapter on disk yet; when it is full, new transfers wait [default: 640MiB for
+    /// Memory for transfers that are not in a chapter on disk yet; when it is full, new transfers wait [default: 512MiB for
     /// each core, at most an eighth of the machine's]
     #[arg(long, value_name = "SIZE", env = "QUORATE_TRANSFER_MEMORY")]
     pub(crate) transfer_memory: Option<ByteSize>,
