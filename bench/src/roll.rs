@@ -118,6 +118,8 @@ impl Operator<'_> {
         // Its folder stays: deleting it would stall the disk that all nodes share here.
         self.fleet.stop(old)?;
         self.note(format!("node {old} is removed and stopped"), false);
+        // The killed leader may still catch up; with the next one killed, that would be two failures.
+        self.fleet.await_all()?;
         self.pause(1)
     }
 

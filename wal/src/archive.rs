@@ -226,6 +226,9 @@ pub trait Archive {
     /// Has a file made where the caller need not wait for it; `Finished` or `Failed` follows.
     fn make(&mut self, now_ns: u64, name: Name, maker: Maker);
 
+    /// Whether files are to be made even if that takes processors from requests.
+    fn hurry(&mut self, _hurries: bool) {}
+
     /// Discards a file that was begun. A `Finished` may still come.
     fn abandon(&mut self, now_ns: u64, name: Name);
 

@@ -13,13 +13,14 @@
 //! - With keys every file is encrypted; callers see clear bytes and clear lengths.
 //! - The threads end when the last folder and the last handle are gone.
 
+mod idle;
 mod making;
 
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::thread::{self, JoinHandle};
@@ -28,6 +29,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use rustc_hash::FxHashMap;
 
+use self::idle::Idle;
 use self::making::{Order, Piece};
 use crate::archive::leaving::Departures;
 use crate::archive::unchanged::Unchanged;
@@ -91,10 +93,11 @@ impl ArchiveThread {
             jobs: Some(jobs.clone()),
             threads: Vec::new(),
         };
+        let idle = Idle::start()?;
         let makes = thread::Builder::new().name("chapters".to_owned());
         handle.threads.push(makes.spawn(move || {
             first();
-            making::work(&ordered, &jobs);
+            making::work(&ordered, &jobs, &idle);
         })?);
         let writes = thread::Builder::new().name("archive".to_owned());
         handle.threads.push(writes.spawn(move || {
@@ -120,6 +123,8 @@ struct FolderState {
     path: PathBuf,
     /// Bytes of pieces that wait.
     waiting: AtomicUsize,
+    /// See [`Archive::hurry`].
+    hurries: AtomicBool,
     answers: Sender<Completion>,
     wake: Option<Waker>,
     /// Files that are read in place, or were.
@@ -260,6 +265,7 @@ impl FolderArchive {
         let state = FolderState {
             path: path.to_owned(),
             waiting: AtomicUsize::new(0),
+            hurries: AtomicBool::new(false),
             answers: sender,
             wake,
             read: Mutex::default(),
@@ -395,6 +401,10 @@ impl Archive for FolderArchive {
 
     fn make(&mut self, _now_ns: u64, name: Name, maker: Maker) {
         self.order(Order::Make(Arc::clone(&self.state), name, maker));
+    }
+
+    fn hurry(&mut self, hurries: bool) {
+        self.state.hurries.store(hurries, Ordering::Relaxed);
     }
 
     fn abandon(&mut self, _now_ns: u64, name: Name) {

@@ -62,14 +62,16 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         self.turn.look_at_log || self.io.wal.segments().0 != self.log_space.seen_segments
     }
 
-    /// What this turn may spend: a share of what it took so far, and more when the log is short of space.
-    fn slice(&self, began: Time, is_busy: bool, now: Time) -> Slice {
+    /// What this turn may spend: a share of what it took so far, and more when the log is short of space. Also tells the archive
+    /// how urgent chapters are.
+    fn slice(&mut self, began: Time, is_busy: bool, now: Time) -> Slice {
         let spent = now.since(began);
         // When the limit of bytes that wait for chapters is near, chapters get more time.
         let snapshot_bytes = self.turn.write_queue.snapshot_bytes;
         let maintenance = &self.snapshots.maintenance;
         let (waits, most) = maintenance.backlog(&self.groups.replicas, snapshot_bytes);
         let quarters = (4 * waits).checked_div(most).unwrap_or(0);
+        self.io.archive.hurry(quarters >= 2);
         let nanos = if !is_busy {
             limits::MAINTENANCE_NS_IDLE
         } else if self.io.presses(&self.setup) || quarters >= 4 {

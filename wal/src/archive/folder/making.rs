@@ -1,13 +1,16 @@
 //! A thread that makes files, a piece at a time, while another one writes to the disk what was made before.
 //!
 //! - Groups take turns; the files of a group are made one after the other.
+//! - Each step waits a moment for an idle processor, unless a core is in a hurry: requests come first.
 //! - A few pieces are on their way at most; their memory is used again.
 //! - A file that is not wanted any more is given up behind its last piece, so that none comes after that.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 
+use super::idle::Idle;
 use super::{Command, FolderState, Job};
 use crate::archive::{Maker, Name, PIECE_BYTES_MAX, Place};
 
@@ -50,10 +53,11 @@ struct Making {
 
 impl Making {
     /// Fills the next piece; true if it is the last.
-    fn fill(&mut self, piece: &mut Vec<u8>) -> bool {
+    fn fill(&mut self, piece: &mut Vec<u8>, mut before_step: impl FnMut(&FolderState)) -> bool {
         piece.clear();
         piece.append(&mut self.rest);
         while piece.len() < PIECE_BYTES && !self.is_made {
+            before_step(&self.state);
             self.is_made = (self.maker)(&mut self.rest);
             let taken = self.rest.len().min(PIECE_BYTES - piece.len());
             piece.extend_from_slice(&self.rest[..taken]);
@@ -103,12 +107,23 @@ impl Lanes {
     }
 
     /// Makes the next piece.
-    fn go_on(&mut self, mut bytes: Vec<u8>, back: &Sender<Vec<u8>>, disk: &Sender<Job>) {
+    fn go_on(
+        &mut self,
+        mut bytes: Vec<u8>,
+        back: &Sender<Vec<u8>>,
+        disk: &Sender<Job>,
+        idle: &Idle,
+    ) {
         let Some(mut lane) = self.0.pop_front() else {
             return;
         };
         let making = &mut lane[0];
-        let is_last = making.fill(&mut bytes);
+        let is_last = making.fill(&mut bytes, |own| {
+            let mut all = self.0.iter().map(|other| &*other[0].state).chain([own]);
+            if !all.any(|state| state.hurries.load(Ordering::Relaxed)) {
+                idle.wait();
+            }
+        });
         let place = Place {
             is_first: !making.has_begun,
             is_last,
@@ -129,7 +144,7 @@ impl Lanes {
 }
 
 /// The thread's loop; it ends when the channel closes.
-pub(super) fn work(orders: &Receiver<Order>, disk: &Sender<Job>) {
+pub(super) fn work(orders: &Receiver<Order>, disk: &Sender<Job>, idle: &Idle) {
     let (back, free) = channel();
     for _ in 0..PIECES {
         // Its other end is here.
@@ -155,7 +170,7 @@ pub(super) fn work(orders: &Receiver<Order>, disk: &Sender<Job>) {
             // Nothing is wanted any more.
             let _ = back.send(bytes);
         } else {
-            lanes.go_on(bytes, &back, disk);
+            lanes.go_on(bytes, &back, disk, idle);
         }
     }
 }
