@@ -98,7 +98,7 @@ impl Operator<'_> {
             (changed, offered.join().expect("the load does not panic"))
         });
         changed?;
-        let mut faults = load.prove()?;
+        let mut faults = load.prove(self.fleet.stopped)?;
         faults.extend(self.fleet.differences()?);
         let events = std::mem::take(&mut self.events);
         Ok(RollReport::new(

@@ -52,7 +52,7 @@ pub(super) struct Fleet<'a> {
     program: PathBuf,
     options: &'a Options,
     clock: Clock,
-    stopped: &'a AtomicBool,
+    pub(super) stopped: &'a AtomicBool,
 }
 
 impl<'a> Fleet<'a> {

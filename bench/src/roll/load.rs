@@ -6,6 +6,7 @@
 use crate::clock::{Clock, nanos};
 use crate::error::BenchError;
 use crate::options::Options;
+use crate::progress::Phase;
 use crate::roll::fleet::CLUSTER;
 use crate::roll::page::Sample;
 use engine::{LedgerClient, LedgerClientError, Pending};
@@ -166,10 +167,15 @@ impl<'a> Load<'a> {
     }
 
     /// What is wrong with the books.
-    pub(super) fn prove(&self) -> Result<Vec<String>, BenchError> {
+    pub(super) fn prove(&self, stopped: &AtomicBool) -> Result<Vec<String>, BenchError> {
         let ids = self.account_ids();
         let (mut sums, mut transfers, mut accounts) = (vec![(0, 0); ids.len() + 1], 0, 0);
         for first in (0..self.transfers()).step_by(TOGETHER) {
+            if stopped.load(Ordering::Relaxed) {
+                return Err(BenchError::Cancelled {
+                    during: Phase::Proof,
+                });
+            }
             let sent: Vec<Transfer> = (first..self.transfers())
                 .take(TOGETHER)
                 .map(|number| self.transfer(number))

@@ -71,7 +71,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         let maintenance = &self.snapshots.maintenance;
         let (waits, most) = maintenance.backlog(&self.groups.replicas, snapshot_bytes);
         let quarters = (4 * waits).checked_div(most).unwrap_or(0);
-        self.io.archive.hurry(quarters >= 2);
+        // Before half of it, where a learner stops taking entries.
+        self.io.archive.hurry(8 * waits > 3 * most);
         let nanos = if !is_busy {
             limits::MAINTENANCE_NS_IDLE
         } else if self.io.presses(&self.setup) || quarters >= 4 {
