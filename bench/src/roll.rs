@@ -78,7 +78,7 @@ impl Operator<'_> {
             .options
             .rate
             .is_none()
-            .then(|| load.capacity())
+            .then(|| load.capacity(self.fleet.stopped))
             .transpose()?;
         let rate = self
             .options

@@ -39,6 +39,8 @@ pub struct RollReport {
     p99_before_ms: f64,
     p99_during_ms: f64,
     p99_without_failovers_ms: f64,
+    /// The longest wait among the requests that were due in each second of the run.
+    worst_by_second_ms: Vec<u64>,
     events: Vec<Event>,
     faults: Vec<String>,
 }
@@ -83,6 +85,7 @@ impl RollReport {
             p99_before_ms: p99(&|one| one.answered < began),
             p99_during_ms: p99(&|one| one.answered >= began),
             p99_without_failovers_ms: p99(&|one| one.answered >= began && !is_in_failover(one)),
+            worst_by_second_ms: worst_by_second(samples),
             events,
             faults,
         }
@@ -93,6 +96,16 @@ impl RollReport {
     pub fn is_sound(&self) -> bool {
         self.failed == 0 && self.faults.is_empty()
     }
+}
+
+fn worst_by_second(samples: &[Sample]) -> Vec<u64> {
+    let mut worst = Vec::new();
+    for one in samples {
+        let second = (one.due / 1_000_000_000) as usize;
+        worst.resize(worst.len().max(second + 1), 0);
+        worst[second] = ((one.answered - one.due) / 1_000_000).max(worst[second]);
+    }
+    worst
 }
 
 impl fmt::Display for RollReport {
@@ -155,5 +168,6 @@ fn a_gap_is_time_in_which_somebody_waits() {
         report.p99_without_failovers_ms,
     ];
     assert_eq!(figures.map(|millis| millis as u64), [700, 2, 700, 3]);
+    assert_eq!(report.worst_by_second_ms, [2, 0, 0, 0, 0, 700, 0, 0, 0, 3]);
     assert!(!report.is_sound());
 }
