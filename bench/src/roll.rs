@@ -78,7 +78,7 @@ impl Operator<'_> {
             .options
             .rate
             .is_none()
-            .then(|| load.capacity(self.fleet.stopped))
+            .then(|| self.capacity(&mut load))
             .transpose()?;
         let rate = self
             .options
@@ -108,6 +108,14 @@ impl Operator<'_> {
             events,
             faults,
         ))
+    }
+
+    /// Transfers a second that can last: the time for their chapters counts too, which nodes put off while they have memory.
+    fn capacity(&mut self, load: &mut Load<'_>) -> Result<f64, BenchError> {
+        let began = self.clock.now();
+        load.saturate()?;
+        let ended = self.fleet.await_chapters()?;
+        Ok(load.transfers() as f64 * 1e9 / (ended - began) as f64)
     }
 
     fn replace(&mut self, old: u32, address: SocketAddr) -> Result<(), BenchError> {

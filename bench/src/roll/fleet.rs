@@ -23,9 +23,17 @@ use tempfile::TempDir;
 pub(super) const CLUSTER: u64 = 19;
 /// With the default of a second, no killed leader could be followed within one.
 const ELECTION_TIMEOUT: &str = "--election-timeout=400ms";
+/// Each flag by the name that all programs know, and by its present one. With the defaults every restart would read gigabytes
+/// from the disk that all nodes share here.
+const RETENTION: [(&str, &str, &str); 2] = [
+    ("--image-after", "--snapshot-after", "1GiB"),
+    ("--log-keep", "--log-keep", "2GiB"),
+];
 const PATIENCE: Duration = Duration::from_secs(300);
 /// In each, a node applies what came during the round before.
 const CATCH_UP_ROUNDS: u32 = 8;
+/// Nodes that finish no chapter for so long have none to make.
+const QUIET: Duration = Duration::from_secs(1);
 const LOOK: Duration = Duration::from_millis(20);
 
 #[derive(Deserialize)]
@@ -38,6 +46,7 @@ struct Group {
     group: u64,
     role: String,
     applied: u64,
+    chapters: u64,
     digest: String,
 }
 
@@ -153,6 +162,12 @@ impl<'a> Fleet<'a> {
         } else if !options.start_flags.iter().any(is_timeout) {
             options.start_flags.push(ELECTION_TIMEOUT.to_owned());
         }
+        for (former, present, size) in RETENTION {
+            let is_given = |flag: &String| flag.starts_with(former) || flag.starts_with(present);
+            if !options.start_flags.iter().any(is_given) {
+                options.start_flags.push(format!("{former}={size}"));
+            }
+        }
         self.replicas.push(cluster::start(
             older.unwrap_or(&self.program),
             &options,
@@ -236,6 +251,18 @@ impl<'a> Fleet<'a> {
         let has_reached = |one: &Group| Some(&one.applied) >= goals.get(&one.group);
         self.until("nodes that catch up", |fleet| {
             fleet.all_groups()?.iter().all(has_reached).then_some(())
+        })
+    }
+
+    /// Waits until the nodes have made their chapters; returns when they finished the last.
+    pub(super) fn await_chapters(&mut self) -> Result<u64, BenchError> {
+        let (mut made, mut at) = (0, self.clock.now());
+        self.until("the last chapter", |fleet| {
+            let count = fleet.all_groups()?.iter().map(|one| one.chapters).sum();
+            if std::mem::replace(&mut made, count) != count {
+                at = fleet.clock.now();
+            }
+            (fleet.clock.now() - at > nanos(QUIET)).then_some(at)
         })
     }
 

@@ -108,25 +108,19 @@ impl<'a> Load<'a> {
             .inspect(|_| self.sent += 1)
     }
 
-    /// Transfers a second under a closed load, in the second half of the run's duration: an older program is fast only until
-    /// its memory is full.
-    pub(super) fn capacity(&mut self, stopped: &AtomicBool) -> Result<f64, BenchError> {
-        self.saturate(self.options.duration / 2, stopped)?;
-        self.saturate(self.options.duration / 2, stopped)
-    }
-
-    fn saturate(&mut self, time: Duration, stopped: &AtomicBool) -> Result<f64, BenchError> {
-        let (began, before, mut open) = (self.clock.now(), self.transfers(), VecDeque::new());
+    /// A closed load, for twice the warm-up.
+    pub(super) fn saturate(&mut self) -> Result<(), BenchError> {
+        let (began, mut open) = (self.clock.now(), VecDeque::new());
         for _ in 0..self.options.clients {
             open.push_back(self.send().map_err(failed)?);
         }
         while let Some(call) = open.pop_front() {
             call.wait_for(PATIENCE).map_err(failed)?;
-            if self.clock.now() - began < nanos(time) && !stopped.load(Ordering::Relaxed) {
+            if self.clock.now() - began < 2 * nanos(self.options.warmup) {
                 open.push_back(self.send().map_err(failed)?);
             }
         }
-        Ok((self.transfers() - before) as f64 * 1e9 / (self.clock.now() - began) as f64)
+        Ok(())
     }
 
     /// Sends so many transfers a second until it is over.

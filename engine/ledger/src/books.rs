@@ -101,14 +101,14 @@ impl Books {
         if chapter.name().tier > 0 || rows.end > self.transfers.len() {
             return Ok(());
         }
-        for (place, row) in rows.enumerate() {
-            let row = TransferRow::new(row);
-            let same = chapter.row(place) == *self.transfers.event(row);
-            if !same {
-                return Err(RestoreError::Malformed(place as u64 * 128));
+        let (mut place, mut wrong) = (0, None);
+        chapter.read(0..rows.len(), |stored| {
+            if *stored != *self.transfers.event(TransferRow::new(rows.start + place)) {
+                wrong.get_or_insert(RestoreError::Malformed(place as u64 * 128));
             }
-        }
-        Ok(())
+            place += 1;
+        });
+        wrong.map_or(Ok(()), Err)
     }
 
     /// Attaches the next chapter, and frees the memory of its rows.

@@ -69,7 +69,13 @@ pub const RELOCATED_BYTES_PER_TURN: u64 = 8 << 20;
 pub const CHAPTERS_WARM: u64 = 64;
 
 /// Time that an otherwise idle turn spends on chapters, snapshots and restores, in nanoseconds.
-pub const MAINTENANCE_NS_IDLE: u64 = 500_000;
+pub const MAINTENANCE_NS_IDLE: u64 = 200_000;
+
+/// The least that a busy turn spends on them when memory or the log is short of space, in nanoseconds.
+pub(crate) const MAINTENANCE_NS_URGENT: u64 = 500_000;
+
+/// How long they wait for an idle turn before they take their share of busy ones, in nanoseconds.
+pub(crate) const MAINTENANCE_PATIENCE_NS: u64 = 50_000_000;
 
 /// Time that one turn spends on chapters, snapshots and restores at least, in nanoseconds.
 pub const MAINTENANCE_NS_MIN: u64 = 20_000;

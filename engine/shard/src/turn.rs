@@ -120,4 +120,6 @@ pub(crate) struct Activity {
     pub(crate) has_news: bool,
     /// The last turn left no work behind, neither for the log nor for the peers.
     pub(crate) was_done: bool,
+    /// When background work last had a turn in which no request waited, or had nothing to do.
+    pub(crate) unhurried_at: Time,
 }

@@ -2,8 +2,8 @@
 //!
 //! - `manifest` is durable, and so is every file that it names. The group's hard state in the log names its digest.
 //! - A chapter is in `chapters` when it is durable and its machine reads it in place.
-//! - `strays` are durable and in no manifest: chapters fetched for an installation that did not end. They are used by
-//!   the next one, or removed.
+//! - `strays` are durable and in no manifest: chapters that a start could not take over, or that were fetched for an
+//!   installation that did not end. They are used by the next one, or removed.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,6 @@
 //! Opens a shard: reads the log and restores every group before the first turn.
 
+mod adoption;
 mod answering;
 mod groups;
 

@@ -140,6 +140,10 @@ impl<M: StateMachine> Recovery<M> {
         self.lacks_end
     }
 
+    pub(crate) fn machine_mut(&mut self, group: GroupId) -> Option<&mut M> {
+        Some(&mut self.groups.get_mut(&group)?.machine)
+    }
+
     /// Takes one record, in log order. After the first error nothing more is taken.
     pub fn take(&mut self, record: &Record<'_>) {
         if self.error.is_none() {

@@ -22,7 +22,11 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     ) -> Wants {
         let grown = self.turn.write_queue.grown.drain(..);
         self.snapshots.maintenance.snapshots.extend(grown);
-        if self.has_no_maintenance() {
+        let is_done = self.has_no_maintenance();
+        if is_done || !is_busy {
+            self.turn.activity.unhurried_at = began;
+        }
+        if is_done {
             return Wants::Wait(None);
         }
         let has_grown = self.has_log_grown();
@@ -62,8 +66,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         self.turn.look_at_log || self.io.wal.segments().0 != self.log_space.seen_segments
     }
 
-    /// What this turn may spend: a share of what it took so far, and more when the log is short of space. Also tells the archive
-    /// how urgent chapters are.
+    /// What this turn may spend: next to nothing while a burst of requests lasts, a share of what it took under lasting load, and
+    /// more when memory or the log is short of space. Also tells the archive how urgent chapters are.
     fn slice(&mut self, began: Time, is_busy: bool, now: Time) -> Slice {
         let spent = now.since(began);
         // When the limit of bytes that wait for chapters is near, chapters get more time.
@@ -72,11 +76,15 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         let (waits, most) = maintenance.backlog(&self.groups.replicas, snapshot_bytes);
         let quarters = (4 * waits).checked_div(most).unwrap_or(0);
         // Before half of it, where a learner stops taking entries.
-        self.io.archive.hurry(8 * waits > 3 * most);
+        let hurries = 8 * waits > 3 * most;
+        self.io.archive.hurry(hurries);
+        let has_waited = now.since(self.turn.activity.unhurried_at);
         let nanos = if !is_busy {
             limits::MAINTENANCE_NS_IDLE
         } else if self.io.presses(&self.setup) || quarters >= 4 {
-            spent.max(limits::MAINTENANCE_NS_IDLE)
+            spent.max(limits::MAINTENANCE_NS_URGENT)
+        } else if !hurries && has_waited < limits::MAINTENANCE_PATIENCE_NS {
+            limits::MAINTENANCE_NS_MIN
         } else {
             let share = limits::MAINTENANCE_SHARE / (1 + u64::from(quarters == 3));
             (spent / share).max(limits::MAINTENANCE_NS_MIN)

@@ -6,7 +6,7 @@
 //! - Damaged files are reported, and the next older state is tried. Without one the state machine is empty.
 //! - Files of an unsupported version are kept: opening the shard decides whether the group can do without them.
 //! - Sealed segments belong to no manifest and are kept.
-//! - Chapters without a manifest may be part of an interrupted installation: they are kept for its next attempt.
+//! - Chapters without a manifest are kept: they follow the snapshot, or belong to an interrupted installation.
 
 use std::sync::Arc;
 

@@ -1,6 +1,8 @@
 //! Snapshots, chapters and truncation: a restart after a crash at any moment finds a complete state.
 
 use raft::state_machine::RestoreError;
+use shard::group::manifest::chapter_name;
+use shard::limits::STRAYS_NS;
 use shard::open::OpenError;
 use shard::restoring::{Fault, FaultKind};
 use shard::setup::RetentionOptions;
@@ -113,6 +115,39 @@ fn a_restart_reads_the_snapshot_the_chapters_and_the_tail() {
             0,
             "nobody needs another's state"
         );
+    }
+}
+
+#[test]
+fn a_restart_takes_over_the_chapters_after_the_snapshot_up_to_a_damaged_one() {
+    for (damaged, taken) in [(None, 6), (Some(4), 4), (Some(0), 0)] {
+        let mut world = World::with(1, 1, SMALL);
+        world.elect();
+        add_many(&mut world, 0..100, 100);
+        world.run_for(SECOND);
+        let counts = world.shard(1).maintenance_counts();
+        assert_eq!((counts.snapshots, counts.chapters), (0, 6));
+        world.kill(1, Crash::Nothing);
+        if let Some(number) = damaged {
+            assert!(world.stores[0].edit(chapter_name(0, number), |bytes| bytes[40] ^= 1));
+        }
+        world.start(1);
+        assert_eq!(world.shard(1).replicas()[0].files.chapters.len(), taken);
+        world.elect();
+        world.run_for(SECOND);
+        assert_eq!(
+            world.shard(1).maintenance_counts().chapters,
+            6 - taken as u64
+        );
+        // A snapshot counts on them, and outlives the strays.
+        add_many(&mut world, 100..200, 1_000);
+        world.run_for(STRAYS_NS + SECOND);
+        assert!(world.shard(1).maintenance_counts().snapshots > 0);
+        world.kill(1, Crash::Nothing);
+        world.start(1);
+        assert!(world.shard(1).faults().is_empty());
+        world.elect();
+        assert_eq!(numbers(&world.settle(0)), count_to(200));
     }
 }
 

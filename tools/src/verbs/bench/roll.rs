@@ -30,7 +30,7 @@ const UNHEEDED: [&str; 11] = [
 #[command(next_help_heading = "Rolling change")]
 pub(crate) struct Roll {
     /// Replace one node after the other at half of the capacity, or at --rate, while leaders and the command are killed.
-    /// The nodes get --election-timeout=400ms
+    /// The nodes get --election-timeout=400ms --snapshot-after=1GiB --log-keep=2GiB
     #[arg(long, conflicts_with_all = UNHEEDED)]
     pub(super) roll: bool,
 

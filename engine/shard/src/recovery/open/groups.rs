@@ -11,7 +11,9 @@ use wal::archive::{Archive, ArchiveError, Name};
 use wal::{Device, Lost, Opening, Options, OwnedRecord, ReadError, Visit, Wal};
 
 use super::OpenError;
+use super::adoption::Adoption;
 use crate::group::fault::Fault;
+use crate::group::group_files::GroupFiles;
 use crate::group::hard_state::Base;
 use crate::group::replica::Replica;
 use crate::group::window::Window;
@@ -35,17 +37,26 @@ pub(super) struct Recovered<D: Device, M> {
     pub(super) faults: Vec<Fault>,
 }
 
-/// The log, with a callback for the number of bytes read.
-struct Told<'a, M>(&'a mut Recovery<M>, &'a mut dyn FnMut(u64));
+/// Gets the log's records.
+struct Replay<'a, M> {
+    recovery: &'a mut Recovery<M>,
+    adoption: &'a mut Adoption,
+    archive: &'a mut dyn Archive,
+    has_read: &'a mut dyn FnMut(u64),
+}
 
-impl<M: StateMachine> Visit for Told<'_, M> {
+impl<M: StateMachine> Visit for Replay<'_, M> {
     fn shown(&mut self, recovered: &wal::Recovered<'_>) {
-        self.0.shown(recovered);
-        (self.1)(recovered.record.payload.len() as u64);
+        self.recovery.shown(recovered);
+        let group = GroupId(recovered.record.group);
+        if let Some(machine) = self.recovery.machine_mut(group) {
+            self.adoption.go_on(group, machine, self.archive);
+        }
+        (self.has_read)(recovered.record.payload.len() as u64);
     }
 
     fn lost(&mut self, lost: Lost) {
-        self.0.lost(lost);
+        self.recovery.lost(lost);
     }
 }
 
@@ -70,9 +81,14 @@ pub(super) fn recover<D: Device, M: StateMachine>(
     let begun = begun
         .into_iter()
         .map(|(group, machine)| (group, machine, group_files[&group].manifest.as_ref()));
-    let mut recovery = Recovery::new(begun);
-    let mut told = Told(&mut recovery, has_read);
-    let (mut wal, opening) = Wal::open_with(device, options, now.0, &mut told)?;
+    let (mut recovery, mut adoption) = (Recovery::new(begun), Adoption::of(&group_files));
+    let mut replay = Replay {
+        recovery: &mut recovery,
+        adoption: &mut adoption,
+        archive,
+        has_read,
+    };
+    let (mut wal, opening) = Wal::open_with(device, options, now.0, &mut replay)?;
     let (found_upto, lacks_end) = (wal.appended().0, recovery.lacks_end());
     let mut replicas = Vec::new();
     let mut gap_repairs = GapRepairs::default();
@@ -81,13 +97,8 @@ pub(super) fn recover<D: Device, M: StateMachine>(
         can_do_without(unread.get(&group), recovering.hard_state.base)?;
         slots.insert(group, replicas.len() as u32);
         let mut recovering = if recovering.is_doubtful() {
-            let mut anew = machine(group);
-            let manifest = group_files[&group].manifest.as_ref();
-            if let Some(manifest) = manifest {
-                let restored = restoring::restore_one(archive, manifest, &mut anew, has_read);
-                restored.map_err(OpenError::Changed)?;
-            }
-            let anew = Recovering::begin(anew, manifest);
+            adoption.forget(group);
+            let anew = from_snapshot(machine(group), &group_files[&group], archive, has_read)?;
             begin_again(&mut wal, group, &recovering, anew, now)?
         } else {
             recovering
@@ -104,6 +115,7 @@ pub(super) fn recover<D: Device, M: StateMachine>(
             gap_repairs.begin(replicas.len() as u32, lost_end, trusts_log);
         }
         replica.files = group_files.remove(&group).unwrap_or_default();
+        adoption.record(&mut replica);
         for receipt in &receipts {
             replica.files.received(receipt);
         }
@@ -143,6 +155,20 @@ fn end_to_repair<D: Device, M>(
         replica.raft.set_log_untouched();
     }
     Some(lost_end)
+}
+
+/// A group as its snapshot left it, once more.
+fn from_snapshot<M: StateMachine>(
+    mut machine: M,
+    files: &GroupFiles,
+    archive: &mut dyn Archive,
+    has_read: &mut dyn FnMut(u64),
+) -> Result<Recovering<M>, OpenError> {
+    if let Some(manifest) = &files.manifest {
+        let restored = restoring::restore_one(archive, manifest, &mut machine, has_read);
+        restored.map_err(OpenError::Changed)?;
+    }
+    Ok(Recovering::begin(machine, files.manifest.as_ref()))
 }
 
 /// What was read of a group is in doubt: its log is read again, on top of its snapshot alone.

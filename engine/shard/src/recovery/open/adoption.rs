@@ -1,0 +1,69 @@
+//! Takes over the chapters that were written after a group's snapshot, as soon as the log's replay reaches them.
+//!
+//! - Otherwise a start would hold all rows since the snapshot in memory, and then write these chapters once more.
+//! - No manifest vouches for them: the state machine checks each. From the first that it refuses they are made anew.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use raft::ids::GroupId;
+use raft::state_machine::StateMachine;
+use wal::archive::Archive;
+
+use crate::group::group_files::{GroupFiles, Lent};
+use crate::group::manifest::chapter_name;
+use crate::group::replica::Replica;
+use crate::limits;
+
+/// By group: the next chapter to take over, and the first that cannot be.
+pub(super) struct Adoption(BTreeMap<GroupId, std::ops::Range<u64>>);
+
+impl Adoption {
+    pub(super) fn of(files: &BTreeMap<GroupId, GroupFiles>) -> Self {
+        let following = |(group, files): (&GroupId, &GroupFiles)| {
+            let is_there =
+                |number: &u64| files.strays.contains_key(&chapter_name(group.0, *number));
+            let first = files.chapters.len() as u64;
+            let last = (first..).take_while(is_there).last()?;
+            Some((*group, first..last + 1))
+        };
+        Self(files.iter().filter_map(following).collect())
+    }
+
+    /// Call it after each record of the group.
+    pub(super) fn go_on(
+        &mut self,
+        group: GroupId,
+        machine: &mut impl StateMachine,
+        archive: &mut dyn Archive,
+    ) {
+        let Some(left) = self.0.get_mut(&group) else {
+            return;
+        };
+        while !left.is_empty() && machine.due_chapter() == Some(left.start) {
+            let contents = archive.open_now(chapter_name(group.0, left.start));
+            let attach = |contents| machine.attach_chapter(left.start, Arc::new(Lent(contents)));
+            match contents.map(attach) {
+                Ok(Ok(())) => left.start += 1,
+                _ => left.end = left.start,
+            }
+        }
+    }
+
+    /// Lists what the replica's machine took over among its files.
+    pub(super) fn record<M>(&self, replica: &mut Replica<M>) {
+        let (first, files) = (replica.files.chapters.len() as u64, &mut replica.files);
+        let end = self.0.get(&replica.group).map_or(first, |left| left.start);
+        for number in first..end {
+            let file = files.strays.remove(&chapter_name(replica.group.0, number));
+            files.chapters.push(file.expect("it was among the strays"));
+        }
+        let older = first..end.saturating_sub(limits::CHAPTERS_WARM);
+        replica.warm.extend(older);
+    }
+
+    /// The group's machine was replaced by one without them.
+    pub(super) fn forget(&mut self, group: GroupId) {
+        self.0.remove(&group);
+    }
+}
