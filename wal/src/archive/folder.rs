@@ -48,6 +48,8 @@ pub const UNFINISHED: &str = "partial";
 /// Written bytes are handed to the disk in steps of this size: what waits in the device's cache delays the next durable
 /// write of the log, which empties it.
 const FLUSH_BYTES: u64 = 256 << 10;
+/// Steps of half a millisecond so get a tenth of a busy processor.
+const MAKING_PAUSE_MAX: Duration = Duration::from_millis(5);
 /// Pause between two cuts of files that leave, while nothing else is to be done.
 const CUT_PAUSE: Duration = Duration::from_millis(1);
 /// Pause while all files that leave are still read.
@@ -93,16 +95,17 @@ impl ArchiveThread {
             jobs: Some(jobs.clone()),
             threads: Vec::new(),
         };
-        let idle = Idle::start()?;
+        let mut idle = Idle::start("chapters-idle", MAKING_PAUSE_MAX)?;
         let makes = thread::Builder::new().name("chapters".to_owned());
         handle.threads.push(makes.spawn(move || {
             first();
-            making::work(&ordered, &jobs, &idle);
+            making::work(&ordered, &jobs, &mut idle);
         })?);
+        let mut idle = Idle::start("archive-idle", Duration::ZERO)?;
         let writes = thread::Builder::new().name("archive".to_owned());
         handle.threads.push(writes.spawn(move || {
             first();
-            work(&commands);
+            work(&commands, &mut idle);
         })?);
         Ok(Self(Arc::new(handle)))
     }
@@ -148,6 +151,10 @@ impl FolderState {
         self.unchanged
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn hurries(&self) -> bool {
+        self.hurries.load(Ordering::Relaxed)
     }
 
     fn path_of(&self, name: Name) -> PathBuf {
@@ -457,11 +464,27 @@ struct Partial {
     is_made: bool,
 }
 
+impl Partial {
+    fn append(mut self, piece: &[u8], is_last: bool) -> io::Result<Self> {
+        let bytes = match &mut self.encryptor {
+            Some(encryptor) => encryptor.write(piece, is_last, &self.file)?,
+            None => self.file.write_all(piece).map(|()| piece.len())?,
+        };
+        self.written += bytes as u64;
+        self.unflushed += bytes as u64;
+        if self.unflushed >= FLUSH_BYTES {
+            hand_over(&self.file, self.written - self.unflushed, self.unflushed)?;
+            self.unflushed = 0;
+        }
+        Ok(self)
+    }
+}
+
 /// Files being made, by the path of their folder.
 type Partials = FxHashMap<(usize, Name), Partial>;
 
 /// The disk's thread: runs jobs in order until the channel closes.
-fn work(commands: &Receiver<Job>) {
+fn work(commands: &Receiver<Job>, idle: &mut Idle) {
     let mut partials = Partials::default();
     let mut leaving = Departures::default();
     let mut pause = CUT_PAUSE;
@@ -484,7 +507,7 @@ fn work(commands: &Receiver<Job>) {
             Err(RecvTimeoutError::Disconnected) => return,
         };
         let is_asked_for = !matches!(command, Command::Made(..) | Command::AbandonMade(_));
-        let answer = perform(&state, &mut partials, &mut leaving, command);
+        let answer = perform(&state, &mut partials, &mut leaving, idle, command);
         leaving.cut();
         if is_asked_for || answer.is_some() {
             state.tell(answer);
@@ -492,49 +515,64 @@ fn work(commands: &Receiver<Job>) {
     }
 }
 
-/// Writes a piece; returns the completion if the file is finished or failed.
+/// Has `append` write a piece; returns the completion if the file is finished or failed.
 fn written(
     state: &Arc<FolderState>,
     partials: &mut Partials,
     leaving: &mut Departures,
-    (name, piece, place): (Name, &[u8], Place),
-    is_made: bool,
+    (name, place, is_made): (Name, Place, bool),
+    append: impl FnOnce(Partial) -> io::Result<Partial>,
 ) -> Option<Completion> {
     let key = (Arc::as_ptr(state) as usize, name);
-    let begun = match place.is_first {
-        true => begin(state, name, is_made).map(|partial| drop(partials.insert(key, partial))),
-        false => Ok(()),
+    let partial = match (place.is_first, partials.remove(&key)) {
+        (true, _) => begin(state, name, is_made),
+        // Without one the file was discarded, and its writer has been told or did it.
+        (false, partial) => Ok(partial?),
     };
-    match begun.and_then(|()| write(state, partials, leaving, key, piece, place)) {
-        Ok(contents) => contents.map(|contents| Completion::Finished(name, contents)),
-        Err(error) => {
-            give_up(state, partials, key);
-            Some(Completion::Failed(name, fault(&error)))
+    let finished = match partial.and_then(append) {
+        Ok(partial) if !place.is_last => {
+            partials.insert(key, partial);
+            return None;
         }
-    }
+        appended => appended.and_then(|partial| finish(state, leaving, name, &partial.file)),
+    };
+    Some(match finished {
+        Ok(contents) => Completion::Finished(name, contents),
+        Err(error) => {
+            give_up(state, name);
+            Completion::Failed(name, fault(&error))
+        }
+    })
 }
 
 fn perform(
     state: &Arc<FolderState>,
     partials: &mut Partials,
     leaving: &mut Departures,
+    idle: &mut Idle,
     command: Command,
 ) -> Option<Completion> {
     let key = |name| (Arc::as_ptr(state) as usize, name);
     match command {
         Command::Write(name, piece, place) => {
-            let answer = written(state, partials, leaving, (name, &piece, place), false);
+            let append = |partial: Partial| partial.append(&piece, place.is_last);
+            let answer = written(state, partials, leaving, (name, place, false), append);
             state.waiting.fetch_sub(piece.len(), Ordering::AcqRel);
             answer
         }
         Command::Made(name, piece, place) => {
-            written(state, partials, leaving, (name, &piece.bytes, place), true)
+            let append = |partial: Partial| {
+                let step = move || partial.append(&piece.bytes, place.is_last);
+                idle.run(state.hurries(), step)
+            };
+            written(state, partials, leaving, (name, place, true), append)
         }
         Command::Abandon(name) | Command::AbandonMade(name) => {
             let is_made = matches!(command, Command::AbandonMade(_));
             let partial = partials.get(&key(name));
             if partial.is_some_and(|partial| partial.is_made == is_made) {
-                give_up(state, partials, key(name));
+                partials.remove(&key(name));
+                give_up(state, name);
             }
             None
         }
@@ -590,49 +628,24 @@ fn begin(state: &FolderState, name: Name, is_made: bool) -> io::Result<Partial> 
     })
 }
 
-/// Writes a piece; the contents when the file is finished with it.
-fn write(
+/// Makes a complete file durable under its name.
+fn finish(
     state: &FolderState,
-    partials: &mut Partials,
     leaving: &mut Departures,
-    key: (usize, Name),
-    piece: &[u8],
-    place: Place,
-) -> io::Result<Option<Contents>> {
-    let aside = partial_path(state, key.1);
-    let Some(partial) = partials.get_mut(&key) else {
-        // The file was discarded, and its writer has been told or did it.
-        return Ok(None);
-    };
-    let bytes = match &mut partial.encryptor {
-        Some(encryptor) => encryptor.write(piece, place.is_last, &partial.file)?,
-        None => partial.file.write_all(piece).map(|()| piece.len())?,
-    };
-    partial.written += bytes as u64;
-    partial.unflushed += bytes as u64;
-    if partial.unflushed >= FLUSH_BYTES {
-        hand_over(
-            &partial.file,
-            partial.written - partial.unflushed,
-            partial.unflushed,
-        )?;
-        partial.unflushed = 0;
-    }
-    if !place.is_last {
-        return Ok(None);
-    }
-    partial.file.sync_all()?;
-    name_it(state, leaving, &aside, key.1)?;
-    partials.remove(&key);
-    let named = sync_dir(&state.path).and_then(|()| state.open(key.1));
+    name: Name,
+    file: &File,
+) -> io::Result<Contents> {
+    file.sync_all()?;
+    name_it(state, leaving, &partial_path(state, name), name)?;
+    let named = sync_dir(&state.path).and_then(|()| state.open(name));
     if named.is_err() {
         // The name may or may not survive a crash: so it must not be relied on.
-        let _ = fs::remove_file(state.path_of(key.1));
-        state.readers().remove(&key.1);
-    } else if key.1.kind == FileKind::Chapter {
-        judge(state, key.1, true);
+        let _ = fs::remove_file(state.path_of(name));
+        state.readers().remove(&name);
+    } else if name.kind == FileKind::Chapter {
+        judge(state, name, true);
     }
-    named.map(|map| Some(map as Contents))
+    named.map(|map| map as Contents)
 }
 
 /// Gives a durable file its name; one that had it leaves.
@@ -691,11 +704,9 @@ fn hand_over(file: &File, _offset: u64, _bytes: u64) -> io::Result<()> {
 }
 
 /// Removes an unfinished file.
-fn give_up(state: &FolderState, partials: &mut Partials, key: (usize, Name)) {
-    if partials.remove(&key).is_some() {
-        // The next start removes what could not be removed.
-        let _ = fs::remove_file(partial_path(state, key.1));
-    }
+fn give_up(state: &FolderState, name: Name) {
+    // The next start removes what could not be removed.
+    let _ = fs::remove_file(partial_path(state, name));
 }
 
 fn remove(state: &FolderState, leaving: &mut Departures, name: Name) -> Result<(), ArchiveError> {

@@ -1,44 +1,88 @@
-//! Waits until a processor has nothing else to do: a thread that runs only then says so.
+//! Runs steps of background work on a thread that gets only idle processors, so that no request waits behind them.
 //!
-//! - The work itself is not given that policy: without privileges a thread cannot leave it when the work becomes urgent.
-//! - Where the system refuses the policy, nobody waits.
+//! - Without privileges a thread cannot leave that policy. So the caller keeps its own, and takes the steps itself while they
+//!   are urgent or processors are short, and for a while after that.
+//! - A step that has begun cannot be taken back. If the cores come to wait for it, their processors are idle.
+//! - Where the system refuses the policy, it is an ordinary thread.
 #![expect(unsafe_code, reason = "attributes of a thread have no safe call")]
 
 use std::io;
-use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::sync::mpsc::{Receiver, Sender, channel, sync_channel};
+use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
-/// The longest wait. Steps of half a millisecond so get a tenth of a processor in any case.
-const WAIT_MAX: Duration = Duration::from_millis(5);
+/// Processors are short if a step is not done after this time.
+const PATIENCE: Duration = Duration::from_millis(50);
+
+/// Steps that the caller then takes itself: a second or more of heavy load.
+const OWN_STEPS: u32 = 256;
 
 /// Its thread ends with it.
 pub(super) struct Idle {
-    asks: SyncSender<()>,
-    answers: Receiver<()>,
+    steps: Sender<Box<dyn FnOnce() + Send>>,
+    own_steps: u32,
+    pause_max: Duration,
 }
 
 impl Idle {
-    pub(super) fn start() -> io::Result<Self> {
-        let ((asks, asked), (answer, answers)) = (sync_channel(1), sync_channel(1));
-        thread::Builder::new()
-            .name("idle".to_owned())
-            .spawn(move || {
-                run_when_idle();
-                for () in asked {
-                    // An answer that nobody took yet says the same.
-                    let _ = answer.try_send(());
-                }
-            })?;
-        Ok(Self { asks, answers })
+    /// Before a step of its own that is not urgent, the caller waits up to `pause_max` for an idle processor.
+    pub(super) fn start(name: &str, pause_max: Duration) -> io::Result<Self> {
+        let (steps, offered) = channel::<Box<dyn FnOnce() + Send>>();
+        thread::Builder::new().name(name.to_owned()).spawn(|| {
+            run_when_idle();
+            offered.into_iter().for_each(|step| step());
+        })?;
+        Ok(Self {
+            steps,
+            own_steps: 0,
+            pause_max,
+        })
     }
 
-    pub(super) fn wait(&self) {
-        // An answer that came too late says nothing of the present; a question that waits is as good as a new one.
-        let _ = self.answers.try_recv();
-        let _ = self.asks.try_send(());
-        let _ = self.answers.recv_timeout(WAIT_MAX);
+    /// Runs the step once, there or here.
+    pub(super) fn run<T: Send + 'static>(
+        &mut self,
+        is_urgent: bool,
+        step: impl FnOnce() -> T + Send + 'static,
+    ) -> T {
+        if is_urgent {
+            self.own_steps = OWN_STEPS;
+            return step();
+        }
+        if self.own_steps > 0 {
+            self.own_steps -= 1;
+            if !self.pause_max.is_zero() {
+                // Either way it is time.
+                let _ = self.offer(|| ()).recv_timeout(self.pause_max);
+            }
+            return step();
+        }
+        let ours = Arc::new(Mutex::new(Some(step)));
+        let theirs = Arc::clone(&ours);
+        let done = self.offer(move || claim(&theirs).map(|step| step()));
+        if let Ok(Some(result)) = done.recv_timeout(PATIENCE) {
+            return result;
+        }
+        self.own_steps = OWN_STEPS;
+        match claim(&ours) {
+            Some(step) => step(),
+            None => done.recv().ok().flatten().expect("a step does not panic"),
+        }
     }
+
+    fn offer<T: Send + 'static>(&self, step: impl FnOnce() -> T + Send + 'static) -> Receiver<T> {
+        let (answer, done) = sync_channel(1);
+        // The caller may have stopped waiting.
+        let answered = move || drop(answer.send(step()));
+        let sent = self.steps.send(Box::new(answered));
+        sent.expect("the thread ends after its caller");
+        done
+    }
+}
+
+fn claim<S>(step: &Mutex<Option<S>>) -> Option<S> {
+    step.lock().expect("taking does not panic").take()
 }
 
 fn run_when_idle() {
@@ -54,17 +98,38 @@ fn run_when_idle() {
 }
 
 #[cfg(all(test, target_os = "linux"))]
-#[test]
-fn the_thread_gets_its_policy() {
-    let policy = thread::spawn(|| {
-        run_when_idle();
+mod tests {
+    use super::*;
+
+    fn policy() -> i32 {
         let stat = std::fs::read_to_string("/proc/thread-self/stat").expect("Linux tells");
         let (_, fields) = stat.rsplit_once(") ").expect("behind the name");
         // Field 41; these begin with the third.
-        fields.split(' ').nth(38).map(str::to_owned)
-    });
-    assert_eq!(
-        policy.join().expect("it ends"),
-        Some(libc::SCHED_IDLE.to_string())
-    );
+        let policy = fields.split(' ').nth(38).expect("it has so many");
+        policy.parse().expect("a number")
+    }
+
+    #[test]
+    fn urgent_steps_and_those_after_them_keep_the_policy_of_the_caller() {
+        let (mut idle, own) = (Idle::start("test", Duration::ZERO).unwrap(), policy());
+        assert_eq!(idle.offer(policy).recv(), Ok(libc::SCHED_IDLE));
+        assert_eq!(idle.run(true, policy), own);
+        assert!((0..OWN_STEPS).all(|_| idle.run(false, policy) == own));
+        // On a busy machine it may take some tries.
+        assert!((0..1_000_000).any(|_| idle.run(false, policy) == libc::SCHED_IDLE));
+    }
+
+    #[test]
+    fn a_step_that_gets_no_processor_is_taken_back() {
+        let mut idle = Idle::start("test", Duration::from_millis(1)).unwrap();
+        let (release, held) = channel::<()>();
+        let blocked = idle.offer(move || held.recv());
+        let caller = thread::current().id();
+        for _ in 0..3 {
+            assert_eq!(idle.run(false, || thread::current().id()), caller);
+        }
+        assert_eq!(idle.own_steps, OWN_STEPS - 2);
+        drop(release);
+        assert!(blocked.recv().is_ok());
+    }
 }

@@ -1,13 +1,12 @@
 //! A thread that makes files, a piece at a time, while another one writes to the disk what was made before.
 //!
 //! - Groups take turns; the files of a group are made one after the other.
-//! - Each step waits a moment for an idle processor, unless a core is in a hurry: requests come first.
+//! - Steps take idle processors, unless a core is in a hurry: requests come first.
 //! - A few pieces are on their way at most; their memory is used again.
 //! - A file that is not wanted any more is given up behind its last piece, so that none comes after that.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 
 use super::idle::Idle;
@@ -53,12 +52,16 @@ struct Making {
 
 impl Making {
     /// Fills the next piece; true if it is the last.
-    fn fill(&mut self, piece: &mut Vec<u8>, mut before_step: impl FnMut(&FolderState)) -> bool {
+    fn fill(&mut self, piece: &mut Vec<u8>, idle: &mut Idle, others: &Lanes) -> bool {
         piece.clear();
         piece.append(&mut self.rest);
         while piece.len() < PIECE_BYTES && !self.is_made {
-            before_step(&self.state);
-            self.is_made = (self.maker)(&mut self.rest);
+            let mut maker = std::mem::replace(&mut self.maker, Box::new(|_| true));
+            let mut rest = std::mem::take(&mut self.rest);
+            let hurries =
+                self.state.hurries() || others.0.iter().any(|lane| lane[0].state.hurries());
+            (self.is_made, self.maker, self.rest) =
+                idle.run(hurries, move || (maker(&mut rest), maker, rest));
             let taken = self.rest.len().min(PIECE_BYTES - piece.len());
             piece.extend_from_slice(&self.rest[..taken]);
             self.rest.drain(..taken);
@@ -112,18 +115,13 @@ impl Lanes {
         mut bytes: Vec<u8>,
         back: &Sender<Vec<u8>>,
         disk: &Sender<Job>,
-        idle: &Idle,
+        idle: &mut Idle,
     ) {
         let Some(mut lane) = self.0.pop_front() else {
             return;
         };
         let making = &mut lane[0];
-        let is_last = making.fill(&mut bytes, |own| {
-            let mut all = self.0.iter().map(|other| &*other[0].state).chain([own]);
-            if !all.any(|state| state.hurries.load(Ordering::Relaxed)) {
-                idle.wait();
-            }
-        });
+        let is_last = making.fill(&mut bytes, idle, self);
         let place = Place {
             is_first: !making.has_begun,
             is_last,
@@ -144,7 +142,7 @@ impl Lanes {
 }
 
 /// The thread's loop; it ends when the channel closes.
-pub(super) fn work(orders: &Receiver<Order>, disk: &Sender<Job>, idle: &Idle) {
+pub(super) fn work(orders: &Receiver<Order>, disk: &Sender<Job>, idle: &mut Idle) {
     let (back, free) = channel();
     for _ in 0..PIECES {
         // Its other end is here.
