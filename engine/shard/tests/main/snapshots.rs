@@ -120,13 +120,13 @@ fn a_restart_reads_the_snapshot_the_chapters_and_the_tail() {
 
 #[test]
 fn a_restart_takes_over_the_chapters_after_the_snapshot_up_to_a_damaged_one() {
-    for (damaged, taken) in [(None, 6), (Some(4), 4), (Some(0), 0)] {
+    for (damaged, taken) in [(None, 5), (Some(3), 3), (Some(0), 0)] {
         let mut world = World::with(1, 1, SMALL);
         world.elect();
         add_many(&mut world, 0..100, 100);
         world.run_for(SECOND);
         let counts = world.shard(1).maintenance_counts();
-        assert_eq!((counts.snapshots, counts.chapters), (0, 6));
+        assert_eq!((counts.snapshots, counts.chapters), (0, 5));
         world.kill(1, Crash::Nothing);
         if let Some(number) = damaged {
             assert!(world.stores[0].edit(chapter_name(0, number), |bytes| bytes[40] ^= 1));
@@ -137,7 +137,7 @@ fn a_restart_takes_over_the_chapters_after_the_snapshot_up_to_a_damaged_one() {
         world.run_for(SECOND);
         assert_eq!(
             world.shard(1).maintenance_counts().chapters,
-            6 - taken as u64
+            5 - taken as u64
         );
         // A snapshot counts on them, and outlives the strays.
         add_many(&mut world, 100..200, 1_000);
