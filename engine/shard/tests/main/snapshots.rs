@@ -147,7 +147,8 @@ fn a_restart_takes_over_the_chapters_after_the_snapshot_up_to_a_damaged_one() {
         world.start(1);
         assert!(world.shard(1).faults().is_empty());
         world.elect();
-        assert_eq!(numbers(&world.settle(0)), count_to(200));
+        add_many(&mut world, 200..201, 100);
+        assert_eq!(numbers(&world.settle(0)), count_to(201));
     }
 }
 
