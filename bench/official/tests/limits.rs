@@ -11,6 +11,10 @@ fn a_client_waits_at_a_full_table_and_goes_on_when_its_limit_is_raised() {
         transfers_max: 100,
         ..Plan::new(3)
     });
+    // A new cluster has the rules of the first release until its leader has heard from every node.
+    wait_for("the level", || {
+        cluster.ask(&["limits"])["groups"][0]["transfers"] == 0
+    });
     let client = client(&cluster);
     assert_eq!(
         create_accounts(&client, &[account(1, 1), account(2, 1)]),
