@@ -36,6 +36,22 @@ pub fn run(
             wanted: "3 or more with --roll",
         });
     }
+    // On nodes of its own, or every newcomer would have to catch up with these transfers too.
+    let capacity = options.rate.is_none();
+    let capacity = capacity.then(|| operate(options, older, stopped, Operator::capacity));
+    let capacity = capacity.transpose()?;
+    operate(options, older, stopped, |operator| {
+        operator.measure(older, capacity)
+    })
+}
+
+/// Works with a new cluster; an error comes with what its nodes said.
+fn operate<'a, T>(
+    options: &'a Options,
+    older: Option<&Path>,
+    stopped: &'a AtomicBool,
+    work: impl FnOnce(&mut Operator<'a>) -> Result<T, BenchError>,
+) -> Result<T, BenchError> {
     let clock = Clock::start();
     let fleet = Fleet::found(options, older, clock, stopped)?;
     let mut operator = Operator {
@@ -46,13 +62,16 @@ pub fn run(
         events: Vec::new(),
         order_ms: 500,
     };
-    operator.measure(older).map_err(|error| match error {
-        BenchError::Cancelled { .. } => error,
-        error => BenchError::WithStderr {
-            error: Box::new(error),
-            stderr: operator.fleet.said(),
-        },
-    })
+    let started = operator.fleet.await_all();
+    started
+        .and_then(|()| work(&mut operator))
+        .map_err(|error| match error {
+            BenchError::Cancelled { .. } => error,
+            error => BenchError::WithStderr {
+                error: Box::new(error),
+                stderr: operator.fleet.said(),
+            },
+        })
 }
 
 struct Operator<'a> {
@@ -66,20 +85,17 @@ struct Operator<'a> {
 }
 
 impl Operator<'_> {
-    fn measure(&mut self, older: Option<&Path>) -> Result<RollReport, BenchError> {
-        self.fleet.await_all()?;
+    fn measure(
+        &mut self,
+        older: Option<&Path>,
+        capacity: Option<f64>,
+    ) -> Result<RollReport, BenchError> {
         // Before the load: formatting fills files with zeros, and here all nodes share one disk.
         let replaced = (1..=self.options.replicas).filter(|_| older.is_none());
         let newcomers = replaced
             .map(|old| self.fleet.join(old + self.options.replicas))
             .collect::<Result<Vec<_>, _>>()?;
         let mut load = Load::open(self.options, &self.fleet.addresses(), self.clock)?;
-        let capacity = self
-            .options
-            .rate
-            .is_none()
-            .then(|| self.capacity(&mut load))
-            .transpose()?;
         let rate = self
             .options
             .rate
@@ -88,7 +104,7 @@ impl Operator<'_> {
         let is_over = AtomicBool::new(false);
         let (changed, samples) = std::thread::scope(|scope| {
             let offered = scope.spawn(|| load.offer(rate, &is_over));
-            let changed = self.pause(2).and_then(|()| match older {
+            let changed = self.pause(3).and_then(|()| match older {
                 Some(older) => self.upgrade(older),
                 None => (1..)
                     .zip(newcomers)
@@ -111,7 +127,8 @@ impl Operator<'_> {
     }
 
     /// Transfers a second that can last: the time for their chapters counts too, which nodes put off while they have memory.
-    fn capacity(&mut self, load: &mut Load<'_>) -> Result<f64, BenchError> {
+    fn capacity(&mut self) -> Result<f64, BenchError> {
+        let mut load = Load::open(self.options, &self.fleet.addresses(), self.clock)?;
         let began = self.clock.now();
         load.saturate()?;
         let ended = self.fleet.await_chapters()?;
@@ -128,6 +145,7 @@ impl Operator<'_> {
         self.note(format!("node {old} is removed and stopped"), false);
         // The killed leader may still catch up; with the next one killed, that would be two failures.
         self.fleet.await_all()?;
+        // Short, since the next newcomer must catch up with it.
         self.pause(1)
     }
 
@@ -145,11 +163,11 @@ impl Operator<'_> {
             self.fleet.stop(node)?;
             self.fleet.start(node, program)?;
             self.fleet.await_all()?;
-            self.pause(1)?;
+            self.pause(3)?;
         }
         self.order_disturbed(&["upgrade"])?;
         self.note("the level is raised".to_owned(), false);
-        self.pause(1)
+        self.pause(3)
     }
 
     /// Kills the command and a leader, in any order and at any moment; then gives the order again.
@@ -182,9 +200,9 @@ impl Operator<'_> {
         Ok(())
     }
 
-    /// So many fifths of the run's duration without a change.
-    fn pause(&mut self, fifths: u32) -> Result<(), BenchError> {
-        self.fleet.wait(self.options.duration / 5 * fifths)
+    /// So many fifteenths of the run's duration without a change.
+    fn pause(&mut self, parts: u32) -> Result<(), BenchError> {
+        self.fleet.wait(self.options.duration / 15 * parts)
     }
 
     fn note(&mut self, what: String, ends_leader: bool) {
