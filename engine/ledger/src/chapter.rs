@@ -45,6 +45,9 @@ pub(crate) const CHAPTER_VERSION_PLAIN: u32 = 1;
 /// The version of a part of an index.
 pub(crate) const CHAPTER_VERSION_PART: u32 = 3;
 
+/// The version of a sparse index, or of a part of one.
+pub(crate) const CHAPTER_VERSION_SPARSE: u32 = 4;
+
 pub(crate) const FOOTER_BYTES: usize = 256;
 
 /// A range of a file.
@@ -174,6 +177,7 @@ impl Chapter {
         }
         let is_packed = match footer.version.get() {
             CHAPTER_VERSION_PLAIN | CHAPTER_VERSION_PART => false,
+            CHAPTER_VERSION_SPARSE if footer.tier.get() > 0 => false,
             CHAPTER_VERSION => true,
             other => return Err(RestoreError::Version(other)),
         };
@@ -243,6 +247,16 @@ impl Chapter {
     /// Does its index tell which blocks have a ledger, a code or amounts of a size?
     pub(crate) const fn has_common_values(&self) -> bool {
         self.footer.common_values.get() != 0
+    }
+
+    /// See [`crate::sparse_index`].
+    pub(crate) const fn is_sparse(&self) -> bool {
+        self.footer.version.get() == CHAPTER_VERSION_SPARSE
+    }
+
+    /// Is it a sparse index of rows whose ids rise?
+    pub(crate) fn omits_ids(&self) -> bool {
+        self.is_sparse() && self.sections[3].is_empty()
     }
 
     /// How many rows it is about, as a power of two.

@@ -67,6 +67,11 @@ impl Shape {
         self.tiers.iter().sum()
     }
 
+    /// Chapters of tier 1.
+    pub(crate) const fn middle(&self) -> u64 {
+        self.tiers[1]
+    }
+
     /// Indexes of the highest tier that are complete.
     pub(crate) const fn highest(&self) -> u64 {
         self.tiers[2] + self.tiers[PART] / PARTS as u64

@@ -1,6 +1,6 @@
 //! The chapters of a group that are attached, and searches in them.
 //!
-//! - Searches use the highest tier that covers a row, and skip the tiers below.
+//! - Searches use the highest tier that covers a row, and skip the tiers below, unless a sparse index sends them there.
 
 use core::ops::{ControlFlow, Range};
 
@@ -13,6 +13,7 @@ use crate::event_row::EventRow;
 use crate::find_blocks::{Field, Key, each};
 use crate::hash_index;
 use crate::limits::{FANOUT_BITS, PART, PARTS};
+use crate::sparse_index::{RisingIds, is_for_chapter};
 
 /// What of an index is fetched.
 #[derive(Clone, Copy)]
@@ -32,6 +33,7 @@ pub(crate) struct ChapterSet {
     chain: u128,
     /// No attached id is above it.
     id_max: u128,
+    rising: RisingIds,
 }
 
 impl ChapterSet {
@@ -42,6 +44,7 @@ impl ChapterSet {
             row_bits,
             chain: 0,
             id_max: 0,
+            rising: RisingIds::new(),
         }
     }
 
@@ -63,6 +66,10 @@ impl ChapterSet {
         self.chain
     }
 
+    pub(crate) const fn rising(&self) -> &RisingIds {
+        &self.rising
+    }
+
     /// Rows that are in chapters: all before this number.
     pub(crate) fn rows(&self) -> usize {
         self.shape.rows(self.row_bits)
@@ -82,6 +89,10 @@ impl ChapterSet {
         }
         self.chain = footer.checksum.get();
         self.id_max = self.id_max.max(footer.id_max.get());
+        if chapter.name().tier == 1 && chapter.omits_ids() {
+            let lower = &self.tiers[0][self.tiers[1].len() << FANOUT_BITS..];
+            lower.iter().for_each(|lower| self.rising.add(lower));
+        }
         self.shape.add(chapter.name());
         self.tiers[chapter.name().tier].push(chapter);
         Ok(())
@@ -109,7 +120,7 @@ impl ChapterSet {
 
     /// The chapter of tier 0 that has a row, and the row's place in it.
     #[inline]
-    fn home(&self, row: usize) -> (&Chapter, usize) {
+    pub(crate) fn home(&self, row: usize) -> (&Chapter, usize) {
         let row_bits = self.row_bits.unwrap_or(0);
         (&self.tiers[0][row >> row_bits], row & ((1 << row_bits) - 1))
     }
@@ -195,11 +206,14 @@ impl ChapterSet {
             .find_map(|chapter| chapter.find_id(id, id_of))
     }
 
-    /// The chapters to search for an id, newest first.
+    /// The chapters to search for an id: those with rising ids, then the newest first.
     fn may_have(&self, id: u128, end: usize) -> impl Iterator<Item = &Chapter> {
-        self.asked(Some(Key::new(Field::Id, id)))
-            .rev()
-            .filter(move |chapter| chapter.rows().start < end && chapter.spans(id))
+        let rising = self.rising.candidates(id);
+        let rising = rising.map(|ordinal| &self.tiers[0][ordinal as usize]);
+        let others = self.asked(Some(Key::new(Field::Id, id))).rev();
+        rising.chain(others).filter(move |chapter| {
+            chapter.spans(id) && chapter.rows().start < end && !chapter.omits_ids()
+        })
     }
 
     /// Hints that an id will be looked for, in two steps: what the first one fetches, the second one reads.
@@ -256,19 +270,42 @@ impl ChapterSet {
         mut visit: impl FnMut(usize) -> ControlFlow<()>,
     ) -> ControlFlow<()> {
         self.each_within(range, Some(key), reversed, |chapter, places| {
-            let (first, index) = (chapter.rows().start, chapter.fields());
-            let places = places.start as u32..places.end as u32;
-            let rows = index.find(key, places).iter();
-            let rows = rows.map(|entry| first + index.place(entry.get()) as usize);
-            each(rows, reversed, &mut visit)
+            if !chapter.is_sparse() {
+                return each(rows_of(chapter, key, places), reversed, &mut visit);
+            }
+            let (first, row_bits) = (chapter.rows().start, chapter.footer().row_bits.get());
+            let wanted = first + places.start..first + places.end;
+            let from_chapter = places.start >> row_bits << row_bits..places.end;
+            each(rows_of(chapter, key, from_chapter), reversed, |row| {
+                if is_for_chapter(row as u32, row_bits) {
+                    let (home, _) = self.home(row);
+                    let end = wanted.end.min(home.rows().end);
+                    let places = wanted.start.saturating_sub(row)..end.saturating_sub(row);
+                    each(rows_of(home, key, places), reversed, &mut visit)
+                } else if row >= wanted.start {
+                    visit(row)
+                } else {
+                    ControlFlow::Continue(())
+                }
+            })
         })
     }
 
     /// Bytes in memory for all of it; the chapters' own bytes are in files.
     pub(crate) fn bytes(&self) -> usize {
-        self.tiers
-            .iter()
-            .map(|tier| tier.capacity() * size_of::<Chapter>())
-            .sum()
+        let chapters: usize = self.tiers.iter().map(Vec::capacity).sum();
+        chapters * size_of::<Chapter>() + self.rising.bytes()
     }
+}
+
+/// The rows that a chapter's index names for a key, within some of its places.
+fn rows_of(
+    chapter: &Chapter,
+    key: Key,
+    places: Range<usize>,
+) -> impl DoubleEndedIterator<Item = usize> {
+    let (first, index) = (chapter.rows().start, chapter.fields());
+    let entries = index.find(key, places.start as u32..places.end as u32);
+    let places = entries.iter().map(move |entry| index.place(entry.get()));
+    places.map(move |place| first + place as usize)
 }

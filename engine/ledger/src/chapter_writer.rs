@@ -14,8 +14,8 @@ use xxhash_rust::xxh3::Xxh3;
 use zerocopy::{FromBytes, FromZeros, IntoBytes, little_endian::U128};
 
 use crate::chapter::{
-    CHAPTER_VERSION, CHAPTER_VERSION_PART, CHAPTER_VERSION_PLAIN, Chapter, FOOTER_BYTES, Footer,
-    MAGIC, Name, Section, place_bits,
+    CHAPTER_VERSION, CHAPTER_VERSION_PART, CHAPTER_VERSION_PLAIN, CHAPTER_VERSION_SPARSE, Chapter,
+    FOOTER_BYTES, Footer, MAGIC, Name, Section, place_bits,
 };
 use crate::collisions::{Collisions, Homes};
 use crate::common_values;
@@ -126,6 +126,8 @@ impl ChapterWriter {
         };
         let version = if from.is_packed {
             CHAPTER_VERSION
+        } else if from.is_sparse {
+            CHAPTER_VERSION_SPARSE
         } else if name.part().is_some() {
             CHAPTER_VERSION_PART
         } else {
@@ -144,6 +146,7 @@ impl ChapterWriter {
         // Above tier 0 the sections of rows and balances are empty. Rows that tier 1 is about are new enough to be in memory.
         let stage = match name.tier {
             0 => ChapterStage::Keys(0),
+            _ if from.omits_ids => ChapterStage::Slice(Index::Fields, 0),
             2 if !Homes::new(&from.homes, row_bits, shape).rise() => ChapterStage::Collisions(0),
             _ => ChapterStage::Slice(Index::Ids, 0),
         };
@@ -298,7 +301,9 @@ impl ChapterWriter {
                 Index::Ids => chapter.ids(),
                 Index::Fields => chapter.fields(),
             });
-            entries.join(shape, slice, lower);
+            let is_thinned = index == Index::Fields && self.from.is_sparse;
+            let row_bits = is_thinned.then_some(self.from.row_bits);
+            entries.join(shape, slice, lower, row_bits);
         }
         entries.sort(shape);
         if index == Index::Ids && self.from.name.part().is_none() {
@@ -328,7 +333,7 @@ impl ChapterWriter {
             self.collisions.read(homes, home);
         } else {
             let entries = &mut from.buffers.writing.slice;
-            entries.join(shape, step, from.lower.iter().map(Chapter::ids));
+            entries.join(shape, step, from.lower.iter().map(Chapter::ids), None);
             entries.sort(shape);
             entries.each_collision(shape, |same| self.collisions.want(homes, same));
         }

@@ -89,7 +89,7 @@ impl Wanted {
     }
 
     /// Visits the places of a chapter whose rows may have all of it, in stretches of neighbours, in order or in reverse, until
-    /// told to stop.
+    /// told to stop. A stretch is a block; of a sparse index, a chapter of rows.
     pub(crate) fn visit(
         &self,
         set: &ChapterSet,
@@ -98,13 +98,17 @@ impl Wanted {
         reversed: bool,
         mut visit: impl FnMut(Range<usize>) -> ControlFlow<()>,
     ) -> ControlFlow<()> {
-        let rows = block_rows(chapter.footer().row_bits.get());
+        let rows = match chapter.footer().row_bits.get() {
+            row_bits if chapter.is_sparse() => 1 << row_bits,
+            row_bits => block_rows(row_bits),
+        };
         let window_rows = rows * WINDOW;
         let windows = places.start / window_rows..places.end.div_ceil(window_rows);
         each(windows, reversed, |window| {
             let start = window * window_rows;
             let blocks = self.blocks(set, chapter, start, rows);
-            each(0..WINDOW, reversed, |block| {
+            let count = WINDOW.min((places.end - start).div_ceil(rows));
+            each(0..count, reversed, |block| {
                 let first = (start + block * rows).max(places.start);
                 let end = (start + (block + 1) * rows).min(places.end);
                 if blocks[block / 64] >> (block % 64) & 1 == 0 || first >= end {
@@ -153,7 +157,7 @@ impl ChapterSet {
         mut take: impl FnMut(&EventRow) -> ControlFlow<()>,
     ) -> ControlFlow<()> {
         let mut rows = Vec::new();
-        self.each_within(range, None, reversed, |chapter, places| {
+        let mut read = |chapter: &Chapter, places| {
             let first = chapter.rows().start;
             wanted.visit(self, chapter, places, reversed, |places| {
                 rows.clear();
@@ -164,6 +168,15 @@ impl ChapterSet {
                 } else {
                     rows.iter().try_for_each(&mut take)
                 }
+            })
+        };
+        self.each_within(range, None, reversed, |chapter, places| {
+            if !chapter.is_sparse() {
+                return read(chapter, places);
+            }
+            wanted.visit(self, chapter, places, reversed, |places| {
+                let (home, place) = self.home(chapter.rows().start + places.start);
+                read(home, place..place + places.len())
             })
         })
     }

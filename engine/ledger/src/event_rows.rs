@@ -36,6 +36,8 @@ pub(crate) struct EventRows {
     attached: usize,
     /// Chapters that begin at this row or later have packed rows.
     packed_from: Option<usize>,
+    /// Chapters of tier 1 with this ordinal or a higher one are sparse.
+    sparse_from: Option<u64>,
     rows: Pages<Aligned>,
     balances: BalanceLines,
 }
@@ -46,6 +48,7 @@ impl EventRows {
             chapter_set: ChapterSet::new(row_bits),
             attached: 0,
             packed_from: None,
+            sparse_from: None,
             rows: Pages::new(),
             balances: BalanceLines::new(),
         }
@@ -78,6 +81,16 @@ impl EventRows {
     /// Chapters that begin at `row` or later have packed rows.
     pub(crate) const fn pack_from(&mut self, row: Option<usize>) {
         self.packed_from = row;
+    }
+
+    /// The ordinal of the first sparse chapter of tier 1.
+    pub(crate) const fn sparse_from(&self) -> Option<u64> {
+        self.sparse_from
+    }
+
+    /// Sets [`Self::sparse_from`].
+    pub(crate) const fn thin_out_from(&mut self, ordinal: u64) {
+        self.sparse_from = Some(ordinal);
     }
 
     /// See [`crate::chapter_order::Shape::whole`].

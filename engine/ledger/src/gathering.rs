@@ -105,6 +105,9 @@ pub(crate) struct Gathered {
     /// Rows of a chapter of tier 0, as a power of two.
     pub(crate) row_bits: u32,
     pub(crate) is_packed: bool,
+    /// See [`Chapter::is_sparse`] and [`Chapter::omits_ids`].
+    pub(crate) is_sparse: bool,
+    pub(crate) omits_ids: bool,
     pub(crate) previous: Previous,
     pub(crate) buffers: Buffers,
     /// Above tier 0: the chapters that it indexes, and those that have the rows; a part reads no rows.
@@ -122,6 +125,8 @@ impl Gathered {
             name,
             row_bits,
             is_packed: name.tier == 0 && rows.is_packed((name.ordinal as usize) << row_bits),
+            is_sparse: false,
+            omits_ids: false,
             previous,
             buffers,
             lower: Vec::new(),
@@ -132,10 +137,7 @@ impl Gathered {
     /// Takes the next rows, from place `first` on; the place after them, or nothing if that was all.
     pub(crate) fn take(&mut self, rows: &EventRows, first: usize) -> Option<usize> {
         if self.name.tier > 0 {
-            self.lower = self.covered(rows, self.name.whole().tier - 1);
-            if self.name.part().is_none() {
-                self.homes = self.covered(rows, 0);
-            }
+            self.take_indexes(rows);
             return None;
         }
         let count = 1 << self.row_bits;
@@ -172,6 +174,22 @@ impl Gathered {
             buffers.block.clear();
         }
         self.has_taken(end)
+    }
+
+    /// Takes what a chapter above tier 0 is made of.
+    fn take_indexes(&mut self, rows: &EventRows) {
+        self.lower = self.covered(rows, self.name.whole().tier - 1);
+        if self.name.part().is_none() {
+            self.homes = self.covered(rows, 0);
+        }
+        if self.name.tier == 1 {
+            let first = rows.sparse_from();
+            self.is_sparse = first.is_some_and(|first| self.name.ordinal >= first);
+            self.omits_ids = self.is_sparse && rows.chapter_set().rising().would_rise(&self.lower);
+        } else {
+            self.is_sparse = self.lower.iter().any(Chapter::is_sparse);
+            self.omits_ids = self.lower.iter().all(Chapter::omits_ids);
+        }
     }
 
     /// Rows up to this place were taken: the place after them, or nothing if those were all.

@@ -8,6 +8,7 @@ use core::hint::select_unpredictable;
 
 use crate::hash_index::{HashIndex, Shape};
 use crate::limits::FANOUT_BITS;
+use crate::sparse_index::thin_out;
 
 /// Bits after a group's that entries are dealt by.
 const DEAL_BITS: u32 = 3;
@@ -38,13 +39,15 @@ impl IndexSlice {
         }));
     }
 
-    /// Takes the entries of the same hashes in all indexes of the tier below, in the order of their rows.
+    /// Takes the entries of the same hashes in all indexes of the tier below, in the order of their rows. With the
+    /// `row_bits` of a chapter, only those that a sparse index keeps.
     #[inline(always)]
     pub(crate) fn join<'a>(
         &mut self,
         shape: Shape,
         slice: usize,
         lower: impl Iterator<Item = HashIndex<'a>>,
+        row_bits: Option<u32>,
     ) {
         self.begin(shape);
         // One group below has the hashes of 32 here.
@@ -55,12 +58,16 @@ impl IndexSlice {
             let (mask, offset) = ((1 << place_bits) - 1, (nth as u32) << place_bits);
             for (group, entries) in index.groups(groups.clone()).enumerate() {
                 let first = (group as u64) << (FANOUT_BITS + DEAL_BITS);
-                self.gathered.extend(entries.iter().map(|entry| {
-                    let entry = entry.get();
+                let joined = |entry: u32| {
                     let heap = first | u64::from(entry >> (u32::BITS - FANOUT_BITS - DEAL_BITS));
                     let rest = entry >> place_bits << shape.place_bits;
                     heap << 32 | u64::from(rest | offset | entry & mask)
-                }));
+                };
+                let gathered = &mut self.gathered;
+                match row_bits {
+                    Some(bits) => thin_out(entries, bits, |entry| gathered.push(joined(entry))),
+                    None => gathered.extend(entries.iter().map(|entry| joined(entry.get()))),
+                }
             }
         }
     }
@@ -217,7 +224,7 @@ mod tests {
                     shape: lower,
                     bytes,
                 });
-                slice.join(shape, number, indexes);
+                slice.join(shape, number, indexes, None);
                 slice.sort(shape);
                 slice.write(&mut joined);
             }

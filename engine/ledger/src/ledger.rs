@@ -36,7 +36,7 @@ use crate::instruction::{InstructionError, Read, Request, Write, operation};
 use crate::lane::{Lane, Timestamps};
 use crate::limits::{
     AHEAD_MAX, COMMAND_TIME_MAX, CREDIT_LIMITS_LEVEL, LANES_LEVEL, LONG_BOOKS_LEVEL, Limits,
-    LimitsError, PACKING_LEVEL, TRANSACTIONS_LEVEL,
+    LimitsError, PACKING_LEVEL, SPARSE_LEVEL, TRANSACTIONS_LEVEL,
 };
 use crate::mutants::{Mutant, is_planted};
 pub use crate::pages::{CHUNK_BYTES, ChunkSource};
@@ -498,6 +498,7 @@ impl StateMachine for Ledger {
     fn level(&self) -> u8 {
         let rows = self.books.transfers.rows();
         match rows.chapter_set().shape().whole {
+            Some(_) if rows.sparse_from().is_some() => SPARSE_LEVEL,
             Some(_) if self.keeps_lane => LANES_LEVEL,
             Some(_) => LONG_BOOKS_LEVEL,
             None => rows.packed_from().map_or(0, |_| PACKING_LEVEL),
@@ -515,12 +516,15 @@ impl StateMachine for Ledger {
             transfers.pack_from(Some(transfers.len()));
         }
         let chapter_set = transfers.rows().chapter_set();
-        if level >= LONG_BOOKS_LEVEL && chapter_set.shape().whole.is_none() {
-            // By the rows, since replicas differ in how far their chapters are.
-            let finished = chapter_set
-                .shape()
-                .finished(transfers.len(), chapter_set.row_bits());
+        // By the rows, since replicas differ in how far their chapters are.
+        let finished = chapter_set
+            .shape()
+            .finished(transfers.len(), chapter_set.row_bits());
+        if level >= LONG_BOOKS_LEVEL && finished.whole.is_none() {
             transfers.lengthen(finished.highest());
+        }
+        if level >= SPARSE_LEVEL && transfers.rows().sparse_from().is_none() {
+            transfers.thin_out_from(finished.middle());
         }
     }
 

@@ -70,6 +70,7 @@ mod restore;
 mod rows;
 pub mod selection;
 pub mod snapshot;
+mod sparse_index;
 pub mod status;
 mod stray_rows;
 mod touched;

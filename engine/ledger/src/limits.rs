@@ -87,6 +87,9 @@ pub const LONG_BOOKS_LEVEL: u8 = 2;
 /// The level from which on the groups of a cluster assign different timestamps.
 pub const LANES_LEVEL: u8 = 3;
 
+/// The level from which on indexes above tier 0 are sparse.
+pub const SPARSE_LEVEL: u8 = 4;
+
 /// Groups whose timestamps never meet. Each can assign 15 million a second, more than a core applies.
 pub const LANES_MAX: u64 = 64;
 

@@ -42,6 +42,9 @@ pub(crate) const LONG_BOOKS_VERSION: u32 = 3;
 /// The version from [`crate::limits::LANES_LEVEL`] on; it has the same frames.
 pub(crate) const LANES_VERSION: u32 = 4;
 
+/// The version from [`crate::limits::SPARSE_LEVEL`] on; its end tells which indexes are sparse.
+pub(crate) const SPARSE_VERSION: u32 = 5;
+
 /// Elements of a frame take at most so many bytes.
 pub(crate) const FRAME_BYTES_MAX: usize = 16 << 10;
 
@@ -188,7 +191,8 @@ pub(crate) struct End {
     pub(crate) chain: U128,
     /// Frames before this one.
     pub(crate) frames: U64,
-    pub(crate) reserved: U64,
+    /// The ordinal of the first sparse chapter of tier 1; 0 before [`SPARSE_VERSION`].
+    pub(crate) sparse_from: U64,
 }
 
 const _: () = assert!(size_of::<End>() == 48);
@@ -197,6 +201,7 @@ const _: () = assert!(size_of::<End>() == 48);
 pub(crate) struct Snapshot {
     head: Head,
     long_books: Option<LongBooks>,
+    sparse_from: Option<u64>,
     /// What the machine answered when it began.
     digest: u128,
     /// The checksum of the last chapter that was attached then.
@@ -225,7 +230,10 @@ impl Snapshot {
             most: books.capacity().most,
             whole: whole.into(),
         });
-        let version = if clock.keeps_lane {
+        let sparse_from = books.transfers.rows().sparse_from();
+        let version = if sparse_from.is_some() {
+            SPARSE_VERSION
+        } else if clock.keeps_lane {
             LANES_VERSION
         } else if long_books.is_some() {
             LONG_BOOKS_VERSION
@@ -258,6 +266,7 @@ impl Snapshot {
         Self {
             head,
             long_books,
+            sparse_from,
             digest,
             chain,
             section: Some(Section::Head),
@@ -327,7 +336,7 @@ impl Snapshot {
                     digest: self.digest.into(),
                     chain: self.chain.into(),
                     frames: self.frames.into(),
-                    reserved: 0.into(),
+                    sparse_from: self.sparse_from.unwrap_or(0).into(),
                 };
                 out.extend_from_slice(end.as_bytes());
                 false

@@ -381,6 +381,11 @@ impl TransferTable {
         }
     }
 
+    /// See [`EventRows::thin_out_from`].
+    pub(crate) const fn thin_out_from(&mut self, ordinal: u64) {
+        self.rows.thin_out_from(ordinal);
+    }
+
     /// From now on rows may have 64 bits, and the highest indexes after the first `whole` are written in parts.
     pub(crate) fn lengthen(&mut self, whole: u64) {
         self.rows.split_after(whole);

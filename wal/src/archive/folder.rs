@@ -563,7 +563,7 @@ fn perform(
         Command::Made(name, piece, place) => {
             let append = |partial: Partial| {
                 let step = move || partial.append(&piece.bytes, place.is_last);
-                idle.run(state.hurries(), step)
+                idle.run(|| state.hurries(), step)
             };
             written(state, partials, leaving, (name, place, true), append)
         }

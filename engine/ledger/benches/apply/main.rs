@@ -31,7 +31,7 @@ use std::time::Instant;
 
 use ledger::instruction::operation;
 use ledger::ledger::Ledger;
-use ledger::limits::{LANES_LEVEL, Limits};
+use ledger::limits::{Limits, SPARSE_LEVEL};
 use raft::ids::Index;
 use raft::state_machine::{Command, StateMachine};
 
@@ -185,7 +185,7 @@ fn measure(case: &Case, transfers: usize) {
         unshelved_max: transfers + 2 * BATCH,
     };
     let mut ledger = Ledger::new(limits).expect("the limits of a case are sound");
-    ledger.raise(LANES_LEVEL);
+    ledger.raise(SPARSE_LEVEL);
     let mut generator = Generator::new(case);
     let mut hand = Hand::new();
     hand.open_accounts(&mut ledger, &mut generator, case.accounts);

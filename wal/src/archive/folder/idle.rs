@@ -12,8 +12,11 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
-/// Processors are short if a step is not done after this time.
-const PATIENCE: Duration = Duration::from_millis(50);
+/// What a step may take on the mean, with its waits for the disk and for bursts of requests.
+const ALLOWED: Duration = Duration::from_millis(10);
+
+/// Processors are short once steps are late by so many times that.
+const PATIENCE: u32 = 50;
 
 /// Steps that the caller then takes itself: a second or more of heavy load.
 const OWN_STEPS: u32 = 256;
@@ -22,6 +25,8 @@ const OWN_STEPS: u32 = 256;
 pub(super) struct Idle {
     steps: Sender<Box<dyn FnOnce() + Send>>,
     own_steps: u32,
+    /// How often [`ALLOWED`] has passed without a step, less the steps since.
+    late: u32,
     pause_max: Duration,
 }
 
@@ -36,6 +41,7 @@ impl Idle {
         Ok(Self {
             steps,
             own_steps: 0,
+            late: 0,
             pause_max,
         })
     }
@@ -43,10 +49,10 @@ impl Idle {
     /// Runs the step once, there or here.
     pub(super) fn run<T: Send + 'static>(
         &mut self,
-        is_urgent: bool,
+        is_urgent: impl Fn() -> bool,
         step: impl FnOnce() -> T + Send + 'static,
     ) -> T {
-        if is_urgent {
+        if is_urgent() {
             self.own_steps = OWN_STEPS;
             return step();
         }
@@ -61,10 +67,14 @@ impl Idle {
         let ours = Arc::new(Mutex::new(Some(step)));
         let theirs = Arc::clone(&ours);
         let done = self.offer(move || claim(&theirs).map(|step| step()));
-        if let Ok(Some(result)) = done.recv_timeout(PATIENCE) {
-            return result;
+        while self.late < PATIENCE && !is_urgent() {
+            if let Ok(Some(result)) = done.recv_timeout(ALLOWED) {
+                self.late = self.late.saturating_sub(1);
+                return result;
+            }
+            self.late += 1;
         }
-        self.own_steps = OWN_STEPS;
+        (self.own_steps, self.late) = (OWN_STEPS, 0);
         match claim(&ours) {
             Some(step) => step(),
             None => done.recv().ok().flatten().expect("a step does not panic"),
@@ -113,10 +123,24 @@ mod tests {
     fn urgent_steps_and_those_after_them_keep_the_policy_of_the_caller() {
         let (mut idle, own) = (Idle::start("test", Duration::ZERO).unwrap(), policy());
         assert_eq!(idle.offer(policy).recv(), Ok(libc::SCHED_IDLE));
-        assert_eq!(idle.run(true, policy), own);
-        assert!((0..OWN_STEPS).all(|_| idle.run(false, policy) == own));
+        assert_eq!(idle.run(|| true, policy), own);
+        assert!((0..OWN_STEPS).all(|_| idle.run(|| false, policy) == own));
         // On a busy machine it may take some tries.
-        assert!((0..1_000_000).any(|_| idle.run(false, policy) == libc::SCHED_IDLE));
+        assert!((0..1_000_000).any(|_| idle.run(|| false, policy) == libc::SCHED_IDLE));
+    }
+
+    #[test]
+    fn a_step_that_becomes_urgent_while_it_waits_is_taken_back() {
+        let mut idle = Idle::start("test", Duration::ZERO).unwrap();
+        let (release, held) = channel::<()>();
+        let blocked = idle.offer(move || held.recv());
+        let asked = std::cell::Cell::new(0);
+        let is_urgent = || asked.replace(asked.get() + 1) > 0;
+        let caller = thread::current().id();
+        assert_eq!(idle.run(is_urgent, || thread::current().id()), caller);
+        assert_eq!(asked.get(), 2);
+        drop(release);
+        assert!(blocked.recv().is_ok());
     }
 
     #[test]
@@ -126,7 +150,7 @@ mod tests {
         let blocked = idle.offer(move || held.recv());
         let caller = thread::current().id();
         for _ in 0..3 {
-            assert_eq!(idle.run(false, || thread::current().id()), caller);
+            assert_eq!(idle.run(|| false, || thread::current().id()), caller);
         }
         assert_eq!(idle.own_steps, OWN_STEPS - 2);
         drop(release);

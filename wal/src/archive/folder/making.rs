@@ -59,7 +59,7 @@ impl Making {
             let mut maker = std::mem::replace(&mut self.maker, Box::new(|_| true));
             let mut rest = std::mem::take(&mut self.rest);
             let hurries =
-                self.state.hurries() || others.0.iter().any(|lane| lane[0].state.hurries());
+                || self.state.hurries() || others.0.iter().any(|lane| lane[0].state.hurries());
             (self.is_made, self.maker, self.rest) =
                 idle.run(hurries, move || (maker(&mut rest), maker, rest));
             let taken = self.rest.len().min(PIECE_BYTES - piece.len());
