@@ -1,18 +1,15 @@
 //! Copy-on-write snapshots of rows: commands continue to change rows while a snapshot reads their earlier state.
 //!
-//! - Freezing copies nothing. A page of rows is copied before its first change after that moment, unless the snapshot has
-//!   read it already. So a snapshot costs at most one copy of the table, spread over the writes.
+//! - Freezing copies nothing. A row is copied before its first change after that moment, unless the snapshot has read it
+//!   already. Its neighbours are not: a few commands touch every page of a million accounts, and would wait for all of them.
 //! - Rows that were added after the moment are not part of it.
 
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 
 use crate::pages::{ChunkSource, Pages};
 
-/// Rows that are copied together.
-pub(crate) const PAGE: usize = 32;
-
-/// In `copies`: the page has not changed since the moment.
-const AS_IT_WAS: u32 = u32::MAX;
+/// In `copies`: the row has not changed since the moment. The system gives zeros without touching them.
+const AS_IT_WAS: u32 = 0;
 
 /// Rows of type `T`.
 pub(crate) struct Freezing<T> {
@@ -21,7 +18,7 @@ pub(crate) struct Freezing<T> {
     frozen: usize,
     /// Rows of the moment before this one were taken.
     taken: usize,
-    /// By page: where its copy is.
+    /// By row: 1 + the place of its copy.
     copies: Vec<u32>,
     copied: Pages<T>,
 }
@@ -60,7 +57,7 @@ impl<T: FromBytes + IntoBytes + Immutable + KnownLayout + Copy> Freezing<T> {
     #[inline(always)]
     pub(crate) fn get_mut(&mut self, row: usize) -> &mut T {
         if row < self.frozen && row >= self.taken {
-            self.keep(row / PAGE);
+            self.keep(row);
         }
         self.rows.get_mut(row)
     }
@@ -92,7 +89,7 @@ impl<T: FromBytes + IntoBytes + Immutable + KnownLayout + Copy> Freezing<T> {
     pub(crate) fn freeze(&mut self) {
         self.thaw();
         self.frozen = self.rows.len();
-        self.copies.resize(self.frozen.div_ceil(PAGE), AS_IT_WAS);
+        self.copies = vec![AS_IT_WAS; self.frozen];
     }
 
     /// Ends the snapshot.
@@ -113,11 +110,11 @@ impl<T: FromBytes + IntoBytes + Immutable + KnownLayout + Copy> Freezing<T> {
     pub(crate) fn take_frozen(&mut self, count: usize, mut take: impl FnMut(&T)) -> bool {
         let end = self.frozen.min(self.taken + count);
         for row in self.taken..end {
-            let copy = self.copies[row / PAGE];
+            let copy = self.copies[row];
             if copy == AS_IT_WAS {
                 take(self.rows.get(row));
             } else {
-                take(self.copied.get(copy as usize * PAGE + row % PAGE));
+                take(self.copied.get(copy as usize - 1));
             }
         }
         let any = end > self.taken;
@@ -126,16 +123,10 @@ impl<T: FromBytes + IntoBytes + Immutable + KnownLayout + Copy> Freezing<T> {
     }
 
     #[cold]
-    fn keep(&mut self, page: usize) {
-        if self.copies[page] != AS_IT_WAS {
-            return;
-        }
-        let place = self.copied.len() / PAGE;
-        self.copies[page] = u32::try_from(place).expect("row numbers have 32 bits");
-        for row in page * PAGE..(page + 1) * PAGE {
-            // The last page may be short; what fills it is never read.
-            let row = row.min(self.rows.len() - 1);
+    fn keep(&mut self, row: usize) {
+        if self.copies[row] == AS_IT_WAS {
             self.copied.push(*self.rows.get(row));
+            self.copies[row] = u32::try_from(self.copied.len()).expect("row numbers have 32 bits");
         }
     }
 
@@ -177,5 +168,17 @@ mod tests {
             rows.thaw();
             assert_eq!(rows.copied.len(), 0);
         }
+    }
+
+    #[test]
+    fn only_rows_that_change_before_they_are_taken_are_copied_and_each_once() {
+        let mut rows: Freezing<u64> = Freezing::new();
+        (0..1_000).for_each(|n| rows.push(n));
+        rows.freeze();
+        assert!(rows.take_frozen(10, |_| {}));
+        for row in [9, 10, 500, 10, 999] {
+            *rows.get_mut(row) += 1;
+        }
+        assert_eq!(rows.copied.len(), 3);
     }
 }

@@ -3,7 +3,8 @@
 //! - Only a hint: a wrong one costs a page fault or a needless `madvise`.
 //! - Everything is forgotten every [`COMMANDS`] commands, because the system may have evicted pages meanwhile.
 
-use crate::freezing::PAGE;
+/// Accounts in a page of 4 KiB.
+const PAGE: usize = 32;
 
 /// Commands after which all is forgotten: a page in use costs one call in this many commands.
 const COMMANDS: u32 = 1_024;

@@ -33,20 +33,25 @@ fn bytes<T: IntoBytes + Immutable>(rows: &[T]) -> Vec<u8> {
 }
 
 /// Transfers of every kind between twenty accounts; ids rise, or not.
-struct Past {
+pub(crate) struct Past {
     dice: ChaCha8Rng,
-    next: u128,
+    pub(crate) next: u128,
     open: Vec<u128>,
-    random_ids: bool,
+    /// The id of the how-manieth transfer.
+    pub(crate) ids: fn(u128) -> u128,
+}
+
+pub(crate) const fn scattered(nth: u128) -> u128 {
+    nth.wrapping_mul(0x9E37_79B9_7F4A_7C15_F39C_C060_5CED_C835)
 }
 
 impl Past {
-    fn new(seed: u64, random_ids: bool) -> Self {
+    pub(crate) fn new(seed: u64, random_ids: bool) -> Self {
         Self {
             dice: ChaCha8Rng::seed_from_u64(seed),
             next: 0,
             open: Vec::new(),
-            random_ids,
+            ids: if random_ids { scattered } else { |nth| nth },
         }
     }
 
@@ -56,12 +61,7 @@ impl Past {
 
     fn id(&mut self) -> u128 {
         self.next += 1;
-        if self.random_ids {
-            self.next
-                .wrapping_mul(0x9E37_79B9_7F4A_7C15_F39C_C060_5CED_C835)
-        } else {
-            self.next
-        }
+        (self.ids)(self.next)
     }
 
     fn accounts() -> Vec<u8> {
@@ -136,26 +136,48 @@ impl Past {
 }
 
 /// A machine that keeps all in memory, and its twin, which does not.
-struct Pair {
+pub(crate) struct Pair {
     plain: Ledger,
-    twin: Twin,
+    pub(crate) twin: Twin,
     time: u64,
 }
 
 impl Pair {
-    fn new(seed: u64) -> Self {
+    /// With twenty accounts.
+    pub(crate) fn new(seed: u64, chapter_rows: usize, time: u64) -> Self {
         let plain = Limits {
             chapter_rows: 0,
             ..LIMITS
         };
-        Self {
+        let limits = Limits {
+            chapter_rows,
+            ..LIMITS
+        };
+        let mut pair = Self {
             plain: Ledger::new(plain).expect("the limits are sound"),
-            twin: Twin::new(LIMITS, seed),
-            time: 1_000_000_000,
+            twin: Twin::new(limits, seed),
+            time,
+        };
+        pair.apply(operation::CREATE_ACCOUNTS, &Past::accounts());
+        pair
+    }
+
+    /// Takes transfers until there were so many, with queries between them, and then writes all chapters.
+    pub(crate) fn live(&mut self, past: &mut Past, transfers: u128) {
+        while past.next < transfers {
+            let count = 1 + past.below(60) as usize;
+            let body = past.transfers(count);
+            self.apply(operation::CREATE_TRANSFERS, &body);
+            if past.below(40) == 0 {
+                self.ask_at_random(past, 2);
+            }
+        }
+        while self.twin.ledger.due_chapter().is_some() {
+            self.apply(operation::PULSE, &[]);
         }
     }
 
-    fn apply(&mut self, operation: u8, payload: &[u8]) {
+    pub(crate) fn apply(&mut self, operation: u8, payload: &[u8]) {
         self.time += 10_000_000;
         let command = Command {
             index: Index(1),
@@ -170,7 +192,7 @@ impl Pair {
         assert_eq!(self.twin.ledger.digest(), self.plain.digest());
     }
 
-    fn ask(&self, operation: u8, body: &[u8]) -> usize {
+    pub(crate) fn ask(&self, operation: u8, body: &[u8]) -> usize {
         let (mut plain, mut twin) = (Vec::new(), Vec::new());
         self.plain.query(operation, body, &mut plain);
         self.twin.ledger.query(operation, body, &mut twin);
@@ -179,7 +201,7 @@ impl Pair {
     }
 
     /// Queries of every kind with random filters; the bytes of all answers.
-    fn ask_at_random(&self, past: &mut Past, times: usize) -> usize {
+    pub(crate) fn ask_at_random(&self, past: &mut Past, times: usize) -> usize {
         let now = self.time + 1_000_000;
         let mut answered = 0;
         for _ in 0..times {
@@ -244,28 +266,25 @@ impl Pair {
     }
 }
 
-/// Enough rows for chapters of the highest tier, which begin at 16 x 32 x 32: one that is whole, and one in parts.
+/// Enough rows for chapters of the highest tier, which begin at 16 x 32 x 32: one that is whole, one in parts, and one in sparse
+/// parts over indexes of both kinds.
 #[test]
 fn nothing_shows_of_history_out_of_memory() {
     for (seed, random_ids) in [(1, false), (2, true)] {
-        let mut pair = Pair::new(seed);
+        let mut pair = Pair::new(seed, LIMITS.chapter_rows, 1_000_000_000);
         let mut past = Past::new(seed, random_ids);
-        pair.apply(operation::CREATE_ACCOUNTS, &Past::accounts());
-        while past.next < 42_000 {
-            let count = 1 + past.below(60) as usize;
-            let body = past.transfers(count);
-            pair.apply(operation::CREATE_TRANSFERS, &body);
-            if past.below(40) == 0 {
-                pair.ask_at_random(&mut past, 2);
-            }
-        }
-        while pair.twin.ledger.due_chapter().is_some() {
-            pair.apply(operation::PULSE, &[]);
-        }
+        pair.live(&mut past, 61_000);
         assert!(pair.ask_at_random(&mut past, 300) > 100_000);
         assert!(pair.twin.ledger.unattached() < 16);
         assert!(pair.twin.restored > 3, "{}", pair.twin.restored);
-        assert_eq!([2, 3].map(|tier| pair.twin.chapters_of(tier)), [1, 32]);
+        let versions = |tier| -> Vec<u32> {
+            let chapters = pair.twin.chapters_of(tier).into_iter();
+            chapters.map(|[version, ..]| version).collect()
+        };
+        assert_eq!(versions(2), [1]);
+        assert_eq!(versions(3), [[3; 32], [4; 32]].concat());
+        let middle = versions(1);
+        assert!(middle.is_sorted() && [middle[64], middle[95]] == [1, 4]);
     }
 }
 
@@ -525,9 +544,8 @@ fn reservations_stay_open_when_their_row_has_left_memory() {
 /// What is proved of replicas on different builds: the state hash of a fixed stream, in debug and in release.
 #[test]
 fn the_state_hash_of_a_fixed_stream_is_the_same_on_every_build() {
-    let mut pair = Pair::new(7);
+    let mut pair = Pair::new(7, LIMITS.chapter_rows, 1_000_000_000);
     let mut past = Past::new(7, true);
-    pair.apply(operation::CREATE_ACCOUNTS, &Past::accounts());
     for _ in 0..100 {
         let body = past.transfers(50);
         pair.apply(operation::CREATE_TRANSFERS, &body);

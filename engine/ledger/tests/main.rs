@@ -21,6 +21,7 @@ mod machine;
 mod memory;
 mod periods;
 mod queries;
+mod sparse;
 mod tables;
 mod transfers;
 mod two_phase;

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use ledger::ledger::Ledger;
-use ledger::limits::Limits;
+use ledger::limits::{Limits, SPARSE_LEVEL};
 use raft::ids::Index;
 use raft::state_machine::{Command, StateMachine};
 use rand_chacha::ChaCha8Rng;
@@ -24,9 +24,14 @@ const RAISED_AT: u64 = 2_000_000_000;
 /// From this one on they are of level 2: in the longest histories, after the first index of the highest tier.
 const LONG_AT: u64 = 8_000_000_000;
 
+/// From this one on indexes are sparse: in the longest histories, after the second of the highest tier.
+pub(crate) const SPARSE_AT: u64 = 16_000_000_000;
+
 /// Raises a ledger to the present format level.
 pub(crate) fn raise(ledger: &mut Ledger, time: u64) {
-    if time >= RAISED_AT {
+    if time >= SPARSE_AT {
+        ledger.raise(SPARSE_LEVEL);
+    } else if time >= RAISED_AT {
         ledger.raise(1 + u8::from(time >= LONG_AT));
     }
 }
@@ -77,13 +82,17 @@ impl Twin {
         }
     }
 
-    /// How many footers name this tier.
-    pub(crate) fn chapters_of(&self, tier: u8) -> usize {
-        let tiers = self
+    /// What the footers that name this tier say: the version, and the bytes of the indexes of ids and of fields.
+    pub(crate) fn chapters_of(&self, tier: u32) -> Vec<[u32; 3]> {
+        let footers = self
             .chapters
             .iter()
-            .map(|bytes| bytes[bytes.len() - 256 + 12]);
-        tiers.filter(|named| *named == tier).count()
+            .map(|bytes| &bytes[bytes.len() - 256..]);
+        let number = |footer: &[u8], at: usize| u32::from_le_bytes(footer.as_chunks().0[at / 4]);
+        let named = footers.filter(|footer| number(footer, 12) == tier);
+        named
+            .map(|footer| [8, 136, 152].map(|at| number(footer, at)))
+            .collect()
     }
 
     fn below(&mut self, bound: u64) -> usize {

@@ -1,5 +1,5 @@
-//! The archive of production: a folder for each core, and two side threads that serve all of a node: one makes files
-//! (`folder/making.rs`), the other one has the disk.
+//! The archive of production: a folder for each core, and side threads that serve all of a node: one makes files
+//! (`folder/making.rs`), one has the disk, and each leaves what can wait to one of idle priority (`folder/idle.rs`).
 //!
 //! - A file is written as `NAME.partial`, flushed, renamed, and its folder flushed, before anybody hears of it.
 //! - A step that fails removes what there is: whether a failed flush wrote anything cannot be known.

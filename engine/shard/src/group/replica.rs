@@ -179,6 +179,13 @@ impl<M: StateMachine> Replica<M> {
         (waits, most - u64::try_from(taken).unwrap_or(most))
     }
 
+    /// Chapters cannot wait for idle processors any more: half of the memory, where a learner stops taking entries, is near, or
+    /// the lower limit before a snapshot.
+    pub(crate) fn needs_chapters_soon(&self, snapshot_bytes: u64) -> bool {
+        let (waits, most) = self.machine.backlog();
+        8 * waits > 3 * most || 4 * waits > 3 * self.backlog(snapshot_bytes).1
+    }
+
     /// The limit of bytes that wait for a chapter is reached, and a chapter is being made.
     #[must_use]
     pub fn is_crowded(&self, snapshot_bytes: u64) -> bool {

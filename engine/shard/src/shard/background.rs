@@ -72,11 +72,11 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         let spent = now.since(began);
         // When the limit of bytes that wait for chapters is near, chapters get more time.
         let snapshot_bytes = self.turn.write_queue.snapshot_bytes;
-        let maintenance = &self.snapshots.maintenance;
-        let (waits, most) = maintenance.backlog(&self.groups.replicas, snapshot_bytes);
+        let slot = self.snapshots.maintenance.first_in_progress();
+        let replica = slot.map(|slot| &self.groups.replicas[slot as usize]);
+        let (waits, most) = replica.map_or((0, 0), |replica| replica.backlog(snapshot_bytes));
         let quarters = (4 * waits).checked_div(most).unwrap_or(0);
-        // Before half of it, where a learner stops taking entries.
-        let hurries = 8 * waits > 3 * most;
+        let hurries = replica.is_some_and(|replica| replica.needs_chapters_soon(snapshot_bytes));
         self.io.archive.hurry(hurries);
         let has_waited = now.since(self.turn.activity.unhurried_at);
         let nanos = if !is_busy {

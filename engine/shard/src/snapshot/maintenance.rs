@@ -99,16 +99,10 @@ impl Maintenance {
         self.making.is_none() && self.handed.is_empty() && !self.has_more()
     }
 
-    /// What waits in memory for the chapter in the making, and the most that may.
-    pub(crate) fn backlog<M: StateMachine>(
-        &self,
-        replicas: &[Replica<M>],
-        snapshot_bytes: u64,
-    ) -> (u64, u64) {
+    /// The slot of the group whose file is next to be finished.
+    pub(crate) fn first_in_progress(&self) -> Option<u32> {
         let making = self.making.as_ref().or(self.handed.front());
-        making.map_or((0, 0), |making| {
-            replicas[making.slot as usize].backlog(snapshot_bytes)
-        })
+        making.map(|making| making.slot)
     }
 
     /// Something waits to be begun.

@@ -18,8 +18,8 @@ const ALLOWED: Duration = Duration::from_millis(10);
 /// Processors are short once steps are late by so many times that.
 const PATIENCE: u32 = 50;
 
-/// Steps that the caller then takes itself: a second or more of heavy load.
-const OWN_STEPS: u32 = 256;
+/// Steps that the caller then takes itself: up to a second of heavy load.
+const OWN_STEPS: u32 = 64;
 
 /// Its thread ends with it.
 pub(super) struct Idle {

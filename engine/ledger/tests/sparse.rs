@@ -1,0 +1,78 @@
+//! Sparse indexes: they answer like a ledger that keeps all in memory, and leave out what they may.
+
+use ledger::instruction::operation;
+use ledger::limits::SPARSE_LEVEL;
+use raft::state_machine::StateMachine;
+
+use crate::history::{Pair, Past, scattered};
+use crate::twin::SPARSE_AT;
+
+/// Rows of a chapter of tier 1, with 16 in each of tier 0.
+const MIDDLE: u128 = 512;
+
+/// A history with these ids, in which every one of them and its neighbour was looked up.
+fn lived(ids: fn(u128) -> u128, chapter_rows: usize, transfers: u128) -> Pair {
+    let mut pair = Pair::new(3, chapter_rows, SPARSE_AT);
+    let mut past = Past::new(3, false);
+    past.ids = ids;
+    pair.live(&mut past, transfers);
+    // With the next commands the indexes in memory forget what chapters find.
+    (0..4).for_each(|_| pair.apply(operation::PULSE, &[]));
+    let all = (1..=transfers).flat_map(|nth| [ids(nth), ids(nth) + 1]);
+    let all: Vec<u8> = all.flat_map(u128::to_le_bytes).collect();
+    let batches = all.chunks(16 * 4_096);
+    let found: usize = batches
+        .map(|ids| pair.ask(operation::LOOKUP_TRANSFERS, ids) / 128)
+        .sum();
+    assert!(found as u128 > transfers * 3 / 4, "{found}");
+    assert!(pair.ask_at_random(&mut past, 100) > 30_000);
+    assert!(pair.twin.restored > 0);
+    assert_eq!(pair.twin.ledger.level(), SPARSE_LEVEL);
+    pair
+}
+
+/// For each chapter of a tier, `i` if it has an index of ids.
+fn with_ids(pair: &Pair, tier: u32) -> String {
+    let chapters = pair.twin.chapters_of(tier).into_iter();
+    chapters
+        .map(|[_, ids, _]| if ids > 0 { 'i' } else { '-' })
+        .collect()
+}
+
+#[test]
+fn ids_that_rise_are_in_no_upper_index_though_they_overtake_each_other() {
+    // They fall for a hundred rows at a time, through seven or eight chapters.
+    let pair = lived(|nth| 2 * (nth / 100 * 100 + 100 - nth % 100), 16, 25_000);
+    assert!(!with_ids(&pair, 1).contains('i'));
+    assert_eq!(with_ids(&pair, 3), "-".repeat(32));
+}
+
+#[test]
+fn ids_that_overtake_too_many_are_indexed() {
+    let pair = lived(|nth| 2 * (nth / 200 * 200 + 200 - nth % 200), 16, 2_100);
+    assert_eq!(with_ids(&pair, 1), "iiii");
+}
+
+#[test]
+fn ids_are_indexed_while_they_are_scattered_or_below_those_that_rose_before() {
+    let ids = |nth: u128| match (nth + MIDDLE / 2) / MIDDLE {
+        2 => scattered(nth),
+        5 | 6 => 2 * nth,
+        _ => 2 * nth + (1 << 20),
+    };
+    let pair = lived(ids, 16, 25_000);
+    assert!(with_ids(&pair, 1).starts_with("-ii-iii---"));
+    assert_eq!(with_ids(&pair, 3), "i".repeat(32));
+}
+
+#[test]
+fn keys_with_many_rows_in_a_chapter_have_one_entry_for_it() {
+    let pair = lived(|nth| 2 * nth, 1_024, 34_000);
+    let below = pair.twin.chapters_of(0).into_iter().take(32);
+    let below: u32 = below.map(|[_, ids, fields]| ids + fields).sum();
+    let [[version, ids, fields]] = pair.twin.chapters_of(1)[..] else {
+        panic!("one index over 32 chapters");
+    };
+    assert_eq!((version, ids), (4, 0));
+    assert!(fields < below / 10, "{fields} of {below}");
+}
