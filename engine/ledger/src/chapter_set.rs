@@ -13,6 +13,7 @@ use crate::event_row::EventRow;
 use crate::find_blocks::{Field, Key, each};
 use crate::hash_index;
 use crate::limits::{FANOUT_BITS, PART, PARTS};
+use crate::mutants::{Mutant, is_planted};
 use crate::sparse_index::{RisingIds, is_for_chapter};
 
 /// What of an index is fetched.
@@ -198,7 +199,7 @@ impl ChapterSet {
 
     /// The row of an id, if a chapter has it among the rows before `end`, and perhaps some after.
     pub(crate) fn find_id(&self, id: u128, end: usize) -> Option<usize> {
-        if id > self.id_max || end == 0 {
+        if id > self.id_max || end == 0 || is_planted(Mutant::IdsOfChaptersForgotten) {
             return None;
         }
         let id_of = |row: usize| self.row(row).fields().id.get();

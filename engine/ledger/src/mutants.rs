@@ -42,6 +42,8 @@ pub enum Mutant {
     LanesShared,
     /// Ids from a snapshot are unknown afterwards.
     IdsNotRestored,
+    /// Ids that only chapters have are unknown.
+    IdsOfChaptersForgotten,
 }
 
 #[cfg(feature = "mutants")]

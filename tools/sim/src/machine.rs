@@ -28,6 +28,9 @@ pub enum Workload {
     Set,
 }
 
+/// From this seed on ledgers have chapters of a few rows: earlier runs end before their first one.
+pub const SMALL_CHAPTERS: u64 = 8_000_000;
+
 /// Which machine the replicas of a run have.
 #[derive(Clone, Copy, Debug)]
 pub struct Model {
@@ -51,16 +54,25 @@ impl Machine {
     /// An empty machine of a group.
     #[must_use]
     pub fn new(model: Model, group: u64) -> Self {
+        Self::for_seed(model, group, 0)
+    }
+
+    /// The same, with chapters of as many rows as the runs of this seed have.
+    pub(crate) fn for_seed(model: Model, group: u64, seed: u64) -> Self {
+        let mut limits = limits();
+        if seed >= SMALL_CHAPTERS {
+            limits.chapter_rows = 16;
+        }
         match model.workload {
             Workload::Chains => {
-                let mut ledger = Ledger::new(limits()).expect("the limits are within bounds");
+                let mut ledger = Ledger::new(limits).expect("the limits are within bounds");
                 // All programs of this simulation support such chains.
                 ledger.raise(1);
                 ledger.assign_group(group, ledger::limits::LANES_MAX);
                 Self::Ledger(Box::new(ledger))
             }
             Workload::Bank => {
-                let ledger = Ledger::new(limits()).expect("the limits are within bounds");
+                let ledger = Ledger::new(limits).expect("the limits are within bounds");
                 if model.has_sessions {
                     return Self::Held(Box::new(Sessions::new(ledger, &[], group == 0)));
                 }

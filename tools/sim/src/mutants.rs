@@ -256,6 +256,11 @@ mod list {
             &[1],
         ),
         (
+            "books-forget-ids-in-chapters",
+            Books(B::IdsOfChaptersForgotten),
+            &[8_000_002],
+        ),
+        (
             "store-makes-nonces-of-the-index-alone",
             Stored(S::NonceOfIndexAlone),
             &[1],

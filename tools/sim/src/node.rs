@@ -228,6 +228,7 @@ impl Node {
                 self.number,
                 self.flaw,
             )
+            .for_seed(plan.seed)
         };
         let keys = crate::plan::log_keys(plan, incarnation);
         let device = self.disks[usize::from(core)].device().with_keys(keys);

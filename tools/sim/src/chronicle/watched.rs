@@ -1,0 +1,268 @@
+//! A replica's machine that reports all it applies to the chronicle, and may have a planted flaw.
+
+use std::sync::Arc;
+
+use raft::state_machine::{
+    Admission, Asker, ChapterBytes, Command, Handover, Refusal, RestoreError, StateMachine,
+};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::Chronicle;
+use crate::build::{Build, Met, NEWER};
+use crate::machine::{Machine, Model};
+use crate::verdict::Scope;
+
+/// How a machine goes wrong; planted by the exam.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Flaw {
+    /// Not at all.
+    #[default]
+    None,
+    /// Applies one entry in so many twice.
+    Twice(u64),
+    /// Skips one entry in so many.
+    Skips(u64),
+    /// Takes the time of one entry in so many from its own clock.
+    OwnClock(u64),
+    /// Answers one read in so many from an empty ledger.
+    EmptyReads(u64),
+    /// Keeps this many bytes of every entry for ever.
+    Keeps(usize),
+}
+
+/// A replica's machine under observation.
+pub struct Watched {
+    machine: Machine,
+    model: Model,
+    build: Build,
+    chronicle: Chronicle,
+    scope: Scope,
+    node: usize,
+    last: u64,
+    flaw: Flaw,
+    /// What a flawed machine keeps.
+    kept: Vec<u8>,
+}
+
+impl Watched {
+    /// An empty machine of a group at a node.
+    #[must_use]
+    pub fn new(
+        (model, build): (Model, Build),
+        chronicle: &Chronicle,
+        scope: Scope,
+        node: usize,
+        flaw: Flaw,
+    ) -> Self {
+        Self {
+            machine: Machine::new(model, scope.group),
+            model,
+            build,
+            chronicle: chronicle.clone(),
+            scope,
+            node,
+            last: 0,
+            flaw,
+            kept: Vec::new(),
+        }
+    }
+
+    /// The same, still empty, with chapters of as many rows as the runs of this seed have.
+    #[must_use]
+    pub(crate) fn for_seed(mut self, seed: u64) -> Self {
+        self.machine = Machine::for_seed(self.model, self.scope.group, seed);
+        self
+    }
+
+    /// Bytes of its state in memory.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.machine.bytes() + self.kept.len()
+    }
+
+    /// What is observed.
+    #[must_use]
+    pub fn machine(&self) -> &Machine {
+        &self.machine
+    }
+}
+
+impl StateMachine for Watched {
+    fn admit(&self, operation: u8, payload: &[u8]) -> Result<Admission, Refusal> {
+        self.machine.admit(operation, payload)
+    }
+
+    fn apply(&mut self, command: Command<'_>, reply: &mut Vec<u8>) {
+        self.apply_for(Asker::default(), command, reply);
+    }
+
+    fn apply_for(&mut self, asker: Asker, command: Command<'_>, reply: &mut Vec<u8>) {
+        let index = command.index.0;
+        if index <= self.last {
+            self.chronicle
+                .disorder(self.scope, self.node, self.last, index);
+        }
+        self.last = index;
+        let hits = |odds: u64| (index + self.node as u64).is_multiple_of(odds);
+        match self.flaw {
+            Flaw::Skips(odds) if hits(odds) => {}
+            Flaw::Twice(odds) if hits(odds) => {
+                self.machine.apply(asker, command, reply);
+                reply.clear();
+                self.machine.apply(asker, command, reply);
+            }
+            Flaw::OwnClock(odds) if hits(odds) => {
+                let time = command.time + self.node as u64 + 1;
+                self.machine
+                    .apply(asker, Command { time, ..command }, reply);
+            }
+            Flaw::Keeps(bytes) => {
+                self.kept.resize(self.kept.len() + bytes, 0);
+                self.machine.apply(asker, command, reply);
+            }
+            _ => self.machine.apply(asker, command, reply),
+        }
+        let digest = self.machine.digest();
+        self.chronicle.note(
+            (self.scope, self.node),
+            (asker.client, self.level(), command),
+            xxh3_64(reply),
+            digest,
+        );
+    }
+
+    fn level(&self) -> u8 {
+        self.machine.kept().map_or(0, StateMachine::level)
+    }
+
+    fn raise(&mut self, level: u8) {
+        if let Some(kept) = self.machine.kept_mut() {
+            kept.raise(level);
+        }
+    }
+
+    fn query(&self, operation: u8, payload: &[u8], reply: &mut Vec<u8>) {
+        match self.flaw {
+            Flaw::EmptyReads(odds) if (self.last + payload.len() as u64).is_multiple_of(odds) => {
+                let empty = Machine::new(self.model, self.scope.group);
+                empty.query(operation, payload, reply);
+            }
+            _ => self.machine.query(operation, payload, reply),
+        }
+    }
+
+    fn digest(&self) -> u128 {
+        self.machine.digest()
+    }
+
+    fn due(&self) -> Option<(u64, u8)> {
+        self.machine.kept()?.due()
+    }
+
+    fn time(&self) -> u64 {
+        self.machine.kept().map_or(0, StateMachine::time)
+    }
+
+    fn begin_snapshot(&mut self) -> bool {
+        self.build.begin();
+        self.machine
+            .kept_mut()
+            .is_some_and(|kept| kept.begin_snapshot())
+    }
+
+    fn next_snapshot_piece(&mut self, budget: usize, piece: &mut Vec<u8>) -> bool {
+        let from = piece.len();
+        let kept = self.machine.kept_mut();
+        let is_last = kept.is_none_or(|kept| kept.next_snapshot_piece(budget, piece));
+        if self.model.has_sessions {
+            self.build.wrote(&mut piece[from..]);
+        }
+        is_last
+    }
+
+    fn abandon_snapshot(&mut self) {
+        if let Some(kept) = self.machine.kept_mut() {
+            kept.abandon_snapshot();
+        }
+    }
+
+    fn begin_restore(&mut self) {
+        self.last = 0;
+        self.build.begin();
+        if let Some(kept) = self.machine.kept_mut() {
+            kept.begin_restore();
+        }
+    }
+
+    fn restore_piece(&mut self, piece: &[u8]) -> Result<(), RestoreError> {
+        if self.model.has_sessions {
+            let met = self.build.reads(piece);
+            self.chronicle.meet(met);
+            if met == Some(Met::RefusedNewer) {
+                return Err(RestoreError::Version(NEWER));
+            }
+        }
+        self.machine
+            .kept_mut()
+            .ok_or(RestoreError::Unsupported)?
+            .restore_piece(piece)
+    }
+
+    fn end_restore(&mut self) -> Result<(), RestoreError> {
+        self.machine
+            .kept_mut()
+            .ok_or(RestoreError::Unsupported)?
+            .end_restore()
+    }
+
+    fn due_chapter(&self) -> Option<u64> {
+        self.machine.kept()?.due_chapter()
+    }
+
+    fn backlog(&self) -> (u64, u64) {
+        self.machine.kept().map_or((0, 0), StateMachine::backlog)
+    }
+
+    fn next_chapter_piece(&mut self, budget: usize, piece: &mut Vec<u8>) -> bool {
+        self.machine
+            .kept_mut()
+            .is_none_or(|kept| kept.next_chapter_piece(budget, piece))
+    }
+
+    fn hand_over_chapter(&mut self) -> Handover {
+        let kept = self.machine.kept_mut();
+        kept.map_or(Handover::Never, |kept| kept.hand_over_chapter())
+    }
+
+    fn take_back_chapters(&mut self) {
+        if let Some(kept) = self.machine.kept_mut() {
+            kept.take_back_chapters();
+        }
+    }
+
+    fn attach_chapter(
+        &mut self,
+        chapter: u64,
+        bytes: Arc<dyn ChapterBytes>,
+    ) -> Result<(), RestoreError> {
+        self.machine
+            .kept_mut()
+            .ok_or(RestoreError::Unsupported)?
+            .attach_chapter(chapter, bytes)
+    }
+
+    fn replace_chapter(
+        &mut self,
+        chapter: u64,
+        bytes: Arc<dyn ChapterBytes>,
+    ) -> Result<(), RestoreError> {
+        self.machine
+            .kept_mut()
+            .ok_or(RestoreError::Unsupported)?
+            .replace_chapter(chapter, bytes)
+    }
+
+    fn chapters(&self) -> u64 {
+        self.machine.kept().map_or(0, |kept| kept.chapters())
+    }
+}
