@@ -193,6 +193,10 @@ fn seeds_that_failed_once_keep_all_promises() {
     check(4_004_577, campaign.of(4_004_577));
     // Newcomers in one group of two never recorded that their logs are complete, and all of them started again.
     check(5_001_910, campaign.of(5_001_910));
+    // A chapter from before a restart was removed as unneeded just when it had been made again.
+    for seed in [8_000_443, 8_001_258] {
+        check(seed, campaign.of(seed));
+    }
     // All voters were new, and each had lost an entry before the configuration that names the others.
     let moving = campaign.doing(Workload::Chains).always_moving();
     check(1148, moving.of(1148));

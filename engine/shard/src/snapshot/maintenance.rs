@@ -105,6 +105,11 @@ impl Maintenance {
         making.map(|making| making.slot)
     }
 
+    fn is_making(&self, name: Name) -> bool {
+        let mut files = self.making.iter().chain(&self.handed);
+        files.any(|making| making.name == name)
+    }
+
     /// Something waits to be begun.
     fn has_more(&self) -> bool {
         !self.snapshots.is_empty() || self.may_hand_over() && !self.chapters.is_empty()

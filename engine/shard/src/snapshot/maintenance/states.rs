@@ -162,9 +162,7 @@ impl Snapshots {
         }
         // Its files are needed to put together the state that is being fetched.
         if !self.fetches.has(slot) {
-            for name in std::mem::take(&mut files.strays).into_keys() {
-                context.io.remove(name, now);
-            }
+            self.remove_strays(context, slot, now);
         }
         self.retire(context, slot, now);
         context.turn.look_at_log = true;
@@ -182,14 +180,20 @@ impl Snapshots {
         }
         self.strays_until = None;
         for slot in 0..context.groups.replicas.len() as u32 {
-            let replica = &mut context.groups.replicas[slot as usize];
+            let replica = &context.groups.replicas[slot as usize];
             if self.fetches.has(slot) || !replica.is_sound() {
                 // The installation that needs them ends with their removal, or their use.
                 continue;
             }
-            for name in std::mem::take(&mut replica.files.strays).into_keys() {
-                context.io.remove(name, now);
-            }
+            self.remove_strays(context, slot, now);
+        }
+    }
+
+    /// Spares those that are being made again: the new file may have the name by the time that it is removed.
+    fn remove_strays<I: Interfaces>(&self, context: &mut Context<'_, I>, slot: u32, now: Time) {
+        let strays = &mut context.groups.replicas[slot as usize].files.strays;
+        for (name, _) in strays.extract_if(.., |name, _| !self.maintenance.is_making(*name)) {
+            context.io.remove(name, now);
         }
     }
 
