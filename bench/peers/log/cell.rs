@@ -87,7 +87,7 @@ pub(crate) const HEADING: &str = "| bytes | mode | groups | system | entries/s |
 
 /// The figures of a cell.
 pub(crate) struct Figures {
-    rate: f64,
+    pub(crate) rate: f64,
     p50_us: f64,
     p99_us: f64,
     cpu_ns: f64,

@@ -22,10 +22,14 @@ mod ours;
 mod peers;
 mod reopening;
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use crate::arguments::Arguments;
 use crate::cell::{Reading, System, Work};
+
+/// From so many groups on a cell counts for the last line.
+const MANY_GROUPS: usize = 16;
 
 /// The systems that measure this cell, each in a folder of its own.
 fn systems(arguments: &Arguments, work: &Work, folder: &Path) -> Vec<Box<dyn System>> {
@@ -45,7 +49,8 @@ fn systems(arguments: &Arguments, work: &Work, folder: &Path) -> Vec<Box<dyn Sys
     systems
 }
 
-fn measure(arguments: &Arguments, work: Work) {
+/// Prints the rows of a cell; returns our rate as a share of the bare device's, if both were measured.
+fn measure(arguments: &Arguments, work: Work) -> Option<f64> {
     let folder = tempfile::TempDir::new_in(&arguments.folder).expect("a folder can be made");
     let mut systems = systems(arguments, &work, folder.path());
     let mut readings: Vec<Vec<Reading>> = systems.iter().map(|_| Vec::new()).collect();
@@ -54,9 +59,13 @@ fn measure(arguments: &Arguments, work: Work) {
             readings.push(system.run(arguments.window));
         }
     }
+    let mut rates = BTreeMap::new();
     for (system, readings) in systems.iter().zip(readings) {
-        println!("{}", cell::median(readings).row(system.name(), &work));
+        let figures = cell::median(readings);
+        println!("{}", figures.row(system.name(), &work));
+        rates.insert(system.name(), figures.rate);
     }
+    Some(rates.get("quorate")? / rates.get("bare device")?)
 }
 
 fn main() {
@@ -65,18 +74,25 @@ fn main() {
         return reopening::measure(&arguments);
     }
     println!("{}", cell::HEADING);
+    let mut shares = Vec::new();
     for &bytes in &arguments.bytes {
         for &mode in &arguments.modes {
             for &groups in &arguments.groups {
-                measure(
-                    &arguments,
-                    Work {
-                        bytes,
-                        groups,
-                        mode,
-                    },
-                );
+                let work = Work {
+                    bytes,
+                    groups,
+                    mode,
+                };
+                shares.extend(measure(&arguments, work).filter(|_| groups >= MANY_GROUPS));
             }
         }
+    }
+    shares.sort_by(f64::total_cmp);
+    if let Some(worst) = shares.first() {
+        println!(
+            "\nshare of the bare device with {MANY_GROUPS} groups or more: median {:.0} %, worst {:.0} %",
+            100.0 * shares[shares.len() / 2],
+            100.0 * worst
+        );
     }
 }

@@ -68,11 +68,13 @@ fn main() -> ExitCode {
     let began = elapsed();
     let progress = progress(seeds.end - seeds.start);
     let mut report = Report::new(command, &asked.faults);
+    let mut speeds = Vec::new();
     for seed in seeds {
         let asked = campaign
             .as_ref()
             .map_or(&asked, |campaign| campaign.of(seed));
-        let outcome = run_seed(seed, asked, &mut report);
+        let (outcome, speed) = run_seed(seed, asked, &mut report);
+        speeds.push(speed);
         if let Some(broken) = &outcome.broken {
             progress.println(format!("seed {seed}: {broken}"));
         }
@@ -85,15 +87,27 @@ fn main() -> ExitCode {
     progress.finish_and_clear();
     let elapsed_ns = elapsed() - began;
     let text = match arguments.output {
-        Output::Text => report.text(elapsed_ns, arguments.pairs),
+        Output::Text => report.text(elapsed_ns, arguments.pairs) + &median_line(speeds),
         Output::Json => report.json(elapsed_ns),
     };
     say(&text);
     ExitCode::from(u8::from(!report.failed.is_empty()))
 }
 
-fn run_seed(seed: u64, asked: &Asked, report: &mut Report) -> Outcome {
+/// The speed of the median run, where there were several: a few large worlds decide that of all together.
+fn median_line(mut speeds: Vec<u64>) -> String {
+    speeds.sort_unstable();
+    match speeds.len() {
+        0 | 1 => String::new(),
+        runs => format!("median run {} times real time\n", speeds[runs / 2]),
+    }
+}
+
+/// What came of a seed, and how many times faster than real time it ran.
+fn run_seed(seed: u64, asked: &Asked, report: &mut Report) -> (Outcome, u64) {
+    let began = elapsed();
     let mut outcome = run::run(seed, asked);
+    let speed = outcome.numbers.simulated_ns / (elapsed() - began).max(1);
     if outcome.broken.is_none() && seed.is_multiple_of(TWICE_ONE_IN) {
         let again = run::run(seed, asked).numbers.trace_hash;
         let first = outcome.numbers.trace_hash;
@@ -103,7 +117,7 @@ fn run_seed(seed: u64, asked: &Asked, report: &mut Report) -> Outcome {
             outcome.broken = Some(Broken::NotDeterministic(first, again));
         }
     }
-    outcome
+    (outcome, speed)
 }
 
 fn keep_history(outcome: &Outcome, folder: Option<&Path>) -> Result<(), String> {
