@@ -9,6 +9,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use raft::effects::Role;
 use raft::ids::NodeId;
 use serde::Serialize;
+use wal::archive::FileKind;
+use wal::archive::memory::MemoryStore;
 
 use crate::coverage::Coverage;
 use crate::finals;
@@ -23,6 +25,8 @@ use crate::wall_judge;
 use crate::world::World;
 
 const MILLISECOND: u64 = 1_000_000;
+/// What a cluster may need to be well again.
+const ROUND_TRIPS: u64 = 40;
 const SECOND: u64 = 1_000 * MILLISECOND;
 /// How long clients continue after all faults have ended.
 const CALM_NS: u64 = 3 * SECOND;
@@ -185,10 +189,21 @@ fn live(world: &mut World, recovered_ns: &mut u64) -> Result<(), Broken> {
 }
 
 fn bound_ns(world: &World) -> u64 {
-    WELL_NS + travel_ns(world)
+    WELL_NS + travel_ns(world) + fetching_ns(world)
 }
 
-/// What 40 round trips take on the longest links.
+/// What it takes to fetch the chapters of the fullest node, one after the other: each is read, travels, and is written.
+fn fetching_ns(world: &World) -> u64 {
+    let chapters = world.nodes.iter().map(|node| {
+        let names = node.stores.iter().flat_map(MemoryStore::names);
+        names.filter(|name| name.kind == FileKind::Chapter).count()
+    });
+    // A step of the archive takes up to four times one of the log.
+    let each_ns = 2 * 4 * world.plan.disk_ns.1 + travel_ns(world) / ROUND_TRIPS;
+    chapters.max().unwrap_or(0) as u64 * each_ns
+}
+
+/// What [`ROUND_TRIPS`] take on the longest links.
 fn travel_ns(world: &World) -> u64 {
     let topology = &world.plan.asked.topology;
     let widest = topology
@@ -197,7 +212,7 @@ fn travel_ns(world: &World) -> u64 {
         .map(|cluster| topology.widest_ns(cluster))
         .max()
         .unwrap_or(0);
-    40 * widest
+    ROUND_TRIPS * widest
 }
 
 /// Every group accepts a write that was begun after everything was put right. Answers how long that took.
