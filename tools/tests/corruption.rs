@@ -181,14 +181,17 @@ fn what_rotted_unseen_before_a_start_is_found_and_put_right_while_the_node_serve
     let mut admin = client(&layout, 1);
     create_accounts(&mut admin);
     (0..BATCHES).for_each(|nth| send(&mut admin, nth));
-    let has_state = |node: usize| {
-        let said = status(layout.nodes[node].address);
-        // The first snapshot may be older than the first chapter.
-        said["groups"][0]["chapters"].as_u64() > Some(1)
-            && said["groups"][0]["image"].as_u64() > Some(30)
-    };
+    let of_node =
+        |node: usize, name: &str| status(layout.nodes[node].address)["groups"][0][name].as_u64();
+    let all_have = |name, least| (0..folders.len()).all(|node| of_node(node, name) > least);
+    until("every node has chapters", || all_have("chapters", Some(1)));
+    // Only a snapshot that begins from here on is sure to name them.
+    let applied = (0..folders.len()).map(|node| of_node(node, "applied"));
+    let (applied, mut sent) = (applied.max().flatten(), BATCHES);
     until("every node has a state with chapters", || {
-        (0..folders.len()).all(has_state)
+        send(&mut admin, sent);
+        sent += 1;
+        all_have("image", applied)
     });
     nodes.kill();
     let chapter = files(&folders[1], "chapter-")[0].clone();
@@ -196,7 +199,7 @@ fn what_rotted_unseen_before_a_start_is_found_and_put_right_while_the_node_serve
     hide_the_change(&folders[1], 0, &chapter);
     drop(nodes);
     let _nodes = Nodes::start(&folders, "threads", &FLAGS.concat());
-    send(&mut admin, BATCHES);
+    send(&mut admin, sent);
     until("the node has repaired its chapter", || {
         let said = try_status(layout.nodes[1].address);
         said.is_some_and(|said| said["counters"]["chapters_repaired"].as_u64() > Some(0))

@@ -221,14 +221,8 @@ impl Node {
                 cluster: self.cluster,
                 group: group.0,
             };
-            Watched::new(
-                (plan.model(), Build::new(self.is_older)),
-                chronicle,
-                scope,
-                self.number,
-                self.flaw,
-            )
-            .for_seed(plan.seed)
+            let program = (plan.model(), Build::new(self.is_older));
+            Watched::new(program, chronicle, scope, self.number, self.flaw).for_seed(plan.seed)
         };
         let keys = crate::plan::log_keys(plan, incarnation);
         let device = self.disks[usize::from(core)].device().with_keys(keys);

@@ -179,8 +179,7 @@ impl<M: StateMachine> Replica<M> {
         (waits, most - u64::try_from(taken).unwrap_or(most))
     }
 
-    /// Chapters cannot wait for idle processors any more: half of the memory, where a learner stops taking entries, is near, or
-    /// the lower limit before a snapshot.
+    /// Half of the memory is near, where a learner stops taking entries, or the lower limit before a snapshot.
     pub(crate) fn needs_chapters_soon(&self, snapshot_bytes: u64) -> bool {
         let (waits, most) = self.machine.backlog();
         8 * waits > 3 * most || 4 * waits > 3 * self.backlog(snapshot_bytes).1

@@ -18,6 +18,9 @@ const ALLOWED: Duration = Duration::from_millis(10);
 /// Processors are short once steps are late by so many times that.
 const PATIENCE: u32 = 50;
 
+/// What is left of it for the next try: processors may stay short.
+const PATIENCE_AGAIN: u32 = 5;
+
 /// Steps that the caller then takes itself: up to a second of heavy load.
 const OWN_STEPS: u32 = 64;
 
@@ -74,7 +77,8 @@ impl Idle {
             }
             self.late += 1;
         }
-        (self.own_steps, self.late) = (OWN_STEPS, 0);
+        self.own_steps = OWN_STEPS;
+        self.late = self.late.min(PATIENCE - PATIENCE_AGAIN);
         match claim(&ours) {
             Some(step) => step(),
             None => done.recv().ok().flatten().expect("a step does not panic"),
