@@ -18,6 +18,7 @@ use std::io;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
@@ -353,8 +354,10 @@ pub fn wait_for(what: &str, mut is_so: impl FnMut() -> bool) {
     }
 }
 
-/// The first of `count` consecutive free ports.
+/// The first of `count` consecutive free ports, none of them among the last given: those are free until their nodes start.
 fn free_ports(count: u16) -> u16 {
+    static GIVEN: Mutex<Vec<u16>> = Mutex::new(Vec::new());
+    let mut given = GIVEN.lock().expect("choosing does not panic");
     for _ in 0..1000 {
         let first = listen(0).and_then(|listener| listener.local_addr());
         let first = first.expect("the loopback has free ports").port();
@@ -362,7 +365,9 @@ fn free_ports(count: u16) -> u16 {
             continue;
         }
         let all: Vec<_> = (first..first + count).map(listen).collect();
-        if all.iter().all(Result::is_ok) {
+        let is_new = |port: &u16| !(first..first + count).contains(port);
+        if all.iter().all(Result::is_ok) && given.iter().rev().take(256).all(is_new) {
+            given.extend(first..first + count);
             return first;
         }
     }
