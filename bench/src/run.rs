@@ -24,7 +24,7 @@ use std::path::Path;
 use std::time::Duration;
 
 /// Transfers per second that room is left for where no rate is given.
-const RATE_MAX: f64 = 4e6;
+const RATE_MAX: f64 = 16e6;
 /// Memory of a transfer in a replica, indexes included, rounded up.
 const TRANSFER_BYTES: u64 = 192;
 /// Transfers that there is room for at least.
