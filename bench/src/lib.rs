@@ -55,4 +55,4 @@ pub use error::BenchError;
 pub use options::Options;
 pub use progress::Progress;
 pub use report::Report;
-pub use run::{run, run_against, run_secured, run_with};
+pub use run::{Extras, run, run_against, run_secured, run_with, run_with_extras};

@@ -32,6 +32,27 @@ const TRANSFERS_MIN: u64 = 1_000_000;
 /// Part of the memory in which transfers wait for the history at most, as in `quorate start`: that of more is used again.
 const WAITING_SHARE: u64 = 8;
 
+/// What a run may have besides its [`Options`]. Begin with the default, which has none of it.
+#[derive(Clone, Copy, Default)]
+#[non_exhaustive]
+pub struct Extras<'a> {
+    /// Makes the certificates of each run; then every connection is over TLS.
+    pub certify: Option<Certify<'a>>,
+    /// The metrics of every replica are read at this interval.
+    pub scrape: Option<Duration>,
+    /// Transfers have random ids instead of rising ones.
+    pub random_ids: bool,
+}
+
+impl std::fmt::Debug for Extras<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Extras")
+            .field("scrape", &self.scrape)
+            .field("random_ids", &self.random_ids)
+            .finish_non_exhaustive()
+    }
+}
+
 /// Lays out replicas, starts them as processes, loads them, proves the run and takes them down.
 ///
 /// # Errors
@@ -62,9 +83,26 @@ pub fn run_with(
     scrape: Option<Duration>,
     progress: &mut dyn Progress,
 ) -> Result<Report, BenchError> {
+    let extras = Extras {
+        certify,
+        scrape,
+        random_ids: false,
+    };
+    run_with_extras(options, extras, progress)
+}
+
+/// A run with any of the extras.
+///
+/// # Errors
+/// As for `run_with`.
+pub fn run_with_extras(
+    options: &Options,
+    extras: Extras,
+    progress: &mut dyn Progress,
+) -> Result<Report, BenchError> {
     options.check()?;
     let prepared = with_limits(options);
-    let one = |progress: &mut dyn Progress| whole(&prepared, certify, scrape, progress);
+    let one = |progress: &mut dyn Progress| whole(&prepared, extras, progress);
     let mut report = repeat(options, progress, one)?;
     let mut without = None;
     if options.unprepared_too && report.passed() {
@@ -75,9 +113,7 @@ pub fn run_with(
             repeats: 1,
             ..prepared.clone()
         };
-        let other = repeat(&cold, progress, |progress| {
-            whole(&cold, certify, scrape, progress)
-        })?;
+        let other = repeat(&cold, progress, |progress| whole(&cold, extras, progress))?;
         if !other.passed() {
             // A wrong run is the result, whichever it is.
             return Ok(other);
@@ -95,23 +131,31 @@ pub fn run_with(
 /// One run on replicas of its own.
 fn whole(
     options: &Options,
-    certify: Option<Certify>,
-    scrape: Option<Duration>,
+    extras: Extras,
     progress: &mut dyn Progress,
 ) -> Result<Measured, BenchError> {
     progress.begin(Phase::Format, 0);
     let clock = Clock::start();
     // Differs from run to run, so that a replica of another run is not taken for one of this.
     let id = (clock.started_unix_ms() ^ (u64::from(std::process::id()) << 40)) >> 1;
-    let scraper = scrape
+    let scraper = extras
+        .scrape
         .map(|every| Scraper::start(options.replicas, every))
         .transpose()?;
     let flags = scraper.as_ref().map_or(&[][..], |scraper| &scraper.flags);
-    let mut cluster = Cluster::start_with(options, id, certify, flags)?;
+    let mut cluster = Cluster::start_with(options, id, extras.certify, flags)?;
     let disk = cluster.disk().clone();
     let (access, replicas) = cluster.split();
     let mut watch = |during| cluster::check(replicas, during);
-    let measured = measure(options, access, Some(&disk), clock, progress, &mut watch);
+    let measured = measure(
+        options,
+        extras,
+        access,
+        Some(&disk),
+        clock,
+        progress,
+        &mut watch,
+    );
     let measured = match measured {
         // The replicas' own messages often contain the cause.
         Err(
@@ -154,6 +198,7 @@ pub fn run_against(
     let one = |progress: &mut dyn Progress| {
         measure(
             &options,
+            Extras::default(),
             target.into(),
             None,
             Clock::start(),
@@ -166,13 +211,15 @@ pub fn run_against(
 
 fn measure(
     options: &Options,
+    extras: Extras,
     target: Access,
     disk: Option<&Disk>,
     clock: Clock,
     progress: &mut dyn Progress,
     watch: Watch,
 ) -> Result<Measured, BenchError> {
-    let workload = Workload::new(options, clock.started_unix_ms());
+    let workload =
+        Workload::new(options, clock.started_unix_ms()).with_random_ids(extras.random_ids);
     let mut observers = Observers::new(target);
     let limit = options.start_limit;
     let mut leaders = wait_for_leaders(&mut observers, clock, limit, progress, watch)?;

@@ -6,7 +6,7 @@
 //!
 //! - Debit and credit differ; the amount is never zero; no account has a limit, so every transfer succeeds.
 //! - Ids are unique in a run and rise in the order in which a load thread begins its batches; ids of another run differ in
-//!   their upper half.
+//!   their upper half. Random ids are those, mixed reversibly.
 //!
 //! Hot file: `fill` runs once per batch, at a few nanoseconds per transfer.
 
@@ -59,6 +59,7 @@ pub struct Workload {
     batch: u32,
     groups: u32,
     choice: Choice,
+    has_random_ids: bool,
 }
 
 impl Workload {
@@ -75,6 +76,16 @@ impl Workload {
             batch: options.batch,
             groups: options.groups,
             choice,
+            has_random_ids: false,
+        }
+    }
+
+    /// The same with ids in no order, in which neighbours share no bits.
+    #[must_use]
+    pub(crate) fn with_random_ids(self, has_random_ids: bool) -> Self {
+        Self {
+            has_random_ids,
+            ..self
         }
     }
 
@@ -98,18 +109,28 @@ impl Workload {
     pub fn transfer_id(&self, key: BatchKey, position: u32) -> u128 {
         let low =
             (u64::from(key.sequence) << 32) | (u64::from(key.stream) << 16) | u64::from(position);
-        (u128::from(self.run) << 64) | u128::from(low)
+        let (high, low) = if self.has_random_ids {
+            let high = self.run ^ mix(low);
+            (high, low ^ mix(high))
+        } else {
+            (self.run, low)
+        };
+        (u128::from(high) << 64) | u128::from(low)
     }
 
     /// The batch and position of an id of this run.
     pub fn key_of(&self, id: u128) -> Option<(BatchKey, u32)> {
-        let low = id as u64;
+        let (mut high, mut low) = ((id >> 64) as u64, id as u64);
+        if self.has_random_ids {
+            low ^= mix(high);
+            high ^= mix(low);
+        }
         let key = BatchKey {
             stream: (low >> 16) as u16,
             sequence: (low >> 32) as u32,
         };
         let position = (low & 0xFFFF) as u32;
-        ((id >> 64) as u64 == self.run && position < self.batch).then_some((key, position))
+        (high == self.run && position < self.batch).then_some((key, position))
     }
 
     /// What moves at this position of this batch.
@@ -326,6 +347,23 @@ mod tests {
             sequence: 4,
         };
         assert!(workload.transfer_id(earlier, 99) < workload.transfer_id(later, 0));
+    }
+
+    #[test]
+    fn random_ids_tell_their_batch_and_have_no_order() {
+        let workload = workload(None).with_random_ids(true);
+        let key = BatchKey {
+            stream: 3,
+            sequence: 9,
+        };
+        let ids: Vec<u128> = (0..100).map(|at| workload.transfer_id(key, at)).collect();
+        for (position, id) in (0..).zip(&ids) {
+            assert_eq!(workload.key_of(*id), Some((key, position)));
+        }
+        let rises = ids.windows(2).filter(|pair| pair[0] < pair[1]).count();
+        assert!((35..65).contains(&rises), "{rises}");
+        let varying = ids.iter().fold(0, |bits, id| bits | (id ^ ids[0]));
+        assert_eq!(varying, u128::MAX);
     }
 
     #[test]

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bench::progress::{Bar, Progress};
-use bench::{BenchError, Options};
+use bench::{BenchError, Extras, Options};
 use clap::Args;
 use net::tls::name::{Holder, Label};
 use signal_hook::consts::{SIGINT, SIGTERM};
@@ -107,6 +107,10 @@ pub(crate) struct Arguments {
     /// Skew of the choice of accounts, 0.99 is usual for hot ones [default: uniform]
     #[arg(long, value_name = "THETA", help_heading = "Load")]
     pub(crate) zipf: Option<f64>,
+
+    /// Give transfers random ids, like version 4 UUIDs [default: ids that rise]
+    #[arg(long, help_heading = "Load")]
+    pub(crate) random_ids: bool,
 
     /// Linked chains of two transfers in two groups, of a thousand requests
     #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=1_000), help_heading = "Load")]
@@ -245,10 +249,11 @@ fn measure(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
     let mut bar = Bar::default();
     let is_stopped = stopped_by_signals()?;
     bar.stopped_by(Arc::clone(&is_stopped));
-    let run = match arguments.tls {
-        true => bench::run_with(&options, Some(&certify), arguments.scrape, &mut bar),
-        false => bench::run_with(&options, None, arguments.scrape, &mut bar),
-    };
+    let mut extras = Extras::default();
+    extras.certify = arguments.tls.then_some(&certify);
+    extras.scrape = arguments.scrape;
+    extras.random_ids = arguments.random_ids;
+    let run = bench::run_with_extras(&options, extras, &mut bar);
     bar.finish();
     let report = run.map_err(|error| failure(&error, &is_stopped))?;
     let text = match output {

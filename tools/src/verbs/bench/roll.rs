@@ -11,13 +11,14 @@ use crate::arguments::Output;
 use crate::failure::Failure;
 
 /// Flags that a rolling change does not heed.
-const UNHEEDED: [&str; 11] = [
+const UNHEEDED: [&str; 12] = [
     "world",
     "tls",
     "clients",
     "connections",
     "window",
     "zipf",
+    "random_ids",
     "across",
     "threads",
     "unprepared_too",

@@ -17,7 +17,7 @@ use crate::verbs::start;
 /// Payments a second in each region, unless `--rate` says otherwise.
 const RATE: f64 = 100.0;
 /// Flags that a world does not heed.
-const UNHEEDED: [&str; 20] = [
+const UNHEEDED: [&str; 21] = [
     "cores",
     "groups",
     "tls",
@@ -28,6 +28,7 @@ const UNHEEDED: [&str; 20] = [
     "batch",
     "accounts",
     "zipf",
+    "random_ids",
     "across",
     "warmup",
     "seed",
