@@ -223,6 +223,20 @@ pub trait Archive {
         place: Place,
     ) -> Result<(), Vec<u8>>;
 
+    /// The same for a piece that can wait for an idle processor, see [`Archive::hurry`].
+    ///
+    /// # Errors
+    /// As for [`Archive::write`].
+    fn write_at_leisure(
+        &mut self,
+        now_ns: u64,
+        name: Name,
+        piece: Vec<u8>,
+        place: Place,
+    ) -> Result<(), Vec<u8>> {
+        self.write(now_ns, name, piece, place)
+    }
+
     /// Has a file made where the caller need not wait for it; `Finished` or `Failed` follows.
     fn make(&mut self, now_ns: u64, name: Name, maker: Maker);
 

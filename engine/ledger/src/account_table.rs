@@ -7,141 +7,19 @@
 //!   prefetched together, except those of recently used pages.
 
 use raft::state_machine::RestoreError;
-use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 
-use crate::account::{Account, AccountFlags};
+use crate::account::Account;
 use crate::account_blocks::AccountBlocks;
+use crate::account_state::AccountState;
 use crate::filter::Period;
 use crate::freezing::Freezing;
 use crate::id_index::{IdHasher, IdIndex};
-use crate::limits::TIMESTAMP_MAX;
 use crate::pages::ChunkSource;
-use crate::prefetch::prefetch;
 use crate::touched::Touched;
 
 /// Number of an account's row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct AccountRow(pub(crate) u32);
-
-/// An account in the processor's own integers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, Immutable, KnownLayout)]
-#[repr(C, align(64))]
-pub(crate) struct AccountState {
-    pub(crate) id: u128,
-    pub(crate) debits_pending: u128,
-    pub(crate) debits_posted: u128,
-    pub(crate) credits_pending: u128,
-    pub(crate) credits_posted: u128,
-    pub(crate) user_data_128: u128,
-    pub(crate) user_data_64: u64,
-    pub(crate) user_data_32: u32,
-    pub(crate) ledger: u32,
-    pub(crate) timestamp: u64,
-    pub(crate) code: u16,
-    pub(crate) flags: AccountFlags,
-    /// 1 + the place of its credit limit; 0 if it never had one.
-    pub(crate) credit_limit: u32,
-}
-
-const _: () = assert!(size_of::<AccountState>() == 128);
-
-impl AccountState {
-    /// A new account without balances.
-    pub(crate) fn open(event: &Account, timestamp: u64) -> Self {
-        Self {
-            id: event.id.get(),
-            debits_pending: 0,
-            debits_posted: 0,
-            credits_pending: 0,
-            credits_posted: 0,
-            user_data_128: event.user_data_128.get(),
-            user_data_64: event.user_data_64.get(),
-            user_data_32: event.user_data_32.get(),
-            ledger: event.ledger.get(),
-            timestamp,
-            code: event.code.get(),
-            flags: event.flags(),
-            credit_limit: 0,
-        }
-    }
-
-    /// Converts an account from a snapshot to a row; `None` if it is invalid.
-    fn from_wire(account: &Account) -> Option<Self> {
-        let state = Self {
-            debits_pending: account.debits_pending.get(),
-            debits_posted: account.debits_posted.get(),
-            credits_pending: account.credits_pending.get(),
-            credits_posted: account.credits_posted.get(),
-            ..Self::open(account, account.timestamp.get())
-        };
-        state.debits_pending.checked_add(state.debits_posted)?;
-        state.credits_pending.checked_add(state.credits_posted)?;
-        (state.id != 0 && state.timestamp <= TIMESTAMP_MAX).then_some(state)
-    }
-
-    /// The account as it travels.
-    pub(crate) fn to_wire(self) -> Account {
-        Account {
-            id: self.id.into(),
-            debits_pending: self.debits_pending.into(),
-            debits_posted: self.debits_posted.into(),
-            credits_pending: self.credits_pending.into(),
-            credits_posted: self.credits_posted.into(),
-            user_data_128: self.user_data_128.into(),
-            user_data_64: self.user_data_64.into(),
-            user_data_32: self.user_data_32.into(),
-            reserved: 0.into(),
-            ledger: self.ledger.into(),
-            code: self.code.into(),
-            flags: self.flags.0.into(),
-            timestamp: self.timestamp.into(),
-        }
-    }
-
-    /// The four sums, and whether the account is closed: all fields that ever change.
-    pub(crate) fn balances(&self) -> Balances {
-        Balances {
-            debits_pending: self.debits_pending,
-            debits_posted: self.debits_posted,
-            credits_pending: self.credits_pending,
-            credits_posted: self.credits_posted,
-            flags: self.flags,
-        }
-    }
-
-    /// Puts the changeable part back.
-    pub(crate) fn restore(&mut self, balances: Balances) {
-        self.debits_pending = balances.debits_pending;
-        self.debits_posted = balances.debits_posted;
-        self.credits_pending = balances.credits_pending;
-        self.credits_posted = balances.credits_posted;
-        self.flags = balances.flags;
-    }
-
-    /// Would the account need credit for this further debit?
-    #[inline(always)]
-    pub(crate) fn debit_exceeds_credits(&self, amount: u128) -> bool {
-        self.flags.has(AccountFlags::DEBITS_MUST_NOT_EXCEED_CREDITS)
-            && self.debits_pending + self.debits_posted + amount > self.credits_posted
-    }
-
-    /// The same for this further credit.
-    #[inline(always)]
-    pub(crate) fn credit_exceeds_debits(&self, amount: u128) -> bool {
-        self.flags.has(AccountFlags::CREDITS_MUST_NOT_EXCEED_DEBITS)
-            && self.credits_pending + self.credits_posted + amount > self.debits_posted
-    }
-}
-
-/// What of an account changes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Balances {
-    pub(crate) debits_pending: u128,
-    pub(crate) debits_posted: u128,
-    pub(crate) credits_pending: u128,
-    pub(crate) credits_posted: u128,
-    pub(crate) flags: AccountFlags,
-}
 
 /// All accounts of a group.
 pub(crate) struct AccountTable {
@@ -291,7 +169,7 @@ impl AccountTable {
     #[inline(always)]
     pub(crate) fn guess(&self, hash: u64) -> Option<AccountRow> {
         let row = self.index.find(hash, |row| {
-            prefetch(self.rows.get(row as usize));
+            self.rows.prefetch(row as usize);
             true
         });
         row.map(AccountRow)

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use zerocopy::little_endian::{U32, U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use crate::account_table::AccountState;
+use crate::account_state::AccountState;
 use crate::books::Books;
 
 /// A sum of 128-bit amounts that does not wrap.

@@ -134,13 +134,22 @@ fn append_numbers(both: &Both, numbers: &mut Vec<u8>) {
 
 /// The balances after row `place`; none if the bytes make no sense.
 pub(crate) fn read(place: usize, numbers: &[u8], starts: &[u8]) -> Option<Both> {
+    read_from(place, numbers, starts)?.next()
+}
+
+/// The same, and those of the rows behind it.
+pub(crate) fn read_from<'a>(
+    place: usize,
+    numbers: &'a [u8],
+    starts: &[u8],
+) -> Option<impl Iterator<Item = Both> + use<'a>> {
     let starts = <[U32]>::ref_from_bytes(starts).ok()?;
     let start = starts.get(place / STRIDE)?.get() as usize;
     let mut bytes = numbers.get(start..)?.iter();
     for _ in 0..place % STRIDE * NUMBERS {
         bytes.find(|byte| **byte < 0x80)?;
     }
-    one(&mut bytes)
+    Some(core::iter::from_fn(move || one(&mut bytes)))
 }
 
 /// The next row's balances.

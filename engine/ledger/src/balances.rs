@@ -8,7 +8,7 @@ use core::ops::Range;
 use std::collections::BTreeMap;
 
 use crate::account::AccountBalance;
-use crate::account_table::AccountState;
+use crate::account_state::AccountState;
 use crate::pages::{ChunkSource, Pages};
 use crate::prefetch::prefetch;
 use crate::transfer_table::TransferRow;

@@ -6,7 +6,7 @@
 use zerocopy::{FromZeros, IntoBytes};
 
 use crate::account::AccountFlags;
-use crate::account_table::AccountState;
+use crate::account_state::AccountState;
 use crate::balances::{Both, Side};
 use crate::books::Books;
 use crate::change::{

@@ -315,6 +315,13 @@ impl Chapter {
         balance_stream::read(place, self.section(1), self.section(2)).unwrap_or_default()
     }
 
+    /// Reads the rows at these places, each with the balances after it.
+    pub(crate) fn read_whole(&self, places: Range<usize>, mut take: impl FnMut(&EventRow, Both)) {
+        let balances = balance_stream::read_from(places.start, self.section(1), self.section(2));
+        let mut balances = balances.into_iter().flatten();
+        self.read(places, |row| take(row, balances.next().unwrap_or_default()));
+    }
+
     /// Could it have this id?
     #[inline]
     pub(crate) fn spans(&self, id: u128) -> bool {

@@ -1,7 +1,7 @@
 //! Opens accounts: the rules of `create_accounts`, in their order of precedence.
 
 use crate::account::{Account, AccountFlags};
-use crate::account_table::AccountState;
+use crate::account_state::AccountState;
 use crate::batch::{Creation, Head, Outcome};
 use crate::books::Books;
 use crate::digest::Digest;

@@ -16,7 +16,8 @@ use rows::widest;
 
 use self::ahead::{AHEAD, Ahead};
 use crate::account::AccountFlags;
-use crate::account_table::{AccountRow, AccountState};
+use crate::account_state::AccountState;
+use crate::account_table::AccountRow;
 use crate::batch::{Creation, Head, Outcome};
 use crate::books::Books;
 use crate::digest::Digest;

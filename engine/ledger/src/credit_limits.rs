@@ -8,11 +8,12 @@ use raft::state_machine::RestoreError;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 
 use crate::account::AccountFlags;
-use crate::account_table::{AccountRow, AccountState};
+use crate::account_state::AccountState;
+use crate::account_table::AccountRow;
 use crate::books::Books;
 use crate::credit_limit::{CreditLimit, CreditLimitFilter};
 use crate::digest::Digest;
-use crate::freezing::Freezing;
+use crate::freezing::{Freeze, Freezing};
 use crate::limits::{LIMIT_VISITS_MAX, RESULTS_MAX};
 use crate::status::{CreateResult, CreditLimitStatus};
 use crate::transfer_table::TransferRow;
@@ -33,6 +34,8 @@ pub(crate) struct LimitState {
     /// Fills the row.
     reserved: u32,
 }
+
+impl Freeze for LimitState {}
 
 /// Bytes of an element in a snapshot.
 pub(crate) const LIMIT_BYTES: usize = size_of::<LimitState>();

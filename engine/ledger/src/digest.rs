@@ -16,7 +16,7 @@
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 use zerocopy::IntoBytes;
 
-use crate::account_table::AccountState;
+use crate::account_state::AccountState;
 use crate::credit_limit::CreditLimit;
 use crate::transfer::Transfer;
 

@@ -13,7 +13,7 @@ use rows::Row;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 
 use crate::account::AccountFlags;
-use crate::account_table::AccountState;
+use crate::account_state::AccountState;
 use crate::balances::{BalanceLines, Both};
 use crate::chapter::Chapter;
 use crate::chapter_set::ChapterSet;
@@ -169,6 +169,20 @@ impl EventRows {
         }
         self.balances
             .get(row.0, self.get(row).has(TransferFlags::WIDE))
+    }
+
+    /// Reads rows in their order, each with the balances after it.
+    pub(crate) fn read_whole(&self, rows: Range<usize>, mut take: impl FnMut(&EventRow, Both)) {
+        let (mut next, border) = (rows.start, self.attached.min(rows.end));
+        while next < border {
+            let (chapter, place) = self.chapter_set.home(next);
+            let count = border.min(chapter.rows().end) - next;
+            chapter.read_whole(place..place + count, &mut take);
+            next += count;
+        }
+        for row in (next..rows.end).map(TransferRow::new) {
+            take(&self.get(row), self.balances(row));
+        }
     }
 
     /// Adds a row. Its balances follow with [`Self::settle`].

@@ -8,7 +8,7 @@ use core::ops::RangeInclusive;
 use zerocopy::little_endian::{U16, U32, U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use crate::account_table::AccountState;
+use crate::account_state::AccountState;
 use crate::find_blocks::{Field, Key};
 use crate::limits::TIMESTAMP_MAX;
 use crate::transfer::Transfer;

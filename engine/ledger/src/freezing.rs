@@ -2,14 +2,32 @@
 //!
 //! - Freezing copies nothing. A row is copied before its first change after that moment, unless the snapshot has read it
 //!   already. Its neighbours are not: a few commands touch every page of a million accounts, and would wait for all of them.
+//! - Where what can change of a row is small, only that is copied: memory that is new costs more than the copy.
 //! - Rows that were added after the moment are not part of it.
 
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 
 use crate::pages::{ChunkSource, Pages};
+use crate::prefetch::prefetch;
 
 /// In `copies`: the row has not changed since the moment. The system gives zeros without touching them.
 const AS_IT_WAS: u32 = 0;
+
+/// All that can change of a row, in half a cache line.
+pub(crate) type Narrow = [u128; 2];
+
+/// A row that a snapshot takes.
+pub(crate) trait Freeze: FromBytes + IntoBytes + Immutable + KnownLayout + Copy {
+    /// What can change of it, if that fits.
+    fn narrow(&self) -> Option<Narrow> {
+        None
+    }
+
+    /// The row as it was when it gave `narrow`.
+    fn as_it_was(self, _narrow: &Narrow) -> Self {
+        self
+    }
+}
 
 /// Rows of type `T`.
 pub(crate) struct Freezing<T> {
@@ -18,19 +36,21 @@ pub(crate) struct Freezing<T> {
     frozen: usize,
     /// Rows of the moment before this one were taken.
     taken: usize,
-    /// By row: 1 + the place of its copy.
+    /// By row: 1 + twice the place of its narrow copy, or 2 + twice that of its whole one.
     copies: Vec<u32>,
-    copied: Pages<T>,
+    narrow: Pages<Narrow>,
+    whole: Pages<T>,
 }
 
-impl<T: FromBytes + IntoBytes + Immutable + KnownLayout + Copy> Freezing<T> {
+impl<T: Freeze> Freezing<T> {
     pub(crate) const fn new() -> Self {
         Self {
             rows: Pages::new(),
             frozen: 0,
             taken: 0,
             copies: Vec::new(),
-            copied: Pages::new(),
+            narrow: Pages::new(),
+            whole: Pages::new(),
         }
     }
 
@@ -52,6 +72,15 @@ impl<T: FromBytes + IntoBytes + Immutable + KnownLayout + Copy> Freezing<T> {
     #[inline(always)]
     pub(crate) fn get(&self, row: usize) -> &T {
         self.rows.get(row)
+    }
+
+    /// Hints that a row will be changed soon.
+    #[inline(always)]
+    pub(crate) fn prefetch(&self, row: usize) {
+        prefetch(self.rows.get(row));
+        if let Some(copy) = self.copies.get(row) {
+            prefetch(copy);
+        }
     }
 
     #[inline(always)]
@@ -97,7 +126,8 @@ impl<T: FromBytes + IntoBytes + Immutable + KnownLayout + Copy> Freezing<T> {
         self.frozen = 0;
         self.taken = 0;
         self.copies = Vec::new();
-        self.copied = Pages::new();
+        self.narrow = Pages::new();
+        self.whole = Pages::new();
     }
 
     /// Prefetches the `count` rows behind those that [`Self::take_frozen`] takes next.
@@ -109,12 +139,16 @@ impl<T: FromBytes + IntoBytes + Immutable + KnownLayout + Copy> Freezing<T> {
     /// The next rows of the moment, at most `count`, each handed to `take`; false if there were none.
     pub(crate) fn take_frozen(&mut self, count: usize, mut take: impl FnMut(&T)) -> bool {
         let end = self.frozen.min(self.taken + count);
-        for row in self.taken..end {
-            let copy = self.copies[row];
-            if copy == AS_IT_WAS {
-                take(self.rows.get(row));
-            } else {
-                take(self.copied.get(copy as usize - 1));
+        let copies = &self.copies[self.taken..end];
+        for copy in copies.iter().filter(|copy| *copy % 2 == 1) {
+            prefetch(self.narrow.get(*copy as usize / 2));
+        }
+        for (row, copy) in (self.taken..).zip(copies) {
+            let place = *copy as usize / 2;
+            match *copy {
+                AS_IT_WAS => take(self.rows.get(row)),
+                odd if odd % 2 == 1 => take(&self.rows.get(row).as_it_was(self.narrow.get(place))),
+                _ => take(self.whole.get(place - 1)),
             }
         }
         let any = end > self.taken;
@@ -124,10 +158,18 @@ impl<T: FromBytes + IntoBytes + Immutable + KnownLayout + Copy> Freezing<T> {
 
     #[cold]
     fn keep(&mut self, row: usize) {
-        if self.copies[row] == AS_IT_WAS {
-            self.copied.push(*self.rows.get(row));
-            self.copies[row] = u32::try_from(self.copied.len()).expect("row numbers have 32 bits");
+        if self.copies[row] != AS_IT_WAS {
+            return;
         }
+        let state = self.rows.get(row);
+        let copy = if let Some(narrow) = state.narrow() {
+            self.narrow.push(narrow);
+            2 * self.narrow.len() - 1
+        } else {
+            self.whole.push(*state);
+            2 * self.whole.len()
+        };
+        self.copies[row] = u32::try_from(copy).expect("row numbers have 31 bits");
     }
 
     /// Bytes that the rows occupy, copies included.
@@ -137,13 +179,24 @@ impl<T: FromBytes + IntoBytes + Immutable + KnownLayout + Copy> Freezing<T> {
 
     /// Bytes that copies occupy.
     pub(crate) fn copied_bytes(&self) -> usize {
-        self.copied.bytes() + self.copies.len() * size_of::<u32>()
+        self.narrow.bytes() + self.whole.bytes() + self.copies.len() * size_of::<u32>()
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Freezing;
+    use super::{Freeze, Freezing, Narrow};
+
+    /// Odd numbers are copied whole.
+    impl Freeze for u64 {
+        fn narrow(&self) -> Option<Narrow> {
+            self.is_multiple_of(2).then_some([u128::from(*self), 0])
+        }
+
+        fn as_it_was(self, narrow: &Narrow) -> Self {
+            narrow[0] as Self
+        }
+    }
 
     #[test]
     fn a_frozen_table_is_taken_as_it_was_whatever_changes() {
@@ -166,7 +219,7 @@ mod tests {
             }
             assert_eq!(taken, (0..1_000).collect::<Vec<u64>>(), "step {step}");
             rows.thaw();
-            assert_eq!(rows.copied.len(), 0);
+            assert_eq!(rows.copied_bytes(), 0);
         }
     }
 
@@ -179,6 +232,6 @@ mod tests {
         for row in [9, 10, 500, 10, 999] {
             *rows.get_mut(row) += 1;
         }
-        assert_eq!(rows.copied.len(), 3);
+        assert_eq!((rows.narrow.len(), rows.whole.len()), (2, 1));
     }
 }

@@ -11,6 +11,7 @@
 
 pub mod account;
 mod account_blocks;
+mod account_state;
 mod account_table;
 pub mod audit;
 mod balance_stream;

@@ -4,7 +4,8 @@
 //! - Judging changes nothing: what passes becomes a [`Movement`], which cannot fail.
 
 use crate::account::AccountFlags;
-use crate::account_table::{AccountRow, AccountState};
+use crate::account_state::AccountState;
+use crate::account_table::AccountRow;
 use crate::books::Books;
 use crate::limits::TIMESTAMP_MAX;
 use crate::mutants::{Mutant, is_planted};

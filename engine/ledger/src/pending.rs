@@ -15,7 +15,7 @@ use zerocopy::little_endian::U32;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 
 use crate::account_table::AccountRow;
-use crate::freezing::Freezing;
+use crate::freezing::{Freeze, Freezing};
 use crate::id_index::{IdHasher, IdIndex};
 use crate::limits::{ROWS_MAX, TIMESTAMP_MAX};
 use crate::outcomes::{Ended, ReservationOutcomes};
@@ -48,6 +48,9 @@ pub(crate) struct Slot(u32);
 #[derive(Clone, Copy, FromBytes, IntoBytes, Immutable, KnownLayout)]
 #[repr(C, align(64))]
 pub(crate) struct Reserved(Transfer);
+
+impl Freeze for Reserved {}
+impl Freeze for Place {}
 
 /// Where the rows of a slot are.
 #[derive(Clone, Copy, FromBytes, IntoBytes, Immutable, KnownLayout)]

@@ -4,7 +4,7 @@ use core::ops::ControlFlow;
 
 use zerocopy::IntoBytes;
 
-use crate::account_table::AccountState;
+use crate::account_state::AccountState;
 use crate::balances::Side;
 use crate::books::Books;
 use crate::event_row::{EventRow, RowKind};

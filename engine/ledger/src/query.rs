@@ -9,7 +9,7 @@ use zerocopy::IntoBytes;
 use zerocopy::little_endian::U128;
 
 use crate::account::AccountFlags;
-use crate::account_table::AccountState;
+use crate::account_state::AccountState;
 use crate::balances::Side;
 use crate::books::Books;
 use crate::common_values::Wanted;

@@ -25,7 +25,6 @@ use crate::books::Books;
 use crate::capacity::TableRows;
 use crate::credit_limits::LIMIT_BYTES;
 use crate::digest::Digest;
-use crate::transfer_table::TransferRow;
 
 /// The first bytes of a head.
 pub(crate) const MAGIC: [u8; 8] = *b"QLEDGIMG";
@@ -367,12 +366,9 @@ impl Snapshot {
 
 fn take_rows(books: &Books, rows: core::ops::Range<usize>, out: &mut Vec<u8>) -> bool {
     let any = !rows.is_empty();
-    for row in rows {
-        let row = TransferRow::new(row);
-        out.extend_from_slice(books.transfers.event(row).as_bytes());
-        for sum in books.transfers.balances(row).0 {
-            out.extend_from_slice(&sum.to_le_bytes());
-        }
-    }
+    books.transfers.rows().read_whole(rows, |row, both| {
+        out.extend_from_slice(row.as_bytes());
+        out.extend_from_slice(both.0.map(u128::to_le_bytes).as_flattened());
+    });
     any
 }

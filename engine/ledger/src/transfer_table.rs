@@ -13,7 +13,7 @@ use core::ops::Range;
 
 use raft::state_machine::RestoreError;
 
-use crate::account_table::AccountState;
+use crate::account_state::AccountState;
 use crate::balances::Both;
 use crate::chapter::Chapter;
 use crate::chapter_set::{ChapterSet, Fetch};

@@ -3,7 +3,8 @@
 //! - Steps are reverted in reverse order, each to the exact balances and flags from before.
 //! - Empty outside of a chain; never longer than a request.
 
-use crate::account_table::{AccountRow, Balances};
+use crate::account_state::Balances;
+use crate::account_table::AccountRow;
 use crate::books::Books;
 use crate::digest::Digest;
 use crate::pending::Reservation;

@@ -48,6 +48,8 @@ pub const UNFINISHED: &str = "partial";
 /// Written bytes are handed to the disk in steps of this size: what waits in the device's cache delays the next durable
 /// write of the log, which empties it.
 const FLUSH_BYTES: u64 = 256 << 10;
+/// Bytes that may wait where none is in a hurry: all other work of the disk's thread waits behind them.
+const LEISURE_BYTES_MAX: usize = 512 << 10;
 /// Steps of half a millisecond so get a tenth of a busy processor.
 const MAKING_PAUSE_MAX: Duration = Duration::from_millis(5);
 /// Pause between two cuts of files that leave, while nothing else is to be done.
@@ -157,6 +159,17 @@ impl FolderState {
         self.hurries.load(Ordering::Relaxed)
     }
 
+    /// Counts a piece as waiting, unless more than `most` bytes would.
+    fn admit(&self, piece: Vec<u8>, most: usize) -> Result<Vec<u8>, Vec<u8>> {
+        debug_assert!(piece.len() <= PIECE_BYTES_MAX, "a piece is bounded");
+        let waiting = self.waiting.load(Ordering::Acquire);
+        if waiting > 0 && waiting + piece.len() > most {
+            return Err(piece);
+        }
+        self.waiting.fetch_add(piece.len(), Ordering::AcqRel);
+        Ok(piece)
+    }
+
     fn path_of(&self, name: Name) -> PathBuf {
         self.path.join(name.to_string())
     }
@@ -205,6 +218,7 @@ impl FolderState {
 
 enum Command {
     Write(Name, Vec<u8>, Place),
+    WriteAtLeisure(Name, Vec<u8>, Place),
     /// The next piece of a file that the other thread makes.
     Made(Name, Piece, Place),
     Abandon(Name),
@@ -396,13 +410,24 @@ impl Archive for FolderArchive {
         piece: Vec<u8>,
         place: Place,
     ) -> Result<(), Vec<u8>> {
-        debug_assert!(piece.len() <= PIECE_BYTES_MAX, "a piece is bounded");
-        let waiting = self.state.waiting.load(Ordering::Acquire);
-        if waiting > 0 && waiting + piece.len() > QUEUE_BYTES_MAX {
-            return Err(piece);
-        }
-        self.state.waiting.fetch_add(piece.len(), Ordering::AcqRel);
+        let piece = self.state.admit(piece, QUEUE_BYTES_MAX)?;
         self.command(Command::Write(name, piece, place));
+        Ok(())
+    }
+
+    fn write_at_leisure(
+        &mut self,
+        now_ns: u64,
+        name: Name,
+        piece: Vec<u8>,
+        place: Place,
+    ) -> Result<(), Vec<u8>> {
+        // Small files are spared the way to another thread.
+        if self.state.hurries() || place.is_last {
+            return self.write(now_ns, name, piece, place);
+        }
+        let piece = self.state.admit(piece, LEISURE_BYTES_MAX)?;
+        self.command(Command::WriteAtLeisure(name, piece, place));
         Ok(())
     }
 
@@ -558,6 +583,16 @@ fn perform(
             let append = |partial: Partial| partial.append(&piece, place.is_last);
             let answer = written(state, partials, leaving, (name, place, false), append);
             state.waiting.fetch_sub(piece.len(), Ordering::AcqRel);
+            answer
+        }
+        Command::WriteAtLeisure(name, piece, place) => {
+            let bytes = piece.len();
+            let append = |partial: Partial| {
+                let step = move || partial.append(&piece, place.is_last);
+                idle.run(|| state.hurries(), step)
+            };
+            let answer = written(state, partials, leaving, (name, place, false), append);
+            state.waiting.fetch_sub(bytes, Ordering::AcqRel);
             answer
         }
         Command::Made(name, piece, place) => {

@@ -67,7 +67,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     }
 
     /// What this turn may spend: next to nothing while a burst of requests lasts, a share of what it took under lasting load, and
-    /// more when memory or the log is short of space. Also tells the archive how urgent chapters are.
+    /// more when memory or the log is short of space. Also tells the archive how urgent its files are.
     fn slice(&mut self, began: Time, is_busy: bool, now: Time) -> Slice {
         let spent = now.since(began);
         // When the limit of bytes that wait for chapters is near, chapters get more time.
@@ -77,11 +77,14 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         let (waits, most) = replica.map_or((0, 0), |replica| replica.backlog(snapshot_bytes));
         let quarters = (4 * waits).checked_div(most).unwrap_or(0);
         let hurries = replica.is_some_and(|replica| replica.needs_chapters_soon(snapshot_bytes));
-        self.io.archive.hurry(hurries);
+        let presses = self.io.presses(&self.setup);
+        let maintenance = &self.snapshots.maintenance;
+        let is_late = maintenance.is_late(&self.groups.replicas, snapshot_bytes);
+        self.io.archive.hurry(hurries || presses || is_late);
         let has_waited = now.since(self.turn.activity.unhurried_at);
         let nanos = if !is_busy {
             limits::MAINTENANCE_NS_IDLE
-        } else if self.io.presses(&self.setup) || quarters >= 4 {
+        } else if presses || quarters >= 4 {
             spent.max(limits::MAINTENANCE_NS_URGENT)
         } else if !hurries && has_waited < limits::MAINTENANCE_PATIENCE_NS {
             limits::MAINTENANCE_NS_MIN

@@ -105,6 +105,15 @@ impl Maintenance {
         making.map(|making| making.slot)
     }
 
+    /// Whether the snapshot in progress keeps others waiting, or its group is half way to the next one.
+    pub(crate) fn is_late<M>(&self, replicas: &[Replica<M>], snapshot_bytes: u64) -> bool {
+        self.making.as_ref().is_some_and(|making| {
+            let grown = replicas[making.slot as usize].files.log_bytes;
+            matches!(making.what, Content::Snapshot { .. })
+                && (!self.snapshots.is_empty() || grown >= snapshot_bytes / 2)
+        })
+    }
+
     fn is_making(&self, name: Name) -> bool {
         let mut files = self.making.iter().chain(&self.handed);
         files.any(|making| making.name == name)
@@ -234,8 +243,7 @@ impl Maintenance {
         begin_chapter(slot, replica, handed.count() as u64)
     }
 
-    /// While a snapshot is written, takes a step towards a chapter of a group that has used half of its memory; false if there is
-    /// none. Not earlier, since the snapshot reads rows more slowly once they are in chapters.
+    /// While a snapshot is written, takes a step towards a chapter; false if none is due.
     fn overtake<M: StateMachine>(
         &mut self,
         replicas: &mut [Replica<M>],
@@ -249,23 +257,25 @@ impl Maintenance {
         {
             return false;
         }
-        let presses = |slot: &u32| {
-            let (waits, most) = replicas[*slot as usize].machine.backlog();
-            waits > most / 2
-        };
-        let Some(slot) = self.chapters.iter().copied().find(presses) else {
-            return false;
-        };
-        let replica = &mut replicas[slot as usize];
-        let Some(making) = self.next_chapter(slot, replica) else {
-            return false;
-        };
-        match replica.machine.hand_over_chapter() {
-            Handover::Never => return false,
-            Handover::Later => {}
-            Handover::Ready(work) => self.hand_over(making, work, replica, archive, now),
+        for at in 0..self.chapters.len() {
+            let slot = self.chapters[at];
+            let replica = &mut replicas[slot as usize];
+            let Some(making) = self.next_chapter(slot, replica) else {
+                continue;
+            };
+            match replica.machine.hand_over_chapter() {
+                Handover::Never => continue,
+                Handover::Later => {}
+                Handover::Ready(work) => {
+                    // Groups take turns.
+                    self.chapters.remove(at);
+                    replica.files.wants_chapter = false;
+                    self.hand_over(making, work, replica, archive, now);
+                }
+            }
+            return true;
         }
-        true
+        false
     }
 
     /// Hands pieces over until the slice is used up or the archive has no room.
@@ -321,7 +331,13 @@ impl Maintenance {
                 is_last,
             };
             let bytes = piece.len();
-            match archive.write(now().0, making.name, piece, place) {
+            let taken = match making.what {
+                Content::Snapshot { .. } => {
+                    archive.write_at_leisure(now().0, making.name, piece, place)
+                }
+                _ => archive.write(now().0, making.name, piece, place),
+            };
+            match taken {
                 Ok(()) => {
                     metrics.space.progressed(now());
                     making.has_begun = true;
