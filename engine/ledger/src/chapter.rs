@@ -300,6 +300,16 @@ impl Chapter {
         EventRow::read_from_bytes(bytes).expect("a row is 128 bytes at any address")
     }
 
+    /// Reads the ids of the rows from a place of tier 0 on, which costs less than the rows.
+    pub(crate) fn read_ids(&self, place: usize, ids: &mut [u128]) {
+        if self.is_packed {
+            return self.packed().read_ids(place, ids);
+        }
+        for (id, place) in ids.iter_mut().zip(place..) {
+            *id = self.row(place).fields().id.get();
+        }
+    }
+
     /// Reads the rows at these places of tier 0, which costs less than one by one.
     pub(crate) fn read(&self, places: Range<usize>, mut take: impl FnMut(&EventRow)) {
         if self.is_packed {

@@ -32,7 +32,6 @@ pub(crate) struct ChapterSet {
     row_bits: Option<u32>,
     /// The last footer's checksum.
     chain: u128,
-    /// No attached id is above it.
     id_max: u128,
     rising: RisingIds,
 }
@@ -65,6 +64,11 @@ impl ChapterSet {
     /// The last footer's checksum, which covers all chapters.
     pub(crate) const fn chain(&self) -> u128 {
         self.chain
+    }
+
+    /// No attached id is above it.
+    pub(crate) const fn id_max(&self) -> u128 {
+        self.id_max
     }
 
     pub(crate) const fn rising(&self) -> &RisingIds {
@@ -133,6 +137,23 @@ impl ChapterSet {
         chapter.row(place)
     }
 
+    /// The id of a row that is in a chapter.
+    pub(crate) fn id(&self, row: usize) -> u128 {
+        let mut id = [0];
+        self.read_ids(row, &mut id);
+        id[0]
+    }
+
+    /// Reads the ids of the rows from this one on, which are in chapters.
+    pub(crate) fn read_ids(&self, mut row: usize, mut ids: &mut [u128]) {
+        while !ids.is_empty() {
+            let (chapter, place) = self.home(row);
+            let (these, rest) = ids.split_at_mut(ids.len().min(chapter.rows().end - row));
+            chapter.read_ids(place, these);
+            (row, ids) = (row + these.len(), rest);
+        }
+    }
+
     /// Reads rows that are in chapters.
     pub(crate) fn read(&self, rows: Range<usize>, mut take: impl FnMut(&EventRow)) {
         let mut next = rows.start;
@@ -172,7 +193,7 @@ impl ChapterSet {
     }
 
     /// Which part of an index has a key.
-    fn part_of(&self, key: Key) -> usize {
+    pub(crate) fn part_of(&self, key: Key) -> usize {
         let place_bits = place_bits(self.row_bits.unwrap_or(0), PART);
         let shape = hash_index::Shape { place_bits };
         shape.part_of(shape.slice_of(key.hash()))
@@ -202,19 +223,32 @@ impl ChapterSet {
         if id > self.id_max || end == 0 || is_planted(Mutant::IdsOfChaptersForgotten) {
             return None;
         }
-        let id_of = |row: usize| self.row(row).fields().id.get();
         self.may_have(id, end)
-            .find_map(|chapter| chapter.find_id(id, id_of))
+            .find_map(|chapter| chapter.find_id(id, |row| self.id(row)))
     }
 
     /// The chapters to search for an id: those with rising ids, then the newest first.
     fn may_have(&self, id: u128, end: usize) -> impl Iterator<Item = &Chapter> {
+        let others = self.indexing(Key::new(Field::Id, id), end).rev();
+        let others = others.filter(move |chapter| chapter.spans(id));
+        self.rising_around(id, end).chain(others)
+    }
+
+    /// The chapters that no upper index has the ids of, as far as they begin before row `end` and may have this id.
+    pub(crate) fn rising_around(&self, id: u128, end: usize) -> impl Iterator<Item = &Chapter> {
         let rising = self.rising.candidates(id);
         let rising = rising.map(|ordinal| &self.tiers[0][ordinal as usize]);
-        let others = self.asked(Some(Key::new(Field::Id, id))).rev();
-        rising.chain(others).filter(move |chapter| {
-            chapter.spans(id) && chapter.rows().start < end && !chapter.omits_ids()
-        })
+        rising.filter(move |chapter| chapter.spans(id) && chapter.rows().start < end)
+    }
+
+    /// The chapters that index all other ids before row `end`, for keys of the same part as this one.
+    pub(crate) fn indexing(
+        &self,
+        key: Key,
+        end: usize,
+    ) -> impl DoubleEndedIterator<Item = &Chapter> {
+        let asked = self.asked(Some(key));
+        asked.filter(move |chapter| chapter.rows().start < end && !chapter.omits_ids())
     }
 
     /// Hints that an id will be looked for, in two steps: what the first one fetches, the second one reads.

@@ -3,7 +3,7 @@
 //! A transfer touches an index bucket for its id and one for each account, and the accounts' rows. None
 //! of it is near the other in memory, so the loop works in three steps, [`AHEAD`] events apart: hash
 //! the ids and fetch the buckets; guess the accounts' rows and fetch them; judge and carry out. An id that is
-//! not above all others is looked for in history as well: the first step fetches where its group begins in each
+//! not above all others is looked for in history as well, unless the [`Sieve`] spares that: the first step fetches where its group begins in each
 //! index, the second one the group. No allocation, no logging, no locks.
 //!
 //! - Guessing reads only indexes that this command does not change (accounts), or hints (transfers).
@@ -27,6 +27,7 @@ use crate::outcomes::Ended;
 use crate::pending::Reservation;
 use crate::prefetch::prefetch;
 use crate::resolution::{self, Resolution};
+use crate::sieve::Sieve;
 use crate::status::CreateTransferStatus;
 use crate::transfer::{Transfer, TransferFlags};
 use crate::transfer_table::{Known, TransferRow};
@@ -44,6 +45,7 @@ pub(crate) struct TransferCreation<'a> {
     undo_log: &'a mut UndoLog,
     events: &'a [Transfer],
     ahead: [Ahead; PLACES],
+    sieve: Sieve,
     /// The events are reservations of a transaction.
     promises: bool,
 }
@@ -64,8 +66,10 @@ impl<'a> TransferCreation<'a> {
             undo_log,
             events,
             ahead: [Ahead::NOTHING; PLACES],
+            sieve: Sieve::UNSIFTED,
             promises: false,
         };
+        creation.books.transfers.sift(events, &mut creation.sieve);
         creation.hash(0);
         creation.hash(AHEAD);
         creation.guess(0);
@@ -79,11 +83,9 @@ impl<'a> TransferCreation<'a> {
             prefetch(event);
         }
         widest!({
-            for (event, ahead) in step(self.events, first)
-                .iter()
-                .zip(&mut self.ahead[first % PLACES..])
-            {
-                ahead.hash(books, event);
+            let events = step(self.events, first).iter().zip(first..);
+            for ((event, place), ahead) in events.zip(&mut self.ahead[first % PLACES..]) {
+                ahead.hash(books, event, self.sieve.of(place));
             }
         });
     }
@@ -187,7 +189,11 @@ impl TransferCreation<'_> {
         if id == u128::MAX {
             return Err(S::IdMustNotBeIntMax);
         }
-        match self.books.transfers.find_hashed(id, ahead.id_hash) {
+        match self
+            .books
+            .transfers
+            .find_hashed(id, ahead.id_hash, ahead.sifted)
+        {
             None if self.books.transactions.has_promised(id) => {
                 return Err(S::ExistsWithDifferentFlags);
             }

@@ -136,6 +136,16 @@ impl EventRows {
         RowRef::InMemory(&self.rows.get(row).0)
     }
 
+    /// The id in a row.
+    #[inline]
+    pub(crate) fn id(&self, row: TransferRow) -> u128 {
+        let row = row.0 as usize;
+        if row < self.attached {
+            return self.chapter_set.id(row);
+        }
+        self.rows.get(row).0.fields().id.get()
+    }
+
     /// Hints that a row and its balances will be read soon, if they are in memory.
     #[inline]
     pub(crate) fn prefetch(&self, row: TransferRow) {

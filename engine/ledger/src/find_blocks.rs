@@ -47,7 +47,7 @@ pub(crate) enum Field {
 }
 
 /// The hash of a field's value, 30 bits: what a search looks for. Part of the format of chapters.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Key(u32);
 
 /// Bits of a key that do not fit an entry of a block.

@@ -27,6 +27,9 @@ pub(crate) const HASH_BITS: u32 = 30;
 /// Groups of a slice, at most.
 const SLICE_GROUPS: usize = 1 << 10;
 
+/// Entries of a group that are compared one by one.
+const SCANNED_MAX: usize = 16;
+
 /// The shape of an index: how many bits tell the place.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Shape {
@@ -112,7 +115,7 @@ impl<'a> HashIndex<'a> {
         let slices_bytes = self.bytes.len().checked_sub(directory_bytes)?;
         let (slices, directory) = self.bytes.split_at(slices_bytes);
         let directory = <[U64]>::ref_from_bytes(directory).ok()?;
-        let slice = group / shape.slice_groups();
+        let slice = group / SLICE_GROUPS;
         let offset = |slice: usize| usize::try_from(directory.get(slice)?.get()).ok();
         let slice_bytes = slices.get(offset(slice)?..offset(slice + 1)?)?;
         <[U32]>::ref_from_bytes(slice_bytes).ok()
@@ -122,7 +125,7 @@ impl<'a> HashIndex<'a> {
     fn entries(&self, group: usize) -> Option<&'a [U32]> {
         let shape = self.shape;
         let numbers = self.slice(group)?;
-        let in_slice = group % shape.slice_groups();
+        let in_slice = group % SLICE_GROUPS;
         let start = numbers.get(in_slice)?.get() as usize;
         let end = numbers.get(in_slice + 1)?.get() as usize;
         numbers.get(shape.slice_groups() + 1..)?.get(start..end)
@@ -133,7 +136,7 @@ impl<'a> HashIndex<'a> {
     pub(crate) fn prefetch_group(&self, key: Key) {
         let group = self.shape.group(key.hash());
         let numbers = self.slice(group);
-        if let Some(start) = numbers.and_then(|all| all.get(group % self.shape.slice_groups())) {
+        if let Some(start) = numbers.and_then(|all| all.get(group % SLICE_GROUPS)) {
             prefetch(start);
         }
     }
@@ -144,6 +147,19 @@ impl<'a> HashIndex<'a> {
         let entries = self.entries(self.shape.group(key.hash()));
         if let Some(first) = entries.and_then(<[U32]>::first) {
             prefetch(first);
+        }
+    }
+
+    /// Whether a key has an entry.
+    #[inline]
+    pub(crate) fn has(&self, key: Key) -> bool {
+        let (hash, shape) = (key.hash(), self.shape);
+        let entries = self.entries(shape.group(hash)).unwrap_or(&[]);
+        let is_it = |entry: &U32| (entry.get() ^ shape.entry(hash, 0)) >> shape.place_bits == 0;
+        // A client can fill a group.
+        match entries.len() {
+            0..=SCANNED_MAX => entries.iter().any(is_it),
+            _ => !self.find(key, 0..u32::MAX).is_empty(),
         }
     }
 
@@ -228,6 +244,7 @@ mod tests {
                 let found = index.find(key(n), from..to);
                 let found: Vec<u32> = found.iter().map(|e| index.place(e.get())).collect();
                 assert_eq!(found, expected, "key {n} of {rows}");
+                assert_eq!(index.has(key(n)), (0..rows).any(|place| of(place) == n));
             }
             let (mut entries, mut is_sorted) = (0, true);
             for slice in 0..shape.slices() {

@@ -7,7 +7,8 @@
 //!
 //! - A run's ids rise strictly; of every sixteenth the id itself is kept, the others are read from their rows.
 //! - An id is appended to the run whose last id is nearest below it, so that one huge id spoils one run only.
-//! - A run that stays short while there are many strays is dissolved into strays, and its place reused.
+//! - A run that stays short while there are many strays is dissolved into strays, and its place reused. While strays are
+//!   scattered, no run begins: it would span nearly all ids, and be searched for each.
 //! - No result depends on where an id is recorded.
 //! - A search begins where the last one of its run ended, because the ids of a client that lags behind another are mostly
 //!   in the same gap of the other's run, or in the next one.
@@ -66,6 +67,10 @@ impl Run {
         }
         self.rows.push(row);
         self.last = id;
+    }
+
+    fn len(&self) -> usize {
+        self.rows.len() - self.rows.start()
     }
 
     /// The row of an id, if this run has it.
@@ -142,6 +147,9 @@ impl Run {
 
     /// Releases entries for rows before this one, as far as they fill whole chunks.
     fn release_before(&mut self, row: u64) {
+        if self.rows.last().is_some_and(|last| *last < row) {
+            *self = Self::new();
+        }
         self.gap.set(Gap::NONE);
         let (mut low, mut high) = (self.rows.start(), self.rows.len());
         while low < high {
@@ -187,6 +195,10 @@ pub(crate) struct IdRuns {
     highest: u128,
     /// Strays since a run last took an id.
     strays: usize,
+    /// Of those, the ones below the stray before them.
+    falls: usize,
+    last_stray: u128,
+    is_scattered: bool,
     /// The run that took the last id. It is the nearest one for ids up to `nearest_until`.
     current: usize,
     nearest_until: u128,
@@ -198,6 +210,9 @@ impl IdRuns {
             runs: core::array::from_fn(|_| Run::new()),
             highest: 0,
             strays: 0,
+            falls: 0,
+            last_stray: 0,
+            is_scattered: false,
             current: 0,
             nearest_until: 0,
         }
@@ -244,7 +259,7 @@ impl IdRuns {
         let mut nearest: Option<usize> = None;
         for (place, run) in self.runs.iter().enumerate() {
             let nearer = nearest.is_none_or(|other| run.last >= self.runs[other].last);
-            if run.last < id && nearer {
+            if run.last < id && nearer && !(self.is_scattered && run.len() == 0) {
                 nearest = Some(place);
             }
         }
@@ -261,28 +276,33 @@ impl IdRuns {
                 Recorded::InRun
             }
             None => {
+                let before = if self.strays == 0 { 0 } else { self.falls };
+                self.falls = before + usize::from(id < self.last_stray);
+                self.last_stray = id;
                 self.strays += 1;
                 Recorded::Stray
             }
         }
     }
 
-    /// The rows of a run to dissolve, if there were many strays and a run is short. The caller makes strays of them.
-    pub(crate) fn dissolve(&mut self) -> Option<impl Iterator<Item = u64> + use<>> {
+    /// After many strays, dissolves the shortest run if it is short, or all short ones if the strays are scattered. The
+    /// caller makes strays of the rows.
+    pub(crate) fn dissolve(&mut self) -> Vec<u64> {
+        let mut rows = Vec::new();
         if self.strays < PATIENCE {
-            return None;
+            return rows;
         }
-        self.strays = 0;
-        let shortest = self
-            .runs
-            .iter_mut()
-            .min_by_key(|run| run.rows.len() - run.rows.start())?;
-        if shortest.rows.len() - shortest.rows.start() > PATIENCE {
-            return None;
+        (self.strays, self.nearest_until) = (0, 0);
+        self.is_scattered = self.falls > PATIENCE / 4;
+        self.runs.sort_unstable_by_key(Run::len);
+        let count = if self.is_scattered { RUNS } else { 1 };
+        for run in &mut self.runs[..count] {
+            if run.len() <= PATIENCE {
+                rows.extend((run.rows.start()..run.rows.len()).map(|place| *run.rows.get(place)));
+                *run = Run::new();
+            }
         }
-        let mut run = core::mem::replace(shortest, Run::new());
-        self.nearest_until = 0;
-        Some(core::iter::from_fn(move || run.rows.pop()))
+        rows
     }
 
     /// Takes back the id that was recorded last; false if it is a stray.
@@ -307,6 +327,7 @@ impl IdRuns {
 
     /// Releases entries for rows before this one. Some may remain.
     pub(crate) fn release_before(&mut self, row: u64) {
+        self.nearest_until = 0;
         for run in &mut self.runs {
             run.release_before(row);
         }
@@ -322,108 +343,4 @@ impl IdRuns {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::{IdRuns, Recorded};
-    use std::collections::BTreeMap;
-
-    /// Records ids, strays in a map beside; then finds each, and none of its neighbours.
-    fn check(ids: &[u128]) -> usize {
-        let mut runs = IdRuns::new();
-        let mut strays: BTreeMap<u128, u64> = BTreeMap::new();
-        let id_of = |row: u64| ids[row as usize];
-        for (row, id) in ids.iter().enumerate() {
-            let row = u64::try_from(row).unwrap();
-            assert_eq!(
-                runs.find(*id, id_of).or(strays.get(id).copied()),
-                None,
-                "{id} was new"
-            );
-            if runs.record(*id, row) == Recorded::Stray {
-                strays.insert(*id, row);
-                if let Some(rows) = runs.dissolve() {
-                    strays.extend(rows.map(|row| (id_of(row), row)));
-                }
-            }
-        }
-        let known: BTreeMap<u128, u64> = ids.iter().copied().zip(0..).collect();
-        for id in ids {
-            for id in [id - 1, *id, id + 1] {
-                let found = runs.find(id, id_of).or(strays.get(&id).copied());
-                assert_eq!(found, known.get(&id).copied(), "{id}");
-                assert!(found.is_none() || !runs.surely_new(id));
-            }
-        }
-        for row in (0..u64::try_from(ids.len()).unwrap()).rev() {
-            let stray = strays.remove(&ids[row as usize]).is_some();
-            assert_eq!(runs.take_back(row, id_of), !stray, "row {row}");
-        }
-        strays.len()
-    }
-
-    fn strays_of(ids: &[u128]) -> usize {
-        let mut runs = IdRuns::new();
-        let rows = ids.iter().zip(0..);
-        rows.filter(|(id, row)| runs.record(**id, *row) == Recorded::Stray)
-            .count()
-    }
-
-    fn random(count: u64) -> Vec<u128> {
-        let hash = |n: u64| crate::id_index::id_hash(u128::from(n));
-        (0..count).map(|n| u128::from(hash(n)) << 3 | 4).collect()
-    }
-
-    #[test]
-    fn every_id_is_found_and_no_other() {
-        let rising: Vec<u128> = (1..3_000).map(|n| n * 3).collect();
-        check(&rising);
-        check(&rising.iter().rev().copied().collect::<Vec<_>>());
-        check(&random(20_000));
-        let two_streams: Vec<u128> = (1..3_000)
-            .flat_map(|n| [n * 3, (1 << 90) + n * 3])
-            .collect();
-        check(&two_streams);
-        let mixed: Vec<u128> = two_streams
-            .iter()
-            .zip(random(6_000))
-            .flat_map(|(a, b)| [*a, b + 1])
-            .collect();
-        check(&mixed);
-    }
-
-    #[test]
-    fn rising_ids_are_no_strays_even_after_a_huge_one() {
-        let mut ids: Vec<u128> = (1..1_000).collect();
-        ids.push(u128::MAX - 1);
-        ids.extend(1_000..100_000);
-        assert_eq!(strays_of(&ids), 0);
-    }
-
-    #[test]
-    fn four_interleaved_streams_are_no_strays() {
-        let ids: Vec<u128> = (1..1_000)
-            .flat_map(|n| [3, 1, 4, 2].map(|s| (s << 100) + n))
-            .collect();
-        assert_eq!(strays_of(&ids), 0);
-    }
-
-    #[test]
-    fn what_was_given_up_is_gone_and_the_rest_is_found() {
-        let mut runs = IdRuns::new();
-        for row in 0..100_000_u64 {
-            assert_eq!(runs.record(u128::from(row) * 2 + 1, row), Recorded::InRun);
-        }
-        let id_of = |row: u64| u128::from(row) * 2 + 1;
-        runs.release_before(70_000);
-        for row in 70_000..100_000 {
-            assert_eq!(runs.find(id_of(row), id_of), Some(row));
-            assert_eq!(runs.find(id_of(row) + 1, id_of), None);
-        }
-        assert_eq!(runs.find(id_of(100), id_of), None);
-        // Three chunks of the seven.
-        assert!(runs.bytes() < 450_000, "{} bytes", runs.bytes());
-        runs.release_before(u64::MAX);
-        assert_eq!(runs.record(id_of(100_000), 100_000), Recorded::InRun);
-        assert_eq!(runs.find(id_of(100_000), id_of), Some(100_000));
-        assert_eq!(runs.highest(), id_of(100_000));
-    }
-}
+mod tests;

@@ -70,6 +70,7 @@ mod resolution;
 mod restore;
 mod rows;
 pub mod selection;
+mod sieve;
 pub mod snapshot;
 mod sparse_index;
 pub mod status;

@@ -10,7 +10,7 @@
 
 use core::ops::Range;
 
-use rows::{BLOCK_ROWS, Block};
+use rows::{BLOCK_ROWS, Block, Ids};
 use zerocopy::little_endian::U32;
 use zerocopy::{FromBytes, FromZeros};
 
@@ -47,11 +47,30 @@ impl<'a> PackedRows<'a> {
         <[U32]>::ref_from_bytes(self.bytes.get(first..self.section.end)?).ok()
     }
 
+    /// The bytes from the block with this number on.
+    fn bytes_from(&self, number: usize) -> Option<&'a [u8]> {
+        let start = self.starts()?.get(number)?.get() as usize;
+        self.bytes.get(self.section.start.checked_add(start)?..)
+    }
+
     /// The block with this number.
     pub(crate) fn block(&self, number: usize) -> Option<Block<'a>> {
-        let start = self.starts()?.get(number)?.get() as usize;
-        let first = self.section.start.checked_add(start)?;
-        Block::parse(self.bytes.get(first..)?, block_rows(self.row_bits))
+        Block::parse(self.bytes_from(number)?, block_rows(self.row_bits))
+    }
+
+    /// Reads the ids of the rows from a place on.
+    pub(crate) fn read_ids(&self, mut place: usize, mut ids: &mut [u128]) {
+        let rows = block_rows(self.row_bits);
+        while !ids.is_empty() {
+            let first = place % rows;
+            let (these, rest) = ids.split_at_mut(ids.len().min(rows - first));
+            let block = self.bytes_from(place / rows);
+            let block = block.and_then(|bytes| Ids::parse(bytes, rows));
+            for (id, number) in these.iter_mut().zip(first..) {
+                *id = block.as_ref().map_or(0, |block| block.get(number));
+            }
+            (place, ids) = (place + these.len(), rest);
+        }
     }
 
     /// The row at this place.

@@ -26,6 +26,7 @@ use crate::id_runs::{IdRuns, Recorded};
 use crate::limits::{EVENTS_MAX, ROWS_MAX, TIMESTAMP_MAX, TRANSFERS_MAX, TRANSFERS_MAX_UNSAID};
 use crate::mutants::{Mutant, is_planted};
 use crate::pages::ChunkSource;
+use crate::sieve::{Sieve, Sifted};
 use crate::status::CreateTransferStatus;
 use crate::stray_rows::{StrayRows, TOGETHER};
 use crate::transfer::{Transfer, TransferFlags};
@@ -113,6 +114,9 @@ pub(crate) struct TransferTable {
 /// Rows that the indexes in memory forget after one command, at least as many as it can add.
 const FORGOTTEN_AT_ONCE: usize = (2 * EVENTS_MAX).next_multiple_of(TOGETHER);
 
+/// Strays that the hash index is divided for where chapters take them over: few enough parts to stay in the processor's cache.
+const STRAYS_EXPECTED: usize = 1 << 23;
+
 impl TransferTable {
     pub(crate) fn new(rows_max: usize, row_bits: Option<u32>, hasher: IdHasher) -> Self {
         Self {
@@ -121,7 +125,7 @@ impl TransferTable {
             rows_max,
             kept: 0,
             runs: IdRuns::new(),
-            strays: IdIndex::new(rows_max),
+            strays: IdIndex::new(row_bits.map_or(rows_max, |_| rows_max.min(STRAYS_EXPECTED))),
             stray_rows: StrayRows::default(),
             hasher,
             last_timestamp: 0,
@@ -204,20 +208,20 @@ impl TransferTable {
 
     /// What is known of an id.
     pub(crate) fn find(&self, id: u128) -> Option<Known> {
-        self.find_hashed(id, self.hasher.hash(id))
+        self.find_hashed(id, self.hasher.hash(id), Sifted::Maybe)
     }
 
     /// The entry for an id with a known hash.
     #[inline(always)]
-    pub(crate) fn find_hashed(&self, id: u128, hash: u64) -> Option<Known> {
+    pub(crate) fn find_hashed(&self, id: u128, hash: u64, sifted: Sifted) -> Option<Known> {
         if self.runs.surely_new(id) {
             return None;
         }
-        self.find_older(id, hash)
+        self.find_older(id, hash, sifted)
     }
 
-    fn find_older(&self, id: u128, hash: u64) -> Option<Known> {
-        let row = self.find_row(id, hash)?;
+    fn find_older(&self, id: u128, hash: u64, sifted: Sifted) -> Option<Known> {
+        let row = self.find_row(id, hash, sifted)?;
         Some(match self.rows.get(row).kind() {
             RowKind::Spent => Known::Spent,
             _ => Known::Transfer(row),
@@ -226,16 +230,17 @@ impl TransferTable {
 
     /// The row of an id, a spent one too.
     #[inline]
-    fn find_row(&self, id: u128, hash: u64) -> Option<TransferRow> {
+    fn find_row(&self, id: u128, hash: u64, sifted: Sifted) -> Option<TransferRow> {
         if self.runs.surely_new(id) {
             return None;
         }
-        let rows = &self.rows;
-        self.find_recent(id, hash).map(TransferRow).or_else(|| {
-            rows.chapter_set()
-                .find_id(id, self.forgotten)
-                .map(TransferRow::new)
-        })
+        let older = || self.rows.chapter_set().find_id(id, self.forgotten);
+        debug_assert!(
+            sifted == Sifted::Maybe || older().is_none(),
+            "{id} is there"
+        );
+        let recent = self.find_recent(id, hash).map(TransferRow);
+        recent.or_else(|| (sifted == Sifted::Maybe).then(older)?.map(TransferRow::new))
     }
 
     /// The row of an id that the indexes in memory have.
@@ -249,7 +254,10 @@ impl TransferTable {
 
     /// The row with this id, a spent one too.
     pub(crate) fn event_of(&self, id: u128) -> Option<RowRef<'_>> {
-        Some(self.rows.get(self.find_row(id, self.hasher.hash(id))?))
+        Some(
+            self.rows
+                .get(self.find_row(id, self.hasher.hash(id), Sifted::Maybe)?),
+        )
     }
 
     /// What is known under the id of a transaction's record.
@@ -265,22 +273,29 @@ impl TransferTable {
         }
     }
 
+    /// Finds out which ids of a command no chapter has, where that is worth it.
+    pub(crate) fn sift(&self, events: &[Transfer], sieve: &mut Sieve) {
+        sieve.sift(self.rows.chapter_set(), self.forgotten, events);
+    }
+
     /// Hints that an id will be looked for, after this many others.
     #[inline(always)]
-    pub(crate) fn prefetch_index(&self, id: u128, hash: u64, others: usize) {
+    pub(crate) fn prefetch_index(&self, id: u128, hash: u64, sifted: Sifted, others: usize) {
         if !self.runs.surely_new(id) {
             let row = |row| self.rows.prefetch_id(TransferRow(row));
             self.runs.coming(id, others, row);
             self.strays.prefetch(hash);
-            let chapter_set = self.rows.chapter_set();
-            chapter_set.prefetch_id(id, self.forgotten, Fetch::Group);
+            if sifted == Sifted::Maybe {
+                let chapter_set = self.rows.chapter_set();
+                chapter_set.prefetch_id(id, self.forgotten, Fetch::Group);
+            }
         }
     }
 
     /// Hints it once more, when that is here.
     #[inline(always)]
-    pub(crate) fn prefetch_entries(&self, id: u128) {
-        if !self.runs.surely_new(id) {
+    pub(crate) fn prefetch_entries(&self, id: u128, sifted: Sifted) {
+        if !self.runs.surely_new(id) && sifted == Sifted::Maybe {
             let chapter_set = self.rows.chapter_set();
             chapter_set.prefetch_id(id, self.forgotten, Fetch::Entries);
         }
@@ -358,14 +373,13 @@ impl TransferTable {
         }
     }
 
-    /// Keeps a row in the hash index; from time to time the rows of a short run with it.
+    /// Keeps a row in the hash index; from time to time the rows of short runs with it.
     fn stray(&mut self, hash: u64, row: u64) {
         self.strays.insert(hash, row as u32);
         self.stray_rows.add(row as usize);
-        if let Some(rows) = self.runs.dissolve() {
+        for row in self.runs.dissolve() {
             // What was forgotten is found in chapters.
-            let first = self.forgotten;
-            for row in rows.take_while(|row| *row as usize >= first) {
+            if row as usize >= self.forgotten {
                 self.strays
                     .insert(self.hasher.hash(id_of(&self.rows)(row)), row as u32);
                 self.stray_rows.add(row as usize);
@@ -477,25 +491,19 @@ impl TransferTable {
         }
         let end = merged.min(self.forgotten + FORGOTTEN_AT_ONCE);
         // Their places in the hash index are fetched together.
-        let mut hashes = [None; TOGETHER];
+        let mut ids = [0; TOGETHER];
         for first in (self.forgotten..end).step_by(TOGETHER) {
             if !self.stray_rows.may_have(first) {
                 continue;
             }
             let rows = first..end.min(first + TOGETHER);
-            let mut places = hashes.iter_mut();
-            self.rows.chapter_set().read(rows.clone(), |event| {
-                let has_id = event.kind() != RowKind::Expiry;
-                let hash = has_id.then(|| self.hasher.hash(event.fields().id.get()));
-                hash.iter().for_each(|hash| self.strays.prefetch(*hash));
-                if let Some(place) = places.next() {
-                    *place = hash;
-                }
-            });
-            for (hash, row) in hashes.iter().zip(rows) {
+            let chapter_set = self.rows.chapter_set();
+            chapter_set.read_ids(first, &mut ids[..rows.len()]);
+            let hashes = ids.map(|id| self.hasher.hash(id));
+            hashes.iter().for_each(|hash| self.strays.prefetch(*hash));
+            for (hash, row) in hashes.into_iter().zip(rows) {
                 let row = row as u32;
-                let stray = hash.filter(|hash| self.strays.find(*hash, |at| at == row).is_some());
-                if let Some(hash) = stray {
+                if self.strays.find(hash, |at| at == row).is_some() {
                     self.strays.remove(hash, row);
                 }
             }
@@ -537,7 +545,7 @@ impl TransferTable {
 /// Reads the id of a row.
 #[inline]
 fn id_of(rows: &EventRows) -> impl Fn(u64) -> u128 {
-    |row| rows.get(TransferRow(row)).fields().id.get()
+    |row| rows.id(TransferRow(row))
 }
 
 #[cfg(test)]

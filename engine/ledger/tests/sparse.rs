@@ -2,7 +2,9 @@
 
 use ledger::instruction::operation;
 use ledger::limits::SPARSE_LEVEL;
+use ledger::transfer::Transfer;
 use raft::state_machine::StateMachine;
+use zerocopy::IntoBytes;
 
 use crate::history::{Pair, Past, scattered};
 use crate::twin::SPARSE_AT;
@@ -29,6 +31,23 @@ fn lived(ids: fn(u128) -> u128, chapter_rows: usize, transfers: u128) -> Pair {
     assert!(pair.twin.restored > 0);
     assert_eq!(pair.twin.ledger.level(), SPARSE_LEVEL);
     pair
+}
+
+/// Sends every id again, in large commands and between new ones: only the new ones make transfers.
+fn repeat(pair: &mut Pair, ids: impl Fn(u128) -> u128, transfers: u128) {
+    let all = (1..=transfers).flat_map(|nth| [ids(nth), ids(nth) + 1]);
+    let events = all.map(|id| Transfer {
+        id: id.into(),
+        debit_account_id: 1.into(),
+        credit_account_id: 2.into(),
+        amount: 1.into(),
+        ledger: 1.into(),
+        code: 1.into(),
+        ..Transfer::default()
+    });
+    for command in events.collect::<Vec<_>>().chunks(3_001) {
+        pair.apply(operation::CREATE_TRANSFERS, command.as_bytes());
+    }
 }
 
 /// For each chapter of a tier, `i` if it has an index of ids.
@@ -60,9 +79,19 @@ fn ids_are_indexed_while_they_are_scattered_or_below_those_that_rose_before() {
         5 | 6 => 2 * nth,
         _ => 2 * nth + (1 << 20),
     };
-    let pair = lived(ids, 16, 25_000);
+    let mut pair = lived(ids, 16, 25_000);
     assert!(with_ids(&pair, 1).starts_with("-ii-iii---"));
     assert_eq!(with_ids(&pair, 3), "i".repeat(32));
+    repeat(&mut pair, ids, 25_000);
+}
+
+#[test]
+fn no_id_makes_a_second_transfer_whichever_chapter_has_it() {
+    // While the highest index is whole, and while it is half made.
+    for transfers in [25_000, 20_000] {
+        repeat(&mut lived(scattered, 16, transfers), scattered, transfers);
+    }
+    repeat(&mut lived(|nth| 2 * nth, 16, 3_000), |nth| 2 * nth, 3_000);
 }
 
 #[test]

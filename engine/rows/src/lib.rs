@@ -17,7 +17,10 @@
 //! - Equal rows give equal packed bytes.
 //! - Bytes from disk or network become a validated [`Block`] or `None`.
 
+mod ids;
 pub mod vector;
+
+pub use ids::Ids;
 
 /// Bytes of a row.
 pub const ROW_BYTES: usize = 128;
@@ -61,6 +64,13 @@ impl Span {
             bytes,
             mask: u64::MAX >> (64 - 8 * bytes),
         }
+    }
+
+    /// What a block's header says of a word that varies; `None` if that makes no sense.
+    #[inline]
+    fn of_kind(word: usize, kind: u8) -> Option<Self> {
+        let (first, bytes) = (usize::from(kind & 0xF), usize::from(kind >> 4));
+        (bytes > 0 && first + bytes <= WORD_BYTES).then(|| Self::new(word, first, bytes))
     }
 
     /// The varying bytes of a word with these bits set where rows differ; `None` if it has none.
@@ -221,11 +231,7 @@ impl<'a> Block<'a> {
         let (template, packed) = rest.split_first_chunk::<ROW_BYTES>()?;
         let mut spans = Spans::default();
         for (word, kind) in kinds.iter().enumerate().filter(|(_, kind)| **kind != 0) {
-            let (first, bytes) = (usize::from(kind & 0xF), usize::from(kind >> 4));
-            if bytes == 0 || first + bytes > WORD_BYTES {
-                return None;
-            }
-            spans.push(Span::new(word, first, bytes));
+            spans.push(Span::of_kind(word, *kind)?);
         }
         let needed = rows.checked_mul(spans.stride)?.checked_add(SLACK)?;
         (packed.len() >= needed).then_some(Self {

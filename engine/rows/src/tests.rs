@@ -2,7 +2,9 @@
 
 use proptest::prelude::*;
 
-use super::{BLOCK_ROWS, Block, HEADER_BYTES, ROW_BYTES, Row, SLACK, WORDS, pack, packed_bytes};
+use super::{
+    BLOCK_ROWS, Block, HEADER_BYTES, Ids, ROW_BYTES, Row, SLACK, WORDS, pack, packed_bytes,
+};
 
 fn check(rows: &[Row]) -> usize {
     let mut packed = vec![0xEE; 3];
@@ -15,8 +17,10 @@ fn check(rows: &[Row]) -> usize {
     let mut back = vec![0xCC; size_of_val(rows)];
     block.unpack(&mut back);
     assert_eq!(back, rows.as_flattened());
+    let ids = Ids::parse(&packed[3..], rows.len()).expect("it is a block");
     for (number, row) in rows.iter().enumerate() {
         assert_eq!(block.row(number), *row, "row {number}");
+        assert_eq!(ids.get(number).to_le_bytes(), row[..16], "row {number}");
     }
     bytes
 }
@@ -67,11 +71,13 @@ proptest! {
         for byte in bytes.iter_mut().take(zeros) {
             *byte = 0;
         }
+        let last = Ids::parse(&bytes, rows).and_then(|ids| Some(ids.get(rows.checked_sub(1)?)));
         if let Some(block) = Block::parse(&bytes, rows) {
             prop_assert!(block.bytes() + SLACK <= bytes.len());
             let mut back = vec![0; rows * ROW_BYTES];
             block.unpack(&mut back);
             if rows > 0 {
+                prop_assert_eq!(last.map(u128::to_le_bytes), block.row(rows - 1).first_chunk().copied());
                 prop_assert_eq!(&block.row(rows - 1)[..], &back[(rows - 1) * ROW_BYTES..]);
             }
         }

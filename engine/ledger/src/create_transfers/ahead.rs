@@ -2,6 +2,7 @@
 
 use crate::account_table::AccountRow;
 use crate::books::Books;
+use crate::sieve::Sifted;
 use crate::transfer::{Transfer, TransferFlags};
 
 /// Events of one step: enough for memory to answer until the next, few enough for the first cache to keep what came.
@@ -16,6 +17,7 @@ pub(super) struct Ahead {
     pub(super) pending_hash: u64,
     pub(super) debit: Option<AccountRow>,
     pub(super) credit: Option<AccountRow>,
+    pub(super) sifted: Sifted,
 }
 
 impl Ahead {
@@ -26,14 +28,18 @@ impl Ahead {
         pending_hash: 0,
         debit: None,
         credit: None,
+        sifted: Sifted::Maybe,
     };
 
     /// Hashes the ids and fetches their buckets.
     #[inline(always)]
-    pub(super) fn hash(&mut self, books: &Books, event: &Transfer) {
+    pub(super) fn hash(&mut self, books: &Books, event: &Transfer, sifted: Sifted) {
+        self.sifted = sifted;
         let (hasher, id) = (books.hasher, event.id.get());
         self.id_hash = hasher.hash(id);
-        books.transfers.prefetch_index(id, self.id_hash, 2 * AHEAD);
+        books
+            .transfers
+            .prefetch_index(id, self.id_hash, sifted, 2 * AHEAD);
         if event.flags().has(TransferFlags::RESOLVING) {
             self.pending_hash = hasher.hash(event.pending_id.get());
             books.pendings.prefetch(self.pending_hash);
@@ -51,7 +57,9 @@ impl Ahead {
     /// Guesses the rows and fetches them.
     #[inline(always)]
     pub(super) fn guess(&mut self, books: &Books, event: &Transfer) {
-        books.transfers.prefetch_entries(event.id.get());
+        books
+            .transfers
+            .prefetch_entries(event.id.get(), self.sifted);
         if event.flags().has(TransferFlags::RESOLVING) {
             books.pendings.prefetch_slot(self.pending_hash);
             return;

@@ -153,8 +153,8 @@ fn a_restart_takes_over_the_chapters_after_the_snapshot_up_to_a_damaged_one() {
 }
 
 #[test]
-fn chapters_are_made_during_a_snapshot_when_memory_runs_short() {
-    for (most, overtakes) in [(10_000, false), (40, true)] {
+fn chapters_are_made_during_a_snapshot() {
+    for most in [10_000, 40] {
         let_wait(most);
         let mut world = World::with(1, 1, SMALL);
         for life in 1..=8 {
@@ -166,7 +166,7 @@ fn chapters_are_made_during_a_snapshot_when_memory_runs_short() {
             world.start(1);
             assert!(world.shard(1).faults().is_empty());
         }
-        assert_eq!(OVERTAKING.take() > 0, overtakes);
+        assert!(OVERTAKING.take() > 0);
     }
 }
 

@@ -1,0 +1,79 @@
+//! Asks the indexes of chapters for all ids of a command together, in the order of their hashes.
+//!
+//! An id that does not rise must be looked for in dozens of indexes, and is nearly always in none. One by one, every look
+//! lands on another page of another file; sorted, neighbours share pages, and many reads of memory are under way at once.
+//!
+//! - Chapters do not change during a command.
+//! - It only spares searches that would find nothing: no result depends on it.
+
+use crate::chapter_set::ChapterSet;
+use crate::find_blocks::{Field, Key};
+use crate::limits::EVENTS_MAX;
+use crate::transfer::Transfer;
+
+/// Fewer events gain nothing.
+const EVENTS_MIN: usize = 32;
+
+/// Keys whose groups are fetched together.
+const TOGETHER: usize = 64;
+
+/// Whether a chapter has the id of an event.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Sifted {
+    No,
+    Maybe,
+}
+
+/// A bit for each event of a command: no chapter has its id.
+pub(crate) struct Sieve([u64; EVENTS_MAX.div_ceil(64)]);
+
+impl Sieve {
+    pub(crate) const UNSIFTED: Self = Self([0; _]);
+
+    #[inline(always)]
+    pub(crate) fn of(&self, place: usize) -> Sifted {
+        match self.0.get(place / 64) {
+            Some(word) if word >> (place % 64) & 1 == 1 => Sifted::No,
+            _ => Sifted::Maybe,
+        }
+    }
+
+    /// Looks among the rows before `end`, if the first or the last id is not above those of all chapters.
+    #[inline]
+    pub(crate) fn sift(&mut self, chapters: &ChapterSet, end: usize, events: &[Transfer]) {
+        if end == 0 || !(EVENTS_MIN..=EVENTS_MAX).contains(&events.len()) {
+            return;
+        }
+        let ends = [&events[0], &events[events.len() - 1]];
+        if ends.iter().any(|event| event.id.get() <= chapters.id_max()) {
+            self.sift_all(chapters, end, events);
+        }
+    }
+
+    #[inline(never)]
+    fn sift_all(&mut self, chapters: &ChapterSet, end: usize, events: &[Transfer]) {
+        let mut keys = [(Key::default(), 0_u32); EVENTS_MAX];
+        let keys = &mut keys[..events.len()];
+        for ((event, place), key) in events.iter().zip(0..).zip(&mut *keys) {
+            let id = event.id.get();
+            *key = (Key::new(Field::Id, id), place);
+            if chapters.rising_around(id, end).next().is_none() {
+                self.0[place as usize / 64] |= 1 << (place % 64);
+            }
+        }
+        keys.sort_unstable_by_key(|(key, _)| key.hash());
+        for part in keys.chunk_by(|one, next| chapters.part_of(one.0) == chapters.part_of(next.0)) {
+            for chapter in chapters.indexing(part[0].0, end) {
+                let index = chapter.ids();
+                for keys in part.chunks(TOGETHER) {
+                    keys.iter().for_each(|(key, _)| index.prefetch_group(*key));
+                    keys.iter()
+                        .for_each(|(key, _)| index.prefetch_entries(*key));
+                    for (_, place) in keys.iter().filter(|(key, _)| index.has(*key)) {
+                        self.0[*place as usize / 64] &= !(1 << (place % 64));
+                    }
+                }
+            }
+        }
+    }
+}
