@@ -39,7 +39,7 @@ fn an_idle_node_takes_little_and_one_that_is_told_to_touches_more_while_it_serve
     create_accounts(&mut admin);
     for node in NODES {
         let bytes = anonymous_bytes(nodes.pid(node));
-        println!("idle node {node}: {} MB", bytes / 1_000_000);
+        eprintln!("idle node {node}: {} MB", bytes / 1_000_000);
         assert!(bytes < IDLE_BYTES, "node {node} takes {bytes} bytes");
     }
     nodes.kill();

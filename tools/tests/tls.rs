@@ -79,11 +79,11 @@ fn start_one(base: &Path, folder: &String, id: usize, io: &str, more: &[&str]) -
 }
 
 #[test]
-fn the_benchmark_proves_its_run_over_tls() {
+fn the_benchmark_proves_a_run_of_random_ids_over_tls() {
     let base = tempfile::tempdir().expect("a temporary folder");
     let load = ["--clients", "2", "--batch", "500", "--accounts", "100"];
     let time = ["--duration", "500ms", "--warmup", "0s", "--data-dir", "."];
-    let flags = ["bench", "--tls", "--io", "threads"];
+    let flags = ["bench", "--tls", "--random-ids", "--io", "threads"];
     let report = run(base.path(), &[&flags[..], &load, &time].concat());
     assert_eq!(report["passed"], true);
     assert_eq!(report["replication"]["tls"], true);
