@@ -172,6 +172,7 @@ pub trait StateMachine {
 
     /// Hands the making of the next chapter over to another thread, a step at a time: from [`Handover::Ready`] on the work needs
     /// nothing of this machine, and the next call is about the chapter behind it. Works are done in their order, by one thread.
+    /// It is also called while a snapshot is taken.
     fn hand_over_chapter(&mut self) -> Handover {
         Handover::Never
     }

@@ -875,6 +875,28 @@ mod tests {
     }
 
     #[test]
+    fn pieces_keep_their_order_at_leisure_and_in_a_hurry_and_few_wait_at_leisure() {
+        let mut bench = bench();
+        let whole: Vec<u8> = (0..40).flat_map(|nth| [nth; 64 << 10]).collect();
+        for (nth, piece) in whole.chunks(64 << 10).enumerate() {
+            let (is_first, is_last, hurries) = (nth == 0, nth == 39, nth >= 30);
+            bench.archive.hurry(hurries);
+            let (mut piece, place) = (piece.to_vec(), Place { is_first, is_last });
+            while let Err(refused) = bench.archive.write_at_leisure(0, NAME, piece, place) {
+                piece = refused;
+                thread::yield_now();
+            }
+            let waiting = bench.archive.state.waiting.load(Ordering::Acquire);
+            assert!(hurries || waiting <= LEISURE_BYTES_MAX, "{waiting}");
+        }
+        let ends = bench.ends(40);
+        let [Completion::Finished(NAME, contents)] = &ends[..] else {
+            panic!("{ends:?}")
+        };
+        assert!(contents.as_ref().as_ref() == whole);
+    }
+
+    #[test]
     fn a_file_that_is_replaced_stays_as_it_is_for_its_readers() {
         let mut bench = bench();
         let older = vec![1; 2 << 20];

@@ -331,13 +331,7 @@ impl Maintenance {
                 is_last,
             };
             let bytes = piece.len();
-            let taken = match making.what {
-                Content::Snapshot { .. } => {
-                    archive.write_at_leisure(now().0, making.name, piece, place)
-                }
-                _ => archive.write(now().0, making.name, piece, place),
-            };
-            match taken {
+            match making.write(archive, piece, place, now()) {
                 Ok(()) => {
                     metrics.space.progressed(now());
                     making.has_begun = true;

@@ -4,10 +4,10 @@ use super::{Content, InProgress};
 use crate::group::manifest::{FileId, Manifest, chapter_name, snapshot_name};
 use crate::group::replica::Replica;
 use crate::limits;
-use raft::ids::EntryId;
+use raft::ids::{EntryId, Time};
 use raft::state_machine::{ChapterWork, StateMachine};
 use std::sync::{Arc, OnceLock};
-use wal::archive::{Maker, Name};
+use wal::archive::{Archive, Maker, Name, Place};
 use xxhash_rust::xxh3::Xxh3;
 
 impl InProgress {
@@ -49,6 +49,20 @@ impl InProgress {
         self.hasher.update(&piece);
         self.length += piece.len() as u64;
         (piece, is_last)
+    }
+
+    /// Offers the archive a piece; those of a snapshot can wait.
+    pub(super) fn write(
+        &self,
+        archive: &mut dyn Archive,
+        piece: Vec<u8>,
+        place: Place,
+        now: Time,
+    ) -> Result<(), Vec<u8>> {
+        match self.what {
+            Content::Snapshot { .. } => archive.write_at_leisure(now.0, self.name, piece, place),
+            _ => archive.write(now.0, self.name, piece, place),
+        }
     }
 
     pub(super) fn file(&self) -> FileId {
