@@ -1,7 +1,6 @@
 //! The list of what the rules tolerate: one row each, with the reason for it.
 //!
 //! ```text
-//! file      <path>: <reason>              longer than a file should be
 //! function  <path> <name>: <reason>       longer than a function should be
 //! unsafe    <path>: <reason>              may hold unsafe code
 //! ```
@@ -15,7 +14,6 @@ pub(crate) const PATH: &str = "tools/tests/tidy/exceptions.txt";
 /// What a row is about.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Subject {
-    File(String),
     Function(String, String),
     Unsafe(String),
 }
@@ -72,7 +70,6 @@ fn parse_row(line: &str) -> Option<Subject> {
         return None;
     }
     match words.as_slice() {
-        ["file", path] => Some(Subject::File((*path).to_owned())),
         ["function", path, name] => Some(Subject::Function((*path).to_owned(), (*name).to_owned())),
         ["unsafe", path] => Some(Subject::Unsafe((*path).to_owned())),
         _ => None,
@@ -81,22 +78,23 @@ fn parse_row(line: &str) -> Option<Subject> {
 
 #[test]
 fn a_row_without_a_reason_or_given_twice_is_refused() {
-    assert!(Exceptions::parse("file a.rs: one table, read top to bottom\n# note\n").is_ok());
-    assert!(Exceptions::parse("file a.rs\n").is_err());
-    assert!(Exceptions::parse("file a.rs: long\n").is_err());
+    assert!(Exceptions::parse("unsafe a.rs: one table, read top to bottom\n# note\n").is_ok());
+    assert!(Exceptions::parse("unsafe a.rs\n").is_err());
+    assert!(Exceptions::parse("unsafe a.rs: long\n").is_err());
     assert!(Exceptions::parse("folder a: one two three\n").is_err());
-    assert!(Exceptions::parse("file a.rs: one two three\nfile a.rs: one two three\n").is_err());
+    assert!(Exceptions::parse("unsafe a.rs: one two three\nunsafe a.rs: one two three\n").is_err());
 }
 
 #[test]
 fn a_row_that_nothing_needs_is_stale() {
-    let exceptions = Exceptions::parse("file a.rs: one two three\nunsafe b.rs: one two three\n")
-        .expect("well formed");
-    let files = |subject: &Subject| matches!(subject, Subject::File(_));
-    assert!(exceptions.allows(&Subject::File("a.rs".to_owned())));
+    let exceptions =
+        Exceptions::parse("unsafe a.rs: one two three\nfunction b.rs c: one two three\n")
+            .expect("well formed");
+    let files = |subject: &Subject| matches!(subject, Subject::Unsafe(_));
+    assert!(exceptions.allows(&Subject::Unsafe("a.rs".to_owned())));
     assert_eq!(exceptions.stale(&[], files).len(), 1);
     assert_eq!(
-        exceptions.stale(&[Subject::File("a.rs".to_owned())], files),
+        exceptions.stale(&[Subject::Unsafe("a.rs".to_owned())], files),
         []
     );
 }

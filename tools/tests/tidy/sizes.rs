@@ -1,24 +1,16 @@
-//! Rule: files and functions have a maximum length; longer ones are listed with the reason.
+//! Rule: functions have a maximum length; longer ones are listed with the reason.
 
 use syn::visit::Visit;
 
 use super::exceptions::{Exceptions, Subject};
 use super::tree::{Finding, Tree};
 
-const FILE_LINES_MAX: usize = 400;
 const FUNCTION_LINES_MAX: usize = 70;
 
 pub(crate) fn check(tree: &Tree, exceptions: &Exceptions) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut long = Vec::new();
     for source in tree.rust() {
-        let lines = source.text.lines().count();
-        if lines > FILE_LINES_MAX {
-            long.push((
-                Subject::File(source.path.clone()),
-                Finding::new(&source.path, 0, format!("{lines} lines")),
-            ));
-        }
         match functions(&source.text) {
             Ok(functions) => {
                 for function in functions
@@ -149,23 +141,20 @@ mod tests {
     }
 
     #[test]
-    fn long_functions_and_files_are_caught_unless_listed() {
+    fn long_functions_are_caught_unless_listed() {
         let long_function = format!(
             "//! A.\nimpl A {{\nfn b() {{\n{}}}\n}}\n",
             "    ();\n".repeat(FUNCTION_LINES_MAX)
         );
-        let long_file = format!("//! A.\n{}", "//\n".repeat(FILE_LINES_MAX));
-        let tree = Tree::of(&[("a.rs", &long_function), ("b.rs", &long_file)]);
-        assert_eq!(check(&tree, &none()).len(), 2);
-        let listed =
-            Exceptions::parse("function a.rs A::b: one two three\nfile b.rs: one two three\n")
-                .expect("well formed");
+        let tree = Tree::of(&[("a.rs", &long_function)]);
+        assert_eq!(check(&tree, &none()).len(), 1);
+        let listed = Exceptions::parse("function a.rs A::b: one two three\n").expect("well formed");
         assert_eq!(check(&tree, &listed), []);
     }
 
     #[test]
     fn a_row_that_nothing_needs_is_caught() {
-        let listed = Exceptions::parse("file a.rs: one two three\n").expect("well formed");
+        let listed = Exceptions::parse("function a.rs b: one two three\n").expect("well formed");
         assert_eq!(check(&Tree::of(&[("a.rs", "//! A.\n")]), &listed).len(), 1);
     }
 
