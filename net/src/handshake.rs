@@ -23,7 +23,7 @@ use crate::transport::Outgoing;
 
 /// The highest level of formats and operations that this program knows. Nodes name levels in place of versions in their
 /// handshake; their frames are the same at all levels.
-pub const LEVEL_MAX: u8 = 4;
+pub const LEVEL_MAX: u8 = 5;
 
 /// From this level on nodes come and go: a leader may be unknown to its follower, and have the higher id.
 pub const LEVEL_OF_MEMBERS: u8 = 2;

@@ -36,6 +36,8 @@ pub(crate) struct Books {
     pub(crate) transactions: OpenTransactions,
     /// Derived from the transfers; no part of the replicated state.
     pub(crate) blocks: FindBlocks,
+    /// The group has reached [`crate::limits::SAFE_RETRIES_LEVEL`].
+    pub(crate) has_safe_retries: bool,
 }
 
 impl Books {
@@ -48,6 +50,7 @@ impl Books {
             hasher,
             transactions: OpenTransactions::default(),
             blocks: FindBlocks::default(),
+            has_safe_retries: false,
         }
     }
 

@@ -36,7 +36,7 @@ use crate::instruction::{InstructionError, Read, Request, Write, operation};
 use crate::lane::{Lane, Timestamps};
 use crate::limits::{
     AHEAD_MAX, COMMAND_TIME_MAX, CREDIT_LIMITS_LEVEL, LANES_LEVEL, LONG_BOOKS_LEVEL, Limits,
-    LimitsError, PACKING_LEVEL, SPARSE_LEVEL, TRANSACTIONS_LEVEL,
+    LimitsError, PACKING_LEVEL, SAFE_RETRIES_LEVEL, SPARSE_LEVEL, TRANSACTIONS_LEVEL,
 };
 use crate::mutants::{Mutant, is_planted};
 pub use crate::pages::{CHUNK_BYTES, ChunkSource};
@@ -498,6 +498,7 @@ impl StateMachine for Ledger {
     fn level(&self) -> u8 {
         let rows = self.books.transfers.rows();
         match rows.chapter_set().shape().whole {
+            Some(_) if self.books.has_safe_retries => SAFE_RETRIES_LEVEL,
             Some(_) if rows.sparse_from().is_some() => SPARSE_LEVEL,
             Some(_) if self.keeps_lane => LANES_LEVEL,
             Some(_) => LONG_BOOKS_LEVEL,
@@ -511,6 +512,7 @@ impl StateMachine for Ledger {
 
     fn raise(&mut self, level: u8) {
         self.keeps_lane |= level >= LANES_LEVEL;
+        self.books.has_safe_retries |= level >= SAFE_RETRIES_LEVEL;
         let transfers = &mut self.books.transfers;
         if level >= PACKING_LEVEL && transfers.rows().packed_from().is_none() {
             transfers.pack_from(Some(transfers.len()));

@@ -90,6 +90,9 @@ pub const LANES_LEVEL: u8 = 3;
 /// The level from which on indexes above tier 0 are sparse.
 pub const SPARSE_LEVEL: u8 = 4;
 
+/// The level from which on a group follows the rules that make retries and restores safe.
+pub const SAFE_RETRIES_LEVEL: u8 = 5;
+
 /// Groups whose timestamps never meet. Each can assign 15 million a second, more than a core applies.
 pub const LANES_MAX: u64 = 64;
 

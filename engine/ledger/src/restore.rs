@@ -21,7 +21,7 @@ use crate::event_row::EventRow;
 use crate::limits::EVENT_ROWS_MAX;
 use crate::snapshot::{
     Clock, End, FRAME_BYTES_MAX, FrameHead, Head, LANES_VERSION, LONG_BOOKS_VERSION, LongBooks,
-    MAGIC, SNAPSHOT_VERSION, SPARSE_VERSION, Section,
+    MAGIC, SAFE_RETRIES_VERSION, SNAPSHOT_VERSION, SPARSE_VERSION, Section,
 };
 
 /// A restore that is in progress.
@@ -192,7 +192,7 @@ impl Restore {
         if head.magic != MAGIC || self.head.is_some() {
             return Err(self.malformed());
         }
-        if !(SNAPSHOT_VERSION..=SPARSE_VERSION).contains(&head.version.get()) {
+        if !(SNAPSHOT_VERSION..=SAFE_RETRIES_VERSION).contains(&head.version.get()) {
             return Err(RestoreError::Version(head.version.get()));
         }
         let packed_from = (head.packed_from.get() as usize).checked_sub(1);
@@ -270,6 +270,7 @@ impl Restore {
         if head.version.get() >= SPARSE_VERSION {
             books.transfers.thin_out_from(end.sparse_from.get());
         }
+        books.has_safe_retries = head.version.get() >= SAFE_RETRIES_VERSION;
         let clock = Clock {
             timestamp: head.timestamp.get(),
             keeps_lane: head.version.get() >= LANES_VERSION,

@@ -44,6 +44,9 @@ pub(crate) const LANES_VERSION: u32 = 4;
 /// The version from [`crate::limits::SPARSE_LEVEL`] on; its end tells which indexes are sparse.
 pub(crate) const SPARSE_VERSION: u32 = 5;
 
+/// The version from [`crate::limits::SAFE_RETRIES_LEVEL`] on.
+pub(crate) const SAFE_RETRIES_VERSION: u32 = 6;
+
 /// Elements of a frame take at most so many bytes.
 pub(crate) const FRAME_BYTES_MAX: usize = 16 << 10;
 
@@ -230,7 +233,9 @@ impl Snapshot {
             whole: whole.into(),
         });
         let sparse_from = books.transfers.rows().sparse_from();
-        let version = if sparse_from.is_some() {
+        let version = if books.has_safe_retries {
+            SAFE_RETRIES_VERSION
+        } else if sparse_from.is_some() {
             SPARSE_VERSION
         } else if clock.keeps_lane {
             LANES_VERSION

@@ -70,6 +70,12 @@ pub enum Mutant {
     RestIgnored,
     /// A node that one group has removed is refused, though others need it.
     RefusedTooEarly,
+    /// A start removes a snapshot when one of its chapters cannot be opened.
+    StartRemovesSnapshot,
+    /// A group whose founder starts late never reaches the level that it was formatted with.
+    LateNodeHoldsLevel,
+    /// A group raises its level without an order once all disks were replaced.
+    NewDisksRaiseLevel,
 }
 
 #[cfg(feature = "mutants")]

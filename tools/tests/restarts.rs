@@ -1,0 +1,1 @@
+//! A start never removes the only copy of anything, and names the true cause when it fails.
