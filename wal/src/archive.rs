@@ -25,6 +25,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::device::Errno;
+use crate::shortage::Shortage;
 
 /// Bytes of pieces that may wait to be written; one piece always may.
 pub const QUEUE_BYTES_MAX: usize = 4 << 20;
@@ -110,8 +111,23 @@ pub enum ArchiveError {
     #[error("the file is not there, or is too short")]
     Missing,
     /// The operating system reported an error.
-    #[error("the disk failed")]
+    #[error("{}", cause(*.0))]
     Io(#[source] Errno),
+}
+
+impl ArchiveError {
+    /// Returns the resource that the process lacked, if the file itself is not at fault.
+    #[must_use]
+    pub const fn shortage(self) -> Option<Shortage> {
+        match self {
+            Self::Io(errno) => Shortage::of(errno),
+            Self::Full | Self::Missing => None,
+        }
+    }
+}
+
+fn cause(errno: Errno) -> String {
+    Shortage::of(errno).map_or_else(|| "the disk failed".to_owned(), |lack| lack.to_string())
 }
 
 /// Something ended.
@@ -119,7 +135,7 @@ pub enum ArchiveError {
 pub enum Completion {
     /// The file is durable and has its name.
     Finished(Name, Contents),
-    /// The file was discarded; nothing of it is left.
+    /// The file was discarded. If an earlier file had its name, one of the two still has it.
     Failed(Name, ArchiveError),
     /// The file is gone.
     Removed(Name, Result<(), ArchiveError>),
@@ -210,6 +226,16 @@ pub trait Archive {
     /// # Errors
     /// When it is there and cannot be removed.
     fn remove_now(&mut self, name: Name) -> Result<(), ArchiveError>;
+
+    /// Moves a file out of the archive without deleting it, so that an operator can still get it.
+    /// The default leaves the file where it is.
+    ///
+    /// # Errors
+    /// When it is there and cannot be moved.
+    fn set_aside_now(&mut self, name: Name) -> Result<(), ArchiveError> {
+        let _ = name;
+        Ok(())
+    }
 
     /// Takes the next piece of a file, of at most [`PIECE_BYTES_MAX`]; `Finished` follows the last one, `Failed` any of them.
     ///

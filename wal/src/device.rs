@@ -27,6 +27,7 @@ use thiserror::Error;
 use crate::block::buffer::Buffer;
 use crate::cipher::log::LogKeys;
 use crate::marks::MarkStore;
+use crate::shortage::Shortage;
 
 /// Every offset, length and buffer address given to a device is a multiple of this many bytes.
 pub const ALIGNMENT: usize = 4096;
@@ -128,6 +129,15 @@ impl DeviceError {
                 slot,
                 errno: Errno(errno),
             },
+        }
+    }
+
+    /// Returns the resource that the process lacked, if the disk itself is not at fault.
+    #[must_use]
+    pub const fn shortage(self) -> Option<Shortage> {
+        match self {
+            Self::Io { errno, .. } => Shortage::of(errno),
+            _ => None,
         }
     }
 

@@ -23,6 +23,7 @@
 //! | `archive` | the interface to immutable files beside the log: snapshots, chapters, sealed segments |
 //! | `cipher` | encryption of records and files, and the keyring |
 //! | `mapping` | files read in place on disks that may fail |
+//! | `shortage` | errors that come from the limits or rights of the process |
 //!
 //! The log knows nothing of Raft, the network or the meaning of a group.
 
@@ -45,6 +46,7 @@ mod mutants;
 pub mod record;
 pub mod recovery;
 pub mod segment;
+pub mod shortage;
 pub mod stats;
 pub mod wal;
 
@@ -63,5 +65,6 @@ pub use crate::limits::{HEAD_BYTES_MAX, META_BYTES_MAX, Options, RECORD_PAYLOAD_
 pub use crate::record::{Kind, OwnedRecord, Record};
 pub use crate::recovery::{Cut, Lost, Opening, Recovered, Visit};
 pub use crate::repair::CorruptBlock;
+pub use crate::shortage::Shortage;
 pub use crate::stats::{Progress, Stats};
 pub use crate::wal::{Lsn, Wal};

@@ -172,9 +172,8 @@ pub(crate) fn recover<D: Source>(
     keys: Option<LogKeys>,
     visit: &mut dyn Visit,
 ) -> Result<Recovery, WalError> {
-    let slots = device.slots_now()?;
+    let (slots, mark) = (device.slots_now()?, marks.log());
     let mut window = Window::new(device);
-    let mark = marks.log();
     let survey = survey::survey(&mut window, &slots, options, mark.is_some())?;
     let life = (survey.life).unwrap_or_else(|| new_life(options, now_ns, marks));
     // Files of two logs are here: the newer one's promises are gone.
@@ -203,13 +202,14 @@ pub(crate) fn recover<D: Source>(
         cipher: LogCipher::new(keys, life),
         space: Space::new(VecDeque::new(), VecDeque::new(), 0, 0),
     };
-    walk.window
-        .expect(walk.segments.iter().map(|one| one.slot).collect());
+    let order = walk.segments.iter().map(|one| one.slot).collect();
+    walk.window.expect(order);
     walk.find_front();
     for &slot in &survey.missing {
         walk.damage(DamageKind::FileMissing, 0, Some(slot), 0, 0);
     }
     let (tail, tail_is_sound) = walk.run();
+    walk.window.shortage.map_or(Ok(()), Err)?;
     walk.doubt_earlier_marks();
     if is_exchanged {
         walk.visit.lost(Lost::End);

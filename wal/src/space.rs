@@ -12,6 +12,7 @@ use crate::device::{Device, DeviceError};
 use crate::index::Position;
 use crate::limits::FULL_CREATE_RETRY_NS;
 use crate::mutants::{Mutant, is_planted};
+use crate::shortage::Shortage;
 
 /// Files kept back: one for moving metadata out of the oldest segment, one for opening after a crash.
 const RESERVED: usize = 2;
@@ -76,6 +77,8 @@ pub(crate) struct Space {
     segments_max: u32,
     creating: bool,
     refused_ns: Option<u64>,
+    /// The resource whose lack made the last attempt to make a file fail.
+    shortage: Option<Shortage>,
     /// Segments made since opening, for the statistics.
     pub(crate) created: u64,
     /// Segments retired since opening.
@@ -103,6 +106,7 @@ impl Space {
             segments_max,
             creating: false,
             refused_ns: None,
+            shortage: None,
             created: 0,
             retirements: 0,
         }
@@ -266,6 +270,7 @@ impl Space {
     /// A file was made, or not.
     pub(crate) fn made(&mut self, slot: u32, result: Result<(), DeviceError>, now_ns: u64) {
         self.creating = false;
+        self.shortage = result.err().and_then(DeviceError::shortage);
         match result {
             Ok(()) => self.add_file(slot),
             Err(_) => self.refused_ns = Some(now_ns),
@@ -284,6 +289,12 @@ impl Space {
     /// Number of the next file to make.
     pub(crate) const fn next_slot(&self) -> u32 {
         self.next_slot
+    }
+
+    /// Returns the shortage that keeps a file from being made while one is needed.
+    pub(crate) fn shortage(&self) -> Option<Shortage> {
+        let ready = self.free.len() + self.retired.len();
+        self.shortage.filter(|_| ready < READY + RESERVED)
     }
 
     /// Whether the last attempt to make a file was refused.

@@ -1038,6 +1038,11 @@ impl<D: Device> Wal<D> {
         }
     }
 
+    /// Returns the resource whose lack keeps the log from making its next segment.
+    pub fn shortage(&self) -> Option<crate::shortage::Shortage> {
+        self.space.shortage()
+    }
+
     /// Segments in use, and how many there may be.
     pub fn segments(&self) -> (usize, usize) {
         (self.space.used.len(), self.options.segments_max as usize)

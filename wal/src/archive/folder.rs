@@ -2,7 +2,8 @@
 //! (`folder/making.rs`), one has the disk, and each leaves what can wait to one of idle priority (`folder/idle.rs`).
 //!
 //! - A file is written as `NAME.partial`, flushed, renamed, and its folder flushed, before anybody hears of it.
-//! - A step that fails removes what there is: whether a failed flush wrote anything cannot be known.
+//! - A step that fails removes the new file: whether a failed flush wrote anything cannot be known.
+//!   A failure never leaves a name without a file that had one before.
 //! - Finished files are mapped read-only and never changed; removing one leaves its bytes to those who hold them.
 //! - Before the first turn the disk is asked for all of what a group's state is made of: what it does not give is an error of
 //!   that file. What it fails to give later, the group's core learns before anything leaves that was decided by it (`mapping.rs`).
@@ -42,9 +43,12 @@ use crate::cipher::file::{Decryptor, EncryptedFile, Encryptor, clear_bytes};
 use crate::device::Errno;
 use crate::device::file::Waker;
 use crate::mapping::{self, Mapping, Watch};
+use crate::shortage::Shortage;
 
 /// How the name of a file ends that is not finished; the next start removes what is left of it.
 pub const UNFINISHED: &str = "partial";
+/// The subfolder for files that are set aside. The node never reads or removes them.
+const SET_ASIDE: &str = "set-aside";
 /// Written bytes are handed to the disk in steps of this size: what waits in the device's cache delays the next durable
 /// write of the log, which empties it.
 const FLUSH_BYTES: u64 = 256 << 10;
@@ -63,6 +67,7 @@ fn fault(error: &io::Error) -> ArchiveError {
     match error.kind() {
         io::ErrorKind::StorageFull => ArchiveError::Full,
         io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof => ArchiveError::Missing,
+        io::ErrorKind::OutOfMemory => ArchiveError::Io(Shortage::Memory.errno()),
         _ if error.raw_os_error() == Some(EDQUOT) => ArchiveError::Full,
         _ => ArchiveError::Io(Errno(error.raw_os_error().unwrap_or(EIO))),
     }
@@ -205,14 +210,23 @@ impl FolderState {
         if let Some(map) = readers.get(&name).and_then(Weak::upgrade) {
             return Ok(map);
         }
-        // Readers of the other kinds verify what they read, each time.
-        let owner = (name.kind == FileKind::Chapter).then_some(self.owner);
-        let map = Arc::new(match self.decryptor(name)? {
-            Some(file) => mapping::map_encrypted(file, owner)?,
-            None => mapping::map(&File::open(self.path_of(name))?, owner)?,
-        });
+        let map = self.map(&self.path_of(name), name)?;
         readers.insert(name, Arc::downgrade(&map));
         Ok(map)
+    }
+
+    /// Maps the file at `path`, which has this name or is about to get it.
+    fn map(&self, path: &Path, name: Name) -> io::Result<Arc<Mapping>> {
+        // Readers of the other kinds verify what they read, each time.
+        let owner = (name.kind == FileKind::Chapter).then_some(self.owner);
+        let file = File::open(path)?;
+        Ok(Arc::new(match &self.keys {
+            Some(keys) => {
+                let file = EncryptedFile::open(file, Some(name))?.with_keys(keys)?;
+                mapping::map_encrypted(file, owner)?
+            }
+            None => mapping::map(&file, owner)?,
+        }))
     }
 }
 
@@ -350,6 +364,9 @@ impl Archive for FolderArchive {
                 fs::remove_file(entry.path()).map_err(failed)?;
             }
         }
+        // A process that was killed may have renamed a file without flushing the folder. Callers
+        // remove older files because of the ones listed here, so these names must be durable.
+        sync_dir(&self.state.path).map_err(failed)?;
         found.sort_unstable();
         Ok(found)
     }
@@ -401,6 +418,11 @@ impl Archive for FolderArchive {
         let removed = fs::remove_file(self.state.path_of(name));
         self.state.readers().remove(&name);
         unless_missing(removed)
+    }
+
+    fn set_aside_now(&mut self, name: Name) -> Result<(), ArchiveError> {
+        self.state.readers().remove(&name);
+        unless_missing(set_aside(&self.state, name))
     }
 
     fn write(
@@ -671,42 +693,53 @@ fn finish(
     file: &File,
 ) -> io::Result<Contents> {
     file.sync_all()?;
-    name_it(state, leaving, &partial_path(state, name), name)?;
-    let named = sync_dir(&state.path).and_then(|()| state.open(name));
-    if named.is_err() {
-        // The name may or may not survive a crash: so it must not be relied on.
-        let _ = fs::remove_file(state.path_of(name));
-        state.readers().remove(&name);
-    } else if name.kind == FileKind::Chapter {
+    // The steps that need a descriptor or a mapping come before the rename, so that a shortage
+    // leaves an earlier file of this name untouched.
+    let (partial, path) = (partial_path(state, name), state.path_of(name));
+    let map = state.map(&partial, name)?;
+    let folder = File::open(&state.path)?;
+    let is_replacing = path.try_exists()?;
+    // The second name lets the earlier file shrink in slices. Without one it is removed whole.
+    let out = state.way_out(name);
+    let has_second_name = fs::hard_link(&path, &out).is_ok();
+    let named = rename(state, name, &map).and_then(|held| folder.sync_all().map(|()| held));
+    let held = named.inspect_err(|_| {
+        // After a crash the name may lead to either file, so neither may be truncated.
+        let _ = fs::remove_file(&out);
+        if !is_replacing {
+            let _ = fs::remove_file(&path);
+            state.readers().remove(&name);
+        }
+    })?;
+    if has_second_name {
+        leaving.take(out, held);
+    }
+    if name.kind == FileKind::Chapter {
         judge(state, name, true);
     }
-    named.map(|map| map as Contents)
+    Ok(map)
 }
 
-/// Gives a durable file its name; one that had it leaves.
-fn name_it(
-    state: &FolderState,
-    leaving: &mut Departures,
-    aside: &Path,
-    name: Name,
-) -> io::Result<()> {
-    let (path, out) = (state.path_of(name), state.way_out(name));
+/// Gives a finished file its name, and returns the mapping of the file that had the name before.
+fn rename(state: &FolderState, name: Name, map: &Arc<Mapping>) -> io::Result<Weak<Mapping>> {
     let mut readers = state.readers();
-    // Where a file can have no second name, the one that is replaced goes whole.
-    let has_second_name = fs::hard_link(&path, &out).is_ok();
-    let renamed = fs::rename(aside, &path);
-    if renamed.is_err() {
-        // The old one keeps its name and must not be cut: only the second name goes.
-        return match has_second_name {
-            true => fs::remove_file(&out).and(renamed),
-            false => renamed,
-        };
+    fs::rename(partial_path(state, name), state.path_of(name))?;
+    let held = readers.insert(name, Arc::downgrade(map));
+    Ok(held.unwrap_or_default())
+}
+
+/// Moves a file into the subfolder, under its name and the first number that is free.
+fn set_aside(state: &FolderState, name: Name) -> io::Result<()> {
+    let folder = state.path.join(SET_ASIDE);
+    fs::create_dir_all(&folder)?;
+    let path = |number: u64| folder.join(format!("{name}.{number}"));
+    let mut number = 1;
+    while path(number).try_exists()? {
+        number += 1;
     }
-    let held = readers.remove(&name);
-    if has_second_name {
-        leaving.take(out, held.unwrap_or_default());
-    }
-    Ok(())
+    fs::rename(state.path_of(name), path(number))?;
+    sync_dir(&folder)?;
+    sync_dir(&state.path)
 }
 
 /// Starts writing these bytes and waits until the disk took them; a later flush makes them durable.
@@ -959,6 +992,33 @@ mod tests {
         assert!(bench.archive.has_lost());
         drop(read);
         assert!(!bench.archive.has_lost());
+    }
+
+    #[test]
+    fn a_replacement_that_cannot_be_mapped_leaves_the_old_file() {
+        let mut bench = bench();
+        bench.write(b"old", true, true);
+        bench.ends(1);
+        // A device can be opened, but not mapped.
+        let state = &bench.archive.state;
+        std::os::unix::fs::symlink("/dev/null", partial_path(state, NAME)).expect("a link");
+        let flushed = tempfile::tempfile().expect("a file");
+        assert!(finish(state, &mut Departures::default(), NAME, &flushed).is_err());
+        assert_eq!(fs::read(state.path_of(NAME)).expect("it is there"), b"old");
+    }
+
+    #[test]
+    fn files_that_are_set_aside_leave_the_list_and_never_replace_each_other() {
+        let mut bench = bench();
+        for bytes in [b"one", b"two"] {
+            bench.write(bytes, true, true);
+            bench.ends(1);
+            assert_eq!(bench.archive.set_aside_now(NAME), Ok(()));
+            assert_eq!(bench.archive.list_now(), Ok(Vec::new()));
+        }
+        let aside = bench.archive.state.path.join(SET_ASIDE);
+        let read = |number| fs::read(aside.join(format!("{NAME}.{number}"))).expect("it is kept");
+        assert_eq!([read(1), read(2)], [b"one", b"two"]);
     }
 
     #[test]

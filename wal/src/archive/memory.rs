@@ -14,6 +14,7 @@ use crate::archive::{
     QUEUE_BYTES_MAX, READS_MAX,
 };
 use crate::device::Errno;
+use crate::shortage::Shortage;
 
 const EIO: i32 = 5;
 
@@ -49,6 +50,9 @@ struct Inner {
     steps: u64,
     faults: BTreeSet<u64>,
     full: bool,
+    /// The resource that the process lacks, and the number of opens that still succeed.
+    shortage: Option<(Shortage, u64)>,
+    set_aside: Vec<Name>,
     written_bytes: u64,
     read_bytes: u64,
 }
@@ -98,6 +102,25 @@ impl MemoryStore {
     /// Sets whether the disk has space for anything more.
     pub fn set_full(&self, full: bool) {
         self.lock().full = full;
+    }
+
+    /// Lets `opens` more files be opened, and fails every later open with this shortage.
+    ///
+    /// Opening, finishing and reading a file each count as one open. The shortage outlasts crashes
+    /// and ends with [`MemoryStore::end_shortage`].
+    pub fn begin_shortage(&self, shortage: Shortage, opens: u64) {
+        self.lock().shortage = Some((shortage, opens));
+    }
+
+    /// Lets all files be opened again.
+    pub fn end_shortage(&self) {
+        self.lock().shortage = None;
+    }
+
+    /// Returns the names of the files that were set aside, in that order.
+    #[must_use]
+    pub fn names_set_aside(&self) -> Vec<Name> {
+        self.lock().set_aside.clone()
     }
 
     /// The step after this many more fails with an input/output error.
@@ -240,6 +263,16 @@ impl Inner {
             })
     }
 
+    /// Counts one open against a shortage.
+    fn open(&mut self) -> Result<(), ArchiveError> {
+        match &mut self.shortage {
+            Some((shortage, 0)) => return Err(ArchiveError::Io(shortage.errno())),
+            Some((_, opens)) => *opens -= 1,
+            None => {}
+        }
+        Ok(())
+    }
+
     /// One step of the disk.
     fn happen(&mut self, pending: Pending) -> Option<Completion> {
         let step = self.steps;
@@ -253,7 +286,8 @@ impl Inner {
                 let full = self.full.then_some(ArchiveError::Full);
                 let begun = self.partials.remove(&name);
                 let mut pieces = if place.is_first { Vec::new() } else { begun? };
-                if let Some(error) = failed.or(full) {
+                let refused = place.is_last.then(|| self.open().err()).flatten();
+                if let Some(error) = failed.or(full).or(refused) {
                     return Some(Completion::Failed(name, error));
                 }
                 self.written_bytes += piece.len() as u64;
@@ -274,7 +308,7 @@ impl Inner {
                 Some(Completion::Removed(name, result))
             }
             Pending::Read(name, offset, bytes, token) => {
-                let found = self.read(name, offset, bytes);
+                let found = self.open().and_then(|()| self.read(name, offset, bytes));
                 self.read_bytes += found.as_ref().map_or(0, |found| found.len() as u64);
                 Some(Completion::Read(token, failed.map_or(found, Err)))
             }
@@ -328,7 +362,8 @@ impl Archive for MemoryArchive {
     }
 
     fn open_now(&mut self, name: Name) -> Result<Contents, ArchiveError> {
-        let inner = self.store.lock();
+        let mut inner = self.store.lock();
+        inner.open()?;
         let file = inner.files.get(&name).ok_or(ArchiveError::Missing)?;
         let contents: Contents = Arc::clone(file) as Contents;
         Ok(contents)
@@ -336,6 +371,14 @@ impl Archive for MemoryArchive {
 
     fn remove_now(&mut self, name: Name) -> Result<(), ArchiveError> {
         self.store.lock().files.remove(&name);
+        Ok(())
+    }
+
+    fn set_aside_now(&mut self, name: Name) -> Result<(), ArchiveError> {
+        let mut inner = self.store.lock();
+        if inner.files.remove(&name).is_some() {
+            inner.set_aside.push(name);
+        }
         Ok(())
     }
 
@@ -446,6 +489,28 @@ mod tests {
             left.insert(found.len());
         }
         assert_eq!(left.len(), 2, "both happen");
+    }
+
+    #[test]
+    fn a_shortage_fails_opens_reads_and_new_files_until_it_ends() {
+        let store = MemoryStore::new(1);
+        let mut archive = store.archive();
+        write(&mut archive, b"old", true, true);
+        poll(&mut archive, 0);
+        store.begin_shortage(Shortage::Memory, 1);
+        assert!(archive.open_now(NAME).is_ok());
+        let error = archive.open_now(NAME).err().expect("the second open fails");
+        assert_eq!(error.shortage(), Some(Shortage::Memory));
+        write(&mut archive, b"new", true, true);
+        assert!(archive.read(0, NAME, 0, 3, 7));
+        let ends = poll(&mut archive, 0);
+        let [Completion::Failed(NAME, one), Completion::Read(7, Err(two))] = ends[..] else {
+            panic!("{ends:?}")
+        };
+        assert_eq!([one, two], [error; 2]);
+        store.end_shortage();
+        let contents = archive.open_now(NAME).expect("it is still there");
+        assert_eq!(contents.as_ref().as_ref(), b"old");
     }
 
     #[test]

@@ -17,6 +17,7 @@ use crate::block::buffer::Buffer;
 use crate::device::marks::FolderMarks;
 use crate::device::{Action, DeviceError, UNREADABLE};
 use crate::marks::MarkStore;
+use crate::shortage::Shortage;
 
 /// Bytes of zeros per write when a new file is filled while the log is idle.
 const FILL_BYTES: usize = 1 << 20;
@@ -41,7 +42,6 @@ pub(crate) fn slot_of(name: &str) -> Option<u32> {
 }
 
 /// An open folder with its files.
-#[derive(Debug)]
 pub(crate) struct Folder {
     path: PathBuf,
     segment_bytes: u64,
@@ -49,6 +49,14 @@ pub(crate) struct Folder {
     pub(crate) direct: bool,
     files: Vec<Option<Arc<File>>>,
     lock: File,
+    /// The marks, until the log takes them.
+    marks: Option<Box<dyn MarkStore>>,
+}
+
+impl std::fmt::Debug for Folder {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Folder({})", self.path.display())
+    }
 }
 
 impl Folder {
@@ -77,12 +85,18 @@ impl Folder {
             direct,
             files: Vec::new(),
             lock,
+            marks: None,
         };
         let slots = folder.list()?;
         folder.restore_sizes(&slots)?;
         for slot in slots {
             folder.open_slot(slot)?;
         }
+        folder.marks = match open_marks(path) {
+            // A log can do without its marks, but must not give them up for a passing shortage.
+            Err(error) if Shortage::of_io(&error).is_some() => return Err(open(error)),
+            opened => opened.ok(),
+        };
         Ok(folder)
     }
 
@@ -166,17 +180,9 @@ impl Folder {
         Ok(self.files[slot as usize].insert(Arc::new(file)))
     }
 
-    /// The marks of the log in this folder; `None` where no file can be had for them.
-    #[cfg(target_os = "linux")]
-    pub(crate) fn marks(&self) -> Option<Box<dyn MarkStore>> {
-        let marks = FolderMarks::open(&self.path).ok()?;
-        Some(Box::new(marks))
-    }
-
-    /// None are kept here.
-    #[cfg(not(target_os = "linux"))]
-    pub(crate) fn marks(&self) -> Option<Box<dyn MarkStore>> {
-        None
+    /// Takes the marks of the log in this folder; `None` where no file can be had for them.
+    pub(crate) fn marks(&mut self) -> Option<Box<dyn MarkStore>> {
+        self.marks.take()
     }
 
     /// What the making of a file needs, apart from this folder.
@@ -187,6 +193,16 @@ impl Folder {
             direct: self.direct,
         }
     }
+}
+
+#[cfg(target_os = "linux")]
+fn open_marks(path: &Path) -> io::Result<Box<dyn MarkStore>> {
+    Ok(Box::new(FolderMarks::open(path)?))
+}
+
+#[cfg(not(target_os = "linux"))]
+fn open_marks(_path: &Path) -> io::Result<Box<dyn MarkStore>> {
+    Err(io::ErrorKind::Unsupported.into())
 }
 
 /// Makes files of zeros; may do so on another thread.

@@ -15,6 +15,7 @@ use crate::device::{
     ALIGNMENT, Action, Completion, Device, DeviceError, Errno, Operation, Source, Traits,
 };
 use crate::marks::MarkStore;
+use crate::shortage::Shortage;
 
 /// Bytes that a disk writes whole or not at all.
 pub const SECTOR_BYTES: usize = 512;
@@ -120,6 +121,7 @@ struct Inner {
     released: Vec<u64>,
     full: bool,
     slots_max: Option<u32>,
+    shortage: Option<Shortage>,
     faults: BTreeMap<u64, Fault>,
     unreadable: Vec<Range>,
     /// Reads of these places return earlier bytes.
@@ -303,6 +305,11 @@ impl MemoryDisk {
     /// The disk has space for this many files at most.
     pub fn set_slots_max(&self, slots_max: Option<u32>) {
         self.lock().slots_max = slots_max;
+    }
+
+    /// Makes new files, and the reads that open a log, fail with this shortage. `None` ends it.
+    pub fn set_shortage(&self, shortage: Option<Shortage>) {
+        self.lock().shortage = shortage;
     }
 
     /// Makes the write begun after `after` more writes misbehave.
@@ -620,7 +627,13 @@ impl Inner {
             .retain(|(slot, offset, old)| !overlap((*slot, *offset, old.len() as u64), written));
     }
 
+    fn check_shortage(&self, action: Action, slot: u32) -> Result<(), DeviceError> {
+        let error = |lack: Shortage| DeviceError::from_errno(action, Some(slot), lack.errno().0);
+        self.shortage.map(error).map_or(Ok(()), Err)
+    }
+
     fn create(&mut self, slot: u32) -> Result<(), DeviceError> {
+        self.check_shortage(Action::Create, slot)?;
         let count = self.slots.len() as u32;
         if self.full || self.slots_max.is_some_and(|most| count >= most) {
             return Err(DeviceError::Full);
@@ -823,6 +836,7 @@ impl Source for MemoryDevice {
         bytes: usize,
         buffer: &mut Buffer,
     ) -> Result<(), DeviceError> {
+        self.disk.lock().check_shortage(Action::Read, slot)?;
         self.disk.lock().read(slot, offset, &mut buffer[..bytes])
     }
 }

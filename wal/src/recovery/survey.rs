@@ -99,6 +99,7 @@ pub(crate) fn survey<D: Source>(
             }
         }
     }
+    window.shortage.map_or(Ok(()), Err)?;
     if let (true, Some(slot), false) = (candidates.is_empty(), garbage, is_known) {
         return Err(WalError::Unreadable { slot });
     }

@@ -86,6 +86,9 @@ pub(crate) struct Window<'a, D: Source> {
     pub(crate) bytes_read: u64,
     /// Pieces of 4 KiB that could not be read.
     pub(crate) unreadable: u64,
+    /// A read failed because the process lacks a resource. The bytes may be intact, so the log
+    /// must not be opened without them.
+    pub(crate) shortage: Option<DeviceError>,
 }
 
 impl<'a, D: Source> Window<'a, D> {
@@ -104,6 +107,7 @@ impl<'a, D: Source> Window<'a, D> {
             segment_bytes,
             bytes_read: 0,
             unreadable: 0,
+            shortage: None,
         }
     }
 
@@ -309,11 +313,9 @@ impl<'a, D: Source> Window<'a, D> {
         let mut page = Buffer::new(ALIGNMENT);
         for start in (0..bytes).step_by(ALIGNMENT) {
             let end = (start + ALIGNMENT).min(bytes);
-            if self
-                .device
-                .read_now(slot, offset + start as u64, end - start, &mut page)
-                .is_err()
-            {
+            let from = offset + start as u64;
+            if let Err(error) = self.device.read_now(slot, from, end - start, &mut page) {
+                self.shortage = self.shortage.or(error.shortage().map(|_| error));
                 page.fill(UNREADABLE);
                 self.unreadable += 1;
             }
