@@ -6,6 +6,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::process::Stdio;
 
 use engine::{Layout, NodeAddress};
+use net::handshake::LEVEL_MAX;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -264,7 +265,9 @@ fn a_disk_is_lost_and_a_node_moves(mut site: Site) {
 fn quorums_change_and_what_cannot_work_is_refused() {
     let mut site = Site::found(4);
     (1..=4).for_each(|node| site.start(node, &[]));
-    until("all have met", || site.order("members").1["level"] == 4);
+    until("all have met", || {
+        site.order("members").1["level"] == LEVEL_MAX
+    });
     let sizes = |line| {
         let report = done(site.order(line));
         json!([report["election"], report["commit"]])
@@ -338,7 +341,7 @@ fn folders_of_an_older_program_keep_their_level_until_the_upgrade() {
     site.running.clear();
     (2..=3).for_each(|node| site.start(node, &[]));
     site.pay(3, 2);
-    assert_eq!(done(site.order("members"))["level"], 4);
+    assert_eq!(done(site.order("members"))["level"], LEVEL_MAX);
 }
 
 #[test]

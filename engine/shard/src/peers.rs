@@ -45,6 +45,8 @@ pub struct Peer {
     pub level: u8,
     /// The level that groups may reach without an order, as far as it is concerned.
     pub(crate) level_unasked: u8,
+    /// It still has the disk with which the cluster began.
+    pub(crate) is_founder: bool,
     round_trip: RoundTrip,
     /// When anything was last received.
     pub heard: Option<Time>,
@@ -103,6 +105,7 @@ impl Peers {
                 incarnation: 0,
                 level: 0,
                 level_unasked: 0,
+                is_founder: false,
                 round_trip: RoundTrip::default(),
                 heard: None,
                 alive: false,

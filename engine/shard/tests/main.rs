@@ -34,6 +34,8 @@ mod histories;
 mod laggards;
 #[path = "main/leadership.rs"]
 mod leadership;
+#[path = "main/levels.rs"]
+mod levels;
 #[path = "main/overtaken.rs"]
 mod overtaken;
 #[path = "main/refusals.rs"]

@@ -42,6 +42,8 @@ pub(crate) struct Members {
     needless: BTreeMap<NodeId, Time>,
     pub(super) level_unasked: u8,
     pub(super) level_required: u8,
+    /// This node still has the disk with which the cluster began.
+    pub(super) is_founder: bool,
     /// The election timeout as it was configured.
     timeout: u64,
     /// When a group last went back to a larger commit quorum.
@@ -58,6 +60,7 @@ impl Members {
             needless: BTreeMap::new(),
             level_unasked: LEVEL,
             level_required: 0,
+            is_founder: false,
             timeout: setup.election_timeout,
             unsteady_at: Time(0),
             look_at: Time(0),
@@ -140,6 +143,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             return;
         }
         self.look_at_levels();
+        self.announce_levels(now);
         self.follow_round_trips(now);
         let has_target = configurations(&self.groups.replicas).any(|one| one.target().is_some());
         if has_target || self.setup.nodes != self.members.listed {

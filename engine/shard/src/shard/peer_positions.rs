@@ -200,7 +200,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     }
 
     /// Whether this node's disk is younger than the cluster: it lost its votes before it was ever sure. The marks keep that.
-    fn note_youth(&mut self) -> bool {
+    pub(super) fn note_youth(&mut self) -> bool {
         let (node, found) = (self.setup.node, self.peer_positions.found);
         let mut replicas = self.groups.replicas.iter();
         let is_young = !found.was_settled
@@ -250,6 +250,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             self.confirm_replicas(now);
         }
         self.note_youth();
+        // A founder learns here that it is one, in time for the first entries of its groups.
+        self.look_at_levels();
         true
     }
 
