@@ -9,7 +9,7 @@ use std::time::Duration;
 use engine::LedgerClient;
 use ledger::account::{Account, AccountFlags};
 use ledger::filter::QueryFilter;
-use ledger::status::{CreateAccountStatus, CreateTransferStatus};
+use ledger::status::{CreateAccountStatus, CreateResult, CreateTransferStatus};
 use ledger::transfer::{Transfer, TransferFlags as Flags};
 use serde_json::Value;
 use zerocopy::FromZeros;
@@ -134,7 +134,8 @@ fn create(caller: &mut Caller, transfers: &[Transfer]) {
 }
 
 /// A history with everything that there is: all kinds of transfers, flags, timeouts, chains, closed accounts.
-fn live(caller: &mut Caller) {
+/// Returns the accounts, and the transfers without the plain payments, as they were sent.
+fn live(caller: &mut Caller) -> (Vec<Account>, Vec<Transfer>) {
     let mut accounts: Vec<Account> = (1..=8).map(|id| account(id, 1)).collect();
     accounts.extend((11..=12).map(|id| account(id, 2)));
     accounts[2].flags = AccountFlags::HISTORY.0.into();
@@ -167,29 +168,34 @@ fn live(caller: &mut Caller) {
             Flags::PENDING | Flags::CLOSING_DEBIT,
         )
     };
-    create(
-        caller,
-        &[
-            linked(20, 1, 1, 2),
-            linked(21, 2, 11, 12),
-            transfer(22, 1, 2, 4),
-            linked(23, 1, 1, 4),
-            transfer(24, 1, 3, 4),
-            limited,
-            flagged(transfer(30, 1, 1, 2), Flags::PENDING),
-            flagged(transfer(31, 1, 1, 2), Flags::PENDING),
-            partly,
-            timed[0],
-            timed[1],
-            resolving(36, 34, Flags::POST_PENDING_TRANSFER),
-            closing(40, 5),
-            closing(41, 6),
-            resolving(42, 41, Flags::VOID_PENDING_TRANSFER),
-            transfer(43, 1, 6, 7),
-            timed[2],
-            transfer(44, 1, 7, 1),
-        ],
-    );
+    let open = Transfer {
+        timeout: 86_400.into(),
+        ..flagged(transfer(45, 2, 11, 12), Flags::PENDING | Flags::LINKED)
+    };
+    let sent = vec![
+        linked(20, 1, 1, 2),
+        linked(21, 2, 11, 12),
+        transfer(22, 1, 2, 4),
+        linked(23, 1, 1, 4),
+        transfer(24, 1, 3, 4),
+        limited,
+        flagged(transfer(30, 1, 1, 2), Flags::PENDING),
+        flagged(transfer(31, 1, 1, 2), Flags::PENDING),
+        partly,
+        timed[0],
+        timed[1],
+        resolving(36, 34, Flags::POST_PENDING_TRANSFER),
+        closing(40, 5),
+        closing(41, 6),
+        resolving(42, 41, Flags::VOID_PENDING_TRANSFER),
+        transfer(43, 1, 6, 7),
+        timed[2],
+        transfer(44, 1, 7, 1),
+        open,
+        transfer(46, 2, 11, 12),
+    ];
+    create(caller, &sent);
+    (accounts, sent)
 }
 
 /// Runs `quorate import`, from the source into the cluster at these addresses.
@@ -243,7 +249,7 @@ fn a_cluster_moves_in_with_its_history_however_often_it_is_interrupted() {
     let base = tempfile::tempdir().expect("a temporary folder");
     let source = Source::start(base.path());
     let mut caller = source.caller(7);
-    live(&mut caller);
+    let sent = live(&mut caller);
     let (layout, folders) = layout_of(base.path(), 2);
     let _nodes = Nodes::start(&folders, "threads", &[]);
     let addresses: Vec<String> = layout
@@ -267,7 +273,7 @@ fn a_cluster_moves_in_with_its_history_however_often_it_is_interrupted() {
     let plan = told(&mut dry);
     assert_eq!(
         (plan["expired"].as_u64(), plan["open"].as_u64()),
-        (Some(1), Some(1)),
+        (Some(1), Some(2)),
         "{plan}"
     );
     assert!(newest(&client, 1).is_empty(), "nothing was done yet");
@@ -292,11 +298,12 @@ fn a_cluster_moves_in_with_its_history_however_often_it_is_interrupted() {
         assert_eq!(whole["complete"], true, "{whole}");
         assert_eq!(
             (whole["accounts"].as_u64(), whole["open"].as_u64()),
-            (Some(10), Some(1))
+            (Some(10), Some(2))
         );
     }
 
     check(&client, &mut caller);
+    repeat(&client, &mut caller, &sent);
 
     // Money that moves only here ends the import; if the source has its id in another ledger, only the proof notices.
     for (id, code, cause) in [(21, "E4015", "1: debits_posted differs"), (51, "E4013", "")] {
@@ -306,6 +313,32 @@ fn a_cluster_moves_in_with_its_history_however_often_it_is_interrupted() {
         assert_eq!(differs["error"]["code"], code, "{differs}");
         assert!(differs.to_string().contains(cause), "{differs}");
     }
+}
+
+/// Sends every event again, to both clusters. They must give the same answers.
+fn repeat(client: &LedgerClient, source: &mut Caller, sent: &(Vec<Account>, Vec<Transfer>)) {
+    let statuses = |results: Vec<CreateResult>| -> Vec<u32> {
+        results.iter().map(|result| result.status.get()).collect()
+    };
+    let (accounts, transfers) = sent;
+    let results = client.create_accounts(accounts).expect("room").wait();
+    let expected = source.create_accounts(accounts);
+    assert_eq!(statuses(results.expect("an answer")), expected);
+    assert_eq!(expected[0], CreateAccountStatus::Exists.number());
+
+    let results = client.create_transfers(transfers).expect("room").wait();
+    let expected = source.create_transfers(transfers);
+    assert_eq!(statuses(results.expect("an answer")), expected);
+    // The first event of a chain exists, and that fails the others.
+    let repeated = [
+        CreateTransferStatus::Exists,
+        CreateTransferStatus::LinkedEventFailed,
+    ];
+    assert!(
+        expected
+            .iter()
+            .all(|status| repeated.iter().any(|one| one.number() == *status))
+    );
 }
 
 /// What became of the transfers that are not taken over as they were, and of one that is.

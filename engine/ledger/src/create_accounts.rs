@@ -5,6 +5,7 @@ use crate::account_state::AccountState;
 use crate::batch::{Creation, Head, Outcome};
 use crate::books::Books;
 use crate::digest::Digest;
+use crate::imported;
 use crate::status::CreateAccountStatus;
 
 /// Creates the accounts of one command.
@@ -83,7 +84,7 @@ fn judge(books: &Books, event: &Account, at: u64) -> Result<u64, (CreateAccountS
     }
     if let Some(row) = books.accounts.find(id) {
         let existing = books.accounts.row(row);
-        let status = compare(event, existing);
+        let status = compare(books, event, existing);
         return Err((
             status,
             if status == S::Exists {
@@ -134,9 +135,9 @@ fn malformed(event: &Account) -> Option<CreateAccountStatus> {
 
 /// How an event differs from the account that has its id already. The flags are compared as they are
 /// stored: an account that a transfer has closed differs from the event that opened it.
-fn compare(event: &Account, existing: &AccountState) -> CreateAccountStatus {
+fn compare(books: &Books, event: &Account, existing: &AccountState) -> CreateAccountStatus {
     use CreateAccountStatus as S;
-    if event.flags() != existing.flags {
+    if imported::account_flags_as_stored(books, event.flags(), existing.flags) != existing.flags {
         S::ExistsWithDifferentFlags
     } else if event.user_data_128.get() != existing.user_data_128 {
         S::ExistsWithDifferentUserData128

@@ -21,6 +21,7 @@ use crate::account_table::AccountRow;
 use crate::batch::{Creation, Head, Outcome};
 use crate::books::Books;
 use crate::digest::Digest;
+use crate::imported;
 use crate::mutants::{Mutant, is_planted};
 use crate::new_transfer::{self, Movement};
 use crate::outcomes::Ended;
@@ -180,7 +181,12 @@ impl TransferCreation<'_> {
         use CreateTransferStatus as S;
         let flags = event.flags();
         if flags.has(TransferFlags::RESERVED) {
-            self.may_promise(event)?;
+            self.may_promise(event).map_err(|status| match status {
+                S::ExistsWithDifferentFlags => {
+                    imported::compare_reservation(self.books, event).unwrap_or(status)
+                }
+                _ => status,
+            })?;
         }
         let id = event.id.get();
         if id == 0 {
@@ -321,6 +327,7 @@ impl TransferCreation<'_> {
     fn compare(&self, event: &Transfer, row: TransferRow) -> CreateTransferStatus {
         use CreateTransferStatus as S;
         let existing = &self.books.transfers.row(row);
+        let event = &imported::transfer_as_stored(self.books, event, existing);
         // What the other fields mean depends on these three.
         if event.flags != existing.flags {
             return S::ExistsWithDifferentFlags;

@@ -44,6 +44,7 @@ mod gathering;
 mod hash_index;
 pub mod id_index;
 mod id_runs;
+pub mod imported;
 mod index_slice;
 pub mod instruction;
 mod lane;

@@ -9,7 +9,7 @@ use ledger::account::{Account, AccountFlags};
 use ledger::credit_limit::CreditLimit;
 use ledger::instruction::operation;
 use ledger::ledger::Ledger;
-use ledger::limits::Limits;
+use ledger::limits::{Limits, SAFE_RETRIES_LEVEL};
 use ledger::status::{CreateAccountStatus, CreateTransferStatus, CreditLimitStatus};
 use ledger::transfer::{Transfer, TransferFlags};
 use raft::ids::Index;
@@ -168,6 +168,25 @@ impl Ended {
         } else {
             let place = self.dice.below(64) as usize;
             self.recent[place] = event;
+        }
+        event
+    }
+
+    /// A stored transfer, as an application may have sent it before an import.
+    fn repetition(&mut self, world: &World) -> Transfer {
+        let nth = self
+            .dice
+            .below(world.model.transfers().count().max(1) as u64);
+        let mut event = world
+            .model
+            .transfers()
+            .nth(nth as usize)
+            .unwrap_or_default();
+        event.flags = (event.flags.get() & !TransferFlags::IMPORTED.0).into();
+        event.timestamp = 0.into();
+        event.timeout = (self.dice.one_of(&[event.timeout.get(), 7])).into();
+        if self.dice.once_in(2) {
+            self.spoil(&mut event);
         }
         event
     }
@@ -363,7 +382,7 @@ fn limits(dice: &mut Dice, events: usize) -> Limits {
 }
 
 /// Runs one world of some thousand events: the statuses it has seen, accounts' and transfers', and the digest in the end.
-fn run_world(seed: u64, events: usize, seen: &mut BTreeSet<(u8, u32)>) -> u128 {
+fn run_world(seed: u64, events: usize, is_upgraded: bool, seen: &mut BTreeSet<(u8, u32)>) -> u128 {
     let mut dice = Dice(ChaCha8Rng::seed_from_u64(seed));
     let late = dice.once_in(8);
     let limits = limits(&mut dice, events);
@@ -386,6 +405,9 @@ fn run_world(seed: u64, events: usize, seen: &mut BTreeSet<(u8, u32)>) -> u128 {
     } else {
         2_000_000_000
     };
+    if is_upgraded {
+        world.upgrade();
+    }
     let mut recorded = Vec::new();
     let mut done = 0;
     while done < events {
@@ -395,7 +417,10 @@ fn run_world(seed: u64, events: usize, seen: &mut BTreeSet<(u8, u32)>) -> u128 {
             6 => world.time = world.time.saturating_sub(outcome.dice.below(3_000_000_000)),
             _ => {}
         }
-        let (size, operation, body) = outcome.command(done, events);
+        let (size, operation, mut body) = outcome.command(done, events);
+        if is_upgraded && operation == operation::CREATE_TRANSFERS && outcome.dice.once_in(4) {
+            body.extend_from_slice(outcome.repetition(&world).as_bytes());
+        }
         let reply = world.apply(operation, &body);
         seen.extend(
             results(&reply)
@@ -461,6 +486,9 @@ fn check_replay(world: &World, limits: Limits, recorded: &[Recorded]) {
     // Another seed for the indexes must show nowhere.
     let seed = 0x0123_4567_89AB_CDEF << 60;
     let mut ledger = Ledger::with_seed(limits, seed).expect("the limits were sound before");
+    if world.ledger.level() == SAFE_RETRIES_LEVEL {
+        ledger.raise(SAFE_RETRIES_LEVEL);
+    }
     let mut reply = Vec::new();
     for (index, command) in recorded.iter().enumerate() {
         reply.clear();
@@ -494,7 +522,7 @@ fn setting(name: &str) -> Option<u64> {
 fn forty_worlds_have_the_digest_that_was_recorded() {
     let mut sum = 0_u128;
     for seed in 1..=40 {
-        let digest = run_world(seed, EVENTS_PER_WORLD, &mut BTreeSet::new());
+        let digest = run_world(seed, EVENTS_PER_WORLD, false, &mut BTreeSet::new());
         sum = sum.rotate_left(1) ^ digest;
     }
     assert_eq!(format!("{sum:032x}"), "01bcba9a24053c8f00e53801c5732785");
@@ -506,7 +534,7 @@ fn ledger_and_model_agree_in_every_status_and_balance() {
     let first = setting("LEDGER_SEED").unwrap_or(1);
     let mut seen = BTreeSet::new();
     for seed in first..first + events.div_ceil(EVENTS_PER_WORLD) as u64 {
-        let run = || run_world(seed, EVENTS_PER_WORLD, &mut seen);
+        let run = || run_world(seed, EVENTS_PER_WORLD, seed % 2 == 0, &mut seen);
         let run = std::panic::AssertUnwindSafe(run);
         if let Err(cause) = std::panic::catch_unwind(run) {
             eprintln!("to see it again: LEDGER_SEED={seed} LEDGER_EVENTS=1");

@@ -1,5 +1,8 @@
 //! Imported events: history that brings its own timestamps.
 
+use ledger::imported::witness_id;
+use ledger::transfer::{Transfer, TransferFlags};
+
 use crate::script::check;
 
 #[test]
@@ -80,4 +83,92 @@ fn a_broken_chain_gives_timestamps_back() {
 
          account 3 imported timestamp=30",
     );
+}
+
+/// The events as an import stores them.
+const IMPORTED: &str = "at 100
+    account 1 imported timestamp=10
+    account 2 imported timestamp=11 linked
+    account 3 imported timestamp=12
+
+    transfer 1 1->2 5 imported timestamp=20
+    transfer 2 1->2 5 imported timestamp=21 pending
+    transfer 3 1->2 5 imported timestamp=22 post pending_id=2
+    transfer 4 2->3 5 imported timestamp=23 balancing_debit
+    transfer 5 1->2 5 imported timestamp=24 linked
+    transfer 6 1->2 5 imported timestamp=25
+";
+
+#[test]
+fn below_level_5_an_imported_event_differs_from_the_one_that_was_sent() {
+    check(&format!(
+        "{IMPORTED}
+         account 1 => exists_with_different_flags
+
+         transfer 1 1->2 5 => exists_with_different_flags"
+    ));
+}
+
+#[test]
+fn an_event_that_is_repeated_after_its_import_exists() {
+    check(&format!(
+        "{IMPORTED}
+         upgrade
+         account 1        => exists
+         account 1 linked => exists
+         account 4        => linked_event_failed
+         account 2 linked => exists
+         account 3        => linked_event_failed
+
+         transfer 1 1->2 5                     => exists
+         transfer 2 1->2 5 pending timeout=60  => exists
+         transfer 3 0->0 max post pending_id=2 => exists
+         transfer 4 2->3 max balancing_debit   => exists
+         transfer 5 1->2 5 linked              => exists
+         transfer 6 1->2 5                     => linked_event_failed
+         transfer 1 1->2 5 linked              => exists
+         transfer 7 1->2 5                     => linked_event_failed
+         balances 1: 0 20 / 0 0"
+    ));
+}
+
+#[test]
+fn differences_that_no_import_makes_are_still_reported() {
+    check(&format!(
+        "{IMPORTED}
+         upgrade
+         account 1 history => exists_with_different_flags
+         account 2         => exists_with_different_flags
+         account 1 code=2  => exists_with_different_code
+
+         transfer 1 1->2 6           => exists_with_different_amount
+         transfer 1 1->2 5 pending   => exists_with_different_flags
+         transfer 1 1->2 5 timeout=1 => exists_with_different_timeout
+         transfer 5 1->2 5           => exists_with_different_flags
+         transfer 8 1->2 5 pending timeout=10
+         transfer 8 1->2 5 pending timeout=60 => exists_with_different_timeout
+
+         transfer 8 1->2 5 pending timeout=10 imported timestamp=30 => exists_with_different_flags"
+    ));
+}
+
+#[test]
+fn an_open_pending_transfer_exists_with_the_timeout_that_its_witness_records() {
+    let witness = witness_id(&Transfer {
+        id: 8.into(),
+        timeout: 60.into(),
+        flags: (TransferFlags::PENDING | TransferFlags::LINKED).0.into(),
+        ..Transfer::default()
+    });
+    check(&format!(
+        "{IMPORTED}
+         transfer {witness} 0->0 0 void pending_id=99 => pending_transfer_not_found
+         transfer 8 1->2 5 pending timeout=10
+         upgrade
+         transfer 8 1->2 5 pending timeout=60 linked => exists
+         transfer 9 1->2 5                           => linked_event_failed
+         transfer 8 1->2 5 pending timeout=61 linked => exists_with_different_flags
+         transfer 9 1->2 5                           => linked_event_failed
+         transfer 8 1->2 5 pending timeout=60        => exists_with_different_timeout"
+    ));
 }

@@ -39,6 +39,8 @@ struct State {
     last_expiry: u64,
     /// All that happened, in order, with the accounts after it.
     changes: Vec<ChangeEvent>,
+    /// The rules of level 5 hold.
+    has_safe_retries: bool,
 }
 
 /// The model of a ledger.
@@ -83,12 +85,18 @@ impl Model {
             transfer_times: BTreeSet::new(),
             last_expiry: 0,
             changes: Vec::new(),
+            has_safe_retries: false,
         };
         Self {
             limits,
             state,
             last: 0,
         }
+    }
+
+    /// Follows the rules of level 5 from the next command on.
+    pub(crate) fn use_safe_retries(&mut self) {
+        self.state.has_safe_retries = true;
     }
 
     pub(crate) fn accounts(&self) -> impl Iterator<Item = Account> {
@@ -463,7 +471,7 @@ impl Event for Account {
             (self.id.get() == 0, S::IdMustNotBeZero),
             (self.id.get() == u128::MAX, S::IdMustNotBeIntMax),
             (
-                differs(|a, e| a.flags != e.flags),
+                existing.is_some_and(|e| !has_same_account_flags(self, e, state)),
                 S::ExistsWithDifferentFlags,
             ),
             (
@@ -599,16 +607,40 @@ fn by_itself(t: &Transfer) -> Judged<()> {
     ])
 }
 
+fn has_same_account_flags(a: &Account, e: &Account, state: &State) -> bool {
+    let imported = a.flags() | AccountFlags::IMPORTED;
+    let candidates = [imported, imported.without(AccountFlags::LINKED)];
+    a.flags == e.flags || state.has_safe_retries && !a.imported() && candidates.contains(&e.flags())
+}
+
+/// Compares a transfer with the stored one `e`, which an import may have changed.
+fn has_same_flags_and_timeout(t: &Transfer, e: &Transfer, state: &State) -> (bool, bool) {
+    let witness = t.id.get()
+        ^ 0x7175_6f72_6174_6520_7769_746e_6573_7301
+        ^ (u128::from(t.timeout.get()) << 65)
+        ^ (u128::from(t.linked()) << 64);
+    let was_open = e.timeout.get() > 0 && state.failed.contains(&witness);
+    if !state.has_safe_retries || t.imported() || !(e.imported() || was_open) {
+        return (t.flags == e.flags, t.timeout == e.timeout);
+    }
+    let stored = e.flags.get() & !TransferFlags::IMPORTED.0;
+    (
+        [stored, stored | TransferFlags::LINKED.0].contains(&t.flags.get()),
+        e.flags().has(TransferFlags::PENDING) || t.timeout == e.timeout,
+    )
+}
+
 fn idempotency(t: &Transfer, state: &State, limits: &Limits) -> Judged<()> {
     use CreateTransferStatus as S;
     if let Some(e) = state.transfers.get(&t.id.get()) {
+        let (same_flags, same_timeout) = has_same_flags_and_timeout(t, e, state);
         first_broken([
-            (t.flags != e.flags, S::ExistsWithDifferentFlags),
+            (!same_flags, S::ExistsWithDifferentFlags),
             (
                 t.pending_id != e.pending_id,
                 S::ExistsWithDifferentPendingId,
             ),
-            (t.timeout != e.timeout, S::ExistsWithDifferentTimeout),
+            (!same_timeout, S::ExistsWithDifferentTimeout),
         ])?;
         // What the event would have been stored as, given what it resolves.
         let p = state.transfers.get(&e.pending_id.get());

@@ -3,6 +3,7 @@
 //! ```text
 //! # a comment
 //! at 12 +3                               the clock of the commands that follow: seconds, nanoseconds
+//! upgrade                                the commands that follow are of level 5
 //! account 1 history                      an account; by default ledger=1 code=1
 //! account 2 ledger=0                     => ledger_must_not_be_zero
 //!
@@ -23,7 +24,7 @@ use ledger::change::{Change, ChangesFilter};
 use ledger::credit_limit::CreditLimit;
 use ledger::instruction::operation;
 use ledger::ledger::Ledger;
-use ledger::limits::Limits;
+use ledger::limits::{Limits, SAFE_RETRIES_LEVEL};
 use ledger::status::{CreateAccountStatus, CreateResult, CreateTransferStatus, CreditLimitStatus};
 use ledger::transfer::{Transfer, TransferFlags};
 use raft::ids::Index;
@@ -65,6 +66,7 @@ pub(crate) fn check_within(limits: Limits, script: &str) {
             "at" => world.time = clock(&line[2..]),
             "account" | "transfer" | "limit" => batch.lines.push(line.to_owned()),
             "balances" => world.check_balances(line),
+            "upgrade" => world.upgrade(),
             "pulse" => _ = world.apply(operation::PULSE, &[]),
             _ => panic!("no such line: {line}"),
         }
@@ -95,6 +97,13 @@ impl World {
             index: 0,
             twin: Twin::new(limits, 1),
         }
+    }
+
+    /// Raises the ledgers and the model to level 5.
+    pub(crate) fn upgrade(&mut self) {
+        self.ledger.raise(SAFE_RETRIES_LEVEL);
+        self.twin.upgrade();
+        self.model.use_safe_retries();
     }
 
     /// Applies a command to both; the ledger's reply, once the model has agreed with it.

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use ledger::ledger::Ledger;
-use ledger::limits::{Limits, SPARSE_LEVEL};
+use ledger::limits::{Limits, SAFE_RETRIES_LEVEL, SPARSE_LEVEL};
 use raft::ids::Index;
 use raft::state_machine::{Command, StateMachine};
 use rand_chacha::ChaCha8Rng;
@@ -97,6 +97,14 @@ impl Twin {
 
     fn below(&mut self, bound: u64) -> usize {
         (self.dice.next_u64() % bound) as usize
+    }
+
+    /// Raises the ledger to level 5, as the next entry would.
+    pub(crate) fn upgrade(&mut self) {
+        if self.snapshot.take().is_some() {
+            self.ledger.abandon_snapshot();
+        }
+        self.ledger.raise(SAFE_RETRIES_LEVEL);
     }
 
     /// Applies a command, and does some of the other work.

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use engine::clock::SystemClock;
 use ledger::account::{Account, AccountFlags};
 use ledger::change::ChangeEvent;
+use ledger::imported::witness_id;
 use ledger::status::CreateTransferStatus as Status;
 use ledger::transfer::{NANOS_PER_SECOND, Transfer, TransferFlags};
 use net::tigerbeetle::operation::LOOKUP_ACCOUNTS;
@@ -67,6 +68,7 @@ fn sides(change: &ChangeEvent) -> [u128; 2] {
 pub(super) fn make_anew(import: &mut Import, mut open: Vec<ChangeEvent>) -> Result<(), Failure> {
     open.sort_by_key(|change| change.transfer_timestamp.get());
     for part in open.chunks(BATCH) {
+        spend_witnesses(import, part)?;
         let now = SystemClock.wall();
         let anew = |change: &ChangeEvent| {
             let left = history::expires_at(change).saturating_sub(now);
@@ -96,6 +98,42 @@ pub(super) fn make_anew(import: &mut Import, mut open: Vec<ChangeEvent>) -> Resu
                 let place = import.target.places();
                 return Err(Failure::new(&cluster::IMPORT_STOPPED, cause, place));
             }
+        }
+    }
+    Ok(())
+}
+
+/// Records how these transfers were first sent, so that the ledger recognizes a repetition.
+///
+/// The void of a transfer that does not exist spends its id and changes nothing else.
+fn spend_witnesses(import: &mut Import, open: &[ChangeEvent]) -> Result<(), Failure> {
+    let witness = |change: &ChangeEvent| {
+        let id = witness_id(&transfers::plain(change));
+        Transfer {
+            id: id.into(),
+            pending_id: (!id).into(),
+            ledger: change.ledger,
+            flags: TransferFlags::VOID_PENDING_TRANSFER.0.into(),
+            ..Transfer::default()
+        }
+    };
+    let events: Vec<Transfer> = open.iter().map(witness).collect();
+    let results = import
+        .target
+        .ask(|client| client.create_transfers(&events))?;
+    for (change, result) in open.iter().zip(results) {
+        let status = result.transfer_status();
+        if !matches!(
+            status,
+            Some(Status::PendingTransferNotFound | Status::IdAlreadyFailed)
+        ) {
+            let (id, name) = (
+                change.transfer_id.get(),
+                status.map_or("unknown", Status::name),
+            );
+            let cause = format!("the timeout of transfer {id}: {name}{}", super::hint(name));
+            let place = import.target.places();
+            return Err(Failure::new(&cluster::IMPORT_STOPPED, cause, place));
         }
     }
     Ok(())
