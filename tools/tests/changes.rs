@@ -1,21 +1,32 @@
 //! `quorate changes`: a stream that can be interrupted and continued, with every change once.
 
+use std::io::{BufRead, BufReader};
+use std::path::Path;
+use std::process::{Command, Output, Stdio};
+
 use engine::GroupId;
 use ledger::account::{Account, AccountFlags};
 use ledger::instruction::operation;
-use ledger::transfer::TransferFlags;
+use ledger::transfer::{Transfer, TransferFlags};
 use serde_json::Value;
 use zerocopy::IntoBytes;
 
-use crate::processes::{CLUSTER, Nodes, client, create_accounts, layout, quorate, transfers};
+use crate::operator::{format, lone};
+use crate::ports::free_address;
+use crate::processes::{
+    CLUSTER, Nodes, client, create_accounts, layout, quorate, signal, transfers,
+};
 
-fn ask(addresses: &str, more: &[&str]) -> Vec<Value> {
+fn reader(addresses: &str, more: &[&str]) -> Command {
     let cluster = CLUSTER.to_string();
     let asked = ["changes", "--cluster", &cluster, "--addresses", addresses];
-    let output = quorate(&[&asked[..], more].concat())
-        .stdout(std::process::Stdio::piped())
-        .output()
-        .expect("the binary runs");
+    let mut command = quorate(&[&asked[..], more].concat());
+    command.stdout(Stdio::piped()).stderr(Stdio::piped());
+    command
+}
+
+fn ask(addresses: &str, more: &[&str]) -> Vec<Value> {
+    let output = reader(addresses, more).output().expect("the binary runs");
     assert!(output.status.success(), "{output:?}");
     let text = String::from_utf8(output.stdout).expect("text");
     let lines = text.lines().map(serde_json::from_str);
@@ -57,6 +68,82 @@ fn changes_go_on_where_they_were_interrupted() {
     assert_eq!(all[11]["transfer"]["user_data_128"], u128::MAX.to_string());
     assert!(all[11]["timestamp"].is_string());
     assert!(ask(&addresses, &["--from", "6000"]).is_empty());
+    assert_eq!(ask(&addresses, &["--after", cursor(all[3_499])]), rest);
+}
+
+fn cursor(line: &Value) -> &str {
+    line["cursor"].as_str().expect("every line has one")
+}
+
+#[track_caller]
+fn assert_ahead(output: std::io::Result<Output>, cause: &str) {
+    let output = output.expect("the binary runs");
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert!(error.contains("E3014") && error.contains(cause), "{error}");
+    assert_eq!((output.status.code(), output.stdout.len()), (Some(1), 0));
+}
+
+fn copy(from: &Path, to: &Path) {
+    let copied = Command::new("cp").arg("-a").args([from, to]).status();
+    assert!(copied.expect("cp is there").success());
+}
+
+#[test]
+fn a_reader_that_is_ahead_of_a_restored_ledger_gets_an_error() {
+    let base = tempfile::tempdir().expect("a temporary folder");
+    let (folder, backup) = (base.path().join("node"), base.path().join("backup"));
+    let address = free_address(1);
+    format(&folder, "1", &format!("1={address}"), &[]);
+    let start = |folder: &Path| Nodes::start(&[folder.display().to_string()], "threads", &[]);
+    let pay = |transfers: &[Transfer]| {
+        let mut client = client(&lone(address), transfers[0].id.get() + 1);
+        let body = transfers.as_bytes().to_vec();
+        let paid = client.request(GroupId(0), operation::CREATE_TRANSFERS, body);
+        paid.expect("the node answers");
+    };
+    let mut failing = transfers(500, 1);
+    failing[0].debit_account_id = 99.into();
+    let node = start(&folder);
+    create_accounts(&mut client(&lone(address), 1));
+    pay(&transfers(1, 10));
+    drop(node);
+    copy(&folder, &backup);
+    let node = start(&folder);
+    pay(&[transfers(11, 9), failing.clone()].concat());
+    let addresses = address.to_string();
+    let seen = ask(&addresses, &[]);
+    let follow = |start: [&str; 2]| {
+        let child = reader(&addresses, &start)
+            .args(["--follow", "--timeout", "2m"])
+            .spawn();
+        let mut child = child.expect("the binary runs");
+        let lines = BufReader::new(child.stdout.as_mut().expect("it is piped")).lines();
+        assert_eq!(lines.take(1).count(), 1);
+        child
+    };
+    let follower = follow(["--from", "19"]);
+    let sleeper = follow(["--after", cursor(&seen[18])]);
+    signal(sleeper.id(), "-STOP");
+
+    drop(node);
+    let _node = start(&backup);
+    assert_ahead(follower.wait_with_output(), "only 10 changes");
+    assert_ahead(
+        reader(&addresses, &["--from", "11"]).output(),
+        "only 10 changes",
+    );
+
+    // The ledger grows past the readers again, and change 19 is the same failed id as before.
+    pay(&[transfers(101, 9), failing, transfers(201, 5)].concat());
+    signal(sleeper.id(), "-CONT");
+    assert_ahead(sleeper.wait_with_output(), "up to number 19 are not those");
+    for number in [10, 19] {
+        let output = reader(&addresses, &["--after", cursor(&seen[number])]).output();
+        assert_ahead(output, &format!("up to number {number} are not those"));
+    }
+    let new = ask(&addresses, &["--after", cursor(&seen[9])]);
+    assert_eq!((new.len(), &new[0]["transfer"]["id"]), (15, &101.into()));
+    assert_eq!(ask(&addresses, &["--after", cursor(&new[9])]), new[10..]);
 }
 
 #[test]

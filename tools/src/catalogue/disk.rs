@@ -65,6 +65,12 @@ entries! {
               "quorate inspect integrity <folder> finds the sealed segments below a folder"],
         explanation: "A sealed segment begins with QUORSEG and ends with an envelope of its own. This file has neither: it is \
             another file, or both its ends are lost." }
+    READER_AHEAD { code: "E3014", title: "the reader of changes is ahead of the ledger", exit: Failed,
+        fix: ["if the ledger was restored from a backup: read it again with --from 0, and compare it with what you have processed",
+              "otherwise check --from, --after, --ledger and --cluster: each group has its own numbers"],
+        explanation: "A ledger that is restored from a backup loses its latest changes, and gives their numbers to new ones. A \
+            reader that just went on would keep changes that no longer exist and skip the new ones. All lines up to the \
+            time of the backup are still valid: --after accepts the cursor of each of them." }
     KEYS_WRONG { code: "E3050", title: "the keys cannot be used", exit: Usage,
         fix: ["a file that only its owner may read, made by quorate keys new:  --keys file:<path>",
               "a program that asks a key service, as in docs/security.md:  --keys command:<program>",

@@ -1,19 +1,26 @@
 //! `quorate changes`: prints the changes in a group's ledger, from any one on, as lines of JSON.
 //!
-//! The lines have the fields of TigerBeetle's change data capture, and the change's number.
+//! The lines have the fields of TigerBeetle's change data capture, the change's number and a
+//! cursor.
+//!
+//! A ledger that was restored from a backup gives the numbers of its lost changes to new ones. So
+//! every request begins one change early, and checks that this is still the change that was printed.
+
+mod cursor;
 
 use std::io::{self, ErrorKind, Write};
 use std::thread;
 use std::time::Duration;
 
 use clap::Args;
-use engine::GroupId;
 use engine::gateway::route::group_of;
+use engine::{Client, GroupId};
 use ledger::change::{Change, ChangeKind, ChangedAccount, ChangesFilter};
 use ledger::instruction::operation;
 use serde_json::{Value, json};
 use zerocopy::{FromBytes, IntoBytes};
 
+use self::cursor::Cursor;
 use crate::answer::Answer;
 use crate::catalogue::{cluster, disk};
 use crate::failure::Failure;
@@ -26,7 +33,8 @@ Examples:
   quorate changes --cluster 1 --addresses 127.0.0.1:4000
   quorate changes --cluster 1 --addresses 127.0.0.1:4000 --ledger 978 --from 120000 --follow
 
-Each line has a number. To continue after an interruption, give --from the last number that you have processed, plus one.
+Each line has a number and a cursor. To continue after an interruption, give --after the cursor of the last line that you
+have processed. The command fails if the ledger no longer has that change, as after a restore from a backup.
 With several groups each has its own numbers: name a ledger of the group.";
 
 /// Pause before the leader is asked for more.
@@ -50,6 +58,10 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub(crate) from: u64,
 
+    /// Continue behind the line with this cursor, and fail if the ledger no longer has that change
+    #[arg(long, value_name = "CURSOR", conflicts_with = "from")]
+    pub(crate) after: Option<Cursor>,
+
     /// Changes at most [default: all that there are]
     #[arg(long, value_name = "N")]
     pub(crate) count: Option<u64>,
@@ -68,24 +80,31 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Answer, Failure> {
     let group = GroupId(group_of(arguments.ledger.unwrap_or(0), layout.groups));
     let mut client = arguments.nodes.client(layout);
     client.set_patience(arguments.timeout);
-    let (mut next, mut left) = (arguments.from, arguments.count.unwrap_or(u64::MAX));
+    let mut feed = Feed {
+        client,
+        group,
+        nodes: &arguments.nodes,
+    };
+    let (mut cursor, mut left) = (arguments.after, arguments.count.unwrap_or(u64::MAX));
+    let mut next = cursor.map_or(arguments.from, Cursor::next);
     while left > 0 {
-        let filter = ChangesFilter {
-            number_min: next.into(),
-            timestamp_min: 0.into(),
-            limit: u32::try_from(left).unwrap_or(u32::MAX).into(),
-            reserved: [0; 44],
-        };
-        let told = client.request(group, operation::GET_CHANGES, filter.as_bytes().to_vec());
-        let told = told.map_err(|error| {
-            let place = arguments.nodes.places();
-            Failure::new(&cluster::NOBODY_ANSWERS, error.to_string(), place)
-        })?;
-        let changes = <[Change]>::ref_from_bytes(&told).map_err(|_| {
-            let cause = format!("{} bytes are no changes", told.len());
-            Failure::new(&cluster::WRONG_VERSION, cause, arguments.nodes.places())
-        })?;
-        match tell(changes) {
+        let overlap = u64::from(next > 0);
+        let page = feed.read(next - overlap, left.saturating_add(overlap))?;
+        let (mut anchor, mut changes) = (None, &page[..]);
+        if let Some(number) = next.checked_sub(1) {
+            let last = changes.split_off_first();
+            let last = last.ok_or_else(|| feed.ends_before(number))?;
+            let checked = feed.check(last, cursor)?;
+            (anchor, cursor) = (Some(checked), Some(Cursor::of(last, &checked)));
+        }
+        let lines = changes.iter().map(|change| {
+            let position = Cursor::advance(&mut anchor, change);
+            cursor = Some(position);
+            let mut line = line(change);
+            line["cursor"] = position.to_string().into();
+            line
+        });
+        match print(lines) {
             // The reader has closed the pipe.
             Err(error) if error.kind() == ErrorKind::BrokenPipe => break,
             Err(error) => {
@@ -106,10 +125,85 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Answer, Failure> {
     Ok(Answer::done(String::new()))
 }
 
-fn tell(changes: &[Change]) -> io::Result<()> {
+/// The changes of one group.
+struct Feed<'a> {
+    client: Client,
+    group: GroupId,
+    nodes: &'a Nodes,
+}
+
+impl Feed<'_> {
+    /// Reads up to `count` changes, or as many as one answer holds.
+    fn read(&mut self, first: u64, count: u64) -> Result<Vec<Change>, Failure> {
+        let filter = ChangesFilter {
+            number_min: first.into(),
+            timestamp_min: 0.into(),
+            limit: u32::try_from(count).unwrap_or(u32::MAX).into(),
+            reserved: [0; 44],
+        };
+        let body = filter.as_bytes().to_vec();
+        let reply = self
+            .client
+            .request(self.group, operation::GET_CHANGES, body);
+        let reply = reply.map_err(|error| {
+            Failure::new(
+                &cluster::NOBODY_ANSWERS,
+                error.to_string(),
+                self.nodes.places(),
+            )
+        })?;
+        let changes = <[Change]>::ref_from_bytes(&reply).map_err(|_| {
+            let cause = format!("{} bytes are no changes", reply.len());
+            Failure::new(&cluster::WRONG_VERSION, cause, self.nodes.places())
+        })?;
+        Ok(changes.to_vec())
+    }
+
+    /// Checks that `last` is the change that the cursor was made for, and returns its anchor.
+    fn check(&mut self, last: &Change, cursor: Option<Cursor>) -> Result<Change, Failure> {
+        let Some(cursor) = cursor else {
+            return Ok(*last);
+        };
+        let anchor = match cursor.anchor() == last.number.get() {
+            true => Some(*last),
+            false => self.read(cursor.anchor(), 1)?.pop(),
+        };
+        anchor
+            .filter(|anchor| Cursor::of(last, anchor) == cursor)
+            .ok_or_else(|| {
+                let number = last.number.get();
+                self.went_back(format!(
+                    "the changes up to number {number} are not those that this reader has seen"
+                ))
+            })
+    }
+
+    /// Returns the error for a ledger that lacks this change, with the number of changes it has.
+    fn ends_before(&mut self, number: u64) -> Failure {
+        let (mut count, mut most) = (0, number);
+        while count < most {
+            let middle = count + (most - count) / 2;
+            match self.read(middle, 1) {
+                Ok(found) if found.is_empty() => most = middle,
+                Ok(_) => count = middle + 1,
+                Err(failure) => return failure,
+            }
+        }
+        self.went_back(format!(
+            "this reader continues after change {number}, but the ledger has only {count} changes"
+        ))
+    }
+
+    fn went_back(&self, cause: String) -> Failure {
+        let place = format!("group {} at {}", self.group, self.nodes.places());
+        Failure::new(&disk::READER_AHEAD, cause, place)
+    }
+}
+
+fn print(lines: impl Iterator<Item = Value>) -> io::Result<()> {
     let mut out = io::stdout().lock();
-    for change in changes {
-        serde_json::to_writer(&mut out, &line(change))?;
+    for line in lines {
+        serde_json::to_writer(&mut out, &line)?;
         out.write_all(b"\n")?;
     }
     out.flush()

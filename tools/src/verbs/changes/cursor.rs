@@ -1,0 +1,93 @@
+//! A cursor: a reader's position among the changes, with a hash that identifies the history up to it.
+//!
+//! ```text
+//! 120000-0-5f3c09d1a2b47e66     the number of the change, the distance to its anchor, and a hash of both
+//! ```
+//!
+//! The timestamp of a change is unique to one history. An id that failed has no timestamp, and may
+//! fail again under the same number after a restore. So the hash also covers the *anchor*, which is
+//! the latest change with a timestamp.
+
+use std::fmt;
+use std::str::FromStr;
+
+use ledger::change::Change;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+use zerocopy::IntoBytes;
+
+/// The position right behind one change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Cursor {
+    number: u64,
+    distance: u64,
+    hash: u64,
+}
+
+impl Cursor {
+    pub(super) fn of(change: &Change, anchor: &Change) -> Self {
+        Self {
+            number: change.number.get(),
+            distance: change.number.get().saturating_sub(anchor.number.get()),
+            hash: xxh3_64_with_seed(change.as_bytes(), xxh3_64(anchor.as_bytes())),
+        }
+    }
+
+    /// Returns the cursor of the next change, and moves the anchor to it if it has a timestamp.
+    pub(super) fn advance(anchor: &mut Option<Change>, change: &Change) -> Self {
+        let earlier = anchor.filter(|_| change.event.timestamp.get() == 0);
+        Self::of(change, anchor.insert(earlier.unwrap_or(*change)))
+    }
+
+    /// Returns the number of the first change that the reader has not seen.
+    pub(super) const fn next(self) -> u64 {
+        self.number.saturating_add(1)
+    }
+
+    /// Returns the number of the anchor.
+    pub(super) const fn anchor(self) -> u64 {
+        self.number - self.distance
+    }
+}
+
+impl fmt::Display for Cursor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}-{:016x}", self.number, self.distance, self.hash)
+    }
+}
+
+impl FromStr for Cursor {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let parse = || {
+            let (number, rest) = text.split_once('-')?;
+            let (distance, hash) = rest.split_once('-')?;
+            let cursor = Self {
+                number: number.parse().ok()?,
+                distance: distance.parse().ok()?,
+                hash: u64::from_str_radix(hash, 16).ok()?,
+            };
+            (cursor.distance <= cursor.number && hash.len() == 16).then_some(cursor)
+        };
+        parse().ok_or("give the field \"cursor\" of a line, such as 120000-0-5f3c09d1a2b47e66")
+    }
+}
+
+#[test]
+fn a_cursor_is_read_as_it_is_printed_and_other_text_is_refused() {
+    let text = "12-3-00000000000000ff";
+    assert_eq!(
+        text.parse::<Cursor>().map(|it| it.to_string()),
+        Ok(text.to_owned())
+    );
+    for wrong in [
+        "",
+        "12",
+        "12-3",
+        "12-3-ff",
+        "2-3-00000000000000ff",
+        "a-0-00000000000000ff",
+    ] {
+        assert!(wrong.parse::<Cursor>().is_err(), "{wrong}");
+    }
+}
