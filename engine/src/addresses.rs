@@ -121,8 +121,7 @@ impl Addresses {
         for (id, place) in &self.nodes {
             text.push_str(&format!("\n[[node]]\nid = {id}\naddress = \"{place}\"\n"));
         }
-        let path = dir.join(FILE);
-        fs::write(&path, text).map_err(EngineError::file("write", &path))
+        crate::folder::replace_file(dir, FILE, &text)
     }
 
     /// These, and where they are silent the others.

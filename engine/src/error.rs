@@ -7,6 +7,8 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 pub use shard::open::OpenError;
+pub use wal::Shortage;
+use wal::{DeviceError, ReadError, WalError};
 
 use crate::config::ConfigError;
 use crate::region::RegionError;
@@ -249,6 +251,40 @@ impl EngineError {
     #[must_use]
     pub fn is_repaired_by_restart(&self) -> bool {
         matches!(self, Self::File { action: "read", .. })
+    }
+
+    /// Returns the resource that the process lacked, if that is the cause. No file is damaged then.
+    #[must_use]
+    pub fn shortage(&self) -> Option<Shortage> {
+        let of_log = |error: &WalError| match error {
+            WalError::Device(DeviceError::Barred(errno)) => {
+                Shortage::of(*errno).filter(|lack| *lack == Shortage::Descriptors)
+            }
+            WalError::Device(error) => error.shortage(),
+            _ => None,
+        };
+        match self {
+            Self::File { source, .. } => Shortage::of_io(source),
+            Self::Log { source, .. } => of_log(source),
+            Self::Open { source, .. } => match source {
+                OpenError::Log(source) => of_log(source),
+                OpenError::Changed(fault) => fault.why.shortage(),
+                OpenError::Archive(error) => error.shortage(),
+                OpenError::Unreadable(ReadError::Device(error)) => error.shortage(),
+                _ => None,
+            },
+            // The permission that a socket or a thread lacks is not that of a file.
+            Self::Start { source, .. }
+            | Self::Listen { source, .. }
+            | Self::Door { source, .. } => {
+                Shortage::of_io(source).filter(|lack| *lack != Shortage::Rights)
+            }
+            // A ring reports the limit of locked memory as a lack of memory.
+            Self::Ring { source, .. } => {
+                Shortage::of_io(source).filter(|lack| *lack == Shortage::Descriptors)
+            }
+            _ => None,
+        }
     }
 
     /// For `map_err` on a file operation.

@@ -31,7 +31,6 @@ pub const FORMAT_VERSION: u64 = 1;
 const FORMAT_ENCRYPTED: u64 = 2;
 
 const DESCRIPTION: &str = "quorate.toml";
-const DESCRIPTION_ASIDE: &str = "quorate.toml.partial";
 /// Folder of snapshots and chapters in a core's folder.
 pub(crate) const ARCHIVE: &str = "archive";
 const LOCK: &str = "LOCK";
@@ -153,7 +152,13 @@ impl Folder {
         lock: fn(&Path) -> Result<L, EngineError>,
     ) -> Result<(NodeId, Layout, String, L), EngineError> {
         let path = dir.join(DESCRIPTION);
-        if !path.is_file() {
+        let found = match fs::metadata(&path) {
+            Err(error) if wal::Shortage::of_io(&error).is_some() => {
+                return Err(EngineError::file("open", &path)(error));
+            }
+            found => found,
+        };
+        if !found.is_ok_and(|found| found.is_file()) {
             let interrupted = dir.join(LOCK).is_file();
             return Err(EngineError::FolderNotFormatted {
                 dir: dir.to_owned(),
@@ -341,12 +346,17 @@ fn guarded(mut text: String) -> String {
 }
 
 fn write_description(dir: &Path, text: &str) -> Result<(), EngineError> {
-    let aside = dir.join(DESCRIPTION_ASIDE);
+    replace_file(dir, DESCRIPTION, text)
+}
+
+/// Writes a file of the folder durably. A crash leaves either the old content or the new one.
+pub(crate) fn replace_file(dir: &Path, name: &str, text: &str) -> Result<(), EngineError> {
+    let aside = dir.join(format!("{name}.partial"));
     let mut file = File::create(&aside).map_err(EngineError::file("create", &aside))?;
     file.write_all(text.as_bytes())
         .and_then(|()| file.sync_all())
         .map_err(EngineError::file("write", &aside))?;
-    let path = dir.join(DESCRIPTION);
+    let path = dir.join(name);
     fs::rename(&aside, &path).map_err(EngineError::file("rename", &path))?;
     sync_dir(dir)
 }

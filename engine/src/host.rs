@@ -269,11 +269,11 @@ where
         let keys = self.keys.as_ref().map(FolderKeys::of_files);
         let archive =
             FolderArchive::open_with_keys(&path, self.archive_thread, Some(wake.function()), keys);
-        let archive = archive.map_err(|error| EngineError::Open {
+        let unopened = |error| EngineError::Open {
             core,
             source: OpenError::Archive(error),
-        })?;
-        let archive = archive.trusting_unchanged(scrub > 0);
+        };
+        let archive = archive.map_err(unopened)?.trusting_unchanged(scrub > 0);
         let recovery = self.notices.recovery(core);
         let nodes = self.layout.nodes.iter();
         let addresses: Vec<SocketAddr> = nodes.map(|node| node.address).collect();
@@ -306,7 +306,8 @@ where
             shard.pin_address(node, &place.to_string());
         }
         if let Some(history) = &self.options.history {
-            shard.keep_history(history.of_core(self.layout.cluster));
+            let opened = shard.open_history(history.of_core(self.layout.cluster));
+            opened.map_err(unopened)?;
         }
         if let Some(offload_thread) = self.offload_thread {
             shard.set_store_client(offload_thread.store_client(wake));

@@ -50,7 +50,7 @@ pub fn source(folder: &Path) -> io::Result<ChunkSource> {
             .inspect_err(|error| {
                 told.call_once(|| {
                     let folder = folder.display();
-                    let line = format!("accounts stay in memory, because there is no space for them in {folder}: {error}");
+                    let line = format!("accounts stay in memory, because no file can be made for them in {folder}: {error}");
                     // This is a core's turn, and a logger may block.
                     let _ = std::thread::Builder::new().spawn(move || log::warn!("{line}"));
                 });

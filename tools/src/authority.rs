@@ -199,8 +199,12 @@ impl Authority {
                 .create(dir)
                 .map_err(file("create", dir))?;
         }
-        write(&dir.join("key.pem"), &own.serialize_pem(), 0o600)?;
-        write(&dir.join("cert.pem"), &signed.pem(), 0o644)?;
+        // The old key stays until the new certificate is durable too: neither is of use alone.
+        let (key, certificate) = (dir.join("key.pem"), dir.join("cert.pem"));
+        stage(&key, &own.serialize_pem(), 0o600)?;
+        stage(&certificate, &signed.pem(), 0o644)?;
+        replace(&key)?;
+        replace(&certificate)?;
         for kind in ["nodes.pem", "clients.pem"] {
             let path = self.dir.join(kind);
             let pem = fs::read_to_string(&path).map_err(file("read", &path))?;
@@ -289,6 +293,12 @@ fn set_validity(params: &mut CertificateParams, days: u32) {
 
 /// Replaces a file as a whole: a reader gets the old one or the new one.
 fn write(path: &Path, text: &str, mode: u32) -> Result<(), AuthorityError> {
+    stage(path, text, mode)?;
+    replace(path)
+}
+
+/// Writes the next content of a file durably, under another name.
+fn stage(path: &Path, text: &str, mode: u32) -> Result<(), AuthorityError> {
     let partial = path.with_extension("partial");
     let mut options = OpenOptions::new();
     options.write(true).create(true).truncate(true).mode(mode);
@@ -296,6 +306,10 @@ fn write(path: &Path, text: &str, mode: u32) -> Result<(), AuthorityError> {
         file.write_all(text.as_bytes())?;
         file.sync_all()
     });
-    written.map_err(file("write", &partial))?;
-    fs::rename(&partial, path).map_err(file("write", path))
+    written.map_err(file("write", &partial))
+}
+
+/// Gives a file the content that was staged for it.
+fn replace(path: &Path) -> Result<(), AuthorityError> {
+    fs::rename(path.with_extension("partial"), path).map_err(file("write", path))
 }

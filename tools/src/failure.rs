@@ -2,10 +2,12 @@
 
 use std::fmt;
 
+use rustix::process::{Resource, getrlimit};
 use serde::Serialize;
+use wal::Shortage;
 
 use crate::answer::{self, Exit, SCHEMA_VERSION};
-use crate::catalogue::Entry;
+use crate::catalogue::{Entry, disk, environment};
 
 /// An error for the user, with what to do about it.
 #[derive(Debug, thiserror::Error)]
@@ -29,6 +31,41 @@ impl Failure {
             cause: cause.into(),
             place: place.into(),
             fix,
+        }
+    }
+
+    /// Describes an error that a shortage caused, with the limits that this process has.
+    pub(crate) fn of_shortage(shortage: Shortage, error: &str, place: &str) -> Self {
+        let mut cause = error.to_owned();
+        if !cause.contains(&shortage.to_string()) {
+            cause += &format!("\n{shortage}");
+        }
+        let limit = |resource| {
+            let limit = getrlimit(resource).current;
+            limit.map_or_else(|| "unlimited".to_owned(), |limit| limit.to_string())
+        };
+        match shortage {
+            Shortage::Descriptors => {
+                cause += &format!("\nthe limit of open files is {}", limit(Resource::Nofile));
+                Self::new(&environment::OPEN_FILES, cause, place)
+            }
+            Shortage::Rights => {
+                let user = rustix::process::geteuid().as_raw();
+                let fix = format!(
+                    "give all files to the user that runs this command:  chown -R {user} {place}"
+                );
+                let mut failure = Self::new(&disk::FOLDER_UNUSABLE, cause, place);
+                failure.fix.push(fix);
+                failure
+            }
+            _ => {
+                let mappings = std::fs::read_to_string("/proc/sys/vm/max_map_count");
+                let mappings = mappings.as_deref().map_or("unknown", str::trim);
+                let bytes = limit(Resource::As);
+                cause +=
+                    &format!("\nvm.max_map_count is {mappings}; bytes of address space: {bytes}");
+                Self::new(&environment::MAPPINGS, cause, place)
+            }
         }
     }
 

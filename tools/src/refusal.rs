@@ -16,6 +16,9 @@ const ENOSPC: i32 = 28;
 
 /// Translates an error of the engine.
 pub(crate) fn of_engine(error: &EngineError, place: &str) -> Failure {
+    if let Some(shortage) = error.shortage() {
+        return Failure::of_shortage(shortage, &error.to_string(), place);
+    }
     let entry = match error {
         EngineError::Config(_) | EngineError::Addresses { .. } | EngineError::Region { .. } => {
             &usage::CONFIGURATION

@@ -44,15 +44,20 @@ impl Node {
 
     /// Reads on to the line that says this.
     pub(crate) fn says(&mut self, part: &str) -> String {
+        self.says_one_of(&[part])
+    }
+
+    /// Reads on to the first line that says one of these.
+    pub(crate) fn says_one_of(&mut self, parts: &[&str]) -> String {
         let mut before = Vec::new();
         for line in &mut self.log {
             let line = line.expect("the log is text");
-            if line.contains(part) {
+            if parts.iter().any(|part| line.contains(part)) {
                 return line;
             }
             before.push(line);
         }
-        panic!("{part:?} is not in the log:\n{}", before.join("\n"));
+        panic!("none of {parts:?} is in the log:\n{}", before.join("\n"));
     }
 }
 

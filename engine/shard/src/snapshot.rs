@@ -6,6 +6,7 @@ pub mod maintenance;
 pub mod restoring;
 pub(crate) mod serve;
 mod serve_entry;
+pub(crate) mod shortages;
 
 use raft::ids::Time;
 

@@ -46,6 +46,8 @@ mod relocation;
 mod repairing;
 #[path = "main/replication.rs"]
 mod replication;
+#[path = "main/restarts.rs"]
+mod restarts;
 #[path = "main/sealed_segments.rs"]
 mod sealed_segments;
 #[path = "main/sessions.rs"]

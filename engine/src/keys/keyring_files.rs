@@ -5,7 +5,7 @@
 //! - Whoever reads or changes them locks the folder itself, which a running node does not: keys are rotated beside it.
 
 use std::fs::{self, File};
-use std::io::{ErrorKind, Read, Write};
+use std::io::{Read, Write};
 use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::{Path, PathBuf};
 
@@ -66,7 +66,8 @@ impl<'a> KeyringFiles<'a> {
         let mut copies = Vec::new();
         for path in NAMES.map(|name| self.dir.join(name)) {
             match read(&path) {
-                Err(error) if error.kind() == ErrorKind::PermissionDenied => {
+                // The copy may be intact and the newer one, so the other must not replace it.
+                Err(error) if wal::Shortage::of_io(&error).is_some() => {
                     return Err(EngineError::file("open", path)(error).into());
                 }
                 other => copies.extend(other),

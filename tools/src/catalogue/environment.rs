@@ -55,4 +55,11 @@ entries! {
         explanation: "With --accounts-dir, accounts are in unnamed files (O_TMPFILE) with preallocated space (fallocate), where \
             the file system supports that. The files are mapped, so that the system keeps the used parts in memory. A \
             test file could not be made, filled or mapped." }
+    MAPPINGS { code: "E2109", title: "the process is out of memory mappings or of memory", exit: Environment,
+        fix: ["sudo sysctl -w vm.max_map_count=16777216,  and put that setting into /etc/sysctl.d",
+              "lift a limit of the address space:  LimitAS=infinity in the systemd unit, or  ulimit -v unlimited",
+              "or give the machine more memory"],
+        explanation: "Every chapter and every sealed segment is mapped into memory. The kernel refuses a mapping with the same \
+            error when the process has too many, and when it has too little address space or memory. No file is \
+            damaged and none was removed: the node starts once the limit is raised." }
 }

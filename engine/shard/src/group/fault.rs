@@ -1,6 +1,7 @@
 //! What can be wrong with a file of a group.
 
 use raft::state_machine::RestoreError;
+use wal::Shortage;
 use wal::archive::{ArchiveError, Name};
 
 use crate::group::manifest::ManifestError;
@@ -47,6 +48,15 @@ pub enum FaultKind {
 }
 
 impl FaultKind {
+    /// Returns the resource that the process lacked, if the file itself is not at fault.
+    #[must_use]
+    pub const fn shortage(self) -> Option<Shortage> {
+        match self {
+            Self::Archive(error) => error.shortage(),
+            _ => None,
+        }
+    }
+
     /// The file is whole, and of a version that this program does not read.
     pub(crate) fn is_of_another_version(self) -> bool {
         matches!(

@@ -12,7 +12,7 @@
 use std::collections::VecDeque;
 
 use raft::ids::{GroupId, Index, Time};
-use wal::archive::{Archive, Contents, FileKind, Name};
+use wal::archive::{Archive, ArchiveError, Contents, FileKind, Name};
 use wal::{OwnedRecord, ReadError};
 
 use crate::context::{Context, Interfaces, Slice, Wants};
@@ -113,16 +113,18 @@ impl Sealing {
 
 impl Histories {
     /// Keeps truncated entries from here on, and opens existing sealed segments.
+    ///
+    /// # Errors
+    /// When the folder cannot be listed. Segments that cannot be opened are added to `faults`.
     pub(crate) fn keep<M>(
         &mut self,
         history: History,
         archive: &mut dyn Archive,
         groups: &mut Groups<M>,
         faults: &mut Vec<Fault>,
-    ) {
+    ) -> Result<(), ArchiveError> {
         self.sealing.history = Some(history);
-        let files = archive.list_now().unwrap_or_default();
-        for (name, _) in files {
+        for (name, _) in archive.list_now()? {
             let Some(&slot) = groups.slots.get(&GroupId(name.group)) else {
                 continue;
             };
@@ -149,6 +151,7 @@ impl Histories {
             }
         }
         self.offloading.look_again = true;
+        Ok(())
     }
 
     /// The entry up to which the group's log may be truncated without losing history.

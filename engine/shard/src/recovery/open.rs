@@ -71,7 +71,8 @@ pub enum OpenError {
     /// A group's state is in an unsupported version, and the log before it was truncated.
     #[error("{0}; start the program that wrote it, or a newer one")]
     Version(Fault),
-    /// A file returns other bytes than a moment ago.
+    /// A file cannot be opened for a shortage ([`crate::group::fault::FaultKind::shortage`]), or
+    /// returns other bytes than a moment ago.
     #[error(transparent)]
     Changed(Fault),
     /// Entries that were read a moment ago cannot be read again.
@@ -91,8 +92,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     /// ([`crate::setup::Setup::accepting`]).
     ///
     /// # Errors
-    /// Nothing that concerns one group alone, except a state of an unsupported version: other broken groups count as
-    /// damaged, see [`Shard::faults`].
+    /// Nothing that concerns one group alone, except a shortage and a state of an unsupported
+    /// version. Other broken groups count as damaged, see [`Shard::faults`].
     pub fn open(
         setup: impl Into<Accepting>,
         device: D,
@@ -232,6 +233,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         if self.turn.write_queue.snapshot_bytes > 0 && replica.machine.due_chapter().is_some() {
             self.snapshots.maintenance.want_chapter(slot, replica);
         }
+        (self.snapshots.fetches).complete_state(slot, replica, &self.setup, now);
         let is_in_doubt = self.peer_positions.doubts() && replica.raft.damage() != Damage::Votes;
         if is_in_doubt && !accepted.covers(replica.group) {
             replica.raft.suspect_memory();

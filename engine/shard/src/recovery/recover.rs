@@ -76,6 +76,8 @@ pub struct Recovering<M> {
     pub is_ambiguous: bool,
     /// An operator declared the lost entries as never promised.
     is_accepted: bool,
+    /// The state machine lacks the snapshot's state, so all later entries stay in `tail`.
+    is_void: bool,
     /// Term and vote are newer than in the log.
     is_restated: bool,
     /// Entries up to here may not be what was agreed: a state came from a peer that the log before it does not lead to, or
@@ -138,6 +140,13 @@ impl<M: StateMachine> Recovery<M> {
     #[must_use]
     pub fn lacks_end(&self) -> bool {
         self.lacks_end
+    }
+
+    /// Keeps the group's entries from being applied, because its state machine is still empty.
+    pub(crate) fn keep_unapplied(&mut self, group: GroupId) {
+        if let Some(recovering) = self.groups.get_mut(&group) {
+            recovering.is_void = true;
+        }
     }
 
     pub(crate) fn machine_mut(&mut self, group: GroupId) -> Option<&mut M> {

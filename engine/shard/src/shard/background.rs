@@ -116,6 +116,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                     }
                 }
                 Completion::Failed(name, error) => {
+                    snapshots.maintenance.shortages.note(name, error, true, now);
                     if let Some(making) = snapshots.maintenance.take_made(name, false) {
                         snapshots.not_made(context, making, now);
                     } else if history.sealing.is_making(name) {

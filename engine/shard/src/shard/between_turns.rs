@@ -13,6 +13,7 @@ use crate::turn::reply::ReplyCounts;
 use raft::ids::{GroupId, Index, NodeId, Time};
 use raft::state_machine::StateMachine;
 use std::net::SocketAddr;
+use wal::archive::ArchiveError;
 use wal::record::RECORD_HEADER_BYTES;
 use wal::{Device, Stats};
 
@@ -41,10 +42,23 @@ impl<D: Device, T, M: StateMachine> Shard<D, T, M> {
 
     /// Keeps truncated entries from here on, in sealed segments. Call it before the first turn; existing segments are
     /// opened.
+    ///
+    /// This carries on without the segments that cannot be opened. Prefer [`Shard::open_history`].
     pub fn keep_history(&mut self, history: History) {
+        let _ = self.open_history(history);
+    }
+
+    /// Does the same as [`Shard::keep_history`], and reports a shortage.
+    ///
+    /// # Errors
+    /// When the segments cannot be listed, or one cannot be opened for a shortage. The shard must
+    /// not run then, because it would write over segments that it does not know.
+    pub fn open_history(&mut self, history: History) -> Result<(), ArchiveError> {
         let (archive, faults) = (&mut *self.io.archive, &mut self.metrics.faults);
         self.history
-            .keep(history, archive, &mut self.groups, faults);
+            .keep(history, archive, &mut self.groups, faults)?;
+        let shortage = faults.iter().find_map(|fault| fault.why.shortage());
+        shortage.map_or(Ok(()), |lack| Err(ArchiveError::Io(lack.errno())))
     }
 
     /// What is sealed here goes into this store when this node leads its group.

@@ -24,11 +24,13 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                 self.metrics.condition.room,
                 self.metrics.condition.room_since,
             ) = (room, now);
-            self.turn.notices.tell(match room {
-                SpaceLeft::Enough => Notice::LogHasRoom,
-                SpaceLeft::Full => Notice::LogFull,
-                SpaceLeft::HeldUp => Notice::StoreHoldsUp,
-            });
+            match room {
+                SpaceLeft::Enough => self.turn.notices.tell(Notice::LogHasRoom),
+                // The notice would blame the disk. The trouble of the shortage is logged instead.
+                SpaceLeft::Full if self.shortage().is_some() => {}
+                SpaceLeft::Full => self.turn.notices.tell(Notice::LogFull),
+                SpaceLeft::HeldUp => self.turn.notices.tell(Notice::StoreHoldsUp),
+            }
         }
         let (appended, durable) = (self.io.wal.appended(), self.io.wal.durable());
         if let Some(notice) = self.metrics.condition.disk(appended, durable, now) {

@@ -30,6 +30,7 @@ use crate::shard::Shard;
 use crate::turn::persist::Persisted;
 use crate::turn::reply::ReplyCounts;
 
+mod file_troubles;
 mod renamed;
 mod stored;
 pub(super) mod troubles;

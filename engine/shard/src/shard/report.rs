@@ -44,7 +44,9 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         report.connections =
             (network.peers_opened + network.clients_opened).saturating_sub(network.closed);
         report.connections_refused = network.refused.iter().sum::<u64>() + network.insecure;
-        report.files_fail = self.metrics.space.has_failed;
+        // A shortage has a trouble of its own, which names it.
+        let shortage = self.snapshots.maintenance.shortages.lasting;
+        report.files_fail = self.metrics.space.has_failed && shortage.is_none();
         report.fetching = self.snapshots.fetches.len() as u64;
         if let Some(store) = self.history.offloading.store() {
             let did = store.counts();

@@ -177,9 +177,16 @@ impl Snapshots {
                 }
                 chapter_scrub.hasher.digest128() == file.hash
             }
-            Err(_) => false,
+            Err(error) => {
+                let name = self.chapter_name(context, slot, chapter);
+                if self.maintenance.shortages.note(name, error, false, now) {
+                    // The chapter may be intact. The next pass reads it again.
+                    return self.chapter_scrub.turn_to(slot, chapter + 1);
+                }
+                false
+            }
         };
-        chapter_scrub.turn_to(slot, chapter + 1);
+        self.chapter_scrub.turn_to(slot, chapter + 1);
         context.metrics.maintenance.chapters_scrubbed += 1;
         context
             .io

@@ -10,6 +10,8 @@
 //! - Pieces are requested within a window and a rate; a lost connection or a new leader costs only the pieces in flight.
 //! - Any peer can serve them: snapshots of one group at one index have the same bytes everywhere, and so do chapters.
 //! - While the machine is being restored it answers nothing; until then it serves as before.
+//! - A replica that started with damaged chapters fetches the files of its own manifest. That
+//!   needs no leader, and changes neither its log nor its consensus.
 
 mod files;
 mod install;
@@ -23,10 +25,13 @@ use wal::archive::{Contents, Name};
 
 use self::inward::Inward;
 use crate::context::{Context, Interfaces, Slice, Wants};
+use crate::group::group_files::GroupFiles;
 use crate::group::manifest::{FileId, Manifest};
+use crate::group::replica::Replica;
 use crate::history::Histories;
 use crate::limits;
 use crate::peers::question::NEWEST;
+use crate::setup::Setup;
 use crate::snapshot::Snapshots;
 use crate::turn::decide;
 
@@ -60,6 +65,27 @@ struct Gathering {
     snapshot: Option<Contents>,
 }
 
+impl Gathering {
+    /// Begins with the files of this state that are not on the disk.
+    fn new(manifest: Manifest, (bytes, digest): (Vec<u8>, u128), files: &GroupFiles) -> Box<Self> {
+        Box::new(Self {
+            missing: files.missing(&manifest).collect(),
+            manifest,
+            bytes,
+            digest,
+            inward: None,
+            snapshot: None,
+        })
+    }
+
+    /// Returns true if the replica's log already continues this state, so that only its machine
+    /// has to be restored.
+    fn is_own<M>(&self, replica: &Replica<M>) -> bool {
+        replica.applied == self.manifest.last.index
+            && replica.files.manifest.as_ref() == Some(&self.manifest)
+    }
+}
+
 /// One group's fetch.
 struct Fetch {
     slot: u32,
@@ -71,6 +97,8 @@ struct Fetch {
     /// When something last came.
     progress_at: Time,
     tries: u32,
+    /// The end of the pause after a failure that would otherwise repeat at once.
+    resume_at: Time,
 }
 
 /// All fetches of a shard.
@@ -98,21 +126,33 @@ impl Fetches {
     /// The core requests a state: begins a fetch, or updates the one in progress.
     pub(crate) fn want(&mut self, slot: u32, install: Install, now: Time) {
         let Some(fetch) = self.list.iter_mut().find(|fetch| fetch.slot == slot) else {
-            self.list.push(Fetch {
-                slot,
-                from: install.from,
-                want: install.last,
-                wanted_at: now,
-                stage: FetchStage::fresh(),
-                progress_at: now,
-                tries: 0,
-            });
+            let fetch = Fetch::new(slot, install.from, install.last, now);
+            self.list.push(fetch);
             return;
         };
         (fetch.want, fetch.tries) = (install.last, 0);
         if fetch.from != install.from {
             fetch.turn_to(install.from, now);
         }
+    }
+
+    /// Begins to fetch the damaged chapters of a replica that has just started, if it has any.
+    pub(crate) fn complete_state<M>(
+        &mut self,
+        slot: u32,
+        replica: &mut Replica<M>,
+        setup: &Setup,
+        now: Time,
+    ) {
+        let files = &mut replica.files;
+        let Some(manifest) = files.manifest.as_ref().filter(|_| replica.is_void) else {
+            return;
+        };
+        let peer = setup.nodes.iter().find(|node| **node != setup.node);
+        let mut fetch = Fetch::new(slot, *peer.unwrap_or(&setup.node), manifest.last, now);
+        fetch.stage = FetchStage::Files(Gathering::new(manifest.clone(), manifest.encode(), files));
+        files.is_fetching = true;
+        self.list.push(fetch);
     }
 
     /// The connection to a peer was reopened: its earlier requests are lost.
@@ -134,6 +174,23 @@ impl FetchStage {
 }
 
 impl Fetch {
+    fn new(slot: u32, from: NodeId, want: EntryId, now: Time) -> Self {
+        Self {
+            slot,
+            from,
+            want,
+            wanted_at: now,
+            stage: FetchStage::fresh(),
+            progress_at: now,
+            tries: 0,
+            resume_at: now,
+        }
+    }
+
+    fn pause(&mut self, now: Time) {
+        self.resume_at = now.plus(limits::MAINTENANCE_RETRY_NS);
+    }
+
     /// Continues with this peer; pieces in flight are requested again.
     fn turn_to(&mut self, node: NodeId, now: Time) {
         self.from = node;
@@ -190,6 +247,8 @@ impl Snapshots {
             let is_stuck = fetch.waits_for_peer() && now().since(fetch.progress_at) > patience;
             let step = if is_stuck {
                 FetchStep::Fails
+            } else if now() < fetch.resume_at {
+                FetchStep::Goes(Wants::Wait(Some(fetch.resume_at)))
             } else {
                 self.step_fetch(context, history, fetch, slice, now)
             };
@@ -210,6 +269,13 @@ impl Snapshots {
                     }
                     let next = context.other_peer(fetch.from);
                     fetch.turn_to(next, now());
+                    if fetch.tries >= limits::FETCH_TRIES_MAX {
+                        // A replica without a state cannot give up, but lets other groups go first.
+                        fetch.tries = 0;
+                        fetch.pause(now());
+                        self.fetches.list.push(list.remove(at));
+                        continue;
+                    }
                 }
             }
             at += 1;

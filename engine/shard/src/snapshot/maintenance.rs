@@ -29,6 +29,7 @@ use crate::group::replica::Replica;
 use crate::limits;
 use crate::metrics::Metrics;
 pub use crate::metrics::counts::MaintenanceCounts;
+use crate::snapshot::shortages::Shortages;
 
 /// What the file that is being written holds.
 enum Content {
@@ -76,6 +77,7 @@ pub(crate) struct Maintenance {
     recording: Vec<(u32, Manifest)>,
     /// After the disk refused something nothing is begun before.
     retry_at: Time,
+    pub(crate) shortages: Shortages,
 }
 
 impl Maintenance {

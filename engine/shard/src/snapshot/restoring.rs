@@ -1,12 +1,14 @@
-//! Before the first turn: loads a group's newest sound state into its state machine, and removes unneeded files.
+//! Loads a group's newest valid state into its state machine before the first turn.
 //!
 //! - A manifest's checksum and a snapshot's hash must be right. A chapter must have its full length; the state machine
 //!   verifies the rest. Chapters that were not written to since their last verification are read later, by the scrub
 //!   (`chapter_scrub.rs`).
 //! - Damaged files are reported, and the next older state is tried. Without one the state machine is empty.
+//! - A state that only lacks chapters is handed to the caller, which can fetch them from peers.
+//! - A file that cannot be opened for a shortage is not damaged. It stops the start.
+//! - Only the manifests and snapshots that precede the loaded state are removed. All other files
+//!   stay, because they may be the last copies.
 //! - Files of an unsupported version are kept: opening the shard decides whether the group can do without them.
-//! - Sealed segments belong to no manifest and are kept.
-//! - Chapters without a manifest are kept: they follow the snapshot, or belong to an interrupted installation.
 
 use std::sync::Arc;
 
@@ -15,60 +17,112 @@ use wal::archive::{Archive, Contents, FileKind, Name};
 
 pub use crate::group::fault::{Fault, FaultKind};
 use crate::group::group_files::{GroupFiles, Lent};
-use crate::group::manifest::{FileId, Manifest, ManifestError, manifest_name};
+use crate::group::manifest::{FileId, Manifest, ManifestError};
 use crate::limits;
+use crate::mutants::{Mutant, is_planted};
 
-/// What was found of one group.
+/// The states that a start found for one group.
 pub(crate) struct Restored<M> {
     pub(crate) machine: M,
     pub(crate) group_files: GroupFiles,
     /// The newest state that another program wrote, in a version that this one does not read: its index.
     pub(crate) unread: Option<(u64, Fault)>,
+    /// A state that is newer than the machine's, with a valid snapshot and some damaged chapters.
+    pub(crate) incomplete: Option<Manifest>,
 }
 
-/// Loads the newest sound state of a group into a state machine. `files` are the group's, `faults` gets the errors, and
-/// `has_read` is called with the number of bytes read.
+/// Loads the newest valid state of a group into a state machine. `files` are the group's, `faults`
+/// gets the damaged ones, and `has_read` is called with the number of bytes read.
+///
+/// # Errors
+/// The file that could not be opened for a shortage.
 pub(crate) fn restore<M: StateMachine>(
     archive: &mut dyn Archive,
-    (group, files): (u64, &[(Name, u64)]),
+    files: &[Name],
     make: &mut dyn FnMut() -> M,
     faults: &mut Vec<Fault>,
     has_read: &mut dyn FnMut(u64),
-) -> Restored<M> {
-    let mut group_files = GroupFiles::default();
-    let (mut machine, mut unread) = (make(), None);
-    let manifests = files
-        .iter()
-        .filter(|(name, _)| name.kind == FileKind::Manifest);
-    for (name, _) in manifests.rev() {
-        let restored = read_manifest(archive, *name).and_then(|manifest| {
-            restore_one(archive, &manifest, &mut machine, has_read).map(|()| manifest)
-        });
-        match restored {
-            Ok(manifest) => {
-                group_files.chapters.clone_from(&manifest.chapters);
-                group_files.manifest = Some(manifest);
-                break;
-            }
+) -> Result<Restored<M>, Fault> {
+    let mut found = Restored {
+        machine: make(),
+        group_files: GroupFiles::default(),
+        unread: None,
+        incomplete: None,
+    };
+    let manifests = files.iter().filter(|name| name.kind == FileKind::Manifest);
+    for name in manifests.rev() {
+        let manifest = match read_manifest(archive, *name) {
+            Ok(manifest) => manifest,
             Err(fault) => {
-                if fault.why.is_of_another_version() {
-                    unread.get_or_insert((name.number, fault));
-                }
-                faults.push(fault);
-                machine = make();
+                found.pass_over(*name, fault, faults)?;
+                continue;
             }
+        };
+        let Err(fault) = restore_one(archive, &manifest, &mut found.machine, has_read) else {
+            found.group_files.chapters.clone_from(&manifest.chapters);
+            found.group_files.manifest = Some(manifest);
+            break;
+        };
+        found.pass_over(*name, fault, faults)?;
+        found.machine = make();
+        if fault.name.kind == FileKind::Chapter && found.unread.is_none() {
+            found.incomplete.get_or_insert(manifest);
         }
     }
-    let files = files.iter().copied();
-    let files: Vec<(Name, u64)> = files
-        .filter(|(name, _)| unread.is_none_or(|(index, _)| name.number < index))
-        .collect();
-    sweep(archive, group, &files, &mut group_files, faults);
-    Restored {
-        machine,
-        group_files,
-        unread,
+    let is_readable = |name: &&Name| found.unread.is_none_or(|(index, _)| name.number < index);
+    for name in files.iter().filter(is_readable) {
+        if let Err(fault) = sort_out(archive, *name, &mut found.group_files) {
+            report(fault, faults)?;
+        }
     }
+    found.report_missing(faults)?;
+    Ok(found)
+}
+
+impl<M> Restored<M> {
+    /// Records why the state with this manifest could not be loaded.
+    fn pass_over(
+        &mut self,
+        name: Name,
+        fault: Fault,
+        faults: &mut Vec<Fault>,
+    ) -> Result<(), Fault> {
+        if fault.why.is_of_another_version() {
+            self.unread.get_or_insert((name.number, fault));
+        }
+        report(fault, faults)
+    }
+
+    /// Reports all damaged chapters of the incomplete state, and forgets that state if fetching
+    /// them would not complete it.
+    fn report_missing(&mut self, faults: &mut Vec<Fault>) -> Result<(), Fault> {
+        let Some(state) = &self.incomplete else {
+            return Ok(());
+        };
+        let missing: Vec<Name> = self.group_files.missing(state).map(|one| one.0).collect();
+        if missing.is_empty() || missing.contains(&state.snapshot_name()) {
+            self.incomplete = None;
+            return Ok(());
+        }
+        missing.into_iter().try_for_each(|name| {
+            let why = match self.group_files.on_disk(name) {
+                Some(_) => FaultKind::Hash,
+                None => wal::archive::ArchiveError::Missing.into(),
+            };
+            report(Fault { name, why }, faults)
+        })
+    }
+}
+
+/// Adds a damaged file to `faults`, once. A shortage is returned as an error.
+fn report(fault: Fault, faults: &mut Vec<Fault>) -> Result<(), Fault> {
+    if fault.why.shortage().is_some() && !is_planted(Mutant::StartRemovesSnapshot) {
+        return Err(fault);
+    }
+    if faults.iter().all(|known| known.name != fault.name) {
+        faults.push(fault);
+    }
+    Ok(())
 }
 
 fn read_manifest(archive: &mut dyn Archive, name: Name) -> Result<Manifest, Fault> {
@@ -159,36 +213,31 @@ pub(crate) fn end_restore<M: StateMachine>(
     }
 }
 
-/// Removes files that the chosen state does not name, except chapters.
-fn sweep(
-    archive: &mut dyn Archive,
-    group: u64,
-    files: &[(Name, u64)],
-    group_files: &mut GroupFiles,
-    faults: &mut Vec<Fault>,
-) {
-    let manifest = group_files.manifest.as_ref();
-    let is_needed = |name: &Name| {
-        name.kind == FileKind::Sealed
-            || manifest.is_some_and(|manifest| {
-                *name == manifest_name(group, manifest.last.index)
-                    || manifest.files().any(|(needed, _)| needed == *name)
-            })
-    };
-    let mut strays = Vec::new();
-    for (name, _) in files.iter().filter(|(name, _)| !is_needed(name)) {
-        let result = if name.kind == FileKind::Chapter {
-            let hashed = archive
-                .open_now(*name)
-                .map(|contents| FileId::of(contents.as_ref().as_ref()));
-            hashed.map(|file| strays.push((*name, file)))
-        } else {
-            archive.remove_now(*name)
-        };
-        if let Err(error) = result {
-            let why = error.into();
-            faults.push(Fault { name: *name, why });
+/// Removes a file that the loaded state replaces, and lists any other unused one as a stray.
+fn sort_out(archive: &mut dyn Archive, name: Name, files: &mut GroupFiles) -> Result<(), Fault> {
+    let loaded = files
+        .manifest
+        .as_ref()
+        .map(|manifest| manifest.last.index.0);
+    let result = match name.kind {
+        FileKind::Sealed => Ok(()),
+        FileKind::Chapter if name.number < files.chapters.len() as u64 => Ok(()),
+        FileKind::Manifest | FileKind::Snapshot if Some(name.number) == loaded => Ok(()),
+        FileKind::Manifest | FileKind::Snapshot
+            if Some(name.number) < loaded || is_planted(Mutant::StartRemovesSnapshot) =>
+        {
+            archive.remove_now(name)
         }
-    }
-    group_files.strays.extend(strays);
+        _ => {
+            let contents = archive.open_now(name);
+            let file = contents.map(|contents| FileId::of(contents.as_ref().as_ref()));
+            // No manifest names the default, so an unreadable file is never used.
+            files.strays.insert(name, file.unwrap_or_default());
+            file.map(drop)
+        }
+    };
+    result.map_err(|error| {
+        let why = error.into();
+        Fault { name, why }
+    })
 }

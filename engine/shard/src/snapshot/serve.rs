@@ -354,11 +354,14 @@ impl Snapshots {
                 FileLookup::Manifest(manifest.last.index.0, manifest.encode().0)
             }
             (Some(FileKind::Chapter), _) => {
-                let chapter = usize::try_from(head.number).ok();
-                let file = chapter.and_then(|chapter| files.chapters.get(chapter));
-                file.map_or(FileLookup::Nothing, |file| {
-                    FileLookup::File(name(FileKind::Chapter, head.number), *file)
-                })
+                // Strays are served too: a replica that cannot load its state may have the last
+                // copy of a chapter. The receiver checks the hash.
+                let name = name(FileKind::Chapter, head.number);
+                let expected = (files.manifest.as_ref())
+                    .and_then(|own| own.chapters.get(usize::try_from(head.number).ok()?));
+                let file = files.on_disk(name);
+                let file = file.filter(|file| expected.is_none_or(|expected| expected == file));
+                file.map_or(FileLookup::Nothing, |file| FileLookup::File(name, file))
             }
             (Some(FileKind::Snapshot), Some(manifest))
                 if manifest.last.index == Index(head.number) =>

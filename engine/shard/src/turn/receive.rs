@@ -70,6 +70,10 @@ pub fn receive<M: StateMachine>(
     now: Time,
 ) -> Received {
     let leader = replica.raft.leader();
+    if replica.is_void {
+        replies.refuse(connection, &head, Status::Unavailable, leader);
+        return Received::Done;
+    }
     let admission = match admit(replica, &head, &frame.bulk, now) {
         Ok(admission) => admission,
         Err(Refusal::Busy) if waiting.for_chapters => Admission::Write,

@@ -22,12 +22,13 @@ const TERMS: Terms = Terms {
 const BYTES: usize = 6_000;
 const REGIONS: usize = 16;
 
-/// The newest file of a kind that the third node has; of a kind of which it needs all, the oldest.
+/// The newest file of a kind that the third node uses; of a kind of which it needs all, the oldest.
 fn victim(world: &World, kind: FileKind) -> Name {
     let names = world.stores[2].names();
+    let strays = &world.shard(3).replicas()[0].files.strays;
     let mut found = names
         .into_iter()
-        .filter(|name| name.kind == kind && name.group == 0);
+        .filter(|name| name.kind == kind && name.group == 0 && !strays.contains_key(name));
     let name = match kind {
         FileKind::Chapter => found.next(),
         _ => found.next_back(),
@@ -47,8 +48,13 @@ fn a_bad_byte_in_any_region_of_any_file_is_named_and_the_replica_comes_back() {
         let mut named = 0;
         for region in 0..REGIONS {
             let what = format!("{kind:?}, region {region}");
-            world.kill(3, Crash::Everything);
+            while world.shard(3).replicas()[0].files.manifest.is_none() {
+                add_many(&mut world, next..next + 1, BYTES);
+                next += 1;
+            }
+            world.run_for(SECOND / 2);
             let name = victim(&world, kind);
+            world.kill(3, Crash::Everything);
             assert!(world.stores[2].edit(name, |bytes| {
                 let at = (region * bytes.len() + region) / REGIONS;
                 bytes[at] ^= 1 << (region % 8);
@@ -60,7 +66,6 @@ fn a_bad_byte_in_any_region_of_any_file_is_named_and_the_replica_comes_back() {
             next += 3;
             let found = numbers(&world.settle(0));
             assert_eq!(found, (0..next).collect::<Vec<u32>>(), "{what}");
-            world.run_for(SECOND / 2);
         }
         // A sealed segment's blocks are checked when they are read; its header and footer when it is found.
         let least = if kind == FileKind::Sealed { 1 } else { REGIONS };

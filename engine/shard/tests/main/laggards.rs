@@ -191,8 +191,8 @@ fn file(world: &World, node: u32, kind: FileKind) -> Name {
 }
 
 #[test]
-fn a_damaged_snapshot_or_chapter_is_named_and_fetched_again() {
-    for kind in [FileKind::Snapshot, FileKind::Chapter, FileKind::Manifest] {
+fn a_damaged_snapshot_or_manifest_is_named_and_fetched_again() {
+    for kind in [FileKind::Snapshot, FileKind::Manifest] {
         for is_lost in [false, true] {
             let (mut world, away, end) = one_is_left_behind(SMALL);
             world.start(away);

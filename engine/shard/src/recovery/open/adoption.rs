@@ -19,7 +19,7 @@ use crate::limits;
 pub(super) struct Adoption(BTreeMap<GroupId, std::ops::Range<u64>>);
 
 impl Adoption {
-    pub(super) fn of(files: &BTreeMap<GroupId, GroupFiles>) -> Self {
+    pub(super) fn of<'a>(files: impl Iterator<Item = (&'a GroupId, &'a GroupFiles)>) -> Self {
         let following = |(group, files): (&GroupId, &GroupFiles)| {
             let is_there =
                 |number: &u64| files.strays.contains_key(&chapter_name(group.0, *number));
@@ -27,7 +27,7 @@ impl Adoption {
             let last = (first..).take_while(is_there).last()?;
             Some((*group, first..last + 1))
         };
-        Self(files.iter().filter_map(following).collect())
+        Self(files.filter_map(following).collect())
     }
 
     /// Call it after each record of the group.

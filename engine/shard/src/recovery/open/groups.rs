@@ -1,4 +1,8 @@
 //! Combines what the log and the archive have of each group.
+//!
+//! A snapshot with a damaged chapter cannot be loaded, but the log still continues it. The group
+//! then builds its state again from an older one, if the log reaches back that far. Otherwise its
+//! replica keeps its log and its vote, and applies nothing until the chapter has been fetched.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +11,7 @@ use raft::ids::{EntryId, GroupId, Index, Time};
 use raft::raft::Raft;
 use raft::state_machine::StateMachine;
 use rustc_hash::FxHashMap;
-use wal::archive::{Archive, ArchiveError, Name};
+use wal::archive::{Archive, Name};
 use wal::{Device, Lost, Opening, Options, OwnedRecord, ReadError, Visit, Wal};
 
 use super::OpenError;
@@ -15,13 +19,15 @@ use super::adoption::Adoption;
 use crate::group::fault::Fault;
 use crate::group::group_files::GroupFiles;
 use crate::group::hard_state::Base;
+use crate::group::manifest::Manifest;
 use crate::group::replica::Replica;
 use crate::group::window::Window;
 use crate::limits;
 use crate::log_space::gap_repair::GapRepairs;
+use crate::mutants::{Mutant, is_planted};
 use crate::recovery::losses::Losses;
 use crate::recovery::recover::{self, Overtaken, Recovering, Recovery};
-use crate::setup::{Accepting, Setup};
+use crate::setup::{Accepted, Accepting, Setup};
 use crate::snapshot::restoring;
 
 /// What disk and archive held.
@@ -71,17 +77,7 @@ pub(super) fn recover<D: Device, M: StateMachine>(
     let machine = &mut |group| assigned(machine(group), group, setup);
     let mut faults = Vec::new();
     let found = snapshots(setup, archive, machine, &mut faults, has_read)?;
-    let mut group_files = BTreeMap::new();
-    let (mut begun, mut unread) = (Vec::new(), BTreeMap::new());
-    for (group, one) in found {
-        unread.extend(one.unread.map(|unread| (group, unread)));
-        begun.push((group, one.machine));
-        group_files.insert(group, one.group_files);
-    }
-    let begun = begun
-        .into_iter()
-        .map(|(group, machine)| (group, machine, group_files[&group].manifest.as_ref()));
-    let (mut recovery, mut adoption) = (Recovery::new(begun), Adoption::of(&group_files));
+    let (mut recovery, mut adoption, mut states) = begin(found, accepted, machine);
     let mut replay = Replay {
         recovery: &mut recovery,
         adoption: &mut adoption,
@@ -94,11 +90,18 @@ pub(super) fn recover<D: Device, M: StateMachine>(
     let mut gap_repairs = GapRepairs::default();
     let mut slots = FxHashMap::default();
     for (group, recovering) in recovery.finish()? {
-        can_do_without(unread.get(&group), recovering.hard_state.base)?;
+        let State {
+            mut files,
+            unread,
+            incomplete,
+        } = states.remove(&group).expect("every group has one");
+        can_do_without(unread.as_ref(), recovering.hard_state.base)?;
         slots.insert(group, replicas.len() as u32);
-        let mut recovering = if recovering.is_doubtful() {
+        let mut recovering = if let Some(incomplete) = incomplete {
+            incomplete.rebuild_or_adopt(&mut wal, recovering, &mut files, now)?
+        } else if recovering.is_doubtful() {
             adoption.forget(group);
-            let anew = from_snapshot(machine(group), &group_files[&group], archive, has_read)?;
+            let anew = from_snapshot(machine(group), &files, archive, has_read)?;
             begin_again(&mut wal, group, &recovering, anew, now)?
         } else {
             recovering
@@ -114,8 +117,11 @@ pub(super) fn recover<D: Device, M: StateMachine>(
         if let Some(lost_end) = end_to_repair(&mut replica, &wal, trusts_log) {
             gap_repairs.begin(replicas.len() as u32, lost_end, trusts_log);
         }
-        replica.files = group_files.remove(&group).unwrap_or_default();
+        (replica.is_void, replica.files) = (files.lacks_chapters(), files);
         adoption.record(&mut replica);
+        if accepted.covers(group) && faults.iter().any(|fault| fault.name.group == group.0) {
+            set_aside_strays(&mut replica.files, archive)?;
+        }
         for receipt in &receipts {
             replica.files.received(receipt);
         }
@@ -130,6 +136,91 @@ pub(super) fn recover<D: Device, M: StateMachine>(
         slots,
         faults,
     })
+}
+
+/// The files of a group, while its log is read.
+struct State<M> {
+    files: GroupFiles,
+    unread: Option<(u64, Fault)>,
+    incomplete: Option<Incomplete<M>>,
+}
+
+/// A group's newest state, of which chapters are damaged.
+struct Incomplete<M> {
+    manifest: Manifest,
+    /// The machine with the newest state that could be loaded, which may be the empty one.
+    older: M,
+}
+
+/// Chooses the state on top of which each group's log is read.
+fn begin<M: StateMachine>(
+    found: BTreeMap<GroupId, restoring::Restored<M>>,
+    accepted: &Accepted,
+    machine: &mut impl FnMut(GroupId) -> M,
+) -> (Recovery<M>, Adoption, BTreeMap<GroupId, State<M>>) {
+    let (mut machines, mut states) = (Vec::new(), BTreeMap::new());
+    for (group, mut one) in found {
+        let is_given_up = accepted.covers(group) || is_planted(Mutant::StartRemovesSnapshot);
+        let manifest = one.incomplete.filter(|_| !is_given_up);
+        let incomplete = manifest.map(|manifest| Incomplete {
+            manifest,
+            older: std::mem::replace(&mut one.machine, machine(group)),
+        });
+        machines.push((group, one.machine));
+        let state = State {
+            files: one.group_files,
+            unread: one.unread,
+            incomplete,
+        };
+        states.insert(group, state);
+    }
+    let mut recovery = Recovery::new(machines.into_iter().map(|(group, machine)| {
+        let state = &states[&group];
+        let incomplete = state.incomplete.as_ref().map(|one| &one.manifest);
+        (group, machine, incomplete.or(state.files.manifest.as_ref()))
+    }));
+    let mut adoption = Adoption::of(states.iter().map(|(group, one)| (group, &one.files)));
+    for (group, _) in states.iter().filter(|(_, one)| one.incomplete.is_some()) {
+        recovery.keep_unapplied(*group);
+        adoption.forget(*group);
+    }
+    (recovery, adoption, states)
+}
+
+impl<M: StateMachine> Incomplete<M> {
+    /// Applies the log to the older state if it leads from there to this one. Otherwise makes this
+    /// state the group's own. `unapplied` is the log as it was read on top of this state.
+    fn rebuild_or_adopt<D: Device>(
+        self,
+        wal: &mut Wal<D>,
+        unapplied: Recovering<M>,
+        files: &mut GroupFiles,
+        now: Time,
+    ) -> Result<Recovering<M>, OpenError> {
+        let (group, last) = (GroupId(self.manifest.group), self.manifest.last);
+        let needed = files.snapshot_index().next().0;
+        if wal
+            .entries(group.0)
+            .is_some_and(|(first, _)| first <= needed)
+        {
+            let older = Recovering::begin(self.older, files.manifest.as_ref());
+            let rebuilt = begin_again(wal, group, &unapplied, older, now)?;
+            let mut tail = rebuilt.tail.iter();
+            let has_last = tail.any(|entry| (entry.index, entry.term) == (last.index, last.term));
+            if has_last || rebuilt.applied().index >= last.index {
+                return Ok(rebuilt);
+            }
+        }
+        files.adopt_incomplete(self.manifest);
+        Ok(unapplied)
+    }
+}
+
+/// Moves the files of a state whose loss was accepted out of the archive. The group's new history
+/// would overwrite them, and a later start could take them for its own.
+fn set_aside_strays(files: &mut GroupFiles, archive: &mut dyn Archive) -> Result<(), OpenError> {
+    let mut strays = std::mem::take(&mut files.strays).into_keys();
+    Ok(strays.try_for_each(|name| archive.set_aside_now(name))?)
 }
 
 fn assigned<M: StateMachine>(mut machine: M, group: GroupId, setup: &Setup) -> M {
@@ -205,18 +296,15 @@ fn snapshots<M: StateMachine>(
     machine: &mut impl FnMut(GroupId) -> M,
     faults: &mut Vec<Fault>,
     has_read: &mut dyn FnMut(u64),
-) -> Result<BTreeMap<GroupId, restoring::Restored<M>>, ArchiveError> {
+) -> Result<BTreeMap<GroupId, restoring::Restored<M>>, OpenError> {
     let files = archive.list_now()?;
     let mut found = BTreeMap::new();
     for group in setup.own_groups() {
-        let of_group: Vec<(Name, u64)> = files
-            .iter()
-            .filter(|(name, _)| name.group == group.0)
-            .copied()
-            .collect();
+        let names = files.iter().map(|(name, _)| *name);
+        let of_group: Vec<Name> = names.filter(|name| name.group == group.0).collect();
         let make = &mut || machine(group);
-        let one = restoring::restore(archive, (group.0, &of_group[..]), make, faults, has_read);
-        found.insert(group, one);
+        let one = restoring::restore(archive, &of_group, make, faults, has_read);
+        found.insert(group, one.map_err(OpenError::Changed)?);
     }
     Ok(found)
 }
@@ -256,6 +344,9 @@ fn read_again<D: Device, M: StateMachine>(
                     (found, end) = (Damage::Entries, index);
                 }
                 continue;
+            }
+            Err(error @ ReadError::Device(cause)) if cause.shortage().is_some() => {
+                return Err(error.into());
             }
             // The failed read does not say which of them is unreadable, so read them one by one.
             Err(ReadError::Device(_)) if span > 1 => {

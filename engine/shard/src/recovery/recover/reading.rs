@@ -46,6 +46,7 @@ impl<M: StateMachine> Recovering<M> {
             shown_end: None,
             is_ambiguous: false,
             is_accepted: false,
+            is_void: false,
             is_restated: false,
             overtaken: None,
         }
@@ -285,7 +286,7 @@ impl<M: StateMachine> Recovering<M> {
     fn apply(&mut self) {
         let (mut reply, mut room) = (Vec::new(), Vec::new());
         while let Some(entry) = self.tail.front() {
-            if entry.index > self.commit {
+            if entry.index > self.commit || self.is_void {
                 break;
             }
             if entry.head.kind() == EntryKind::Receipt {

@@ -71,6 +71,7 @@ pub(crate) fn troubles<D: Device, T: Transport, M: StateMachine>(
         }
         found.push(fails);
     }
+    shard.add_file_troubles(&mut found, replicas, &since);
     let mut count = found.len() as u64;
     for replica in replicas {
         for (what, notice, since_ns, what_to_do) in

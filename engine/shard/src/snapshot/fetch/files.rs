@@ -3,7 +3,7 @@
 use super::inward::{Inward, Piece};
 use super::{Fetch, FetchStage, FetchStep, Gathering};
 use crate::context::{Context, Interfaces, Wants};
-use crate::group::manifest::{FileId, Manifest};
+use crate::group::manifest::Manifest;
 use crate::history::Histories;
 use crate::limits;
 use crate::peers::question::{NEWEST, kind_number};
@@ -12,7 +12,7 @@ use crate::turn::decide;
 use bytes::Bytes;
 use net::fetch::{PartHead, PartStatus};
 use raft::ids::Time;
-use std::collections::VecDeque;
+use raft::state_machine::StateMachine;
 use wal::archive::{ArchiveError, Contents, FileKind, Name, Place};
 
 impl Snapshots {
@@ -112,6 +112,8 @@ impl Snapshots {
                         fetch.tries = 0;
                     }
                     PartStatus::Busy => {}
+                    // A newer state has the same chapter. The next peer is asked after the timeout.
+                    _ if inward.name.kind == FileKind::Chapter => {}
                     // The peer has a newer state by now: request its newest manifest.
                     _ => {
                         context.io.archive.abandon(now.0, inward.name);
@@ -139,36 +141,11 @@ impl Snapshots {
             fetch.stage = FetchStage::fresh();
             return;
         };
-        let files = &replica.files;
-        let is_here = |(name, file): &(Name, FileId)| {
-            let attached = usize::try_from(name.number)
-                .ok()
-                .and_then(|number| files.chapters.get(number));
-            let attached = attached.filter(|_| name.kind == FileKind::Chapter);
-            attached == Some(file) || files.strays.get(name) == Some(file)
-        };
-        let (here, missing): (Vec<_>, VecDeque<_>) = {
-            let mut here = Vec::new();
-            let mut missing = VecDeque::new();
-            for one in manifest.files() {
-                if is_here(&one) {
-                    here.push(one);
-                } else {
-                    missing.push_back(one);
-                }
-            }
-            (here, missing)
-        };
-        let spared: u64 = here.iter().map(|(_, file)| file.length).sum();
-        context.metrics.maintenance.spared_bytes += spared;
-        fetch.stage = FetchStage::Files(Box::new(Gathering {
-            manifest,
-            bytes,
-            digest,
-            missing,
-            inward: None,
-            snapshot: None,
-        }));
+        let gathering = Gathering::new(manifest, (bytes, digest), &replica.files);
+        let all: u64 = gathering.manifest.files().map(|one| one.1.length).sum();
+        let missing: u64 = gathering.missing.iter().map(|one| one.1.length).sum();
+        context.metrics.maintenance.spared_bytes += all - missing;
+        fetch.stage = FetchStage::Files(gathering);
     }
 
     pub(super) fn step_files<I: Interfaces>(
@@ -227,6 +204,10 @@ impl Snapshots {
             context.metrics.maintenance.corrupt_files += 1;
             context.io.archive.abandon(now.0, inward.name);
             gathering.inward = None;
+            if self.is_void(context, slot) {
+                // This fetch never gives up, and every peer's copy may be damaged.
+                fetch.pause(now);
+            }
             return FetchStep::Fails;
         }
         inward.write(&mut *context.io.archive, now);
@@ -243,14 +224,28 @@ impl Snapshots {
             return FetchStep::Fails;
         };
         if gathering.snapshot.is_none() {
-            let opened = context
-                .io
-                .archive
-                .open_now(gathering.manifest.snapshot_name());
-            let Ok(snapshot) = opened else {
-                return FetchStep::Fails;
-            };
-            gathering.snapshot = Some(snapshot);
+            let name = gathering.manifest.snapshot_name();
+            match context.io.archive.open_now(name) {
+                Ok(snapshot) => gathering.snapshot = Some(snapshot),
+                Err(error) => {
+                    if !self.maintenance.shortages.note(name, error, true, now) {
+                        gathering
+                            .missing
+                            .push_back((name, gathering.manifest.image));
+                    }
+                    fetch.pause(now);
+                    return FetchStep::Fails;
+                }
+            }
+        }
+        let replica = &mut context.groups.replicas[fetch.slot as usize];
+        if gathering.is_own(replica) {
+            replica.machine.begin_restore();
+            let stage = std::mem::replace(&mut fetch.stage, FetchStage::fresh());
+            if let FetchStage::Files(gathering) = stage {
+                fetch.stage = FetchStage::Restoring(gathering, 0);
+            }
+            return FetchStep::Goes(Wants::Again);
         }
         let name = gathering.manifest.name();
         let pieces = gathering.bytes.chunks(wal::archive::PIECE_BYTES_MAX);
@@ -318,6 +313,10 @@ impl Snapshots {
                 };
                 files.strays.insert(name, inward.file);
                 gathering.missing.pop_front();
+                if name.kind == FileKind::Chapter && files.lacks_chapters() {
+                    context.metrics.maintenance.chapters_repaired += 1;
+                    context.metrics.faults.retain(|fault| fault.name != name);
+                }
                 if name.kind == FileKind::Snapshot {
                     gathering.snapshot = Some(contents);
                 }
@@ -358,6 +357,7 @@ impl Snapshots {
                 other => other,
             };
             fetch.progress_at = now;
+            fetch.pause(now);
         }
         self.fetches.list = list;
     }

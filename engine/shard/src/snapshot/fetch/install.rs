@@ -2,8 +2,9 @@
 
 use super::{Fetch, FetchStage, FetchStep, Gathering};
 use crate::context::{Context, Interfaces, Slice, Wants};
+use crate::group::fault::{Fault, FaultKind};
 use crate::group::hard_state::Base;
-use crate::group::manifest::manifest_name;
+use crate::group::manifest::Manifest;
 use crate::group::window::Window;
 use crate::history::Histories;
 use crate::limits;
@@ -61,17 +62,11 @@ impl Snapshots {
             slice.bytes = slice.bytes.saturating_sub(end - *done);
             *done = end;
         }
-        let attached = gathering.manifest.chapter_files().all(|file| {
-            restoring::lend(
-                &mut *context.io.archive,
-                file,
-                &mut replica.machine,
-                &mut |_| {},
-            )
-            .is_ok()
-        });
-        if !attached {
-            return self.not_restored(context, fetch, now());
+        let (archive, machine) = (&mut *context.io.archive, &mut replica.machine);
+        let lend = |file| restoring::lend(archive, file, machine, &mut |_| {});
+        let lent = gathering.manifest.chapter_files().try_for_each(lend);
+        if let Err(fault) = lent {
+            return self.chapter_not_lent(context, fetch, fault, now());
         }
         if restoring::end_restore(&mut replica.machine, &gathering.manifest).is_err() {
             return self.not_restored(context, fetch, now());
@@ -80,6 +75,15 @@ impl Snapshots {
         let FetchStage::Restoring(gathering, _) = stage else {
             return FetchStep::Fails;
         };
+        if gathering.is_own(replica) {
+            self.resume(context, fetch.slot, gathering.manifest, now());
+            // The leader may have offered a newer state in the meantime.
+            let applied = context.groups.replicas[fetch.slot as usize].applied;
+            return match fetch.want.index > applied {
+                true => FetchStep::Goes(Wants::Again),
+                false => FetchStep::Ends,
+            };
+        }
         replica.base = Some(Base {
             last: gathering.manifest.last,
             digest: gathering.digest,
@@ -88,6 +92,30 @@ impl Snapshots {
         context.turn.write_queue.note(fetch.slot);
         fetch.stage = FetchStage::Recording(gathering);
         FetchStep::Goes(Wants::Wait(None))
+    }
+
+    /// Restores the state again later, after fetching the chapter if it is damaged.
+    fn chapter_not_lent<I: Interfaces>(
+        &mut self,
+        context: &mut Context<'_, I>,
+        fetch: &mut Fetch,
+        Fault { name, why }: Fault,
+        now: Time,
+    ) -> FetchStep {
+        let replica = &mut context.groups.replicas[fetch.slot as usize];
+        replica.files.detach_chapters(name.group);
+        let shortages = &mut self.maintenance.shortages;
+        if !matches!(why, FaultKind::Archive(error) if shortages.note(name, error, true, now)) {
+            context.metrics.maintenance.corrupt_files += 1;
+            replica.files.strays.remove(&name);
+        }
+        let stage = std::mem::replace(&mut fetch.stage, FetchStage::fresh());
+        if let FetchStage::Restoring(mut gathering, _) = stage {
+            gathering.missing = replica.files.missing(&gathering.manifest).collect();
+            fetch.stage = FetchStage::Files(gathering);
+        }
+        fetch.pause(now);
+        FetchStep::Fails
     }
 
     /// The state machine refused the state: every file whose source is in doubt is fetched again.
@@ -100,16 +128,18 @@ impl Snapshots {
         let stage = std::mem::replace(&mut fetch.stage, FetchStage::fresh());
         context.metrics.maintenance.corrupt_files += 1;
         if let FetchStage::Restoring(gathering, _) = stage {
-            let last = gathering.manifest.last.index;
-            let replica = &mut context.groups.replicas[fetch.slot as usize];
+            let files = &mut context.groups.replicas[fetch.slot as usize].files;
             for (name, _) in gathering.manifest.files() {
-                replica.files.strays.remove(&name);
+                files.strays.remove(&name);
             }
-            replica.files.chapters.clear();
-            let group = replica.group.0;
-            context.io.remove(manifest_name(group, last), now);
-            context.io.remove(gathering.manifest.snapshot_name(), now);
+            files.chapters.clear();
+            // The replica's own durable state stays until another one replaces it.
+            if gathering.manifest.last.index != files.snapshot_index() {
+                context.io.remove(gathering.manifest.name(), now);
+                context.io.remove(gathering.manifest.snapshot_name(), now);
+            }
         }
+        fetch.pause(now);
         FetchStep::Fails
     }
 
@@ -165,23 +195,32 @@ impl Snapshots {
         replica.raft.applied(last.index);
         replica.applied = replica.applied.max(last.index);
         replica.commit = replica.commit.max(last.index);
+        replica.files.log_bytes = 0;
+        context.metrics.maintenance.installs += 1;
+        self.resume(context, slot, manifest, now);
+        FetchStep::Ends
+    }
+
+    /// Lets a replica apply entries again, after its machine has taken this state.
+    fn resume<I: Interfaces>(
+        &mut self,
+        context: &mut Context<'_, I>,
+        slot: u32,
+        manifest: Manifest,
+        now: Time,
+    ) {
+        let replica = &mut context.groups.replicas[slot as usize];
         replica.is_void = false;
         replica.level = 0;
         replica.reach(replica.machine.level());
         replica.files.chapters.clone_from(&manifest.chapters);
-        replica.files.log_bytes = 0;
-        for (name, _) in manifest.files() {
-            replica.files.strays.remove(&name);
-        }
         let is_asked = replica.commit > replica.applied || !replica.confirmed.is_empty();
         if is_asked && !replica.is_ready {
             replica.is_ready = true;
             context.turn.ready.push(slot);
         }
-        context.metrics.maintenance.installs += 1;
         self.settle(context, slot, manifest, now);
         let replica = &mut context.groups.replicas[slot as usize];
         decide::carry(replica, slot, context.turn, now);
-        FetchStep::Ends
     }
 }

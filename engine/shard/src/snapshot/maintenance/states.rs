@@ -10,7 +10,7 @@ use crate::snapshot::Snapshots;
 use raft::ids::{Index, Time};
 use raft::state_machine::StateMachine;
 use std::sync::Arc;
-use wal::archive::{Contents, Name};
+use wal::archive::{Contents, FileKind, Name};
 
 impl Snapshots {
     /// A file in the making could not be written.
@@ -39,6 +39,10 @@ impl Snapshots {
         context.metrics.space.finished(now);
         let (slot, file) = (making.slot, making.file());
         let replica = &mut context.groups.replicas[slot as usize];
+        if !matches!(making.what, Content::Chapter(_)) {
+            // The new file has replaced a stray of the same index, if there was one.
+            replica.files.strays.remove(&making.name);
+        }
         match making.what {
             Content::Chapter(number) => {
                 self.chapter_made(context, (slot, number), (making.name, file), contents, now);
@@ -156,6 +160,10 @@ impl Snapshots {
         let replica = &mut context.groups.replicas[slot as usize];
         let files = &mut replica.files;
         let kept = manifest.last.index;
+        files.strays.remove(&manifest.name());
+        for (name, _) in manifest.files() {
+            files.strays.remove(&name);
+        }
         let older = files.manifest.replace(manifest);
         if let Some(older) = older.filter(|older| older.last.index != kept) {
             files.retired.push((older.last.index.0, older.image));
@@ -170,6 +178,7 @@ impl Snapshots {
 
     /// Removes expired pins and strays.
     pub(crate) fn tidy_up<I: Interfaces>(&mut self, context: &mut Context<'_, I>, now: Time) {
+        self.maintenance.shortages.expire(now);
         if self.serves.unpin(now) {
             for slot in 0..context.groups.replicas.len() as u32 {
                 self.retire(context, slot, now);
@@ -189,9 +198,18 @@ impl Snapshots {
         }
     }
 
-    /// Spares those that are being made again: the new file may have the name by the time that it is removed.
+    /// Removes the strays that the group's state and log replace.
+    ///
+    /// A newer state that could not be loaded stays, with its chapters, until the replica has
+    /// applied as much. A stray that is being made again stays too, because the new file may have
+    /// the name by the time that it is removed.
     fn remove_strays<I: Interfaces>(&self, context: &mut Context<'_, I>, slot: u32, now: Time) {
-        let strays = &mut context.groups.replicas[slot as usize].files.strays;
+        let replica = &mut context.groups.replicas[slot as usize];
+        let (applied, strays) = (replica.applied.0, &mut replica.files.strays);
+        let is_ahead = |name: &Name| name.kind == FileKind::Manifest && name.number > applied;
+        if strays.keys().any(is_ahead) {
+            return;
+        }
         for (name, _) in strays.extract_if(.., |name, _| !self.maintenance.is_making(*name)) {
             context.io.remove(name, now);
         }

@@ -1,0 +1,58 @@
+//! Remembers the latest file that a running core could not use because the process lacks a resource.
+//!
+//! The core keeps running and tries the file again. The status names the cause meanwhile.
+
+use raft::ids::Time;
+use wal::Shortage;
+use wal::archive::{ArchiveError, Name};
+
+/// The time after which a shortage counts as over if it has not recurred.
+const RECURS_WITHIN_NS: u64 = 5_000_000_000;
+
+/// A shortage that has not ended yet.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Lasting {
+    pub(crate) shortage: Shortage,
+    pub(crate) name: Name,
+    /// A file could not be written or loaded. Otherwise only the scrub or a peer was affected.
+    pub(crate) holds_up: bool,
+    pub(crate) since: Time,
+    last_at: Time,
+}
+
+/// One per shard.
+#[derive(Debug, Default)]
+pub(crate) struct Shortages {
+    pub(crate) lasting: Option<Lasting>,
+}
+
+impl Shortages {
+    /// Records the error of a file if it is a shortage, and returns whether it is one.
+    pub(crate) fn note(
+        &mut self,
+        name: Name,
+        error: ArchiveError,
+        holds_up: bool,
+        now: Time,
+    ) -> bool {
+        let Some(shortage) = error.shortage() else {
+            return false;
+        };
+        if holds_up || self.lasting.is_none_or(|lasting| !lasting.holds_up) {
+            self.lasting = Some(Lasting {
+                shortage,
+                name,
+                holds_up,
+                since: self.lasting.map_or(now, |lasting| lasting.since),
+                last_at: now,
+            });
+        }
+        true
+    }
+
+    /// Forgets a shortage that has not recurred.
+    pub(crate) fn expire(&mut self, now: Time) {
+        self.lasting
+            .take_if(|lasting| now.since(lasting.last_at) > RECURS_WITHIN_NS);
+    }
+}
