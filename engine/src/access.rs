@@ -28,11 +28,20 @@ pub fn allows(holder: &Holder, operation: u8) -> bool {
         // The gateway of that node has checked the rights of its clients.
         Holder::Node(_) => true,
         // The log contains the requests of other clients.
-        Holder::Client(_) => !matches!(operation, ENTRIES | ORDER | operation::RAISE_LIMITS),
+        Holder::Client(_) => !matches!(
+            operation,
+            ENTRIES | ORDER | operation::RAISE_LIMITS | operation::MARK_PARTNER_PAYMENTS
+        ),
         Holder::Auditor(_) => reads(operation),
         Holder::Operator(_) => matches!(
             operation,
-            NODES | ORDER | operation::RAISE_LIMITS | operation::GET_LIMITS
+            NODES
+                | ORDER
+                | operation::RAISE_LIMITS
+                | operation::GET_LIMITS
+                | operation::GET_OPEN_TRANSACTIONS
+                | operation::GET_PARTNER_PAYMENTS
+                | operation::MARK_PARTNER_PAYMENTS
         ),
         Holder::Region(_) => false,
     }
@@ -57,6 +66,14 @@ fn nobody_but_clients_and_nodes_moves_money() {
     assert!(!allows(&Holder::Client(label), ENTRIES));
     assert!(!allows(&Holder::Client(label), operation::RAISE_LIMITS));
     assert!(allows(&Holder::Operator(label), operation::RAISE_LIMITS));
+    assert!(allows(
+        &Holder::Operator(label),
+        operation::MARK_PARTNER_PAYMENTS
+    ));
+    assert!(!allows(
+        &Holder::Client(label),
+        operation::MARK_PARTNER_PAYMENTS
+    ));
     for holder in [Holder::Client, Holder::Auditor, Holder::Region] {
         assert!(!allows(&holder(label), ORDER));
     }

@@ -4,17 +4,19 @@
 //! abroad         other regions for a gateway: their ledgers and addresses
 //! peering_port   accepts requests of other regions, by the rules in `transaction::border`
 //! foreign        sends requests to other regions, one at a time, for the resolver
+//! watch          checks that other regions still have their payments, and reports troubles
 //! ```
 
 pub(crate) mod abroad;
 pub(crate) mod foreign;
 pub(crate) mod host_name;
 pub mod peering_port;
+pub(crate) mod watch;
 
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use net::tls::name::{Holder, Label};
 use net::tls::stream::Reception;
@@ -25,6 +27,7 @@ use transaction::resolver::Home;
 
 use crate::config::Layout;
 use crate::error::EngineError;
+use crate::security::Trouble;
 use crate::tls::Tls;
 
 /// The reasons why a node cannot start as part of a region.
@@ -109,6 +112,8 @@ pub struct Region {
     map: Arc<Regions>,
     tls: Tls,
     listen: Option<SocketAddr>,
+    /// The findings of the node's watch; clones share them.
+    findings: Arc<Mutex<Vec<Trouble>>>,
 }
 
 impl Region {
@@ -128,6 +133,7 @@ impl Region {
             map: Arc::new(map),
             tls,
             listen: None,
+            findings: Arc::default(),
         })
     }
 
@@ -155,6 +161,11 @@ impl Region {
     /// File and line of the region at this position, for messages.
     pub(crate) fn origin(&self, place: usize) -> String {
         format!("{}, line {}", self.path.display(), self.map.line_of(place))
+    }
+
+    /// Returns the troubles with payments that the node's watch has found.
+    pub(crate) fn findings(&self) -> MutexGuard<'_, Vec<Trouble>> {
+        self.findings.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The region's certificates.
@@ -244,5 +255,13 @@ impl Region {
             credentials: Arc::clone(self.tls.credentials()),
             takes_plain: false,
         }
+    }
+}
+
+/// Returns the name of a cluster for messages.
+fn name_of(map: &Regions, cluster: u32) -> String {
+    match map.of_cluster(cluster) {
+        Some(region) => format!("region {}", region.name),
+        None => format!("cluster {cluster}, which this node's map lacks,"),
     }
 }

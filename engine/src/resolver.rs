@@ -4,6 +4,7 @@
 //! - The node that leads a group by rank comes first, the others a while later each: two that do the same do no harm.
 //! - A client like any other: it keeps nothing, and ends with its node.
 //! - How a transfer between regions ended is asked of the region that began it, or of the cluster that decides.
+//! - In a region a second thread watches the payments with other regions (`region/watch.rs`).
 
 use std::collections::BTreeMap;
 use std::io;
@@ -26,10 +27,13 @@ use crate::clock::SystemClock;
 use crate::config::Layout;
 use crate::region::Region;
 use crate::region::foreign::Foreign;
+use crate::region::watch::Watch;
 use crate::tls::Tls;
 
 /// Pause between two rounds over all groups.
 const EVERY: Duration = Duration::from_millis(500);
+/// Pause between two rounds of a region's watch.
+const WATCH_EVERY: Duration = Duration::from_secs(1);
 /// Timeout of one question. Unanswered ones are repeated in the next round.
 const PATIENCE: Duration = Duration::from_secs(2);
 
@@ -37,7 +41,7 @@ const PATIENCE: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub struct TransactionResolver {
     stop: Arc<AtomicBool>,
-    thread: JoinHandle<()>,
+    threads: Vec<JoinHandle<()>>,
 }
 
 impl TransactionResolver {
@@ -74,54 +78,71 @@ impl TransactionResolver {
         if layout.groups == 1 && region.is_none() {
             return Ok(None);
         }
-        let home = region.map(|region| region.home(layout));
-        let foreign = region.cloned().map(Foreign::new);
-        let stop = Arc::<AtomicBool>::default();
-        let (layout, is_over) = (layout.clone(), Arc::clone(&stop));
-        let body = move || {
+        let client = || {
             let identity = u128::from(SystemClock.wall()) << 64 | u128::from(node.0);
             let mut client = Client::new(layout.clone(), identity);
-            if let Some(tls) = tls {
-                client = client.with_tls(tls);
+            if let Some(tls) = &tls {
+                client = client.with_tls(tls.clone());
             }
             client.set_patience(PATIENCE);
-            let mut asker = Asker {
-                client,
-                node,
-                home,
-                foreign,
-                next: BTreeMap::new(),
-            };
-            while !is_over.load(Ordering::Acquire) {
-                for (group, time) in unfinished(&mut asker.client, node, &layout) {
-                    if is_over.load(Ordering::Acquire) {
-                        return;
-                    }
-                    let rank = layout.ranks_of(group).position(|ranked| ranked == node);
-                    if let Some(rank) = rank {
-                        // What fails is tried again in the next round.
-                        let _ = asker.resolve(group, time, rank);
-                    }
-                }
-                thread::park_timeout(EVERY);
+            client
+        };
+        let mut resolver = Self {
+            stop: Arc::default(),
+            threads: Vec::new(),
+        };
+        let mut asker = Asker {
+            client: client(),
+            layout: layout.clone(),
+            node,
+            home: region.map(|region| region.home(layout)),
+            foreign: region.cloned().map(Foreign::new),
+            next: BTreeMap::new(),
+        };
+        resolver.repeat("transactions", EVERY, move |stop| asker.round(stop))?;
+        if let Some(region) = region {
+            let mut watch = Watch::new(region, layout, node, client());
+            resolver.repeat("region-watch", WATCH_EVERY, move |_| watch.round())?;
+        }
+        Ok(Some(resolver))
+    }
+
+    /// Starts a thread that runs rounds with this pause between them, until the resolver is dropped.
+    fn repeat(
+        &mut self,
+        name: &str,
+        pause: Duration,
+        mut round: impl FnMut(&AtomicBool) + Send + 'static,
+    ) -> io::Result<()> {
+        let stop = Arc::clone(&self.stop);
+        let body = move || {
+            while !stop.load(Ordering::Acquire) {
+                round(&stop);
+                thread::park_timeout(pause);
             }
         };
-        let thread = thread::Builder::new().name("transactions".to_owned());
-        let thread = thread.spawn(body)?;
-        Ok(Some(Self { stop, thread }))
+        let thread = thread::Builder::new().name(name.to_owned());
+        self.threads.push(thread.spawn(body)?);
+        Ok(())
     }
 }
 
 impl Drop for TransactionResolver {
     fn drop(&mut self) {
-        // Its last question may take a while, so its end is not awaited.
+        // Their last questions may take a while, so their end is not awaited.
         self.stop.store(true, Ordering::Release);
-        self.thread.thread().unpark();
+        self.threads
+            .iter()
+            .for_each(|thread| thread.thread().unpark());
     }
 }
 
 /// The groups with an open transaction, and the time of each. A core that does not answer is asked again in the next round.
-fn unfinished(client: &mut Client, node: NodeId, layout: &Layout) -> Vec<(GroupId, u64)> {
+pub(crate) fn unfinished(
+    client: &mut Client,
+    node: NodeId,
+    layout: &Layout,
+) -> Vec<(GroupId, u64)> {
     // The first group of each core.
     let cores = (0..layout.cores).filter_map(|core| layout.groups_of(core).next());
     let answers = cores.filter_map(|group| {
@@ -140,6 +161,7 @@ fn unfinished(client: &mut Client, node: NodeId, layout: &Layout) -> Vec<(GroupI
 /// Carries the questions of one node's rounds.
 struct Asker {
     client: Client,
+    layout: Layout,
     node: NodeId,
     home: Option<Home>,
     /// Connections to other regions.
@@ -149,12 +171,27 @@ struct Asker {
 }
 
 impl Asker {
+    /// Runs one round for each group with an open transaction.
+    fn round(&mut self, stop: &AtomicBool) {
+        for (group, time) in unfinished(&mut self.client, self.node, &self.layout) {
+            let rank = self
+                .layout
+                .ranks_of(group)
+                .position(|ranked| ranked == self.node);
+            if let Some(rank) = rank.filter(|_| !stop.load(Ordering::Acquire)) {
+                // What fails is tried again in the next round.
+                let _ = self.resolve(group, time, rank);
+            }
+        }
+    }
+
     /// Runs one round for one group. A missing or invalid answer from this cluster ends it, and returns `None`.
     fn resolve(&mut self, group: GroupId, time: u64, rank: usize) -> Option<()> {
         let head_start = rank as u64 * PATIENCE_NS / 2;
         let now = time.saturating_sub(head_start);
         let from = self.next.remove(&group).unwrap_or(0);
-        let (mut resolver, first) = Resolver::begin_at(group.0, now, self.home, from);
+        let (resolver, first) = Resolver::begin_at(group.0, now, self.home, from);
+        let mut resolver = resolver.asking_gates();
         let mut asks = vec![first];
         while !asks.is_empty() {
             let answers = asks.iter().map(|ask| self.put(ask).ok());

@@ -299,6 +299,7 @@ impl Report {
         }
         if let Some(region) = &self.security.region {
             of_certificate(region.tls(), "its region's certificate", &mut found);
+            found.extend(region.findings().iter().cloned());
         }
         let Some(tls) = &self.security.tls else {
             return found;
@@ -361,11 +362,12 @@ fn clock_behind(since: u64, now: u64) -> Option<Trouble> {
 }
 
 /// As `quorate status` reads it from a core.
-struct Trouble {
-    what: &'static str,
-    is_failure: bool,
-    text: String,
-    what_to_do: String,
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Trouble {
+    pub(crate) what: &'static str,
+    pub(crate) is_failure: bool,
+    pub(crate) text: String,
+    pub(crate) what_to_do: String,
 }
 
 impl Trouble {

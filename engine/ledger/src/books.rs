@@ -19,6 +19,7 @@ use crate::event_row::{EventRow, RowKind};
 use crate::find_blocks::{FindBlocks, Key, each};
 use crate::id_index::IdHasher;
 use crate::limits::{EXPIRIES_MAX, Limits};
+use crate::partners::Partners;
 use crate::pending::{Pendings, Reservation, Slot};
 use crate::transactions::OpenTransactions;
 use crate::transfer::{Transfer, TransferFlags};
@@ -34,6 +35,7 @@ pub(crate) struct Books {
     pub(crate) hasher: IdHasher,
     /// Derived from the reservations.
     pub(crate) transactions: OpenTransactions,
+    pub(crate) partners: Partners,
     /// Derived from the transfers; no part of the replicated state.
     pub(crate) blocks: FindBlocks,
     /// The group has reached [`crate::limits::SAFE_RETRIES_LEVEL`].
@@ -49,6 +51,7 @@ impl Books {
             credit_limits: CreditLimits::new(),
             hasher,
             transactions: OpenTransactions::default(),
+            partners: Partners::default(),
             blocks: FindBlocks::default(),
             has_safe_retries: false,
         }

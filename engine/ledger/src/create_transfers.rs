@@ -39,6 +39,10 @@ const PLACES: usize = 64;
 
 const _: () = assert!(PLACES.is_power_of_two() && PLACES >= 3 * AHEAD);
 
+/// The status of an event whose outcome depends on an open transaction. It does not use up the id.
+/// Requests of a session never get it, because they wait (`StateMachine::is_held`).
+const TRY_AGAIN: CreateTransferStatus = CreateTransferStatus::PendingsFull;
+
 /// Creates the transfers of one command.
 pub(crate) struct TransferCreation<'a> {
     books: &'a mut Books,
@@ -201,7 +205,10 @@ impl TransferCreation<'_> {
             .find_hashed(id, ahead.id_hash, ahead.sifted)
         {
             None if self.books.transactions.has_promised(id) => {
-                return Err(S::ExistsWithDifferentFlags);
+                return Err(match self.books.has_safe_retries {
+                    true => TRY_AGAIN,
+                    false => S::ExistsWithDifferentFlags,
+                });
             }
             None => {}
             Some(Known::Spent) if is_planted(Mutant::FailedIdForgotten) => {}
@@ -225,6 +232,12 @@ impl TransferCreation<'_> {
             ahead.credit,
         );
         let movement = new_transfer::judge(self.books, event, (debit, credit), at)?;
+        if flags.has(TransferFlags::CLOSING)
+            && self.books.has_safe_retries
+            && self.books.transactions.is_closing_reserved(event)
+        {
+            return Err(TRY_AGAIN);
+        }
         self.carry_out(event, &movement, ahead.id_hash);
         Ok(movement.timestamp)
     }
@@ -327,6 +340,13 @@ impl TransferCreation<'_> {
     fn compare(&self, event: &Transfer, row: TransferRow) -> CreateTransferStatus {
         use CreateTransferStatus as S;
         let existing = &self.books.transfers.row(row);
+        // A node with another map may send a chain as a plain one that has happened as a transaction.
+        let is_plain = !event.flags().has(TransferFlags(!TransferFlags::LINKED.0))
+            && event.pending_id.get() == 0
+            && event.timeout.get() == 0;
+        if is_plain && self.books.has_safe_retries && self.books.is_of_transaction(existing) {
+            return new_transfer::compare(event, existing);
+        }
         let event = &imported::transfer_as_stored(self.books, event, existing);
         // What the other fields mean depends on these three.
         if event.flags != existing.flags {

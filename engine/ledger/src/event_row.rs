@@ -72,7 +72,9 @@ impl EventRow {
     pub(crate) fn record(id: u128, timestamp: u64, record: &Record) -> Self {
         let (event, status) = record.refusal.unwrap_or_default();
         let mut row = Self::spent(id, timestamp);
-        row.0.user_data_128 = u128::from(record.first_group).into();
+        let joined = |low: u64, high: u64| u128::from(high) << 64 | u128::from(low);
+        row.0.user_data_128 = joined(record.first_group, record.fingerprint).into();
+        row.0.amount = joined(record.gate, record.partner).into();
         row.0.user_data_64 = u64::from(event).into();
         row.0.user_data_32 = status.into();
         row.0.timeout = record.events.into();
@@ -121,6 +123,9 @@ impl EventRow {
             refusal: (status != 0).then_some((self.0.user_data_64.get() as u32, status)),
             first_group: self.0.user_data_128.get() as u64,
             events,
+            fingerprint: (self.0.user_data_128.get() >> 64) as u64,
+            gate: self.0.amount.get() as u64,
+            partner: (self.0.amount.get() >> 64) as u64,
         })
     }
 

@@ -16,7 +16,7 @@ use raft::state_machine::{
     TableFill,
 };
 use rows::widest;
-use zerocopy::IntoBytes;
+use zerocopy::{FromBytes, IntoBytes};
 
 use crate::account::Account;
 use crate::audit::{Audit, Totals};
@@ -44,6 +44,7 @@ use crate::periods;
 use crate::query;
 use crate::restore::Restore;
 use crate::snapshot::{Clock, Snapshot};
+use crate::transaction::addresses_a_gate;
 use crate::transactions::{self, Transacting};
 use crate::transfer::Transfer;
 use crate::undo_log::UndoLog;
@@ -271,6 +272,11 @@ impl Ledger {
                 asked.iter().for_each(|most| self.books.raise_limits(most));
                 self.read(&Read::GetLimits(()), reply);
             }
+            Write::MarkPartnerPayments(marked) => {
+                if self.books.has_safe_retries {
+                    marked.iter().for_each(|one| self.books.partners.mark(one));
+                }
+            }
             Write::CloseTime(seen) => {
                 // Beyond everything that the caller has seen; the reply says how far.
                 self.timestamp = self.begin(after(seen.get(), time)).first;
@@ -315,6 +321,11 @@ impl Ledger {
             Read::GetAccountSums(filter) => periods::account_sums(books, filter, reply),
             Read::GetOpenTransactions(filter) => {
                 reply.extend_from_slice(transactions::open(books, filter).as_bytes());
+            }
+            Read::GetTransactionStates(asked) => books.states_of(asked, self.timestamp, reply),
+            Read::GetPartnerPayments(()) => {
+                let payments = books.partners.reply();
+                payments.for_each(|payment| reply.extend_from_slice(payment.as_bytes()));
             }
             Read::GetCreditLimits(filter) => books.limits_of(filter, reply),
             Read::GetLimits(()) => reply.extend_from_slice(books.capacity().as_bytes()),
@@ -419,6 +430,8 @@ fn demands(request: &Write<'_>) -> (u8, bool) {
     match request {
         Write::Pulse(()) | Write::CreateAccounts(_) => (0, false),
         Write::CreateTransfers(_) => (0, true),
+        Write::Resolve(asked) if addresses_a_gate(asked) => (SAFE_RETRIES_LEVEL, true),
+        Write::MarkPartnerPayments(_) => (SAFE_RETRIES_LEVEL, false),
         Write::Reserve(_) | Write::Resolve(_) | Write::CloseTime(_) => (TRANSACTIONS_LEVEL, true),
         Write::SetCreditLimits(_) => (CREDIT_LIMITS_LEVEL, true),
         Write::RaiseLimits(_) => (LONG_BOOKS_LEVEL, false),
@@ -459,6 +472,13 @@ impl StateMachine for Ledger {
     fn has_room(&self, operation: u8, events: &[u8]) -> bool {
         // An older program would carry the request out.
         self.level() < LONG_BOOKS_LEVEL || self.books.has_room_for(operation, events)
+    }
+
+    fn is_held(&self, operation: u8, events: &[u8]) -> bool {
+        let transfers = <[Transfer]>::ref_from_bytes(events).unwrap_or_default();
+        self.books.has_safe_retries
+            && operation == operation::CREATE_TRANSFERS
+            && self.books.transactions.hold(transfers)
     }
 
     fn fullest_table(&self) -> Option<TableFill> {

@@ -62,6 +62,7 @@ pub mod operations;
 mod outcomes;
 mod packed_rows;
 mod pages;
+pub mod partners;
 mod pending;
 pub mod period;
 mod periods;

@@ -44,6 +44,14 @@ pub enum Mutant {
     IdsNotRestored,
     /// Ids that only chapters have are unknown.
     IdsOfChaptersForgotten,
+    /// The record of a transaction answers for any events that come under its number.
+    RecordAnswersForAll,
+    /// An account is closed although a transaction has a reservation on it.
+    ClosesDespiteReservation,
+    /// A gate lets a transaction be withdrawn after it was delegated.
+    WithdrawsAfterDelegation,
+    /// A payment that a partner no longer has is not marked.
+    MissingPaymentIgnored,
 }
 
 #[cfg(feature = "mutants")]

@@ -41,6 +41,8 @@ macro_rules! operations {
                     {set_credit_limits, quorate_set_credit_limits};
                 /// Raises the limits of the group's tables.
                 211 RAISE_LIMITS RaiseLimits [TableRows; RAISES_MAX] => (Capacity) {};
+                /// Marks payments that another region no longer has, or dismisses such marks.
+                216 MARK_PARTNER_PAYMENTS MarkPartnerPayments [PartnerPayment; EVENTS_MAX] => () {};
             }
             reads {
                 /// Account changes within a period.
@@ -85,6 +87,10 @@ macro_rules! operations {
                 212 GET_LIMITS GetLimits () => (Capacity) {};
                 /// The open reservations of chains that these clusters began.
                 213 GET_RESERVED GetReserved [U64; EVENTS_MAX] => (Reserved) {};
+                /// The state of transactions, as a request to resolve them would report it.
+                214 GET_TRANSACTION_STATES GetTransactionStates {Resolves} => (Answer) {};
+                /// The newest payments with other regions; see [`crate::partners`].
+                215 GET_PARTNER_PAYMENTS GetPartnerPayments () => (PartnerPayment) {};
             }
         }
     };
@@ -101,6 +107,7 @@ pub mod records {
     pub use crate::credit_limit::{CreditLimit, CreditLimitFilter};
     pub use crate::filter::{AccountFilter, QueryFilter, TransferFilter};
     pub use crate::limits::{EVENTS_MAX, MOMENTS_MAX, RAISES_MAX};
+    pub use crate::partners::PartnerPayment;
     pub use crate::period::{AccountSums, BalanceAt, Moment, SumsFilter};
     pub use crate::status::CreateResult;
     pub use crate::transaction::{Answer, OpenTransaction};

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 
 use raft::state_machine::RestoreError;
 use zerocopy::FromBytes;
+use zerocopy::little_endian::U128;
 
 use crate::account::Account;
 use crate::balances::Both;
@@ -19,6 +20,7 @@ use crate::chapter_set::ChapterSet;
 use crate::digest::Digest;
 use crate::event_row::EventRow;
 use crate::limits::EVENT_ROWS_MAX;
+use crate::partners::PartnerPayment;
 use crate::snapshot::{
     Clock, End, FRAME_BYTES_MAX, FrameHead, Head, LANES_VERSION, LONG_BOOKS_VERSION, LongBooks,
     MAGIC, SAFE_RETRIES_VERSION, SNAPSHOT_VERSION, SPARSE_VERSION, Section,
@@ -173,13 +175,18 @@ impl Restore {
                     books.pendings.restore_slot(slot, malformed)?;
                 }
             }
+            Section::PartnerPayments => {
+                let payments = <[PartnerPayment]>::ref_from_bytes(elements).unwrap_or_default();
+                payments.iter().for_each(|one| books.partners.insert(*one));
+            }
+            Section::Undelegated => {
+                let numbers = <[U128]>::ref_from_bytes(elements).unwrap_or_default();
+                let undelegated = &mut books.transactions.undelegated;
+                undelegated.extend(numbers.iter().map(|number| number.get()));
+            }
             Section::Rows => {
                 for row in each {
-                    let (row, sums) = EventRow::read_from_prefix(row).map_err(|_| malformed)?;
-                    let mut both = Both::default();
-                    for (sum, bytes) in both.0.iter_mut().zip(sums.chunks_exact(16)) {
-                        *sum = u128::from_le_bytes(bytes.try_into().map_err(|_| malformed)?);
-                    }
+                    let (row, both) = parse_row(row).ok_or(malformed)?;
                     books.restore_row(&row, &both, malformed)?;
                 }
             }
@@ -278,4 +285,14 @@ impl Restore {
         };
         Ok((clock, end.digest.get()))
     }
+}
+
+/// Parses a row and the balances after it.
+fn parse_row(bytes: &[u8]) -> Option<(EventRow, Both)> {
+    let (row, sums) = EventRow::read_from_prefix(bytes).ok()?;
+    let mut both = Both::default();
+    for (sum, bytes) in both.0.iter_mut().zip(sums.chunks_exact(16)) {
+        *sum = u128::from_le_bytes(bytes.try_into().ok()?);
+    }
+    Some((row, both))
 }

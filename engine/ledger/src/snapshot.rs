@@ -7,6 +7,8 @@
 //! credit limits   32 bytes each; from version 2 on
 //! outcomes        64 bytes for each 256 rows; from version 3 on behind their number, and only where there are any
 //! reservations    144 bytes for each slot, taken or free
+//! partners        40 bytes for each payment with another region; from version 6 on
+//! undelegated     16 bytes for each transaction that can be withdrawn; from version 6 on
 //! rows            256 bytes each: those that no attached chapter holds, with their balances
 //! end             48 bytes: the state hash after restoring, and the last chapter's checksum
 //! ```
@@ -17,6 +19,8 @@
 //!   replica that had attached equally many, however it is cut into pieces.
 //! - It shows the state at its beginning, while commands continue (`freezing`).
 
+use std::vec::IntoIter;
+
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 use zerocopy::little_endian::{U32, U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -25,6 +29,7 @@ use crate::books::Books;
 use crate::capacity::TableRows;
 use crate::credit_limits::LIMIT_BYTES;
 use crate::digest::Digest;
+use crate::partners::PartnerPayment;
 
 /// The first bytes of a head.
 pub(crate) const MAGIC: [u8; 8] = *b"QLEDGIMG";
@@ -72,11 +77,13 @@ pub(crate) enum Section {
     CreditLimits = 7,
     LongBooks = 8,
     NumberedOutcomes = 9,
+    PartnerPayments = 10,
+    Undelegated = 11,
 }
 
 impl Section {
     /// Sections in their order.
-    pub(crate) const ALL: [Self; 9] = [
+    pub(crate) const ALL: [Self; 11] = [
         Self::Head,
         Self::LongBooks,
         Self::Accounts,
@@ -84,6 +91,8 @@ impl Section {
         Self::ReservationOutcomes,
         Self::NumberedOutcomes,
         Self::Reservations,
+        Self::PartnerPayments,
+        Self::Undelegated,
         Self::Rows,
         Self::End,
     ];
@@ -104,6 +113,8 @@ impl Section {
             Self::ReservationOutcomes => 64,
             Self::NumberedOutcomes => 72,
             Self::Reservations => 144,
+            Self::PartnerPayments => size_of::<PartnerPayment>(),
+            Self::Undelegated => size_of::<U128>(),
             Self::Rows => 256,
             Self::End => size_of::<End>(),
         }
@@ -204,6 +215,9 @@ pub(crate) struct Snapshot {
     head: Head,
     long_books: Option<LongBooks>,
     sparse_from: Option<u64>,
+    /// Copies of the two small tables, less what was handed on.
+    partner_payments: IntoIter<PartnerPayment>,
+    undelegated: IntoIter<u128>,
     /// What the machine answered when it began.
     digest: u128,
     /// The checksum of the last chapter that was attached then.
@@ -227,28 +241,14 @@ impl Snapshot {
         let packed_from = books.transfers.rows().packed_from();
         let counts = books.transfers.counts();
         let pendings = &books.pendings;
-        let has_limits = books.credit_limits.len() > 0;
         let long_books = chapter_set.shape().whole.map(|whole| LongBooks {
             most: books.capacity().most,
             whole: whole.into(),
         });
         let sparse_from = books.transfers.rows().sparse_from();
-        let version = if books.has_safe_retries {
-            SAFE_RETRIES_VERSION
-        } else if sparse_from.is_some() {
-            SPARSE_VERSION
-        } else if clock.keeps_lane {
-            LANES_VERSION
-        } else if long_books.is_some() {
-            LONG_BOOKS_VERSION
-        } else if has_limits {
-            LIMITS_VERSION
-        } else {
-            SNAPSHOT_VERSION
-        };
         let head = Head {
             magic: MAGIC,
-            version: version.into(),
+            version: version(books, clock).into(),
             row_bits: row_bits.unwrap_or(u32::MAX).into(),
             timestamp: clock.timestamp.into(),
             last_timestamp: books.transfers.last_timestamp().into(),
@@ -271,6 +271,8 @@ impl Snapshot {
             head,
             long_books,
             sparse_from,
+            partner_payments: Vec::from_iter(books.partners.all().copied()).into_iter(),
+            undelegated: Vec::from_iter(books.transactions.undelegated.clone()).into_iter(),
             digest,
             chain,
             section: Some(Section::Head),
@@ -329,6 +331,8 @@ impl Snapshot {
                 numbered == self.long_books.is_some() && outcomes.take_frozen(count, numbered, out)
             }
             Section::Reservations => books.pendings.take_frozen(count, out),
+            Section::PartnerPayments => take(&mut self.partner_payments, count, out),
+            Section::Undelegated => take(&mut self.undelegated.by_ref().map(U128::new), count, out),
             Section::Rows => {
                 let end = (self.head.rows.get() as usize).min(self.row + count);
                 let rows = self.row..end;
@@ -367,6 +371,37 @@ impl Snapshot {
         head.copy_from_slice(filled.as_bytes());
         self.frames += 1;
     }
+}
+
+/// Returns the lowest version that can hold this state.
+fn version(books: &Books, clock: &Clock) -> u32 {
+    let rows = books.transfers.rows();
+    if books.has_safe_retries {
+        SAFE_RETRIES_VERSION
+    } else if rows.sparse_from().is_some() {
+        SPARSE_VERSION
+    } else if clock.keeps_lane {
+        LANES_VERSION
+    } else if rows.chapter_set().shape().whole.is_some() {
+        LONG_BOOKS_VERSION
+    } else if books.credit_limits.len() > 0 {
+        LIMITS_VERSION
+    } else {
+        SNAPSHOT_VERSION
+    }
+}
+
+/// Appends up to `count` elements, and returns true if there were any.
+fn take<T: IntoBytes + Immutable>(
+    elements: &mut impl Iterator<Item = T>,
+    count: usize,
+    out: &mut Vec<u8>,
+) -> bool {
+    let before = out.len();
+    for element in elements.take(count) {
+        out.extend_from_slice(element.as_bytes());
+    }
+    out.len() > before
 }
 
 fn take_rows(books: &Books, rows: core::ops::Range<usize>, out: &mut Vec<u8>) -> bool {

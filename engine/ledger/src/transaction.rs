@@ -16,6 +16,14 @@
 //!   `pending_id` is the id of the transfer that it becomes. That id is taken from then on.
 //! - Resolving cannot fail.
 //! - `first_group` is returned unchanged; only the clients know which group it means.
+//!
+//! From level 5 on a reservation also carries a [`Context`], and these rules apply:
+//!
+//! - A record answers only for the events that it was made for. Other events get [`NUMBER_TAKEN`].
+//! - A group that is busy because another transaction holds an id says so with [`HELD`].
+//! - If another cluster decides, the first group is the *gate*. The transaction can be withdrawn
+//!   there ([`WITHDRAW`]) until it is delegated to the decider ([`DELEGATE`]), and nobody asks the
+//!   decider to post before that. So a decider that is down holds only what was delegated to it.
 
 use zerocopy::little_endian::{U32, U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -42,7 +50,8 @@ pub(crate) enum Part {
     Void = 2,
 }
 
-/// The number of the transaction that is chain `chain` of a session's request. Sessions' numbers are never given twice.
+/// The number of the transaction that is chain `chain` of a session's request, below level 5. A
+/// cluster that is restored gives such numbers again; see `transaction::numbers` for those of level 5.
 #[must_use]
 pub fn number(cluster: u64, session: u32, request: u32, chain: u16) -> u128 {
     let cluster = u128::from(cluster as u32);
@@ -96,8 +105,51 @@ pub struct Reserve {
     pub first_group: U64,
     /// Events that follow.
     pub events: U32,
-    /// Zero.
+    /// A [`Context`]; groups below level 5 ignore it.
     pub reserved: [u8; 28],
+}
+
+/// The facts about a whole chain that each of its groups records. Older versions send zeros.
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    FromBytes,
+    IntoBytes,
+    Immutable,
+    KnownLayout,
+    Unaligned,
+)]
+#[repr(C)]
+#[non_exhaustive]
+pub struct Context {
+    /// A hash of all events of the chain, never 0.
+    pub fingerprint: U64,
+    /// The address of the chain's first group in the client's region; 0 if the chain stays in one
+    /// cluster.
+    pub gate: U64,
+    /// The address of one more group of the chain in another region, or 0.
+    pub partner: U64,
+    /// 1 if this group is the gate and another cluster decides.
+    pub is_gate: U32,
+}
+
+impl Reserve {
+    /// Returns the facts about the whole chain.
+    #[must_use]
+    pub fn context(&self) -> Context {
+        zerocopy::transmute!(self.reserved)
+    }
+
+    /// Returns the same request with these facts about the whole chain.
+    #[must_use]
+    pub fn with_context(mut self, context: Context) -> Self {
+        self.reserved = zerocopy::transmute!(context);
+        self
+    }
 }
 
 /// Ends the group's part of a transaction.
@@ -120,14 +172,27 @@ pub struct Resolve {
     pub number: U128,
     /// See [`Reserve::after`].
     pub after: U64,
-    /// 1: post, 0: void, 2: neither, only return the state.
+    /// 1 posts and 0 voids; see also [`TELL`], [`DELEGATE`] and [`WITHDRAW`].
     pub posts: U32,
     /// Void: the event of the chain that broke it.
     pub event: U32,
     /// Void: that event's status.
     pub status: U32,
-    /// Zero.
+    /// The fingerprint of the chain that the decider has posted, or zeros; then four zeros.
     pub reserved: [u8; 12],
+}
+
+impl Resolve {
+    /// Returns the same request, which posts only the chain with this fingerprint and voids another.
+    #[must_use]
+    pub fn with_fingerprint(mut self, fingerprint: u64) -> Self {
+        self.reserved[..8].copy_from_slice(&fingerprint.to_le_bytes());
+        self
+    }
+
+    pub(crate) fn fingerprint(&self) -> u64 {
+        U64::read_from_prefix(&self.reserved).map_or(0, |(fingerprint, _)| fingerprint.get())
+    }
 }
 
 /// What became of a transaction in this group.
@@ -156,7 +221,8 @@ pub struct Answer {
     pub skipped: U32,
     /// Posted: the timestamp of the first own event. Else the moment of the answer.
     pub timestamp: U64,
-    /// Reserved: the group that decides, as the reservation has it. Else zero.
+    /// Reserved: the group that decides, as the reservation has it. Posted: the chain's
+    /// fingerprint, if it has one. Else zero.
     pub first_group: U64,
 }
 
@@ -229,7 +295,7 @@ pub struct OpenFilter {
     pub before: U64,
     /// At most so many.
     pub limit: U32,
-    /// Zero.
+    /// Zero, or [`BY_GATE`].
     pub reserved: U32,
     /// From this number on.
     pub from: U128,
@@ -266,16 +332,38 @@ const _: () = assert!(size_of::<OpenTransaction>() == 32);
 /// In [`Resolve::posts`]: change nothing, only return the state.
 pub const TELL: u32 = 2;
 
+/// In [`Resolve::posts`], from level 5 on: the gate leaves the outcome to the decider from now on.
+pub const DELEGATE: u32 = 3;
+
+/// In [`Resolve::posts`], from level 5 on: the gate voids the transaction unless it was delegated.
+/// A group that does not know the transaction voids it too, and any other only returns the state.
+pub const WITHDRAW: u32 = 4;
+
+/// In [`OpenFilter::reserved`]: lists only transactions that have a gate besides their decider, with
+/// the gate in place of the decider.
+pub const BY_GATE: u32 = 1;
+
+/// The status of a [`State::Busy`] answer if another open transaction holds one of the ids.
+pub const HELD: u32 = 1101;
+
+/// The status of a [`State::Refused`] answer if the record under this number is for other events.
+pub const NUMBER_TAKEN: u32 = 1102;
+
 /// The reservations in a body, each with its events; `None` if the body is invalid.
 #[must_use]
 pub fn reserves(body: &[u8]) -> Option<Vec<(&Reserve, &[Transfer])>> {
     Reserves::parse(body)
 }
 
-/// The resolutions in a body; `None` if the body is invalid.
+/// The resolutions in a body; `None` if the body is invalid, or has a request that is only for a gate.
 #[must_use]
 pub fn resolves(body: &[u8]) -> Option<&[Resolve]> {
-    Resolves::parse(body)
+    Resolves::parse(body).filter(|all| !addresses_a_gate(all))
+}
+
+/// Returns true if one of these requests delegates or withdraws.
+pub(crate) fn addresses_a_gate(all: &[Resolve]) -> bool {
+    all.iter().any(|one| one.posts.get() > TELL)
 }
 
 /// A body that is no plain array.
@@ -321,7 +409,7 @@ impl<'a> Framed<'a> for Resolves<'a> {
 
     fn parse(body: &'a [u8]) -> Option<Self> {
         let all = <[Resolve]>::ref_from_bytes(body).ok()?;
-        let sound = |one: &Resolve| is_number(one.number.get()) && one.posts.get() <= TELL;
+        let sound = |one: &Resolve| is_number(one.number.get()) && one.posts.get() <= WITHDRAW;
         (!all.is_empty() && all.len() <= EVENTS_MAX && all.iter().all(sound)).then_some(all)
     }
 }

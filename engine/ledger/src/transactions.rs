@@ -2,12 +2,13 @@
 //!
 //! - Rows store everything: a record under the transaction's number, its reservations, and their posts or voids. A
 //!   repeated or late request finds them and gets the present state.
-//! - The list of open transactions is derived from the reservations, not replicated.
+//! - The list of open transactions is derived from the reservations. Only the set of those that can
+//!   still be withdrawn is state of its own, which snapshots contain.
 //! - Each reservation includes space for the rows that resolve it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use zerocopy::FromBytes;
+use zerocopy::{FromBytes, IntoBytes};
 
 use crate::batch;
 use crate::books::Books;
@@ -19,9 +20,10 @@ use crate::new_transfer;
 use crate::outcomes::Ended;
 use crate::status::{CreateResult, CreateTransferStatus};
 use crate::transaction::{Answer, OpenFilter, OpenTransaction, Part, Reserve, Resolve, State, id};
-use crate::transaction::{TELL, cluster_of, is_first, number_of};
+use crate::transaction::{BY_GATE, Context, DELEGATE, HELD, NUMBER_TAKEN, TELL, WITHDRAW};
+use crate::transaction::{cluster_of, is_first, number_of};
 use crate::transfer::{Transfer, TransferFlags};
-use crate::transfer_table::Record;
+use crate::transfer_table::{Record, TransferRow};
 use crate::undo_log::UndoLog;
 
 /// The group's unresolved transactions.
@@ -33,6 +35,10 @@ pub(crate) struct OpenTransactions {
     promised: BTreeSet<u128>,
     /// By the cluster that began them: how many reservations there are.
     counts: BTreeMap<u32, u64>,
+    /// By account: how many reservations debit or credit it.
+    accounts: BTreeMap<u128, u64>,
+    /// The transactions whose gate this group is, as long as they are not delegated.
+    pub(crate) undelegated: BTreeSet<u128>,
 }
 
 impl OpenTransactions {
@@ -42,6 +48,22 @@ impl OpenTransactions {
         !self.promised.is_empty()
             && (self.promised.contains(&id) || self.since.contains_key(&number_of(id)))
             && !is_planted(Mutant::PromiseForgotten)
+    }
+
+    /// Returns true if the event closes an account that an open transaction may still debit or credit.
+    pub(crate) fn is_closing_reserved(&self, event: &Transfer) -> bool {
+        let closes =
+            |flag, account: u128| event.flags().has(flag) && self.accounts.contains_key(&account);
+        (closes(TransferFlags::CLOSING_DEBIT, event.debit_account_id.get())
+            || closes(TransferFlags::CLOSING_CREDIT, event.credit_account_id.get()))
+            && !is_planted(Mutant::ClosesDespiteReservation)
+    }
+
+    /// Returns true if the outcome of one of these events depends on an open transaction.
+    pub(crate) fn hold(&self, events: &[Transfer]) -> bool {
+        let is_held =
+            |event: &Transfer| self.has_promised(event.id.get()) || self.is_closing_reserved(event);
+        !self.is_empty() && events.iter().any(is_held)
     }
 
     /// No transaction is open.
@@ -64,6 +86,9 @@ impl OpenTransactions {
         let id = reservation.id.get();
         self.promised.insert(reservation.pending_id.get());
         *self.counts.entry(cluster_of(id)).or_default() += 1;
+        for account in [reservation.debit_account_id, reservation.credit_account_id] {
+            *self.accounts.entry(account.get()).or_default() += 1;
+        }
         if is_first(id) {
             self.since
                 .insert(number_of(id), reservation.timestamp.get());
@@ -73,11 +98,16 @@ impl OpenTransactions {
     fn remove(&mut self, reservation: &Transfer) {
         self.promised.remove(&reservation.pending_id.get());
         self.since.remove(&number_of(reservation.id.get()));
-        let cluster = cluster_of(reservation.id.get());
-        match self.counts.get_mut(&cluster) {
-            Some(count) if *count > 1 => *count -= 1,
-            _ => drop(self.counts.remove(&cluster)),
-        }
+        count_down(&mut self.counts, cluster_of(reservation.id.get()));
+        count_down(&mut self.accounts, reservation.debit_account_id.get());
+        count_down(&mut self.accounts, reservation.credit_account_id.get());
+    }
+}
+
+fn count_down<K: Ord>(counts: &mut BTreeMap<K, u64>, key: K) {
+    match counts.get_mut(&key) {
+        Some(count) if *count > 1 => *count -= 1,
+        _ => drop(counts.remove(&key)),
     }
 }
 
@@ -94,20 +124,17 @@ impl Transacting<'_> {
     /// Reserves the group's own events, all or none.
     pub(crate) fn reserve(&mut self, head: &Reserve, own: &[Transfer]) -> Answer {
         let number = head.number.get();
-        if let Some(answer) = self.known(number) {
+        let context = match self.books.has_safe_retries {
+            true => head.context(),
+            false => Context::default(),
+        };
+        if let Some(record) = self.books.record_of(number) {
+            return self.reserve_again(head, own, &record);
+        }
+        if let Some(answer) = self.has_to_wait(own) {
             return answer;
         }
-        let open = &self.books.transactions;
-        let is_promised = own.iter().any(|event| open.has_promised(event.id.get()));
         let most = self.books.reservations_max();
-        let fits =
-            open.reservations() + own.len() <= most && self.books.pendings.has_room(own.len());
-        if is_promised
-            || !fits && own.len() <= most
-            || !self.books.transfers.has_room(rows_for(own))
-        {
-            return Answer::new(State::Busy, self.at.first);
-        }
         let broken = if own.len() > most {
             Some((0, CreateTransferStatus::PendingsFull))
         } else {
@@ -119,7 +146,13 @@ impl Transacting<'_> {
             refusal: broken.map(|(event, status)| (event as u32, status.number())),
             first_group: head.first_group.get(),
             events: own.len() as u32,
+            fingerprint: context.fingerprint.get(),
+            gate: context.gate.get(),
+            partner: context.partner.get(),
         };
+        if broken.is_none() && context.is_gate.get() == 1 {
+            self.books.transactions.undelegated.insert(number);
+        }
         if record.refusal.is_none() || !is_planted(Mutant::RefusalForgotten) {
             self.note(number, record);
         }
@@ -132,6 +165,45 @@ impl Transacting<'_> {
                 ..Answer::new(State::Reserved, self.at.first)
             },
         }
+    }
+
+    /// Answers a request to reserve under a number that has a record already.
+    fn reserve_again(&self, head: &Reserve, own: &[Transfer], record: &Record) -> Answer {
+        let (number, fingerprint) = (head.number.get(), head.context().fingerprint.get());
+        let is_checked = self.books.has_safe_retries && !is_planted(Mutant::RecordAnswersForAll);
+        if !is_checked || self.books.is_record_for(number, record, own, fingerprint) {
+            return self.books.state_of(number, record, self.at.first);
+        }
+        // A coordinator without fingerprints passes the status on to its client.
+        let status = match fingerprint {
+            0 => CreateTransferStatus::IdAlreadyFailed.number(),
+            _ => NUMBER_TAKEN,
+        };
+        Answer::new(State::Refused, self.at.first).because(0, status)
+    }
+
+    /// Returns the answer for events that cannot be reserved now, because their ids are held or a
+    /// table is full.
+    fn has_to_wait(&self, own: &[Transfer]) -> Option<Answer> {
+        let (books, open) = (&*self.books, &self.books.transactions);
+        let busy = Answer::new(State::Busy, self.at.first);
+        if own.iter().any(|event| open.has_promised(event.id.get())) {
+            return Some(busy.because(0, if books.has_safe_retries { HELD } else { 0 }));
+        }
+        let most = books.reservations_max();
+        let fits = open.reservations() + own.len() <= most && books.pendings.has_room(own.len());
+        if (fits || own.len() > most) && books.transfers.has_room(rows_for(own)) {
+            return None;
+        }
+        // A chain that has happened needs no room, and must not be given up for the lack of it.
+        let existing = books.transfers.find_transfer(own[0].id.get());
+        Some(match existing.filter(|_| books.has_safe_retries) {
+            Some(row) => {
+                let status = books.compare_with_chain_event(&own[0], row);
+                Answer::new(State::Refused, self.at.first).because(0, status.number())
+            }
+            None => busy,
+        })
     }
 
     /// The first event that could not be voided: a client has used the id for that.
@@ -193,22 +265,40 @@ impl Transacting<'_> {
     /// Posts or voids the group's own events; cannot fail.
     pub(crate) fn resolve(&mut self, asked: &Resolve) -> Answer {
         let number = asked.number.get();
-        let tells = asked.posts.get() == TELL;
-        let Some(answer) = self.known(number) else {
-            return match tells {
-                true => Answer::new(State::Unknown, self.at.first),
-                false => self.forbid(asked),
+        let action = match asked.posts.get() {
+            DELEGATE | WITHDRAW if !self.books.has_safe_retries => TELL,
+            action => action,
+        };
+        let Some(record) = self.books.record_of(number) else {
+            return match action {
+                0 | WITHDRAW => self.forbid(asked),
+                _ => Answer::new(State::Unknown, self.at.first),
             };
         };
+        let answer = self.books.state_of(number, &record, self.at.first);
         let is_open = State::from_number(answer.state.get()) == Some(State::Reserved);
-        if is_planted(Mutant::DecidedAgain) && !is_open && asked.posts.get() == 1 {
+        if is_planted(Mutant::DecidedAgain) && !is_open && action == 1 {
             return Answer::new(State::Posted, self.at.first);
         }
-        let record = self.books.transfers.record(id(number, Part::Record, 0));
-        let Some(record) = record.filter(|_| is_open && !tells) else {
+        if !is_open || action == TELL {
             return answer;
+        }
+        let was_undelegated = self.books.transactions.undelegated.remove(&number);
+        let may_withdraw = was_undelegated || is_planted(Mutant::WithdrawsAfterDelegation);
+        if action == DELEGATE || action == WITHDRAW && !may_withdraw {
+            return answer;
+        }
+        // The decider may have posted another chain under this number; then it never posts this one.
+        let posts = action == 1 && !differ(asked.fingerprint(), record.fingerprint);
+        let (event, status) = match action {
+            1 => (0, CreateTransferStatus::PendingTransferExpired.number()),
+            _ => (asked.event.get(), asked.status.get()),
         };
-        let posts = asked.posts.get() == 1;
+        self.end(number, &record, Some((event, status)).filter(|_| !posts))
+    }
+
+    /// Posts the reservations of an open transaction, or voids them for an event and its status.
+    fn end(&mut self, number: u128, record: &Record, broken: Option<(u32, u32)>) -> Answer {
         let mut events = Vec::with_capacity(record.events as usize);
         for place in 0..record.events as usize {
             let reservation_id = id(number, Part::Reservation, place);
@@ -217,32 +307,32 @@ impl Transacting<'_> {
             let slot = slot.expect("only resolving ends a reservation, and all of them");
             let reservation = self.books.pendings.reservation(slot).transfer;
             self.books.transactions.remove(&reservation);
-            events.push(resolving(&reservation, asked, place));
+            events.push(resolving(&reservation, broken, place));
         }
         self.books.transfers.let_go(events.len());
         let (first, next) = (self.at.first, self.at.at(1));
         TransferCreation::new(self.books, self.digest, self.undo_log, &events).resolve_all(self.at);
         self.at = self.at.after(events.len());
-        if posts {
-            posted(first, (events.len() > 1).then_some(next))
-        } else {
-            Answer::new(State::Void, first).because(asked.event.get(), asked.status.get())
+        if let Some((event, status)) = broken {
+            return Answer::new(State::Void, first).because(event, status);
         }
+        if self.books.has_safe_retries {
+            for partner in [record.first_group, record.gate, record.partner] {
+                self.books.partners.posted(partner, number, first);
+            }
+        }
+        posted(record, first, (events.len() > 1).then_some(next))
     }
 
-    /// The group gets the resolution of an unknown transaction. Later requests to reserve it are refused.
+    /// The group is asked to void an unknown transaction. Later requests to reserve it are refused.
     fn forbid(&mut self, asked: &Resolve) -> Answer {
-        if asked.posts.get() == 1 {
-            return Answer::new(State::Unknown, self.at.first);
-        }
         if self.books.transfers.full() {
             return Answer::new(State::Busy, self.at.first);
         }
         let (event, status) = (asked.event.get(), asked.status.get().max(1));
         let record = Record {
             refusal: Some((event, status)),
-            first_group: 0,
-            events: 0,
+            ..Record::default()
         };
         if !is_planted(Mutant::NoFence) {
             self.note(asked.number.get(), record);
@@ -256,11 +346,35 @@ impl Transacting<'_> {
         let hash = self.books.hasher.hash(record_id);
         self.books.transfers.spend(record_id, hash, Some(record));
     }
+}
 
-    /// The state of a transaction that the group was asked to reserve.
-    fn known(&self, number: u128) -> Option<Answer> {
-        let transfers = &self.books.transfers;
-        let record = transfers.record(id(number, Part::Record, 0))?;
+impl Books {
+    fn record_of(&self, number: u128) -> Option<Record> {
+        self.transfers.record(id(number, Part::Record, 0))
+    }
+
+    /// Returns a row that a transaction with a record must have.
+    fn stored(&self, id: u128) -> (TransferRow, Transfer) {
+        let row = self.transfers.find_transfer(id);
+        let row = row.expect("rows of a transaction that is known");
+        (row, self.transfers.row(row))
+    }
+
+    /// Returns true if the record was made for these events of the chain with this fingerprint.
+    fn is_record_for(&self, number: u128, record: &Record, own: &[Transfer], chain: u64) -> bool {
+        let is_reserved = |(place, event): (usize, &Transfer)| {
+            let (_, reservation) = self.stored(id(number, Part::Reservation, place));
+            reservation.pending_id == event.id
+                && new_transfer::compare(event, &reservation) == CreateTransferStatus::Exists
+        };
+        // A refusal stores no events, and it promises nothing that other events could misuse.
+        let has_same_events = record.refusal.is_some()
+            || record.events as usize == own.len() && own.iter().enumerate().all(is_reserved);
+        has_same_events && !differ(chain, record.fingerprint)
+    }
+
+    /// Returns the state of a transaction that has a record, as an answer at the time `now`.
+    fn state_of(&self, number: u128, record: &Record, now: u64) -> Answer {
         if let Some((event, status)) = record.refusal {
             let by_itself = record.events > 0;
             let state = if by_itself {
@@ -268,35 +382,65 @@ impl Transacting<'_> {
             } else {
                 State::Void
             };
-            return Some(Answer::new(state, self.at.first).because(event, status));
+            return Answer::new(state, now).because(event, status);
         }
-        let stored = |id: u128| {
-            let row = transfers.find_transfer(id);
-            let row = row.expect("rows of a transaction that is known");
-            (row, transfers.row(row))
-        };
-        let (row, reservation) = stored(id(number, Part::Reservation, 0));
-        Some(match self.books.pendings.outcome(row) {
+        let (row, reservation) = self.stored(id(number, Part::Reservation, 0));
+        match self.pendings.outcome(row) {
             None => Answer {
                 first_group: record.first_group.into(),
-                ..Answer::new(State::Reserved, self.at.first)
+                ..Answer::new(State::Reserved, now)
             },
             Some(Ended::Posted) if is_planted(Mutant::PostForgotten) => {
-                Answer::new(State::Void, self.at.first).because(0, 1)
+                Answer::new(State::Void, now).because(0, 1)
             }
             Some(Ended::Posted) => {
-                let time = |of: Transfer| stored(of.pending_id.get()).1.timestamp.get();
-                let second = (record.events > 1).then(|| stored(id(number, Part::Reservation, 1)));
-                posted(time(reservation), second.map(|(_, second)| time(second)))
+                let time = |of: Transfer| self.stored(of.pending_id.get()).1.timestamp.get();
+                let second = || time(self.stored(id(number, Part::Reservation, 1)).1);
+                posted(record, time(reservation), (record.events > 1).then(second))
             }
             Some(Ended::Voided | Ended::Expired) => {
-                let (_, void) = stored(id(number, Part::Void, 0));
+                let (_, void) = self.stored(id(number, Part::Void, 0));
                 let event = (void.user_data_64.get() - 1) as u32;
                 Answer::new(State::Void, void.timestamp.get())
                     .because(event, void.user_data_32.get())
             }
-        })
+        }
     }
+
+    /// Appends the state of each of these transactions to `reply`.
+    pub(crate) fn states_of(&self, asked: &[Resolve], now: u64, reply: &mut Vec<u8>) {
+        for number in asked.iter().map(|one| one.number.get()) {
+            let answer = match self.record_of(number) {
+                Some(record) => self.state_of(number, &record, now),
+                None => Answer::new(State::Unknown, now),
+            };
+            reply.extend_from_slice(answer.as_bytes());
+        }
+    }
+
+    /// Returns true if this transfer is the post of a transaction's reservation.
+    pub(crate) fn is_of_transaction(&self, existing: &Transfer) -> bool {
+        let reservation = self.transfers.find_transfer(existing.pending_id.get());
+        reservation.is_some_and(|row| self.transfers.event(row).has(TransferFlags::PROMISE))
+    }
+
+    /// Returns how an event of a chain over several groups differs from the transfer with its id.
+    pub(crate) fn compare_with_chain_event(
+        &self,
+        event: &Transfer,
+        row: TransferRow,
+    ) -> CreateTransferStatus {
+        let existing = self.transfers.row(row);
+        match self.is_of_transaction(&existing) {
+            true => new_transfer::compare(event, &existing),
+            false => CreateTransferStatus::ExistsWithDifferentFlags,
+        }
+    }
+}
+
+/// Returns true if both fingerprints are known, and they are those of different chains.
+const fn differ(one: u64, other: u64) -> bool {
+    one != 0 && other != 0 && one != other
 }
 
 /// The rows of a group's part: a record, and for each event its reservation and its end.
@@ -306,13 +450,13 @@ const fn rows_for(own: &[Transfer]) -> usize {
 
 /// Is this a new transaction for which the table of transfers has no room?
 pub(crate) fn lacks_room(books: &Books, head: &Reserve, own: &[Transfer]) -> bool {
-    let record = id(head.number.get(), Part::Record, 0);
-    !books.transfers.has_room(rows_for(own)) && books.transfers.record(record).is_none()
+    !books.transfers.has_room(rows_for(own)) && books.record_of(head.number.get()).is_none()
 }
 
 /// The answer for own events that were posted at these moments, and so on.
-fn posted(first: u64, second: Option<u64>) -> Answer {
+fn posted(record: &Record, first: u64, second: Option<u64>) -> Answer {
     Answer {
+        first_group: record.fingerprint.into(),
         skipped: second
             .map_or(0, |second| (second - first - 1) as u32)
             .into(),
@@ -321,23 +465,23 @@ fn posted(first: u64, second: Option<u64>) -> Answer {
 }
 
 /// The post or the void of a reservation.
-fn resolving(reservation: &Transfer, asked: &Resolve, place: usize) -> Transfer {
-    if asked.posts.get() == 1 {
+fn resolving(reservation: &Transfer, broken: Option<(u32, u32)>, place: usize) -> Transfer {
+    let Some((event, status)) = broken else {
         return Transfer {
             id: reservation.pending_id,
             pending_id: reservation.id,
             flags: TransferFlags::POST_PENDING_TRANSFER.0.into(),
             ..Transfer::default()
         };
-    }
+    };
     let number = number_of(reservation.id.get());
     Transfer {
         id: id(number, Part::Void, place).into(),
         pending_id: reservation.id,
         flags: TransferFlags::VOID_PENDING_TRANSFER.0.into(),
         // Zero would mean the reservation's value.
-        user_data_64: (u64::from(asked.event.get()) + 1).into(),
-        user_data_32: asked.status.get().max(1).into(),
+        user_data_64: (u64::from(event) + 1).into(),
+        user_data_32: status.max(1).into(),
         ..Transfer::default()
     }
 }
@@ -378,14 +522,17 @@ fn misfit(number: u128, own: &[Transfer]) -> Option<(usize, CreateTransferStatus
 pub(crate) fn open(books: &Books, filter: &OpenFilter) -> Vec<OpenTransaction> {
     let open = books.transactions.since.range(filter.from.get()..);
     let old = open.filter(|(_, since)| **since < filter.before.get());
-    let told = old.take(filter.limit.get() as usize);
-    told.map(|(&number, &since)| {
-        let record = books.transfers.record(id(number, Part::Record, 0));
-        OpenTransaction {
+    let listed = old.filter_map(|(&number, &since)| {
+        let record = books.record_of(number).unwrap_or_default();
+        let first_group = match filter.reserved.get() {
+            BY_GATE => Some(record.gate).filter(|gate| ![0, record.first_group].contains(gate))?,
+            _ => record.first_group,
+        };
+        Some(OpenTransaction {
             number: number.into(),
-            first_group: record.map_or(0, |record| record.first_group).into(),
+            first_group: first_group.into(),
             since: since.into(),
-        }
-    })
-    .collect()
+        })
+    });
+    listed.take(filter.limit.get() as usize).collect()
 }

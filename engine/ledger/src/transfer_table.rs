@@ -75,7 +75,7 @@ pub(crate) struct Counts {
 }
 
 /// A group's record of a transaction that it was asked to reserve.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Record {
     /// The event that broke a rule, and its status; never 0.
     pub(crate) refusal: Option<(u32, u32)>,
@@ -83,6 +83,10 @@ pub(crate) struct Record {
     pub(crate) first_group: u64,
     /// Its own events.
     pub(crate) events: u32,
+    /// The facts about the whole chain; zeros below level 5.
+    pub(crate) fingerprint: u64,
+    pub(crate) gate: u64,
+    pub(crate) partner: u64,
 }
 
 impl Record {
@@ -91,6 +95,9 @@ impl Record {
         refusal: Some((0, CreateTransferStatus::IdAlreadyFailed.number())),
         first_group: 0,
         events: 1,
+        fingerprint: 0,
+        gate: 0,
+        partner: 0,
     };
 }
 

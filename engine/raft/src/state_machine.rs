@@ -55,6 +55,13 @@ pub trait StateMachine {
         true
     }
 
+    /// Returns true if these events of an operation have to wait for unfinished work to end. Like
+    /// [`StateMachine::has_room`], it depends on the log alone.
+    fn is_held(&self, operation: u8, events: &[u8]) -> bool {
+        let _ = (operation, events);
+        false
+    }
+
     /// Applies one committed entry and appends the reply to `reply`. Never fails: what a customer did
     /// wrong is an outcome inside the reply.
     fn apply(&mut self, command: Command<'_>, reply: &mut Vec<u8>);

@@ -32,6 +32,8 @@ pub enum Mutant {
     WrongGroup,
     /// A confirmed read is answered before its index is applied.
     ReadsTooEarly,
+    /// A replica that is not a caught-up leader refuses operations that its state does not know yet.
+    AnyReplicaRefuses,
     /// A deposed leader answers that requests in its log were not carried out.
     DeposedRefuses,
     /// A long append leaves out an entry in the middle.

@@ -6,7 +6,7 @@
 //! | operation | | body | reply |
 //! |---:|---|---|---|
 //! | 240 | register | nothing, or the client's origin, u32 | verdict |
-//! | 241 | session of (a read) | client, u128 | session, last request and origin, u32 each; nothing if there is none |
+//! | 241 | session of (a read) | client, u128 | session, last request, origin and the group's level, u32 each; nothing if there is none |
 //! | a [`Once`]'s `operation` | once | batches of the inner operation's elements | batches of its results, and the verdict |
 //! | a [`Once`]'s `told` | once | the same, then the session's origin, u32 | the same |
 //!
@@ -19,6 +19,7 @@
 //!   sessions that it still remembers.
 //! - A request of a session with an origin, which came through a gateway, is carried out only when all its events find room:
 //!   those clients know no status for a full table.
+//! - A request is not carried out while the inner machine says that its events are held; it is repeated later.
 //! - At most [`SESSIONS_MAX`] sessions. For a new one, the origin with the most of them loses its longest idle one.
 
 pub mod snapshot;
@@ -114,6 +115,13 @@ pub fn verdict(reply: &[u8]) -> Option<(&[u8], Verdict, Outcome)> {
 /// In place of an [`Outcome`]: a table is full, nothing was done or remembered, and the request may be repeated.
 const NO_ROOM: u32 = 4;
 
+/// Returns true if this reply to a [`Once`] says that the request has to wait for unfinished work.
+/// It is a reply that [`lacks_room`], for session 0, so that older clients repeat the request too.
+#[must_use]
+pub fn is_held(reply: &[u8]) -> bool {
+    lacks_room(reply) && Verdict::read_from_bytes(reply).is_ok_and(|verdict| verdict.session == 0)
+}
+
 /// Whether this reply to a [`Once`] says that a table has no room for the request.
 #[must_use]
 pub fn lacks_room(reply: &[u8]) -> bool {
@@ -188,6 +196,19 @@ impl<M: StateMachine> Sessions<M> {
         origin.unwrap_or(known) != 0 && asker.number > number(session, request)
     }
 
+    /// Returns true for a new request whose events have to wait for unfinished work.
+    fn is_request_held(&self, once: Once, asker: Asker, payload: &[u8]) -> bool {
+        let is_held = || {
+            let batches = Batches::parse(payload, once.event_bytes);
+            batches.is_ok_and(|batches| self.inner.is_held(once.inner, batches.elements()))
+        };
+        let is_new = || {
+            let [session, request, _] = self.table.session_of(asker.client).unwrap_or_default();
+            asker.number > number(session, request)
+        };
+        self.inner.is_unfinished() && is_held() && is_new()
+    }
+
     fn register(&mut self, asker: Asker, command: Command<'_>, reply: &mut Vec<u8>) {
         let origin = U32::read_from_bytes(command.payload).map_or(0, U32::get);
         match self.table.register(asker.client, origin, command.index.0) {
@@ -212,6 +233,9 @@ impl<M: StateMachine> Sessions<M> {
         let (session, request) = ((asker.number >> 32) as u32, asker.number as u32);
         if self.has_to_wait((once, origin), asker, command.payload) {
             return write_verdict(reply, command, session, NO_ROOM);
+        }
+        if self.is_request_held(once, asker, command.payload) {
+            return write_verdict(reply, command, 0, NO_ROOM);
         }
         let asked = Asked {
             client: asker.client,
@@ -271,6 +295,8 @@ fn write_verdict(reply: &mut Vec<u8>, command: Command<'_>, session: u32, outcom
     reply.extend_from_slice(verdict.as_bytes());
 }
 
+// A wrapper that relied on a default method would hide the inner machine's.
+#[deny(clippy::missing_trait_methods)]
 impl<M: StateMachine> StateMachine for Sessions<M> {
     raft::former_methods!();
 
@@ -307,6 +333,14 @@ impl<M: StateMachine> StateMachine for Sessions<M> {
             }
             _ => self.admit(operation, payload),
         }
+    }
+
+    fn has_room(&self, operation: u8, events: &[u8]) -> bool {
+        self.inner.has_room(operation, events)
+    }
+
+    fn is_held(&self, operation: u8, events: &[u8]) -> bool {
+        self.inner.is_held(operation, events)
     }
 
     fn fullest_table(&self) -> Option<TableFill> {
@@ -376,7 +410,7 @@ impl<M: StateMachine> StateMachine for Sessions<M> {
         if let Ok(client) = U128::read_from_bytes(payload)
             && let Some(of) = self.table.session_of(client.get())
         {
-            for number in of {
+            for number in of.into_iter().chain([self.level().into()]) {
                 reply.extend_from_slice(&number.to_le_bytes());
             }
         }

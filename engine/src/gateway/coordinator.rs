@@ -15,6 +15,7 @@ mod client_request;
 mod closing;
 mod crossing;
 pub mod fuzz;
+mod lookups;
 pub(crate) mod notes;
 mod plan;
 mod presence;
@@ -37,6 +38,7 @@ use net::tigerbeetle::operation::REGISTER;
 use net::tigerbeetle::reader::Frame;
 use raft::ids::Time;
 use rustc_hash::FxHashMap;
+use transaction::regions::Regions;
 
 use crate::config::{Layout, cluster_number};
 use crate::gateway::coordinator::client_request::{ClientRequest, SubRequest, SubRequestState};
@@ -101,6 +103,8 @@ struct Known {
     checked_at: Time,
     /// The newest request seen here.
     number: u32,
+    /// The level of group 0, if a node of this version or a later one has told it.
+    level: Option<u32>,
 }
 
 /// One per gateway, and one per ledger client.
@@ -116,7 +120,7 @@ pub struct Coordinator {
     sub_requests: FxHashMap<u64, SubRequest>,
     /// Sub-requests to be sent again, by time.
     due: BTreeSet<(Time, u64)>,
-    /// This node's place in the layout; `None` in a ledger client.
+    /// By client: its request in flight.
     under_way: FxHashMap<u128, u64>,
     per_connection: FxHashMap<ClientConnectionId, (usize, u32)>,
     allowances: Allowances,
@@ -192,6 +196,19 @@ impl Coordinator {
     pub(crate) fn reaching(mut self, abroad: Option<Abroad>) -> Self {
         self.abroad = abroad;
         self
+    }
+
+    /// Allows chains to the other regions of a map, if the map has this cluster. The places after those
+    /// of the layout's nodes then mean the peering ports of the other regions, in the order of the map.
+    /// The caller calls [`Self::give_up`] as often as [`Self::sweep`].
+    #[must_use]
+    pub fn in_region(self, map: &Arc<Regions>) -> Self {
+        let own = map
+            .all
+            .iter()
+            .position(|own| own.cluster == self.layout.cluster);
+        let abroad = own.map(|own| Abroad::of_map(Arc::clone(map), own, &self.layout));
+        self.reaching(abroad)
     }
 
     /// A line for the node's log; those of one kind are limited together.

@@ -21,6 +21,7 @@ use ledger::transfer::{Transfer, TransferFlags};
 use net::tigerbeetle::batches::{self, Batches};
 use rustc_hash::FxHashMap;
 use transaction::address;
+use transaction::mutants::{Mutant, is_planted};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use crate::gateway::route::crossing::Crossing;
@@ -137,6 +138,35 @@ pub fn unknown_ledgers(batches: &Batches<'_>) -> Vec<u128> {
     ids
 }
 
+/// Returns the events, each with its index, whose ledger no region of the map keeps, in chains that
+/// also have an event of the own region and could be a payment to another one.
+pub(crate) fn unmapped_events(
+    batches: &Batches<'_>,
+    ledgers: Ledgers<'_>,
+) -> Vec<(usize, Transfer)> {
+    let (mut unmapped, mut start) = (Vec::new(), 0);
+    let doubts = ledgers.doubts_the_map && !is_planted(Mutant::UnknownLedgerRefused);
+    let Some(abroad) = ledgers.abroad.filter(|_| doubts) else {
+        return unmapped;
+    };
+    let keeps = |event: &Transfer| abroad.keeps(event.ledger.get());
+    let is_unmapped = |event: &Transfer| event.ledger.get() != 0 && keeps(event).is_none();
+    for batch in batches.iter().map(view::<Transfer>) {
+        for range in chains(batch).filter(|chain| chain.len() > 1) {
+            let chain = &batch[range.clone()];
+            if chain.iter().any(is_unmapped)
+                && chain.iter().any(|event| keeps(event) == Some(true))
+                && crossing::misfit(chain).is_none()
+            {
+                let events = (start + range.start..).zip(chain.iter().copied());
+                unmapped.extend(events.filter(|(_, event)| is_unmapped(event)));
+            }
+        }
+        start += batch.len();
+    }
+    unmapped
+}
+
 fn names_no_ledger(transfer: &Transfer) -> bool {
     let flags = transfer.flags();
     transfer.ledger.get() == 0
@@ -151,7 +181,7 @@ pub fn accounts(body: &Bytes, batches: &Batches<'_>, groups: u64) -> Spread {
 }
 
 pub(crate) fn accounts_among(body: &Bytes, batches: &Batches<'_>, ledgers: Ledgers<'_>) -> Spread {
-    spread::<Account>(body, batches, ledgers, |account| account.seen().ledger)
+    spread::<Account>(body, batches, ledgers, &[], |account| account.seen().ledger)
 }
 
 /// Splits transfers over groups. `known` has the ledgers of pending transfers that were looked up; the group of ledger 0
@@ -163,13 +193,15 @@ pub fn transfers(
     groups: u64,
     known: impl Fn(u128) -> Option<u32>,
 ) -> Spread {
-    transfers_among(body, batches, Ledgers::at_home(groups), known)
+    transfers_among(body, batches, Ledgers::at_home(groups), &[], known)
 }
 
+/// The same among regions. The events at the indexes `nowhere` belong to one that the map lacks.
 pub(crate) fn transfers_among(
     body: &Bytes,
     batches: &Batches<'_>,
     ledgers: Ledgers<'_>,
+    nowhere: &[usize],
     known: impl Fn(u128) -> Option<u32>,
 ) -> Spread {
     let all = view::<Transfer>(batches.elements());
@@ -181,7 +213,7 @@ pub(crate) fn transfers_among(
     } else {
         FxHashMap::default()
     };
-    spread::<Transfer>(body, batches, ledgers, |transfer| {
+    spread::<Transfer>(body, batches, ledgers, nowhere, |transfer| {
         if !names_no_ledger(transfer) {
             return transfer.ledger.get();
         }
@@ -199,11 +231,13 @@ fn spread<T: Event>(
     body: &Bytes,
     batches: &Batches<'_>,
     ledgers: Ledgers<'_>,
+    nowhere: &[usize],
     ledger: impl Fn(&T) -> u32,
 ) -> Spread {
     let events = view::<T>(batches.elements());
     let counts: Vec<u16> = batches.counts().map(|count| count as u16).collect();
-    let of = ledgers.groups_of(events.iter().map(ledger));
+    let mut of = ledgers.groups_of(events.iter().map(ledger));
+    nowhere.iter().for_each(|at| of[*at] = address::NOWHERE);
     let only = of.first().copied().unwrap_or(0);
     let is_abroad = |group| address::cluster(group) != 0;
     if !is_abroad(only) && of.iter().all(|&group| group == only) {
@@ -218,11 +252,7 @@ fn spread<T: Event>(
             crossings: Vec::new(),
         };
     }
-    let mut spreading = Spreading {
-        groups: Vec::new(),
-        bodies: Vec::new(),
-        counts: Vec::new(),
-    };
+    let mut spreading = Spreading::default();
     let mut places = Vec::with_capacity(events.len());
     let mut crossings = Vec::new();
     let mut start = 0;
@@ -275,6 +305,7 @@ fn chains<T: Event>(events: &[T]) -> impl Iterator<Item = Range<usize>> + '_ {
 }
 
 /// Parts under way.
+#[derive(Default)]
 struct Spreading {
     groups: Vec<u64>,
     bodies: Vec<Vec<u8>>,

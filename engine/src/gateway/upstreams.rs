@@ -172,7 +172,7 @@ impl Upstreams {
             region: Some((way.cluster, Holder::Region(way.region))),
             ..Upstream::new(place, 0, NodeId(0), unknown)
         }));
-        self.abroad = Some(abroad.reception());
+        self.abroad = abroad.reception();
         self
     }
 

@@ -1,18 +1,21 @@
 //! Other regions, as a gateway uses them: their ledgers, the deciders, and their peering ports.
 
+use std::sync::Arc;
+
 use net::tls::name::Label;
 use net::tls::stream::Reception;
 use raft::ids::Time;
 use transaction::address;
 use transaction::carrier::Across;
+use transaction::regions::Regions;
 
 use crate::addresses::place::Place;
 use crate::config::Layout;
 use crate::error::EngineError;
-use crate::region::{Region, host_name};
+use crate::region::{Region, host_name, name_of};
 
-/// How long a cluster that did not answer gets no new decisions, if there is another one.
-const SHUNNED_NS: u64 = 10_000_000_000;
+/// How often a decision cluster that did not answer is asked whether it is back.
+const PROBE_EVERY_NS: u64 = 5_000_000_000;
 
 /// A peering port of another region.
 #[derive(Clone, Debug)]
@@ -28,22 +31,31 @@ pub(crate) struct Way {
 /// One per gateway.
 #[derive(Clone, Debug)]
 pub(crate) struct Abroad {
-    region: Region,
+    map: Arc<Regions>,
+    /// How connections to other regions are secured; `None` if the caller makes the connections.
+    reception: Option<Reception>,
     /// The position of the own region in the map.
     own: usize,
     home: u32,
     /// The number of nodes in the own cluster; connections to other regions are numbered after them.
     nodes: usize,
     ways: Vec<Way>,
-    /// Clusters that decide, and when each last failed to answer.
+    /// Clusters that decide. One that is silent has the time at which it was last asked in vain.
     deciders: Vec<(u64, Option<Time>)>,
 }
 
 impl Abroad {
     pub(crate) fn new(region: &Region, layout: &Layout) -> Result<Self, EngineError> {
         let own = region.place_of(layout)?;
-        let others = region
-            .map
+        Ok(Self {
+            reception: Some(region.reception()),
+            ..Self::of_map(Arc::clone(region.map()), own, layout)
+        })
+    }
+
+    /// Returns the other regions of the one at the position `own` in the map.
+    pub(crate) fn of_map(map: Arc<Regions>, own: usize, layout: &Layout) -> Self {
+        let others = map
             .all
             .iter()
             .filter(|other| other.cluster != layout.cluster);
@@ -54,30 +66,36 @@ impl Abroad {
                 place: host_name::place(peering),
             })
         });
-        let deciders = region.map.all.iter().filter(|other| other.decides);
-        Ok(Self {
+        let deciders = map.all.iter().filter(|other| other.decides);
+        Self {
             own,
             home: layout.cluster as u32,
             nodes: layout.nodes.len(),
             ways: ways.collect(),
             deciders: deciders.map(|other| (other.cluster, None)).collect(),
-            region: region.clone(),
-        })
+            map,
+            reception: None,
+        }
     }
 
     pub(crate) fn ways(&self) -> &[Way] {
         &self.ways
     }
 
-    pub(crate) fn reception(&self) -> Reception {
-        self.region.reception()
+    pub(crate) fn reception(&self) -> Option<Reception> {
+        self.reception.clone()
+    }
+
+    /// Returns `Some(true)` if the own region keeps this ledger, and `None` if no region of the map does.
+    pub(crate) fn keeps(&self, ledger: u32) -> Option<bool> {
+        Some(self.map.keeper_of(ledger)? == self.own)
     }
 
     /// The group of a ledger; named with its cluster if that is another region's.
     pub(crate) fn group_of(&self, ledger: u32, groups: u64) -> u64 {
-        match self.region.map.keeper_of(ledger) {
+        match self.map.keeper_of(ledger) {
             Some(place) if place != self.own => {
-                let region = &self.region.map.all[place];
+                let region = &self.map.all[place];
                 address::of(region.cluster, u64::from(ledger) % region.groups)
             }
             _ => u64::from(ledger) % groups,
@@ -100,26 +118,53 @@ impl Abroad {
         }
     }
 
+    /// Returns the groups that may decide, in the order of the map, the silent ones last.
+    pub(crate) fn deciders(&self) -> Vec<u64> {
+        let mut deciders = self.deciders.clone();
+        deciders.sort_by_key(|(_, silent)| silent.is_some());
+        deciders
+            .iter()
+            .map(|(cluster, _)| address::of(*cluster, 0))
+            .collect()
+    }
+
     /// The regions and the decider of a chain that begins now.
-    pub(crate) fn across(&self, now: Time) -> Across {
-        let is_heard = |silent: &Option<Time>| silent.is_none_or(|at| now.since(at) > SHUNNED_NS);
-        let heard = self.deciders.iter().find(|(_, silent)| is_heard(silent));
-        let decider = heard.or(self.deciders.first());
+    pub(crate) fn across(&self) -> Across {
         Across {
             home: self.home,
-            decider: decider.map(|(cluster, _)| address::of(*cluster, 0)),
+            decider: self.deciders().first().copied(),
+        }
+    }
+
+    /// Returns a silent decider that is due to be asked whether it is back.
+    pub(crate) fn take_probe(&mut self, now: Time) -> Option<u64> {
+        let is_due =
+            |silent: &Option<Time>| silent.is_some_and(|at| now.since(at) > PROBE_EVERY_NS);
+        let (cluster, silent) = self
+            .deciders
+            .iter_mut()
+            .find(|(_, silent)| is_due(silent))?;
+        *silent = Some(now);
+        Some(address::of(*cluster, 0))
+    }
+
+    /// Records that a region has answered.
+    pub(crate) fn is_heard(&mut self, cluster: u32) {
+        self.set_silent(cluster, None);
+    }
+
+    fn set_silent(&mut self, cluster: u32, silent: Option<Time>) {
+        let mut deciders = self.deciders.iter_mut();
+        if let Some(decider) = deciders.find(|(known, _)| *known as u32 == cluster) {
+            decider.1 = silent;
         }
     }
 
     /// Records that a region did not answer, and says which one.
-    pub(crate) fn is_silent(&mut self, group: u64, now: Time) -> &str {
+    pub(crate) fn is_silent(&mut self, group: u64, now: Time) -> String {
         let cluster = address::cluster(group);
-        let mut deciders = self.deciders.iter_mut();
-        if let Some(decider) = deciders.find(|(known, _)| *known as u32 == cluster) {
-            decider.1 = Some(now);
-        }
-        let region = self.region.map.of_cluster(cluster);
-        region.map_or("", |region| &region.name)
+        self.set_silent(cluster, Some(now));
+        name_of(&self.map, cluster)
     }
 
     /// The number of a connection to a group's region, after those of the own nodes; each attempt uses another one.
@@ -136,6 +181,6 @@ impl Abroad {
 
     /// How long a chain waits for a region that does not answer. It must end before others count it as abandoned.
     pub(crate) fn patience_ns(&self) -> u64 {
-        self.region.map.patience_ns / 2
+        self.map.patience_ns / 2
     }
 }

@@ -36,7 +36,7 @@ use net::tls::name::Holder;
 use net::transport::tcp::TcpTransport;
 use net::transport::{ConnectionId, Event, Frame, Outgoing, Transport};
 use raft::ids::{NodeId, Time};
-use transaction::border::{Border, Reason, Verdict, passed};
+use transaction::border::{Border, Reason, Verdict, operation_for, passed};
 use transaction::regions::Regions;
 
 use crate::clock::SystemClock;
@@ -313,7 +313,7 @@ impl Port {
         };
         *waiting += 1;
         self.queue.push(
-            (head.group, head.operation),
+            (head.group, operation_for(head.operation, &question.passed)),
             question.passed.len(),
             question,
         );

@@ -2,6 +2,10 @@
 //!
 //! - The address of a group in the own cluster may omit the cluster; then it is the group's number.
 
+/// The address of an event whose ledger is neither in the own cluster nor in the map. The node may
+/// have an outdated map, so the chain is refused only after its transaction is ended for all nodes.
+pub const NOWHERE: u64 = u64::MAX;
+
 /// A group of a cluster. The lower halves of clusters' numbers differ within a map, and none is 0.
 #[must_use]
 pub const fn of(cluster: u64, group: u64) -> u64 {

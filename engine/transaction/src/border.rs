@@ -13,7 +13,7 @@
 
 use ledger::instruction::operation;
 use ledger::status::CreateTransferStatus;
-use ledger::transaction::{Answer, Reserve, Resolve, State, TELL, reserves, resolves};
+use ledger::transaction::{Answer, Context, Reserve, Resolve, State, TELL, reserves, resolves};
 use ledger::transfer::Transfer;
 use zerocopy::{FromBytes, IntoBytes};
 
@@ -103,7 +103,7 @@ impl Border<'_> {
             let head = Reserve {
                 // Other regions must not advance the clock of this one.
                 after: 0.into(),
-                ..*head
+                ..head.with_context(allowed_context(from, &head.context()))
             };
             return Verdict::Passes([head.as_bytes(), events.as_bytes()].concat());
         };
@@ -118,7 +118,10 @@ impl Border<'_> {
 
     fn objection(&self, from: &Region, head: &Reserve) -> Option<Reason> {
         let decider = address::cluster(head.first_group.get());
-        let decides = |region: &Region| region.decides || region.cluster == from.cluster;
+        let decides = |region: &Region| {
+            (region.decides || region.cluster == from.cluster)
+                && address::group(head.first_group.get()) < region.groups
+        };
         if address::owner(head.number.get()) != from.cluster as u32 {
             Some(Reason::NotItsOwn)
         } else if !self.regions.of_cluster(decider).is_some_and(decides) {
@@ -179,6 +182,27 @@ impl Border<'_> {
             ..*asked
         };
         asked.as_bytes().to_vec()
+    }
+}
+
+/// Returns the facts that a region may state about its chain: the fingerprint, and a gate of its own.
+fn allowed_context(from: &Region, stated: &Context) -> Context {
+    let (mut context, gate) = (Context::default(), stated.gate.get());
+    context.fingerprint = stated.fingerprint;
+    if address::cluster(gate) == from.cluster as u32 && address::group(gate) < from.groups {
+        context.gate = stated.gate;
+    }
+    context
+}
+
+/// Returns the operation for the group. Requests that only ask for states become a read, so that they
+/// cost no log entry.
+#[must_use]
+pub fn operation_for(operation: u8, passed: &[u8]) -> u8 {
+    let only_tells = |all: &[Resolve]| all.iter().all(|one| one.posts.get() == TELL);
+    match operation == operation::RESOLVE && resolves(passed).is_some_and(only_tells) {
+        true => operation::GET_TRANSACTION_STATES,
+        false => operation,
     }
 }
 

@@ -7,16 +7,20 @@
 use ledger::status::CreateResult;
 use ledger::transfer::Transfer;
 
-use crate::running::{Question, Running};
+use crate::running::{Question, Running, Wait};
 use crate::{Ask, Garbled, waves};
 
 /// Bytes of a body; one question is always shorter.
 const BODY_BYTES_MAX: usize = 1_048_320;
 
+/// The pause before a busy group is asked again. It doubles while a chain waits for another process.
+const PAUSE_NS_MIN: u64 = 2_000_000;
+const PAUSE_NS_MAX: u64 = 100_000_000;
+
 /// A chain over several groups.
 #[derive(Clone, Debug)]
 pub struct Chain {
-    /// Which transaction it is (`ledger::transaction::number`).
+    /// Which transaction it is (`ledger::transaction::number`, or [`crate::numbers::first`]).
     pub number: u128,
     /// Its events, each with its group.
     pub events: Vec<(u64, Transfer)>,
@@ -43,7 +47,9 @@ pub struct Carrier {
     asked: Vec<Vec<(usize, usize)>>,
     /// The latest moment seen.
     after: u64,
-    has_to_wait: bool,
+    pause_ns: u64,
+    /// Notifications about attempts that have ended in favour of another.
+    early_news: Vec<Ask>,
 }
 
 impl Carrier {
@@ -62,8 +68,28 @@ impl Carrier {
             chains,
             asked: Vec::new(),
             after,
-            has_to_wait: false,
+            pause_ns: 0,
+            early_news: Vec::new(),
         }
+    }
+
+    /// Lets each chain take several attempts, which the groups of the client's region support from
+    /// level 5 on. A chain then waits for a request that holds its ids, and passes over a decision
+    /// cluster that does not answer for the next one of `deciders`.
+    ///
+    /// The caller waits for [`Self::pause_ns`], and sends [`Self::take_early_news`] after each round.
+    #[must_use]
+    pub fn with_retries(mut self, deciders: &[u64]) -> Self {
+        for chain in &mut self.chains {
+            chain.allow_retries(deciders);
+        }
+        self
+    }
+
+    /// Returns the notifications that release what earlier attempts have reserved in other regions.
+    /// Their answers are not awaited.
+    pub fn take_early_news(&mut self) -> Vec<Ask> {
+        std::mem::take(&mut self.early_news)
     }
 
     /// The next requests; none when all chains have ended.
@@ -106,7 +132,7 @@ impl Carrier {
         if answers.len() != self.asked.len() {
             return Err(Garbled);
         }
-        self.has_to_wait = false;
+        let mut wait = Wait::No;
         let mut touched = Vec::new();
         for (answer, asked) in answers.iter().zip(&self.asked) {
             let Some(answers) = crate::answers(answer.as_ref(), asked.len()) else {
@@ -124,22 +150,39 @@ impl Carrier {
                 if !self.chains[chain].is_abroad(part) {
                     self.after = self.after.max(answer.timestamp.get());
                 }
-                self.has_to_wait |= self.chains[chain].answered(part, *answer)?;
+                wait = wait.max(self.chains[chain].answered(part, *answer)?);
                 touched.push(chain);
             }
         }
         touched.sort_unstable();
         touched.dedup();
         for chain in touched {
-            self.chains[chain].advance();
+            let chain = &mut self.chains[chain];
+            chain.advance();
+            if let Some(next) = chain.next_attempt() {
+                for question in std::mem::replace(chain, next).news() {
+                    put(&question, &mut self.early_news);
+                }
+            }
         }
+        self.pause_ns = match wait {
+            Wait::No => 0,
+            Wait::Briefly => PAUSE_NS_MIN,
+            Wait::Patiently => (2 * self.pause_ns).clamp(PAUSE_NS_MIN, PAUSE_NS_MAX),
+        };
         Ok(())
     }
 
     /// Whether a group was busy, so that the next requests should wait for some milliseconds.
     #[must_use]
     pub const fn has_to_wait(&self) -> bool {
-        self.has_to_wait
+        self.pause_ns > 0
+    }
+
+    /// Returns the nanoseconds that the next requests should wait.
+    #[must_use]
+    pub const fn pause_ns(&self) -> u64 {
+        self.pause_ns
     }
 
     /// The latest timestamp in the answers.

@@ -11,24 +11,27 @@
 //! - In a chain over several regions, the groups of the client's region reserve first, and the others after all of these.
 //!   One of the former decides, or a cluster that records decisions ([`decisions`]).
 //! - [`resolver::Resolver`] ends abandoned reservations: it asks the deciding group, which voids undecided transactions.
+//! - From level 5 on a chain may take several attempts ([`carrier::Carrier::with_retries`]), each a
+//!   transaction with a number of its own ([`numbers`]).
+//! - [`history_check::HistoryCheck`] notices that another region has lost posted transactions.
 
 pub mod address;
 pub mod border;
 pub mod carrier;
 pub mod decisions;
 pub mod fuzz;
-#[cfg(feature = "mutants")]
+pub mod history_check;
+#[doc(hidden)]
 pub mod mutants;
-#[cfg(not(feature = "mutants"))]
-mod mutants;
+pub mod numbers;
 mod part;
 pub mod regions;
 pub mod resolver;
 mod running;
 pub mod waves;
 
-use ledger::transaction::{Answer, State};
-use zerocopy::FromBytes;
+use ledger::transaction::{Answer, Resolve, State};
+use zerocopy::{FromBytes, IntoBytes};
 
 /// A request for a group, to be repeated until it is answered.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,6 +42,17 @@ pub struct Ask {
     pub operation: u8,
     /// Its body.
     pub body: Vec<u8>,
+}
+
+impl Ask {
+    /// Returns the request that asks a group to resolve these transactions.
+    fn resolving(group: u64, resolves: impl Iterator<Item = Resolve>) -> Self {
+        Self {
+            group,
+            operation: ledger::instruction::operation::RESOLVE,
+            body: Vec::from_iter(resolves).as_bytes().to_vec(),
+        }
+    }
 }
 
 /// Replaces the event that broke a chain, if that event belongs to another group.

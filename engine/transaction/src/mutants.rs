@@ -1,11 +1,7 @@
 //! Faults that tests plant into transactions to show that they would be noticed.
 //!
 //! - Without the feature `mutants` the question is a constant: a production build has no such branch.
-
-#![cfg_attr(
-    not(feature = "mutants"),
-    expect(unreachable_pub, reason = "whoever plants a fault names it")
-)]
+//! - The gateway's coordinator asks here too, because it drives the transactions.
 
 /// A fault in the handling of transactions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -28,6 +24,18 @@ pub enum Mutant {
     AnyIdPasses,
     /// A cluster that decides says that it does not know a transaction, which may still arrive.
     UnknownIsAnEnd,
+    /// The number of a transaction depends on the session counter, which a restore winds back.
+    NumberFromCounter,
+    /// A request for a cluster that the map lacks goes to the node's own cluster.
+    UnroutedGoesHome,
+    /// A chain with a ledger that the map lacks is refused without a look at its transaction.
+    UnknownLedgerRefused,
+    /// The gateway takes "unknown operation" from any replica as the end of all chains.
+    AnyRefusalIsFinal,
+    /// A chain is given up when another request holds its ids.
+    HolderNotAwaited,
+    /// A chain stays with a decision cluster that does not answer.
+    SilentDeciderKept,
 }
 
 #[cfg(feature = "mutants")]
@@ -45,18 +53,19 @@ mod planted {
         PLANTED.set(mutant);
     }
 
-    pub(crate) fn is_planted(mutant: Mutant) -> bool {
+    /// Returns true if this fault is planted.
+    #[must_use]
+    pub fn is_planted(mutant: Mutant) -> bool {
         PLANTED.get() == Some(mutant)
     }
 }
 
 #[cfg(feature = "mutants")]
-pub(crate) use planted::is_planted;
-#[cfg(feature = "mutants")]
-pub use planted::plant;
+pub use planted::{is_planted, plant};
 
 /// Without the feature, no fault can be planted.
 #[cfg(not(feature = "mutants"))]
-pub(crate) const fn is_planted(_mutant: Mutant) -> bool {
+#[must_use]
+pub const fn is_planted(_mutant: Mutant) -> bool {
     false
 }

@@ -1,11 +1,11 @@
 //! One group's part of a chain, and the group's answers.
 
 use ledger::status::CreateTransferStatus;
-use ledger::transaction::{Answer, State};
+use ledger::transaction::{Answer, NUMBER_TAKEN, State};
 
 use crate::address;
 use crate::carrier::Across;
-use crate::running::GIVEN_UP;
+use crate::running::{GIVEN_UP, RESTARTED};
 
 /// Statuses from here on are a ledger's own, or mean success.
 const OURS: u32 = 1000;
@@ -18,6 +18,8 @@ pub(crate) struct Part {
     pub(crate) is_abroad: bool,
     /// The group waits for another decider than this chain's: other processes end it.
     pub(crate) is_left: bool,
+    /// Its last answer was that another transaction holds one of its ids.
+    pub(crate) is_held: bool,
     pub(crate) answer: Option<Answer>,
 }
 
@@ -28,6 +30,7 @@ impl Part {
             places,
             is_abroad: across.is_some_and(|across| address::cluster(group) != across.home),
             is_left: false,
+            is_held: false,
             answer: None,
         }
     }
@@ -56,10 +59,16 @@ impl Part {
     pub(crate) fn status(&self) -> u32 {
         let status = self.answer.map_or(0, |answer| answer.status.get());
         let is_known = CreateTransferStatus::from_number(status).is_some() && status < OURS;
-        match self.is_abroad && !is_known {
-            true => GIVEN_UP,
-            false => status,
+        match status {
+            NUMBER_TAKEN => RESTARTED,
+            _ if self.is_abroad && !is_known => GIVEN_UP,
+            _ => status,
         }
+    }
+
+    /// Returns the position of its first event in the chain.
+    pub(crate) fn first_place(&self) -> usize {
+        self.places.first().copied().unwrap_or(0)
     }
 
     /// The group whose decision its reservation waits for.

@@ -5,10 +5,18 @@
 //!
 //! A transaction over several regions gets more time. Only the region that began it, or the cluster that records its
 //! decision, can tell the outcome; until one of them answers, the reservation stays.
+//!
+//! From level 5 on the gate of a transaction is asked besides its decision cluster
+//! ([`Resolver::asking_gates`]). The gate knows of a withdrawal that the decider never heard of, and
+//! of a post that the decider has lost in a restore.
+
+use std::collections::BTreeMap;
 
 use ledger::instruction::operation;
 use ledger::status::CreateTransferStatus;
-use ledger::transaction::{Answer, OpenFilter, OpenTransaction, Resolve, State};
+use ledger::transaction::{
+    Answer, BY_GATE, OpenFilter, OpenTransaction, Resolve, State, TELL, WITHDRAW,
+};
 use zerocopy::{FromBytes, IntoBytes};
 
 use crate::mutants::{Mutant, is_planted};
@@ -26,8 +34,13 @@ const AT_ONCE: u32 = 1_000;
 enum Phase {
     /// Lists the open transactions of the group.
     List,
-    /// Asks for the outcomes of these.
-    Decide(Vec<OpenTransaction>),
+    /// Lists the gates of these transactions.
+    ListGates(Vec<OpenTransaction>),
+    /// Asks the deciders and then the gates, in this order, for the outcomes.
+    Decide {
+        open: Vec<OpenTransaction>,
+        gates: Vec<OpenTransaction>,
+    },
     Done,
 }
 
@@ -47,6 +60,8 @@ pub struct Resolver {
     home: Option<Home>,
     /// The transaction number from which the next round continues.
     next: u128,
+    filter: OpenFilter,
+    asks_gates: bool,
     phase: Phase,
     /// For each request of [`Phase::Decide`]: the number of transactions in it.
     asked: Vec<usize>,
@@ -73,15 +88,28 @@ impl Resolver {
             now,
             home,
             next: 0,
+            filter,
+            asks_gates: false,
             phase: Phase::List,
             asked: Vec::new(),
         };
-        let ask = Ask {
-            group,
-            operation: operation::GET_OPEN_TRANSACTIONS,
-            body: filter.as_bytes().to_vec(),
-        };
+        let ask = resolver.list();
         (resolver, ask)
+    }
+
+    /// Makes the round ask the gates too. The group must run a version that knows level 5.
+    #[must_use]
+    pub const fn asking_gates(mut self) -> Self {
+        self.asks_gates = true;
+        self
+    }
+
+    fn list(&self) -> Ask {
+        Ask {
+            group: self.group,
+            operation: operation::GET_OPEN_TRANSACTIONS,
+            body: self.filter.as_bytes().to_vec(),
+        }
     }
 
     /// Where the next round has to begin, because one answer may not have all open transactions.
@@ -92,7 +120,7 @@ impl Resolver {
 
     /// Whether the transaction is old enough to count as abandoned.
     fn is_left(&self, open: &OpenTransaction) -> bool {
-        if address::cluster(open.first_group.get()) == 0 {
+        if !is_across(open) {
             return true;
         }
         let home = self.home.as_ref();
@@ -120,59 +148,120 @@ impl Resolver {
     pub fn answered<B: AsRef<[u8]>>(&mut self, answers: &[B]) -> Result<Vec<Ask>, Garbled> {
         match std::mem::replace(&mut self.phase, Phase::Done) {
             Phase::List => {
-                let open = answers.first().ok_or(Garbled)?.as_ref();
-                let open = <[OpenTransaction]>::ref_from_bytes(open).map_err(|_| Garbled)?;
-                if let Some(last) = open.last().filter(|_| open.len() == AT_ONCE as usize) {
+                let listed = listed(answers)?;
+                if let Some(last) = listed.last().filter(|_| listed.len() == AT_ONCE as usize) {
                     self.next = last.number.get() + 1;
                 }
-                let left = open.iter().filter(|one| self.is_left(one));
-                let mut open: Vec<OpenTransaction> = left.copied().collect();
-                open.sort_by_key(|one| one.first_group.get());
-                let groups = open.chunk_by(|one, other| one.first_group == other.first_group);
-                let asks = groups.map(|open| {
-                    let voids = open.iter().map(|one| resolve(one, Some((0, EXPIRED))));
-                    ask(open[0].first_group.get(), voids)
-                });
-                let mut asks: Vec<Ask> = asks.collect();
-                if is_planted(Mutant::VoidsAlone) {
-                    asks.iter_mut().for_each(|ask| ask.group = self.group);
+                let open = self.abandoned(listed);
+                if self.asks_gates && open.iter().any(is_across) {
+                    self.phase = Phase::ListGates(open);
+                    self.filter.reserved.set(BY_GATE);
+                    return Ok(vec![self.list()]);
                 }
-                let bytes = size_of::<Resolve>();
-                self.asked = asks.iter().map(|ask| ask.body.len() / bytes).collect();
-                if !open.is_empty() {
-                    self.phase = Phase::Decide(open);
-                }
-                Ok(asks)
+                Ok(self.ask_for_outcomes(open, Vec::new()))
             }
-            Phase::Decide(open) => {
+            Phase::ListGates(open) => {
+                let gates = self.abandoned(listed(answers)?);
+                Ok(self.ask_for_outcomes(open, gates))
+            }
+            Phase::Decide { open, gates } => {
                 let ends = self.ends(answers);
-                if ends.len() != open.len() {
+                if ends.len() != open.len() + gates.len() {
                     return Err(Garbled);
                 }
-                let follows = open.iter().zip(&ends);
-                let follows = follows.filter_map(|(one, end)| follow(one, end.as_ref()?));
-                let ask = ask(self.group, follows);
+                let at_gates = gates.iter().zip(&ends[open.len()..]);
+                let at_gates = at_gates.map(|(one, end)| (one.number, (one.first_group, *end)));
+                let at_gates: BTreeMap<_, _> = at_gates.collect();
+                let follows = open.iter().zip(ends).filter_map(|(one, decided)| {
+                    match at_gates.get(&one.number) {
+                        Some((gate, end)) => self.follow_either(one, decided, (gate.get(), *end)),
+                        None => follow(one, &decided?),
+                    }
+                });
                 // They end here, too, and the round is over.
-                Ok(if ask.body.is_empty() {
-                    Vec::new()
-                } else {
-                    vec![ask]
-                })
+                let ask = Ask::resolving(self.group, follows);
+                Ok(Vec::from_iter(Some(ask).filter(|ask| !ask.body.is_empty())))
             }
             Phase::Done => Ok(Vec::new()),
         }
     }
+
+    /// Returns the abandoned transactions of a list, sorted by the group to ask.
+    fn abandoned(&self, listed: &[OpenTransaction]) -> Vec<OpenTransaction> {
+        let left = listed.iter().filter(|one| self.is_left(one));
+        let mut open: Vec<OpenTransaction> = left.copied().collect();
+        open.sort_by_key(|one| one.first_group.get());
+        open
+    }
+
+    /// Asks the deciders to void, and the gates for the state.
+    fn ask_for_outcomes(
+        &mut self,
+        open: Vec<OpenTransaction>,
+        gates: Vec<OpenTransaction>,
+    ) -> Vec<Ask> {
+        let mut asks = Vec::new();
+        for (all, action) in [(&open, 0), (&gates, TELL)] {
+            for some in all.chunk_by(|one, other| one.first_group == other.first_group) {
+                let group = match is_planted(Mutant::VoidsAlone) {
+                    true => self.group,
+                    false => some[0].first_group.get(),
+                };
+                asks.push(Ask::resolving(
+                    group,
+                    some.iter().map(|one| expire(one, action)),
+                ));
+                self.asked.push(some.len());
+            }
+        }
+        if !asks.is_empty() {
+            self.phase = Phase::Decide { open, gates };
+        }
+        asks
+    }
+
+    /// Returns the resolution here that follows from the answers of the decider and of the gate.
+    fn follow_either(
+        &self,
+        open: &OpenTransaction,
+        decided: Option<Answer>,
+        (gate, at_gate): (u64, Option<Answer>),
+    ) -> Option<Resolve> {
+        // A gate that has lost the transaction in a restore says nothing about the decision.
+        let at_gate = at_gate.filter(|end| end.state.get() != State::Unknown as u32);
+        let ends = [decided, at_gate].into_iter().flatten();
+        let follows = ends.filter_map(|end| follow(open, &end));
+        let is_own =
+            |home: Home| address::of(home.cluster.into(), address::group(self.group)) == gate;
+        let withdrawal = self
+            .home
+            .is_some_and(is_own)
+            .then(|| expire(open, WITHDRAW));
+        // The two can differ only after a restore, and then a post must not be undone.
+        follows
+            .min_by_key(|one| one.posts.get() == 0)
+            .or(withdrawal)
+    }
+}
+
+fn listed<B: AsRef<[u8]>>(answers: &[B]) -> Result<&[OpenTransaction], Garbled> {
+    let listed = answers.first().ok_or(Garbled)?.as_ref();
+    <[OpenTransaction]>::ref_from_bytes(listed).map_err(|_| Garbled)
+}
+
+fn is_across(open: &OpenTransaction) -> bool {
+    address::cluster(open.first_group.get()) != 0
 }
 
 /// The resolution here that follows from the decider's answer; `None` if it is undecided.
 fn follow(open: &OpenTransaction, end: &Answer) -> Option<Resolve> {
     let reason = (end.event.get(), end.status.get());
-    let is_across = address::cluster(open.first_group.get()) != 0;
+    let is_across = is_across(open);
     match State::from_number(end.state.get())? {
         State::Posted => Some(Resolve {
             // Other regions must not advance the clock of this one.
             after: if is_across { 0.into() } else { end.timestamp },
-            ..resolve(open, None)
+            ..resolve(open, None).with_fingerprint(end.first_group.get())
         }),
         State::Void => Some(resolve(open, Some(reason))),
         // The decider has recorded which of its own events it was, and tells it to the chain's process.
@@ -195,14 +284,10 @@ fn resolve(open: &OpenTransaction, broken: Option<(u32, u32)>) -> Resolve {
     }
 }
 
-fn ask(group: u64, resolves: impl Iterator<Item = Resolve>) -> Ask {
-    let mut body = Vec::new();
-    for resolve in resolves {
-        body.extend_from_slice(resolve.as_bytes());
-    }
-    Ask {
-        group,
-        operation: operation::RESOLVE,
-        body,
+/// Returns a request with this action, whose reason is that the transaction was abandoned.
+fn expire(open: &OpenTransaction, action: u32) -> Resolve {
+    Resolve {
+        posts: action.into(),
+        ..resolve(open, Some((0, EXPIRED)))
     }
 }

@@ -1,22 +1,44 @@
-//! One chain in progress: the groups' answers, and the next requests.
+//! One attempt of a chain in progress: the groups' answers, and the next requests.
+//!
+//! This is the coordinator of a two-phase commit. Several coordinators may run the same attempt at
+//! once, so each of them takes the outcome from a record and never from its own intention.
+//!
+//! ```text
+//! Reserve --> ReserveAbroad --> Gate --> Decide --> Follow --> Done
+//! ```
+//!
+//! The *gate* is the chain's first group in the client's region. A chain with retries (level 5)
+//! passes the step `Gate` if another cluster decides, or if it is given up before the gate has
+//! reserved. Such a chain starts another attempt if, and only if, the gate's record says
+//! [`RESTARTED`], so all coordinators of a request agree on whether it has ended.
 
-use ledger::instruction::operation;
+mod questions;
+
 use ledger::status::{CreateResult, CreateTransferStatus};
-use ledger::transaction::{Answer, Reserve, Resolve, State};
+use ledger::transaction::{Answer, HELD, State};
 use ledger::transfer::Transfer;
-use zerocopy::IntoBytes;
 
+pub(crate) use self::questions::Question;
 use crate::carrier::Across;
 use crate::mutants::{Mutant, is_planted};
 use crate::part::Part;
-use crate::{Garbled, decisions};
+use crate::{Garbled, address, numbers};
 
 /// How often a group may be busy before the chain fails: some seconds, by the pauses between.
 const BUSY_MAX: u32 = 2_000;
 /// The same for a group of another region, where each attempt costs a round trip.
 const BUSY_ABROAD_MAX: u32 = 20;
+/// Rounds, about a third of a second, for which an attempt keeps its reservations while it waits for
+/// held ids at home. It must let go long before resolvers take it for abandoned.
+const HELD_ROUNDS_MAX: u32 = 8;
+/// Rounds, about five seconds, for which an attempt waits for ids that are held in another region.
+const HELD_ABROAD_ROUNDS_MAX: u32 = 55;
+/// Attempts of one chain; another region could make it start again for ever.
+const ATTEMPTS_MAX: u32 = 32;
 /// The status of a chain that is cancelled although no event broke it.
 pub(crate) const GIVEN_UP: u32 = CreateTransferStatus::PendingTransferExpired.number();
+/// The status of an attempt that is cancelled in favour of the next one. No client sees it.
+pub(crate) const RESTARTED: u32 = 1103;
 
 /// The step of a chain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,6 +47,8 @@ enum Step {
     Reserve,
     /// Groups of other regions reserve theirs.
     ReserveAbroad,
+    /// The gate delegates the transaction to its decider, or withdraws it.
+    Gate,
     /// One group decides.
     Decide,
     /// The others follow; groups of other regions are notified without waiting for them.
@@ -32,29 +56,51 @@ enum Step {
     Done,
 }
 
+/// How long the next requests should wait.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Wait {
+    No,
+    /// A table is full; the number of such rounds is limited.
+    Briefly,
+    /// The chain waits for another process, which may take long.
+    Patiently,
+}
+
 /// The reason why a chain did not happen: the event that broke it, and its status.
 type Reason = (usize, u32);
+
+/// The state that a chain with retries takes from one attempt to the next.
+#[derive(Clone)]
+struct Retries {
+    fingerprint: u64,
+    attempts: u32,
+    /// The decision clusters that have not failed this chain, the preferred one first.
+    deciders: Vec<u64>,
+    /// The part whose ids were held in the last attempt. It is reserved before all others, so that
+    /// the chain holds nothing while it waits.
+    contended: Option<usize>,
+}
 
 /// A chain in progress.
 pub(crate) struct Running {
     number: u128,
     events: Vec<Transfer>,
+    across: Option<Across>,
     parts: Vec<Part>,
+    /// The first part in the client's region.
+    gate: usize,
     /// The part that decides.
     decider: usize,
-    is_across: bool,
+    /// The groups have recorded another decider than this coordinator has chosen.
+    is_redirected: bool,
+    /// The decider did not answer when it was asked to decide.
+    is_decider_silent: bool,
     step: Step,
     /// `None` as long as no group refuses.
     broken: Option<Reason>,
     busy: u32,
-}
-
-/// A request for this chain: the part that it concerns, and its bytes.
-pub(crate) struct Question {
-    pub(crate) part: usize,
-    pub(crate) group: u64,
-    pub(crate) operation: u8,
-    pub(crate) bytes: Vec<u8>,
+    held_rounds: u32,
+    retries: Option<Retries>,
 }
 
 impl Running {
@@ -72,21 +118,66 @@ impl Running {
                 None => parts.push(Part::new(group, vec![place], across)),
             }
         }
-        let at_home = parts.iter().position(|part| !part.is_abroad);
+        let gate = parts.iter().position(|part| !part.is_abroad);
+        let gate = gate.expect("a chain has an event at home");
         let mut running = Self {
             number,
             events,
+            across,
             parts,
-            decider: at_home.expect("a chain has an event at home"),
-            is_across: across.is_some(),
+            gate,
+            decider: gate,
+            is_redirected: false,
+            is_decider_silent: false,
             step: Step::Reserve,
             broken: None,
             busy: 0,
+            held_rounds: 0,
+            retries: None,
         };
         if let Some(decider) = across.and_then(|across| across.decider) {
             running.decides(decider);
         }
         running
+    }
+
+    /// Lets the chain take several attempts, with these decision clusters to choose from.
+    pub(crate) fn allow_retries(&mut self, deciders: &[u64]) {
+        self.retries = Some(Retries {
+            fingerprint: numbers::fingerprint(self.events.iter()),
+            attempts: 1,
+            deciders: self.across.map_or(Vec::new(), |_| deciders.to_vec()),
+            contended: None,
+        });
+    }
+
+    /// Returns the next attempt, if this one has ended in favour of it.
+    pub(crate) fn next_attempt(&self) -> Option<Self> {
+        let retries = self.retries.as_ref()?;
+        let is_restarted = self.is_done() && self.parts[self.gate].status() == RESTARTED;
+        if !is_restarted || retries.attempts == ATTEMPTS_MAX {
+            return None;
+        }
+        let mut groups = vec![0; self.events.len()];
+        for part in &self.parts {
+            part.places
+                .iter()
+                .for_each(|place| groups[*place] = part.group);
+        }
+        let across = self.across.map(|across| Across {
+            decider: retries.deciders.first().copied().or(across.decider),
+            ..across
+        });
+        let number = numbers::next(self.number, retries.fingerprint);
+        let contended = |part: &Part| part.is_held && !part.is_abroad;
+        Some(Self {
+            retries: Some(Retries {
+                attempts: retries.attempts + 1,
+                contended: self.parts.iter().position(contended),
+                ..retries.clone()
+            }),
+            ..Self::new(number, self.events.clone(), &groups, across)
+        })
     }
 
     /// Makes this group the decider: one with a part in the chain, or one that only records decisions.
@@ -109,189 +200,207 @@ impl Running {
         self.parts[part].is_abroad
     }
 
-    /// The next requests; `after` is the latest timestamp seen.
-    pub(crate) fn questions(&self, after: u64) -> Vec<Question> {
-        let parts = self.parts.iter().enumerate();
-        let asked = parts.filter(|(at, part)| match self.step {
-            Step::Reserve => !part.is_abroad && part.is_open(),
-            Step::ReserveAbroad => part.is_abroad && !part.is_left && part.is_open(),
-            Step::Decide => *at == self.decider || is_planted(Mutant::PostsUndecided),
-            Step::Follow => *at != self.decider && part.is_followed() && !part.has_ended(),
-            Step::Done => false,
-        });
-        let reserves = matches!(self.step, Step::Reserve | Step::ReserveAbroad);
-        asked
-            .map(|(at, part)| match reserves {
-                true => self.reserve(at, part, after),
-                false => self.resolve(at, part, after),
-            })
-            .collect()
+    fn at_home(&self) -> impl Iterator<Item = &Part> {
+        self.parts.iter().filter(|part| !part.is_abroad)
     }
 
-    /// Notifications for groups of other regions after the chain has ended. A group that does not get them asks the
-    /// decider.
-    pub(crate) fn news(&self) -> Vec<Question> {
-        let parts = self.parts.iter().enumerate();
-        let told = parts.filter(|(at, part)| {
-            let waits = part.is_abroad && !part.is_left && part.answer.is_some();
-            *at != self.decider && waits && !part.has_ended()
-        });
-        told.map(|(at, part)| self.resolve(at, part, 0)).collect()
+    fn is_reserving(&self) -> bool {
+        matches!(self.step, Step::Reserve | Step::ReserveAbroad)
     }
 
-    fn reserve(&self, at: usize, part: &Part, after: u64) -> Question {
-        let events: Vec<Transfer> = match part.places.is_empty() {
-            true => vec![decisions::event(self.number)],
-            false => part
-                .places
-                .iter()
-                .map(|&place| self.events[place])
-                .collect(),
-        };
-        let head = Reserve {
-            number: self.number.into(),
-            after: part.moment(after).into(),
-            first_group: self.parts[self.decider].group.into(),
-            events: (events.len() as u32).into(),
-            ..Reserve::default()
-        };
-        Question {
-            part: at,
-            group: part.group,
-            operation: operation::RESERVE,
-            bytes: [head.as_bytes(), events.as_bytes()].concat(),
-        }
-    }
-
-    fn resolve(&self, at: usize, part: &Part, after: u64) -> Question {
-        let (event, status) = self.broken.unwrap_or_default();
-        let resolve = Resolve {
-            number: self.number.into(),
-            after: part.moment(after).into(),
-            posts: u32::from(self.broken.is_none()).into(),
-            event: (event as u32).into(),
-            status: status.into(),
-            ..Resolve::default()
-        };
-        Question {
-            part: at,
-            group: part.group,
-            operation: operation::RESOLVE,
-            bytes: resolve.as_bytes().to_vec(),
-        }
-    }
-
-    /// Takes the answer of a part. Returns whether the request has to be repeated later.
-    pub(crate) fn answered(&mut self, at: usize, answer: Answer) -> Result<bool, Garbled> {
+    /// Takes the answer of a part, and returns how long a repeated request should wait.
+    pub(crate) fn answered(&mut self, at: usize, answer: Answer) -> Result<Wait, Garbled> {
         let state = State::from_number(answer.state.get()).ok_or(Garbled)?;
+        let (step, is_reserving) = (self.step, self.is_reserving());
         let part = self.parts.get_mut(at).ok_or(Garbled)?;
+        if is_reserving {
+            let is_held = state == State::Busy && answer.status.get() == HELD;
+            part.is_held = is_held && self.retries.is_some();
+        }
         if state == State::Busy {
-            self.busy += 1;
-            let most = if part.is_abroad {
-                BUSY_ABROAD_MAX
-            } else {
-                BUSY_MAX
-            };
-            if self.busy > most && matches!(self.step, Step::Reserve | Step::ReserveAbroad) {
-                let place = part.places.first().copied().unwrap_or(0);
-                self.broken.get_or_insert((place, GIVEN_UP));
-                part.answer = Some(Answer::default());
-            }
-            return Ok(true);
+            return Ok(self.busy(at));
         }
         part.answer = Some(answer);
-        if state == State::Unknown && part.is_abroad {
-            // The answer does not fit the request.
-            self.unheard(at);
+        if state == State::Unknown {
+            match step {
+                // The answer does not fit the request.
+                Step::ReserveAbroad => self.unheard(at),
+                // The group has lost its reservation with its data, so it can neither post nor follow.
+                Step::Gate | Step::Decide => drop(self.broken.get_or_insert((0, GIVEN_UP))),
+                Step::Follow => part.is_left = true,
+                Step::Reserve | Step::Done => {}
+            }
         }
-        Ok(false)
+        Ok(Wait::No)
+    }
+
+    /// Counts an answer "busy", and gives the chain up after too many.
+    fn busy(&mut self, at: usize) -> Wait {
+        if !self.is_reserving() {
+            return Wait::Patiently;
+        }
+        let part = &mut self.parts[at];
+        self.busy += u32::from(!part.is_held);
+        let gives_up = match (part.is_held, part.is_abroad) {
+            // The holder may be the same chain, so a refusal could be untrue.
+            (true, false) => is_planted(Mutant::HolderNotAwaited),
+            // This attempt holds the ids at home, so the chain has not happened.
+            (true, true) => self.held_rounds > HELD_ABROAD_ROUNDS_MAX,
+            (false, false) => self.busy > BUSY_MAX,
+            (false, true) => self.busy > BUSY_ABROAD_MAX,
+        };
+        if gives_up {
+            self.broken.get_or_insert((part.first_place(), GIVEN_UP));
+            part.answer = Some(Answer::default());
+        }
+        match part.is_held {
+            true => Wait::Patiently,
+            false => Wait::Briefly,
+        }
     }
 
     /// A group of another region did not answer. If it has reserved, its reservation ends with the decision.
-    pub(crate) fn unheard(&mut self, part: usize) {
+    pub(crate) fn unheard(&mut self, at: usize) {
+        self.is_decider_silent |= self.step == Step::Decide;
         if self.step != Step::ReserveAbroad {
             return;
         }
-        let part = &mut self.parts[part];
+        let part = &mut self.parts[at];
         part.answer = Some(Answer::default());
-        if !is_planted(Mutant::SilenceIsConsent) {
-            let place = part.places.first().copied().unwrap_or(0);
-            self.broken.get_or_insert((place, GIVEN_UP));
+        if is_planted(Mutant::SilenceIsConsent) {
+            return;
+        }
+        let mut status = GIVEN_UP;
+        if let Some(retries) = self.retries.as_mut().filter(|_| at == self.decider) {
+            retries.deciders.retain(|decider| *decider != part.group);
+            if !retries.deciders.is_empty() && !is_planted(Mutant::SilentDeciderKept) {
+                status = RESTARTED;
+            }
+        }
+        // Another decider does not help if a region with events is silent too.
+        if self.broken.is_none_or(|(_, status)| status == RESTARTED) {
+            self.broken = Some((part.first_place(), status));
         }
     }
 
     /// All requests of this step are answered, some of them with "busy": chooses the next step.
     pub(crate) fn advance(&mut self) {
-        match self.step {
-            Step::Reserve => {
-                let mut at_home = self.parts.iter().filter(|part| !part.is_abroad);
-                if at_home.any(|part| part.answer.is_none()) {
-                    return;
-                }
-                self.broken = self.reason().or(self.broken);
-                if self.is_across {
-                    self.agree();
-                    let mut at_home = self.parts.iter().filter(|part| !part.is_abroad);
-                    if self.broken.is_none() && at_home.all(Part::is_reserved) {
-                        // Other regions have limits of their own.
-                        self.busy = 0;
-                        self.step = Step::ReserveAbroad;
-                        return;
-                    }
-                }
-                self.step = self.after_reserving();
-            }
-            Step::ReserveAbroad => {
-                let mut asked = self.parts.iter().filter(|part| !part.is_left);
-                if asked.any(|part| part.answer.is_none()) {
-                    return;
-                }
-                self.broken = self.reason().or(self.broken);
-                self.agree();
-                self.step = self.after_reserving();
-            }
-            Step::Decide => {
-                match self.parts[self.decider].state() {
-                    // Whatever the request was, the answer is the decision.
-                    Some(State::Posted) => self.broken = None,
-                    Some(State::Void | State::Refused) => {
-                        self.broken = self.reason().or(self.broken).or(Some((0, GIVEN_UP)));
-                    }
-                    _ => return,
-                }
-                self.step = Step::Follow;
-            }
-            Step::Follow | Step::Done => {}
+        let next = match self.step {
+            Step::Reserve => self.after_home(),
+            Step::ReserveAbroad => self.after_abroad(),
+            Step::Gate => self.after_gate(),
+            Step::Decide => self.outcome_at(self.decider).or_else(|| {
+                // A resolver with a way to the decider may have brought the outcome to the gate.
+                self.retries.as_ref()?;
+                self.outcome_at(self.gate)
+            }),
+            Step::Follow | Step::Done => None,
+        };
+        if next == Some(Step::Gate) {
+            // Only a new answer shows that the gate has taken the request.
+            self.parts[self.gate].answer = None;
         }
+        self.step = next.unwrap_or(self.step);
         if self.step == Step::Follow {
-            let ended = |part: &Part| match part.state() {
-                Some(State::Posted) => true,
-                Some(State::Void | State::Refused) => self.broken.is_some(),
-                _ => false,
-            };
             let mut followed = self.parts.iter().filter(|part| part.is_followed());
-            if followed.all(ended) || is_planted(Mutant::FollowForgotten) {
+            if followed.all(Part::has_ended) || is_planted(Mutant::FollowForgotten) {
                 self.step = Step::Done;
             }
         }
     }
 
-    /// Whether there is something to decide, or the decision exists already.
+    /// Returns the step after the groups at home were asked to reserve; `None` to ask them again.
+    fn after_home(&mut self) -> Option<Step> {
+        if self.at_home().any(|part| part.answer.is_none()) {
+            let held = self.gives_way()?;
+            self.broken.get_or_insert((held, RESTARTED));
+        }
+        self.broken = self.reason().or(self.broken);
+        self.agree();
+        if let Some(part) = self
+            .parts
+            .iter()
+            .find(|part| part.group == address::NOWHERE)
+        {
+            let status = CreateTransferStatus::DebitAccountNotFound.number();
+            self.broken.get_or_insert((part.first_place(), status));
+        }
+        if self.across.is_some() && self.broken.is_none() && self.at_home().all(Part::is_reserved) {
+            // Other regions have limits of their own.
+            (self.busy, self.held_rounds) = (0, 0);
+            return Some(Step::ReserveAbroad);
+        }
+        Some(self.after_reserving())
+    }
+
+    /// Returns the first event of a held part, if this attempt has to release its reservations.
+    ///
+    /// Two requests for the same ids may each have reserved in another group. To avoid a deadlock, an
+    /// attempt waits only for groups above all those in which it has reserved (wait-die).
+    fn gives_way(&mut self) -> Option<usize> {
+        let held = self.at_home().filter(|part| part.is_held);
+        let (group, place) = held.map(|part| (part.group, part.first_place())).min()?;
+        let reserved = self.at_home().filter(|part| part.is_reserved());
+        let highest = reserved.map(|part| part.group).max()?;
+        self.held_rounds += 1;
+        (highest > group || self.held_rounds > HELD_ROUNDS_MAX).then_some(place)
+    }
+
+    /// Returns the step after other regions were asked to reserve; `None` to ask them again.
+    fn after_abroad(&mut self) -> Option<Step> {
+        let mut asked = self.parts.iter().filter(|part| !part.is_left);
+        if asked.any(|part| part.answer.is_none()) {
+            self.held_rounds += u32::from(self.parts.iter().any(|part| part.is_held));
+            return None;
+        }
+        self.broken = self.reason().or(self.broken);
+        self.agree();
+        Some(self.after_reserving())
+    }
+
+    /// Returns the step after the gate was asked to delegate or to withdraw; `None` to ask it again.
+    fn after_gate(&mut self) -> Option<Step> {
+        if !self.parts[self.gate].is_reserved() {
+            return self.outcome_at(self.gate);
+        }
+        self.agree();
+        Some(Step::Decide)
+    }
+
+    /// Takes the outcome from a part that has ended, whatever the request to it was.
+    fn outcome_at(&mut self, at: usize) -> Option<Step> {
+        self.broken = match self.parts[at].state()? {
+            State::Posted => None,
+            State::Void | State::Refused => self.reason().or(self.broken).or(Some((0, GIVEN_UP))),
+            State::Unknown | State::Reserved | State::Busy => return None,
+        };
+        Some(Step::Follow)
+    }
+
+    /// Returns the step that brings about the decision, or follows it if it exists already.
     fn after_reserving(&mut self) -> Step {
         // Of other regions, only the answer of one that decides counts.
         let counts = |at: usize, part: &Part| !part.is_abroad || at == self.decider;
         let parts = self.parts.iter().enumerate();
         let ended = parts.filter(|(at, part)| counts(*at, part) && part.has_ended());
         let ended: Vec<Option<State>> = ended.map(|(_, part)| part.state()).collect();
-        let has_ended = !ended.is_empty();
         if ended.contains(&Some(State::Posted)) {
             self.broken = None;
         }
-        let step = match self.parts[self.decider].state() {
-            Some(State::Reserved | State::Unknown) => Step::Decide,
-            // It was not asked, and a transaction that one group has ended cannot be decided differently.
-            None if !has_ended => Step::Decide,
-            _ => Step::Follow,
+        let (gate, decider) = (&self.parts[self.gate], &self.parts[self.decider]);
+        let step = match (&self.retries, gate.state(), decider.state()) {
+            // The record at the gate is that of another chain, and says nothing about the other parts.
+            (Some(_), Some(State::Refused), _) if gate.status() == RESTARTED => Step::Done,
+            (Some(_), ..) if gate.has_ended() => Step::Follow,
+            (Some(_), Some(State::Reserved), _) if self.decider == self.gate => Step::Decide,
+            (Some(_), ..) => Step::Gate,
+            (None, _, Some(State::Reserved | State::Unknown)) => Step::Decide,
+            // A peering port refuses by its own map, and records nothing.
+            (None, _, Some(State::Refused)) if decider.is_abroad => Step::Decide,
+            // The decider was not asked. A group that has ended the transaction keeps it from ever
+            // being posted, unless another map has sent the events to other groups.
+            (None, _, None) if ended.is_empty() || self.is_redirected => Step::Decide,
+            (None, ..) => Step::Follow,
         };
         if is_planted(Mutant::PostsOnOneYes) && step == Step::Decide {
             self.broken = None;
@@ -299,27 +408,42 @@ impl Running {
         step
     }
 
-    /// A group keeps the first decider that it is given, perhaps by another process with another map. If the groups have
-    /// different ones, the chain cannot happen, and the resolvers end its reservations.
+    /// A group keeps the first decider that it is given, perhaps by another process with another map,
+    /// and only that decider may end the transaction. If groups have different ones, it cannot happen.
     fn agree(&mut self) {
-        if is_planted(Mutant::DeciderForgotten) {
-            return;
-        }
-        let mut at_home = self.parts.iter().filter(|part| !part.is_abroad);
-        let first = at_home.find(|part| part.is_reserved());
-        let Some(decider) = first.and_then(Part::decider) else {
+        let first = self.at_home().find(|part| part.is_reserved());
+        let recorded = first.and_then(Part::decider);
+        let Some(recorded) = recorded.filter(|_| !is_planted(Mutant::DeciderForgotten)) else {
             return;
         };
+        let decider = self.own_name_of(recorded);
         if self.parts[self.decider].group != decider {
             let former = &mut self.parts[self.decider];
             former.is_left |= former.places.is_empty();
             self.decides(decider);
+            self.is_redirected = true;
         }
-        let others = self.parts.iter_mut();
-        for part in others.filter(|part| part.is_reserved() && part.decider() != Some(decider)) {
-            part.is_left = true;
-            self.broken.get_or_insert((0, GIVEN_UP));
+        let has_retries = self.retries.is_some();
+        let mut differs = (address::cluster(recorded) != 0) != self.across.is_some();
+        for part in &mut self.parts {
+            if part.is_reserved() && part.decider() != Some(recorded) {
+                // Without a gate this part may be left only to the decider that it has recorded.
+                part.is_left = !has_retries;
+                differs = true;
+            }
         }
+        if differs {
+            let status = if has_retries { RESTARTED } else { GIVEN_UP };
+            self.broken.get_or_insert((0, status));
+        }
+    }
+
+    /// Returns the address of a group as this chain has it: one at home may omit its cluster.
+    fn own_name_of(&self, group: u64) -> u64 {
+        let is_at_home = [0, address::owner(self.number)].contains(&address::cluster(group));
+        let is_it =
+            |part: &&Part| is_at_home && address::group(part.group) == address::group(group);
+        self.at_home().find(is_it).map_or(group, |part| part.group)
     }
 
     /// The first event that a group refused, or for which the chain was voided.
@@ -328,14 +452,14 @@ impl Running {
             let event = part.answer?.event.get() as usize;
             match part.state()? {
                 State::Refused => {
-                    let place = part.places.get(event).or(part.places.first());
-                    Some((place.copied().unwrap_or(0), part.status()))
+                    let place = part.places.get(event).copied();
+                    Some((place.unwrap_or(part.first_place()), part.status()))
                 }
                 // Another region speaks for its own events only, unless it decides.
                 State::Void
                     if part.is_abroad && at != self.decider && !part.places.contains(&event) =>
                 {
-                    Some((part.places.first().copied().unwrap_or(0), GIVEN_UP))
+                    Some((part.first_place(), GIVEN_UP))
                 }
                 State::Void => Some((event, part.status())),
                 _ => None,
@@ -349,8 +473,7 @@ impl Running {
     pub(crate) fn results(&self) -> Vec<CreateResult> {
         let mut results = vec![CreateResult::new(0, 0); self.events.len()];
         let moment = |part: &Part| part.answer.map_or(0, |answer| answer.timestamp.get());
-        let mut at_home = self.parts.iter().filter(|part| !part.is_abroad);
-        let here = at_home.next().map_or(0, moment);
+        let here = moment(&self.parts[self.gate]);
         for part in &self.parts {
             let at = if part.is_abroad { here } else { moment(part) };
             let own_answer = part.answer.filter(|_| !part.is_abroad);
@@ -361,6 +484,7 @@ impl Running {
                         at + own as u64 * step,
                         CreateTransferStatus::Created.number(),
                     ),
+                    Some((event, RESTARTED)) if event == place => CreateResult::new(at, GIVEN_UP),
                     Some((event, status)) if event == place => CreateResult::new(at, status),
                     Some(_) => {
                         CreateResult::new(at, CreateTransferStatus::LinkedEventFailed.number())

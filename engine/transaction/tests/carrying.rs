@@ -7,7 +7,7 @@ use ledger::status::{CreateResult, CreateTransferStatus};
 use ledger::transaction::number;
 use ledger::transfer::Transfer;
 use transaction::carrier::{Across, Carrier, Chain};
-use transaction::{Ask, address};
+use transaction::{Ask, address, numbers};
 
 use crate::judges::{check_told, judge};
 use crate::world::World;
@@ -84,8 +84,7 @@ fn across(events: &Events, home: u32, world: &mut World) -> Option<Across> {
     {
         return None;
     }
-    let deciders = world.sites.iter().filter(|site| site.decides());
-    let deciders: Vec<u64> = deciders.map(|site| site.address).collect();
+    let deciders = world.deciders();
     let choice = match world.below(4) {
         0 => world.below(1 + deciders.len() as u64) as usize,
         _ => 0,
@@ -101,12 +100,17 @@ impl Carriers {
         for session in 1..=sessions {
             let events = &self.chains[self.next];
             let home = address::cluster(events[0].0);
-            let number = number(
-                home.max(7 * u32::from(home == 0)).into(),
-                session,
-                self.next as u32,
-                0,
-            );
+            let (cluster, request) = (home.max(7 * u32::from(home == 0)).into(), self.next as u32);
+            let number = match world.has_retries() {
+                true => numbers::first(
+                    cluster,
+                    session.into(),
+                    request.into(),
+                    0,
+                    events.iter().map(|one| &one.1),
+                ),
+                false => number(cluster, session, request, 0),
+            };
             for _ in 0..copies {
                 let events = events.clone();
                 let across = across(&events, home, world);
@@ -116,6 +120,9 @@ impl Carriers {
                     across,
                 };
                 let mut carrier = Carrier::new(vec![chain], 0);
+                if world.has_retries() {
+                    carrier = carrier.with_retries(&world.deciders());
+                }
                 let asks = carrier.asks();
                 self.all.push(Carrying {
                     home,
@@ -191,18 +198,17 @@ impl Carriers {
         }
         carrying.asks = carrying.carrier.asks();
         carrying.answers = vec![None; carrying.asks.len()];
-        if carrying.asks.is_empty() {
-            let done = self.all.swap_remove(at);
-            for news in done.carrier.news() {
-                match world.below(3) {
-                    0 => {}
-                    1 => self.late.push((done.home, news)),
-                    _ => drop(world.ask_from(done.home, &news)),
-                }
+        let (home, mut news) = (carrying.home, carrying.carrier.take_early_news());
+        let done = carrying.asks.is_empty().then(|| self.all.swap_remove(at));
+        news.extend(done.iter().flat_map(|done| done.carrier.news()));
+        for news in news {
+            match world.below(3) {
+                0 => {}
+                1 => self.late.push((home, news)),
+                _ => drop(world.ask_from(home, &news)),
             }
-            return self.tell(&done, world);
         }
-        Ok(())
+        done.map_or(Ok(()), |done| self.tell(&done, world))
     }
 
     fn tell(&mut self, done: &Carrying, world: &World) -> Result<(), String> {
@@ -210,8 +216,9 @@ impl Carriers {
         check_told(world, &self.chains[done.chain], &results)?;
         let told = self.told.entry(done.number);
         let (chain, told) = told.or_insert((done.chain, results.clone()));
-        // Which event of a chain over regions was in the way depends on which region was heard.
-        let is_across = world.map.is_some();
+        // Which event of a chain over regions was in the way depends on which region was heard,
+        // and with retries on which group was held.
+        let is_across = world.map.is_some() || world.has_retries();
         let created = CreateTransferStatus::Created.number();
         let statuses = |results: &[CreateResult]| -> Vec<u32> {
             let statuses = results.iter().map(|result| result.status.get());

@@ -6,6 +6,7 @@ mod judges;
 mod maps;
 mod nonsense;
 mod peering;
+mod retries;
 mod world;
 
 use ledger::mutants as books;
@@ -37,6 +38,12 @@ fn every_chain_happens_as_a_whole_or_not_at_all() {
 #[test]
 fn every_chain_over_regions_happens_as_a_whole_or_not_at_all() {
     every_chain_is_whole_or_absent(World::of_regions);
+}
+
+#[test]
+fn chains_that_take_several_attempts_are_whole_and_answered_alike_by_all_their_coordinators() {
+    every_chain_is_whole_or_absent(|seed| World::found(seed).with_retries());
+    every_chain_is_whole_or_absent(|seed| World::of_regions(seed).with_retries());
 }
 
 /// Runs seeds until a check fails.
@@ -85,6 +92,12 @@ fn planted_faults_are_caught() {
         println!("{fault:?}: {caught:?}");
         assert!(caught.is_some(), "{fault:?} is not noticed");
     }
+    books::plant(Some(B::WithdrawsAfterDelegation));
+    let withdrawn = caught(|seed| World::of_regions(seed).with_retries());
+    assert!(
+        withdrawn.is_some(),
+        "WithdrawsAfterDelegation is not noticed"
+    );
     books::plant(Some(B::NoFence));
     let caught = caught(World::of_regions);
     books::plant(None);

@@ -3,7 +3,7 @@
 use ledger::account::{Account, AccountFlags};
 use ledger::instruction::operation;
 use ledger::ledger::Ledger;
-use ledger::limits::{LANES_LEVEL, LANES_MAX, Limits};
+use ledger::limits::{LANES_LEVEL, LANES_MAX, Limits, SAFE_RETRIES_LEVEL};
 use ledger::transaction::OpenFilter;
 use ledger::transfer::{Transfer, TransferFlags};
 use raft::ids::Index;
@@ -33,7 +33,7 @@ pub(crate) struct Site {
     /// As chains name it.
     pub(crate) address: u64,
     /// The ledger that its accounts are of.
-    ledger: u32,
+    pub(crate) ledger: u32,
 }
 
 impl Site {
@@ -55,6 +55,24 @@ pub(crate) struct World {
 impl World {
     pub(crate) fn below(&mut self, bound: u64) -> u64 {
         self.dice.next_u64() % bound
+    }
+
+    /// Raises all groups to the level at which chains take several attempts.
+    pub(crate) fn with_retries(mut self) -> Self {
+        self.groups
+            .iter_mut()
+            .for_each(|group| group.raise(SAFE_RETRIES_LEVEL));
+        self
+    }
+
+    pub(crate) fn has_retries(&self) -> bool {
+        self.groups[0].level() >= SAFE_RETRIES_LEVEL
+    }
+
+    /// Returns the groups of the clusters that only decide.
+    pub(crate) fn deciders(&self) -> Vec<u64> {
+        let deciders = self.sites.iter().filter(|site| site.decides());
+        deciders.map(|site| site.address).collect()
     }
 
     /// The group with this address.
@@ -109,13 +127,13 @@ impl World {
         reply
     }
 
-    fn create(&mut self, group: u64, operation: u8, body: &[u8]) {
+    pub(crate) fn create(&mut self, group: u64, operation: u8, body: &[u8]) -> Vec<u8> {
         let ask = Ask {
             group,
             operation,
             body: body.to_vec(),
         };
-        self.ask(&ask);
+        self.ask(&ask)
     }
 
     pub(crate) fn found(seed: u64) -> Self {
@@ -327,7 +345,8 @@ impl World {
             cluster,
             patience_ns: map.patience_ns,
         });
-        let (mut resolver, first) = Resolver::begin_at(address, self.now + SECOND, home, 0);
+        let (resolver, first) = Resolver::begin_at(address, self.now + SECOND, home, 0);
+        let mut resolver = resolver.asking_gates();
         let mut asks = vec![first];
         while !asks.is_empty() {
             let answer = |ask: &Ask| match is_cut_off && address::cluster(ask.group) != cluster {

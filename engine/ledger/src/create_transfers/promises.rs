@@ -4,10 +4,9 @@
 use crate::batch::Creation;
 use crate::create_transfers::{PLACES, TransferCreation};
 use crate::lane::Timestamps;
-use crate::new_transfer;
 use crate::resolution::Resolution;
 use crate::status::CreateTransferStatus;
-use crate::transfer::{Transfer, TransferFlags};
+use crate::transfer::Transfer;
 use crate::transfer_table::Known;
 
 impl TransferCreation<'_> {
@@ -63,17 +62,7 @@ impl TransferCreation<'_> {
             id => match transfers.find(id) {
                 None => Ok(()),
                 Some(Known::Spent) => Err(S::IdAlreadyFailed),
-                Some(Known::Transfer(row)) => {
-                    let existing = transfers.row(row);
-                    let of_transaction = transfers
-                        .find_transfer(existing.pending_id.get())
-                        .is_some_and(|row| transfers.event(row).has(TransferFlags::PROMISE));
-                    Err(if of_transaction {
-                        new_transfer::compare(event, &existing)
-                    } else {
-                        S::ExistsWithDifferentFlags
-                    })
-                }
+                Some(Known::Transfer(row)) => Err(self.books.compare_with_chain_event(event, row)),
             },
         }
     }

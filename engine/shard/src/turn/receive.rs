@@ -16,6 +16,7 @@ use crate::group::entry::keep;
 use crate::group::packing;
 use crate::group::replica::{Replica, Request, Stamps};
 use crate::limits;
+use crate::mutants::{Mutant, is_planted};
 use crate::turn::apply;
 use crate::turn::reply::{Replies, Status};
 
@@ -78,7 +79,7 @@ pub fn receive<M: StateMachine>(
         Ok(admission) => admission,
         Err(Refusal::Busy) if waiting.for_chapters => Admission::Write,
         Err(refusal) => {
-            replies.refuse(connection, &head, refused(refusal), leader);
+            replies.refuse(connection, &head, refused(replica, &head, refusal), leader);
             return Received::Done;
         }
     };
@@ -157,8 +158,19 @@ fn packed(mut request: Request) -> Request {
     request
 }
 
-fn refused(refusal: Refusal) -> Status {
+/// Returns the status of a refusal. The operations that a machine knows depend on its state, and
+/// clients take "unknown operation" as final. So only a leader that has applied everything before
+/// its term may say it, unless the client has asked for this very replica.
+fn refused<M>(replica: &Replica<M>, head: &RequestHead, refusal: Refusal) -> Status {
+    let raft = &replica.raft;
+    let needs_leader =
+        head.consistency != Consistency::Local && !is_planted(Mutant::AnyReplicaRefuses);
+    let is_caught_up = raft.term_at(replica.applied) == Some(raft.term());
     match refusal {
+        Refusal::UnknownOperation if needs_leader && raft.role() != Role::Leader => {
+            Status::NotLeader
+        }
+        Refusal::UnknownOperation if needs_leader && !is_caught_up => Status::Unavailable,
         Refusal::UnknownOperation => Status::UnknownOperation,
         Refusal::MalformedBody => Status::Malformed,
         Refusal::Full => Status::StateFull,

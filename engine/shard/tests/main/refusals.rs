@@ -27,6 +27,25 @@ fn each_wrong_request_has_its_own_answer() {
 }
 
 #[test]
+fn only_a_leader_says_that_an_operation_is_unknown() {
+    let mut world = World::new(3, 1);
+    let leader = world.elect();
+    world.add(0, b"x");
+    let emptied = leader % 3 + 1;
+    world.kill(emptied, wal::device::memory::Crash::Everything);
+    world.replace_disk(emptied);
+    world.start(emptied);
+    assert_eq!(
+        status_of(&mut world, emptied, 0, 77, b"x"),
+        Status::NotLeader
+    );
+    assert_eq!(
+        status_of(&mut world, leader, 0, 77, b"x"),
+        Status::UnknownOperation
+    );
+}
+
+#[test]
 fn a_full_disk_refuses_and_recovers_without_a_restart() {
     let mut world = World::new(1, 1);
     world.elect();

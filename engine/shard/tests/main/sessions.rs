@@ -322,9 +322,15 @@ fn a_session_is_found_by_its_client() {
     assert!(ask(&group, 4).is_empty());
     let session = group.register(4);
     group.add(4, session, 9);
-    assert_eq!(ask(&group, 4), [1, 0, 0, 0, 9, 0, 0, 0, 0, 0, 0, 0]);
+    assert_eq!(
+        ask(&group, 4),
+        [1_u32, 9, 0, 0].map(u32::to_le_bytes).concat()
+    );
     group.register_from(0x7f00_0001, 5);
-    assert_eq!(ask(&group, 5), [2, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 127]);
+    assert_eq!(
+        ask(&group, 5),
+        [2_u32, 0, 0x7f00_0001, 0].map(u32::to_le_bytes).concat()
+    );
 }
 
 #[test]

@@ -4,17 +4,14 @@
 //! - The reply to a write is what the group remembers: the same bytes for every repetition.
 
 use bytes::Bytes;
-use ledger::transfer::Transfer;
+use ledger::limits::SAFE_RETRIES_LEVEL;
 use net::request::{Consistency, ReplyHead};
 use net::tigerbeetle::Release;
-use net::tigerbeetle::batches::Batches;
 use net::tigerbeetle::message::{Message, Reason, Reply, Request};
 use net::tigerbeetle::older::Older;
 use net::tigerbeetle::operation::{self, Shape};
 use raft::ids::Time;
-use rustc_hash::FxHashMap;
 use shard::sessions::{self, Outcome};
-use zerocopy::FromBytes;
 
 use crate::gateway::coordinator::plan::{self, Ask, Phase};
 use crate::gateway::coordinator::{ClientConnectionId, Coordinator, Effect, Known};
@@ -66,6 +63,8 @@ pub(super) struct ClientRequest {
     shape: Option<Shape>,
     /// Of the session.
     origin: Origin,
+    /// See [`Known::level`].
+    pub(super) level: Option<u32>,
     pub(super) phase: Phase,
     answers: Vec<Option<Bytes>>,
     left: usize,
@@ -92,6 +91,7 @@ impl ClientRequest {
             older,
             shape,
             origin: 0,
+            level: None,
             phase: Phase::Session,
             answers: Vec::new(),
             left: 0,
@@ -106,6 +106,13 @@ impl ClientRequest {
 
     pub(super) fn session(&self) -> u32 {
         u32::try_from(self.request.session).unwrap_or(u32::MAX)
+    }
+
+    /// Returns true if its chains follow the protocol of level 5. At level 0 no chain can cross groups,
+    /// so no older gateway shares one, and a new cluster may go straight to level 5 at any moment.
+    pub(super) fn has_safe_retries(&self) -> bool {
+        self.level
+            .is_some_and(|level| level == 0 || level >= SAFE_RETRIES_LEVEL.into())
     }
 
     fn answers(&self) -> Vec<Bytes> {
@@ -137,8 +144,8 @@ impl Coordinator {
         match known {
             Some(known) => {
                 known.number = request.number;
-                let origin = known.origin;
-                self.carry_out(id, origin, now, out);
+                let known = *known;
+                self.carry_out(id, known, now, out);
             }
             None => {
                 let ask = plan::session_of(request.client);
@@ -148,14 +155,16 @@ impl Coordinator {
     }
 
     /// The session is known: what is to be done, and where.
-    fn carry_out(&mut self, id: u64, origin: Origin, now: Time, out: &mut Vec<Effect>) {
+    fn carry_out(&mut self, id: u64, known: Known, now: Time, out: &mut Vec<Effect>) {
         let in_flight = self.in_flight.get_mut(&id).expect("it is under way");
-        in_flight.origin = origin;
+        let origin = known.origin;
+        (in_flight.origin, in_flight.level) = (origin, known.level);
         let shape = in_flight.shape();
         let operation = in_flight.request.operation;
         let ledgers = Ledgers {
             groups: self.layout.groups,
             abroad: self.abroad.as_ref(),
+            doubts_the_map: in_flight.has_safe_retries(),
         };
         let (phase, asks) = plan::parts(operation, shape, &in_flight.body, ledgers, origin);
         self.enter(id, phase, asks, now, out);
@@ -180,7 +189,7 @@ impl Coordinator {
             _ => sessions::number(session, in_flight.request.number),
         };
         let is_empty = asks.is_empty();
-        let has_to_wait = in_flight.phase.has_to_wait();
+        let pause_ns = in_flight.phase.pause_ns();
         let shows_session = in_flight.phase.shows_session();
         for (part, ask) in asks.into_iter().enumerate() {
             if shows_session {
@@ -201,7 +210,7 @@ impl Coordinator {
                 state: SubRequestState::Asked(0, now),
             };
             self.sub_requests.insert(self.next, sub_request);
-            self.begin_to_ask(self.next, has_to_wait, now, out);
+            self.begin_to_ask(self.next, pause_ns, now, out);
         }
         if is_empty {
             self.phase_done(id, now, out);
@@ -268,35 +277,27 @@ impl Coordinator {
                     release: in_flight.release,
                     checked_at: now,
                     number: 0,
+                    level: None,
                 };
                 self.presence.given(known.session);
                 let (connection, client) = (in_flight.connection, in_flight.request.client);
                 self.presence.seen(connection, client, known.session.into());
-                // Another gateway may have registered it first, from another origin: with several groups, group 0 is
-                // asked.
-                if self.layout.groups == 1 {
+                // Requests that reach several groups need the level, and the origin: another gateway may
+                // have registered the session first. Group 0 is asked for both.
+                if self.layout.groups == 1 && self.abroad.is_none() {
                     self.remember(id, known);
                 }
                 self.reply(id, plan::registered(known.release), out);
             }
-            Phase::Ledgers => {
-                let mut ledgers = FxHashMap::default();
-                for answer in &answers {
-                    let Ok(transfers) = <[Transfer]>::ref_from_bytes(answer) else {
-                        return self.end_with(id, Reason::InvalidBody, out);
-                    };
-                    let known = transfers.iter();
-                    ledgers.extend(known.map(|known| (known.id.get(), known.ledger.get())));
-                }
-                let batches = Batches::parse(&in_flight.body, size_of::<Transfer>());
-                let batches = batches.expect("it was not objected to");
+            Phase::Lookups(lookups) => {
                 let among = Ledgers {
                     groups: self.layout.groups,
                     abroad: self.abroad.as_ref(),
+                    doubts_the_map: in_flight.has_safe_retries(),
                 };
-                let spread = route::transfers_among(&in_flight.body, &batches, among, |pending| {
-                    ledgers.get(&pending).copied()
-                });
+                let Some(spread) = lookups.spread(&in_flight.body, among, &answers) else {
+                    return self.end_with(id, Reason::InvalidBody, out);
+                };
                 let (phase, asks) =
                     plan::spread(in_flight.request.operation, spread, in_flight.origin);
                 self.enter(id, phase, asks, now, out);
@@ -340,7 +341,7 @@ impl Coordinator {
             let bytes = told.get(at..at + 4)?.first_chunk::<4>()?;
             Some(u32::from_le_bytes(*bytes))
         };
-        // Session, last request, origin; a node of an older version omits the last.
+        // Session, last request, origin and level; a node of an older version omits the last ones.
         let (session, origin) = (number_at(0), number_at(8).unwrap_or(0));
         match session {
             Some(session) if u64::from(session) == asked => {
@@ -351,9 +352,10 @@ impl Coordinator {
                     release,
                     checked_at: now,
                     number,
+                    level: number_at(12),
                 };
                 self.remember(id, known);
-                self.carry_out(id, origin, now, out);
+                self.carry_out(id, known, now, out);
             }
             Some(session) if u64::from(session) > asked => {
                 self.end_with(id, Reason::SessionTooLow, out);

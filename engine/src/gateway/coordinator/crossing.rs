@@ -4,16 +4,20 @@
 //! - A request that is repeated, at any gateway, continues the same transactions: their numbers are derived from its own.
 
 use bytes::Bytes;
+use ledger::limits::SAFE_RETRIES_LEVEL;
 use ledger::transaction::number;
 use net::tigerbeetle::operation::CREATE_TRANSFERS;
 use raft::ids::Time;
-use transaction::address;
+use shard::sessions;
 use transaction::carrier::{Carrier, Chain};
+use transaction::{address, numbers};
 
+use crate::gateway::coordinator::client_request::ClientRequest;
 use crate::gateway::coordinator::notes::Note;
 use crate::gateway::coordinator::plan::{Ask, Crossings, Phase};
 use crate::gateway::coordinator::{Coordinator, Effect};
 use crate::gateway::route::crossing::Crossing;
+use crate::region::abroad::Abroad;
 
 impl Coordinator {
     /// Groups have answered the parts of a request, or questions about its transactions: continues these until they have
@@ -29,35 +33,17 @@ impl Coordinator {
                 self.note_mistake(id, spread.refusals());
                 return self.reply_created(id, joined, out);
             }
-            Phase::Spread(spread) => {
-                let (session, request) = (in_flight.session(), in_flight.request.number);
-                let chain = |crossing: &Crossing| {
-                    let mut events = crossing.events.clone();
-                    let leaves = events
-                        .iter()
-                        .any(|(group, _)| address::cluster(*group) != 0);
-                    let abroad = abroad.filter(|_| leaves);
-                    if let Some(abroad) = abroad {
-                        let groups = events.iter_mut().map(|(group, _)| group);
-                        groups.for_each(|group| *group = abroad.seen_from_elsewhere(*group));
-                    }
-                    Chain {
-                        number: number(cluster, session, request, crossing.first as u16),
-                        events,
-                        across: abroad.map(|abroad| abroad.across(now)),
-                    }
-                };
-                let chains = spread.crossings.iter().map(chain).collect();
-                Box::new(Crossings {
-                    carrier: Carrier::new(chains, in_flight.time),
-                    spread,
-                    answers,
-                })
-            }
+            Phase::Spread(spread) => Box::new(Crossings {
+                carrier: carrier(cluster, abroad, in_flight, &spread.crossings),
+                has_begun: false,
+                spread,
+                answers,
+            }),
             Phase::Cross(mut crossings) => {
                 if crossings.carrier.answered(&answers).is_err() {
                     return self.reply_created(id, None, out);
                 }
+                crossings.has_begun = true;
                 crossings
             }
             _ => unreachable!("only these cross"),
@@ -70,8 +56,10 @@ impl Coordinator {
             body: ask.body.into(),
         };
         let asks: Vec<Ask> = crossings.carrier.asks().into_iter().map(put).collect();
+        let early_news = crossings.carrier.take_early_news().into_iter();
+        let mut news: Vec<Ask> = early_news.map(put).collect();
         if asks.is_empty() {
-            let news = crossings.carrier.news().into_iter().map(put).collect();
+            news.extend(crossings.carrier.news().into_iter().map(put));
             let results = crossings.carrier.results();
             let joined = crossings.spread.join_all(&crossings.answers, &results);
             let statuses = results.iter().flatten().map(|result| result.status.get());
@@ -79,6 +67,7 @@ impl Coordinator {
             self.reply_created(id, joined, out);
             return self.tell(news, now, out);
         }
+        self.tell(news, now, out);
         self.enter(id, Phase::Cross(crossings), asks, now, out);
     }
 
@@ -98,6 +87,15 @@ impl Coordinator {
         in_flight.is_some_and(|in_flight| matches!(in_flight.phase, Phase::Cross(_)))
     }
 
+    /// Returns true if a group that does not know the operations of chains ends those of this request.
+    /// That is truthful only while none of them can have happened, so later they wait for the upgrade.
+    pub(super) fn may_refuse_chains(&self, id: u64) -> bool {
+        self.in_flight.get(&id).is_some_and(|in_flight| {
+            let is_new = matches!(&in_flight.phase, Phase::Cross(chains) if !chains.has_begun);
+            is_new && in_flight.level < Some(SAFE_RETRIES_LEVEL.into())
+        })
+    }
+
     /// A group does not take part in chains over several groups yet. What others have reserved is given back by their resolvers.
     pub(super) fn do_not_cross(&mut self, id: u64, out: &mut Vec<Effect>) {
         let joined = self.in_flight.get(&id).and_then(|in_flight| {
@@ -112,5 +110,51 @@ impl Coordinator {
             self.note(in_flight.connection, Note::ChainTooEarly);
         }
         self.reply_created(id, joined, out);
+    }
+}
+
+/// Returns the coordinator of the transactions of a request's chains.
+fn carrier(
+    cluster: u64,
+    abroad: Option<&Abroad>,
+    in_flight: &ClientRequest,
+    crossings: &[Crossing],
+) -> Carrier {
+    let (session, request) = (in_flight.session(), in_flight.request.number);
+    let across = abroad.map(Abroad::across);
+    let chain = |crossing: &Crossing| {
+        let (mut events, first) = (crossing.events.clone(), crossing.first as u16);
+        let leaves = events
+            .iter()
+            .any(|(group, _)| address::cluster(*group) != 0);
+        if let Some(abroad) = abroad.filter(|_| leaves) {
+            let groups = events.iter_mut().map(|(group, _)| group);
+            groups.for_each(|group| *group = abroad.seen_from_elsewhere(*group));
+        }
+        let number = match in_flight.has_safe_retries() {
+            true => {
+                let (client, request) =
+                    (in_flight.request.client, sessions::number(session, request));
+                numbers::first(
+                    cluster,
+                    client,
+                    request,
+                    first,
+                    events.iter().map(|(_, one)| one),
+                )
+            }
+            // A gateway of an older version may carry out the same request.
+            false => number(cluster, session, request, first),
+        };
+        Chain {
+            number,
+            events,
+            across: across.filter(|_| leaves),
+        }
+    };
+    let carrier = Carrier::new(crossings.iter().map(chain).collect(), in_flight.time);
+    match in_flight.has_safe_retries() {
+        true => carrier.with_retries(&abroad.map(Abroad::deciders).unwrap_or_default()),
+        false => carrier,
     }
 }

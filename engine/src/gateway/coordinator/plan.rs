@@ -1,7 +1,7 @@
 //! Plans a request: checks its body, and decides which groups get which part.
 //!
 //! - An invalid body is refused without asking any group.
-//! - The plan of a write is a function of its bytes and of the ledgers of transfers that were looked up.
+//! - The plan of a write is a function of its bytes, the map, and what was looked up for it.
 
 use bytes::Bytes;
 use ledger::account::Account;
@@ -15,6 +15,7 @@ use shard::sessions;
 use transaction::carrier::Carrier;
 
 use crate::gateway::coordinator::closing::{self, Closing};
+use crate::gateway::coordinator::lookups::Lookups;
 use crate::gateway::limits::PARTS_MAX;
 use crate::gateway::once::{self, CREATE_ACCOUNTS_ONCE, CREATE_ACCOUNTS_TOLD};
 use crate::gateway::origins::Origin;
@@ -27,8 +28,8 @@ pub(super) enum Phase {
     Session,
     /// A session's number.
     Register,
-    /// The ledgers of transfers that are posted or voided.
-    Ledgers,
+    /// Reads that show in which groups the request's transfers belong.
+    Lookups(Lookups),
     /// One group does it all.
     Whole,
     /// Several groups do their parts.
@@ -47,9 +48,12 @@ impl Phase {
         matches!(self, Self::Whole | Self::Spread(_) | Self::Cross(_))
     }
 
-    /// Whether a group was busy, so that its questions wait for a moment.
-    pub(super) fn has_to_wait(&self) -> bool {
-        matches!(self, Self::Cross(crossings) if crossings.carrier.has_to_wait())
+    /// Returns the nanoseconds that its questions wait because a group was busy.
+    pub(super) fn pause_ns(&self) -> u64 {
+        match self {
+            Self::Cross(crossings) => crossings.carrier.pause_ns(),
+            _ => 0,
+        }
     }
 
     /// Whether groups remember the client's session by this request.
@@ -68,6 +72,8 @@ pub(super) struct Crossings {
     pub(super) spread: Spread,
     pub(super) answers: Vec<Bytes>,
     pub(super) carrier: Carrier,
+    /// Groups have answered questions about these chains.
+    pub(super) has_begun: bool,
 }
 
 impl std::fmt::Debug for Crossings {
@@ -206,21 +212,13 @@ pub(super) fn parts(
             let changes = route::credit::credit_limits(body, &batches(), ledgers);
             spread(operation, changes, origin)
         }
-        operation::CREATE_TRANSFERS => {
-            // With one group, posts and voids belong to reservations there.
-            let unknown = match groups {
-                1 => Vec::new(),
-                _ => route::unknown_ledgers(&batches()),
-            };
-            if unknown.is_empty() {
-                let nobody = |_| None;
-                let transfers = route::transfers_among(body, &batches(), ledgers, nobody);
-                return spread(operation, transfers, origin);
+        operation::CREATE_TRANSFERS => match Lookups::of(&batches(), ledgers) {
+            Some((lookups, asks)) => (Phase::Lookups(lookups), asks),
+            None => {
+                let transfers = route::transfers_among(body, &batches(), ledgers, &[], |_| None);
+                spread(operation, transfers, origin)
             }
-            let ids: Vec<u8> = unknown.iter().flat_map(|id| id.to_le_bytes()).collect();
-            let asks = of_all(groups, inner::LOOKUP_TRANSFERS, &ids.into());
-            (Phase::Ledgers, asks)
-        }
+        },
         _ if !shape.filters => {
             let ids = body.slice(..batches().elements().len());
             let asks = if ids.is_empty() {
@@ -273,7 +271,7 @@ pub(super) fn filters(operation: u8, shape: Shape, body: &Bytes, groups: u64) ->
     (Phase::Read(reading), asks)
 }
 
-fn of_all(groups: u64, operation: u8, body: &Bytes) -> Vec<Ask> {
+pub(super) fn of_all(groups: u64, operation: u8, body: &Bytes) -> Vec<Ask> {
     let ask = |group| Ask {
         group,
         operation,

@@ -14,6 +14,7 @@ impl Coordinator {
             release: Release::MAX,
             checked_at: now,
             number: 0,
+            level: None,
         };
         self.known.insert(client, known);
     }

@@ -3,10 +3,12 @@
 //! - A sub-request goes to the node that leads its group, as far as is known. After a refusal, a lost connection or a
 //!   timeout it is repeated, with growing pauses.
 //! - A sub-request to another region goes to any of its peering ports. If the region does not answer for long, the chain
-//!   continues without it.
+//!   continues without it. The same holds for a region that the map lacks: nothing is sent then.
 //! - Who leads is learned from every answer, and by a question to this very node while clients are there.
 
 use bytes::Bytes;
+use ledger::instruction::operation;
+use ledger::transaction::{Resolve, TELL, number};
 use net::checksum::crc;
 
 use net::request::{Consistency, ReplyHead, RequestHead, Status};
@@ -15,6 +17,8 @@ use raft::ids::{GroupId, Time};
 use shard::sessions::{self, Once};
 use shard::shard::orders::CORE;
 use transaction::address;
+use transaction::mutants::{Mutant, is_planted};
+use zerocopy::IntoBytes;
 
 use crate::gateway::coordinator::client_request::{SubRequest, SubRequestState};
 use crate::gateway::coordinator::plan::{self, Ask};
@@ -25,6 +29,9 @@ use crate::region::abroad::Abroad;
 
 /// In place of a client request: a keep-alive, whose answer is ignored.
 const SIGN: u64 = u64::MAX;
+
+/// In place of a node's place: the sub-request is for a region that the map lacks.
+const NO_ROUTE: usize = usize::MAX;
 
 /// Whether it is for a group of another region.
 fn is_abroad(sub_request: &SubRequest) -> bool {
@@ -53,6 +60,8 @@ impl Coordinator {
         };
         if !is_abroad {
             self.note_leader(head);
+        } else if let Some(abroad) = self.abroad.as_mut().filter(|_| head.status == Status::Ok) {
+            abroad.is_heard(from);
         }
         // A region answers for its own groups only: it could guess the numbers of requests to others.
         let sub_request = self.sub_requests.get(&head.id);
@@ -73,15 +82,7 @@ impl Coordinator {
             self.sub_requests.remove(&head.id);
             return;
         }
-        // Requests that were admitted together may have taken the room.
-        let is_once = |once: &Once| [once.operation, once.told].contains(&sub_request.operation);
-        let lacks_room = sessions::lacks_room(&body) && LEDGER_ONCE.iter().any(is_once);
-        if !is_abroad && (lacks_room || head.status == Status::StateFull) {
-            let text = format!(
-                "clients wait: a table of group {} is full; `quorate limits` raises its limit",
-                head.group
-            );
-            self.say("table full", text);
+        if !is_abroad && self.has_to_wait(sub_request, head, &body) {
             return self.ask_later(head.id, now);
         }
         match head.status {
@@ -101,6 +102,33 @@ impl Coordinator {
             }
             _ => self.ask_later(head.id, now),
         }
+    }
+
+    /// Returns true if this answer of a core only means that the sub-request has to be repeated later.
+    fn has_to_wait(&self, sub_request: &SubRequest, head: &ReplyHead, body: &[u8]) -> bool {
+        if head.status == Status::UnknownOperation && self.crosses(sub_request.in_flight) {
+            // Followers of older versions refuse by their own state, which may be that of an empty disk.
+            let leader = self
+                .leaders
+                .get(&sub_request.group)
+                .filter(|_| head.leader != 0);
+            let is_from_leader =
+                matches!(sub_request.state, SubRequestState::Asked(at, _) if Some(&at) == leader);
+            let is_final = is_from_leader && self.may_refuse_chains(sub_request.in_flight);
+            return !is_final && !is_planted(Mutant::AnyRefusalIsFinal);
+        }
+        // Requests that were admitted together may have taken the room.
+        let is_once = |once: &Once| [once.operation, once.told].contains(&sub_request.operation);
+        let lacks_room = sessions::lacks_room(body) && LEDGER_ONCE.iter().any(is_once);
+        let waits = lacks_room || head.status == Status::StateFull;
+        if waits && !sessions::is_held(body) {
+            let text = format!(
+                "clients wait: a table of group {} is full; `quorate limits` raises its limit",
+                head.group
+            );
+            self.say("table full", text);
+        }
+        waits
     }
 
     /// A core refuses a part of a client request for good.
@@ -245,14 +273,13 @@ impl Coordinator {
     pub(super) fn begin_to_ask(
         &mut self,
         id: u64,
-        has_to_wait: bool,
+        pause_ns: u64,
         now: Time,
         out: &mut Vec<Effect>,
     ) {
-        if has_to_wait {
-            self.ask_later(id, now);
-        } else {
-            self.ask(id, now, out);
+        match pause_ns {
+            0 => self.ask(id, now, out),
+            _ => self.wait_until(id, now.plus(pause_ns)),
         }
     }
 
@@ -266,8 +293,10 @@ impl Coordinator {
             Some(&place) if sub_request.tries % 4 != 3 => place,
             _ => self.candidate(sub_request, now),
         };
-        out.push(self.effect(id, sub_request, place, now));
-        self.counters.parts.add(1);
+        if place != NO_ROUTE {
+            out.push(self.effect(id, sub_request, place, now));
+            self.counters.parts.add(1);
+        }
         let sub_request = self.sub_requests.get_mut(&id).expect("it was there");
         sub_request.state = SubRequestState::Asked(place, now);
         sub_request.tries += 1;
@@ -278,6 +307,9 @@ impl Coordinator {
         let way = abroad.and_then(|abroad| abroad.place_of(sub_request.group, sub_request.tries));
         if let Some(place) = way {
             return place;
+        }
+        if is_abroad(sub_request) && !is_planted(Mutant::UnroutedGoesHome) {
+            return NO_ROUTE;
         }
         self.roster
             .candidate(sub_request.group, sub_request.tries, now)
@@ -311,7 +343,7 @@ impl Coordinator {
     }
 
     pub(super) fn ask_later(&mut self, id: u64, now: Time) {
-        let Some(sub_request) = self.sub_requests.get_mut(&id) else {
+        let Some(sub_request) = self.sub_requests.get(&id) else {
             return;
         };
         if let SubRequestState::Waits(_) = sub_request.state {
@@ -320,7 +352,14 @@ impl Coordinator {
         let doubled = limits::PAUSE_NS_MIN << sub_request.tries.min(10);
         // No pause is long beside the wait so far: an election may be over in a tenth of a second.
         let waited = limits::PAUSE_NS_MIN + now.since(sub_request.began_at) / 4;
-        let due = now.plus(doubled.min(waited).min(limits::PAUSE_NS_MAX));
+        self.wait_until(id, now.plus(doubled.min(waited).min(limits::PAUSE_NS_MAX)));
+    }
+
+    fn wait_until(&mut self, id: u64, due: Time) {
+        let sub_request = self
+            .sub_requests
+            .get_mut(&id)
+            .expect("the caller has found it");
         sub_request.state = SubRequestState::Waits(due);
         self.due.insert((due, id));
     }
@@ -333,12 +372,15 @@ impl Coordinator {
     }
 
     /// Lets requests continue without regions that have not answered for too long.
-    pub(crate) fn give_up(&mut self, now: Time, out: &mut Vec<Effect>) {
-        let Some(patience_ns) = self.abroad.as_ref().map(Abroad::patience_ns) else {
-            return;
+    pub fn give_up(&mut self, now: Time, out: &mut Vec<Effect>) {
+        self.probe_deciders(now, out);
+        let patience_ns = self.abroad.as_ref().map_or(0, Abroad::patience_ns);
+        let is_silent = |one: &SubRequest| {
+            now.since(one.began_at) > patience_ns
+                || matches!(one.state, SubRequestState::Asked(NO_ROUTE, _))
         };
         let all = self.sub_requests.iter();
-        let silent = all.filter(|(_, one)| is_abroad(one) && now.since(one.began_at) > patience_ns);
+        let silent = all.filter(|(_, one)| is_abroad(one) && is_silent(one));
         let silent: Vec<u64> = silent.map(|(id, _)| *id).collect();
         for id in silent {
             // The request may have ended because of another region.
@@ -350,7 +392,7 @@ impl Coordinator {
             }
             if let Some(abroad) = &mut self.abroad {
                 let region = abroad.is_silent(sub_request.group, now);
-                let text = format!("region {region} does not answer: payments there are given up");
+                let text = format!("{region} does not answer: payments there are given up");
                 self.say("region silent", text);
             }
             let SubRequest {
@@ -359,6 +401,29 @@ impl Coordinator {
             let head = RequestHead::default().reply(Status::Ok);
             self.part_done(in_flight, part, &head, Bytes::new(), now, out);
         }
+    }
+
+    /// Asks a silent decision cluster about no transaction in particular. Its answer makes it eligible
+    /// again, so that no payment has to find out.
+    fn probe_deciders(&mut self, now: Time, out: &mut Vec<Effect>) {
+        let Some(group) = self
+            .abroad
+            .as_mut()
+            .and_then(|abroad| abroad.take_probe(now))
+        else {
+            return;
+        };
+        let probe = Resolve {
+            number: number(self.layout.cluster, 0, 0, 1).into(),
+            posts: TELL.into(),
+            ..Resolve::default()
+        };
+        let ask = Ask {
+            group,
+            operation: operation::RESOLVE,
+            body: Bytes::copy_from_slice(probe.as_bytes()),
+        };
+        self.send_unawaited(ask, (0, 0), now, out);
     }
 
     /// What was asked long ago and not answered is asked again, elsewhere.

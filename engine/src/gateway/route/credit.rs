@@ -20,5 +20,5 @@ impl Event for CreditLimit {
 
 /// The groups' parts of a request.
 pub(crate) fn credit_limits(body: &Bytes, batches: &Batches<'_>, ledgers: Ledgers<'_>) -> Spread {
-    spread::<CreditLimit>(body, batches, ledgers, |change| change.seen().ledger)
+    spread::<CreditLimit>(body, batches, ledgers, &[], |change| change.seen().ledger)
 }

@@ -16,18 +16,21 @@ pub struct Crossing {
 
 /// The chain, or why each of its events is refused: in one over several groups every transfer moves money at once.
 pub(super) fn chain(events: &[Transfer], groups: &[u64]) -> Result<Vec<(u64, Transfer)>, Vec<u32>> {
-    let others = TransferFlags(!TransferFlags::LINKED.0);
-    let last = events.len() - 1;
-    let broken = if events[last].flags().has(TransferFlags::LINKED) {
-        Some((last, CreateTransferStatus::LinkedEventChainOpen))
-    } else {
-        let misfit = events.iter().position(|event| event.flags().has(others));
-        misfit.map(|at| (at, CreateTransferStatus::FlagsAreMutuallyExclusive))
-    };
-    match broken {
+    match misfit(events) {
         None => Ok(groups.iter().copied().zip(events.iter().copied()).collect()),
         Some((at, status)) => Err(refused(events.len(), Some(at), status.number())),
     }
+}
+
+/// Returns the first event that keeps a chain from spanning several groups, and its status.
+pub(super) fn misfit(events: &[Transfer]) -> Option<(usize, CreateTransferStatus)> {
+    let last = events.len() - 1;
+    if events[last].flags().has(TransferFlags::LINKED) {
+        return Some((last, CreateTransferStatus::LinkedEventChainOpen));
+    }
+    let others = TransferFlags(!TransferFlags::LINKED.0);
+    let misfit = events.iter().position(|event| event.flags().has(others))?;
+    Some((misfit, CreateTransferStatus::FlagsAreMutuallyExclusive))
 }
 
 /// The statuses of a chain that this event breaks.

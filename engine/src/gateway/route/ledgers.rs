@@ -8,6 +8,8 @@ use crate::region::abroad::Abroad;
 pub(crate) struct Ledgers<'a> {
     pub(crate) groups: u64,
     pub(crate) abroad: Option<&'a Abroad>,
+    /// A ledger that the map lacks may belong to a region that other nodes know already.
+    pub(crate) doubts_the_map: bool,
 }
 
 impl Ledgers<'_> {
@@ -16,6 +18,7 @@ impl Ledgers<'_> {
         Self {
             groups,
             abroad: None,
+            doubts_the_map: false,
         }
     }
 

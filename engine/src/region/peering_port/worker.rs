@@ -99,12 +99,12 @@ impl Worker {
         }
         let mut done = None;
         while let Some((kind, together)) = queue.next(done) {
-            self.ask(together);
+            self.ask(kind.1, together);
             done = Some(kind);
         }
     }
 
-    fn ask(&mut self, mut together: Vec<Question>) {
+    fn ask(&mut self, operation: u8, mut together: Vec<Question>) {
         let head = together[0].head;
         for (cluster, events) in reservations(&together) {
             let status = match self.fits((head.group, cluster), events) {
@@ -121,11 +121,17 @@ impl Worker {
             .flat_map(|question| &question.passed)
             .copied()
             .collect();
+        let (group, body) = (GroupId(head.group), Bytes::from(body));
         let answered = match body.is_empty() {
             true => Ok(Bytes::new()),
-            false => self
-                .client
-                .request(GroupId(head.group), head.operation, body),
+            false => self.client.request(group, operation, body.clone()),
+        };
+        let answered = match answered {
+            // A leader of an older version does not know the read, and takes the request as it came.
+            Err(ClientError::Refused(Status::UnknownOperation)) if operation != head.operation => {
+                self.client.request(group, head.operation, body)
+            }
+            answered => answered,
         };
         let (status, answers) = match answered {
             Ok(answers) => (Status::Ok, answers),

@@ -1,0 +1,98 @@
+//! Notices that another region has gone back in time, by asking it about payments that were posted here.
+//!
+//! A group posts only after all groups of the chain have reserved, and they keep their records for
+//! ever. So a partner that does not know such a payment, or has voided it, was put back from a copy or
+//! founded again, or followed a decider that was. The group's ledger keeps the payments to ask about
+//! (`ledger::partners`), and the finding.
+
+use std::collections::BTreeMap;
+
+use ledger::instruction::operation;
+use ledger::partners::PartnerPayment;
+use ledger::transaction::{Resolve, State, TELL};
+use zerocopy::IntoBytes;
+
+use crate::regions::Regions;
+use crate::{Ask, address};
+
+/// The check of one group's partners. Like the rest of the crate it does no I/O.
+#[derive(Debug)]
+pub struct HistoryCheck {
+    /// The lower half of the own cluster's number.
+    home: u32,
+    group: u64,
+    /// By partner: the timestamp of the newest payment that it has confirmed.
+    confirmed: BTreeMap<u64, u64>,
+}
+
+/// A request for a partner, with the payments that it asks about.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Inquiry {
+    /// The request for the partner's peering port.
+    pub ask: Ask,
+    payments: Vec<PartnerPayment>,
+}
+
+impl HistoryCheck {
+    /// Begins to check the partners of a group of the cluster `home`.
+    #[must_use]
+    pub const fn new(home: u32, group: u64) -> Self {
+        Self {
+            home,
+            group,
+            confirmed: BTreeMap::new(),
+        }
+    }
+
+    /// Returns the requests of one round. `payments` is the group's reply to `GET_PARTNER_PAYMENTS`.
+    #[must_use]
+    pub fn inquiries(&self, payments: &[PartnerPayment], map: &Regions) -> Vec<Inquiry> {
+        let inquiry = |payments: &[PartnerPayment]| {
+            let partner = payments[0].partner.get();
+            let cluster = address::cluster(partner);
+            let is_asked = cluster != self.home && !map.has_lost(cluster);
+            map.of_cluster(cluster)?;
+            if !is_asked || payments.iter().any(PartnerPayment::is_missing) {
+                return None;
+            }
+            // The newest confirmed payment is asked about again, because a restore may come at any time.
+            let since = self.confirmed.get(&partner).copied().unwrap_or(0);
+            let newer = payments.iter().filter(|one| one.timestamp.get() >= since);
+            let payments: Vec<PartnerPayment> = newer.copied().collect();
+            let tell = |one: &PartnerPayment| Resolve {
+                number: one.number,
+                posts: TELL.into(),
+                ..Resolve::default()
+            };
+            let ask = Ask::resolving(partner, payments.iter().map(tell));
+            (!payments.is_empty()).then_some(Inquiry { ask, payments })
+        };
+        let partners = payments.chunk_by(|one, other| one.partner == other.partner);
+        partners.filter_map(inquiry).collect()
+    }
+
+    /// Takes a partner's answer, which is empty if it did not respond. If it lacks a payment, returns
+    /// the request that records this in the own group.
+    pub fn answered(&mut self, inquiry: &Inquiry, answer: &[u8]) -> Option<Ask> {
+        let answers = crate::answers(answer, inquiry.payments.len())?;
+        let has = |state| {
+            matches!(
+                State::from_number(state),
+                Some(State::Posted | State::Reserved)
+            )
+        };
+        let Some(at) = answers.iter().position(|answer| !has(answer.state.get())) else {
+            let newest = inquiry.payments.last()?;
+            self.confirmed
+                .insert(newest.partner.get(), newest.timestamp.get());
+            return None;
+        };
+        let missing = inquiry.payments[at].marked(PartnerPayment::MISSING);
+        Some(Ask {
+            group: self.group,
+            operation: operation::MARK_PARTNER_PAYMENTS,
+            body: missing.as_bytes().to_vec(),
+        })
+    }
+}

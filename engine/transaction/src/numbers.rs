@@ -1,0 +1,97 @@
+//! The numbers of transactions from level 5 on.
+//!
+//! ```text
+//!  127        96 95  94          19 18    0
+//! |  cluster    | 1 |  hash        | zeros |
+//! ```
+//!
+//! A request that is repeated at any gateway must find its own transactions, and no other request
+//! may. A counter cannot give that, because a restore winds it back and a new cluster starts it
+//! again. So the number is a hash of the client's random id, the request and the chain's events.
+//!
+//! Two hashes of 76 bits can be equal. Groups notice that by the chain's fingerprint, which is hashed
+//! independently, and the chain then goes on under its next number.
+
+use ledger::transfer::Transfer;
+use xxhash_rust::xxh3::{Xxh3, xxh3_128};
+use zerocopy::IntoBytes;
+
+use crate::address;
+use crate::mutants::{Mutant, is_planted};
+
+/// The bit that no number from a session counter below 2^31 has.
+const HASHED: u128 = 1 << 95;
+/// The bits of a number that come from the hash.
+const HASH_BITS: u128 = (HASHED - 1) >> 19 << 19;
+
+/// Returns the number of the first attempt of a chain. `request` is the session and its request
+/// number in one word, and `first` is the index of the chain's first event in the request.
+#[must_use]
+pub fn first<'a>(
+    cluster: u64,
+    client: u128,
+    request: u64,
+    first: u16,
+    events: impl Iterator<Item = &'a Transfer>,
+) -> u128 {
+    let (client, fingerprint) = match is_planted(Mutant::NumberFromCounter) {
+        true => (0, 0),
+        false => (client, fingerprint(events)),
+    };
+    let words = [
+        client as u64,
+        (client >> 64) as u64,
+        request,
+        first.into(),
+        fingerprint,
+    ];
+    hashed(cluster as u32, words.map(u64::to_le_bytes).as_flattened())
+}
+
+/// Returns the number of the attempt after the one with this number.
+pub(crate) fn next(number: u128, fingerprint: u64) -> u128 {
+    let words = [number as u64, (number >> 64) as u64, fingerprint];
+    hashed(
+        address::owner(number),
+        words.map(u64::to_le_bytes).as_flattened(),
+    )
+}
+
+/// Returns the hash of a chain's events, which is never 0.
+pub(crate) fn fingerprint<'a>(events: impl Iterator<Item = &'a Transfer>) -> u64 {
+    let mut hash = Xxh3::new();
+    events.for_each(|event| hash.update(event.as_bytes()));
+    hash.digest().max(1)
+}
+
+fn hashed(cluster: u32, bytes: &[u8]) -> u128 {
+    u128::from(cluster) << 96 | HASHED | xxh3_128(bytes) & HASH_BITS
+}
+
+#[test]
+fn a_number_depends_on_everything_that_tells_two_chains_apart() {
+    let event = |id: u128| Transfer {
+        id: id.into(),
+        ..Transfer::default()
+    };
+    let number = |client, request, at, id| first(49, client, request, at, [event(id)].iter());
+    let usual = number(7, 1, 0, 5);
+    let mut all = vec![
+        usual,
+        number(8, 1, 0, 5),
+        number(7, 2, 0, 5),
+        number(7, 1, 1, 5),
+        number(7, 1, 0, 6),
+        next(usual, 1),
+        next(usual, 2),
+    ];
+    assert!(
+        all.iter()
+            .all(|one| address::owner(*one) == 49 && one.trailing_zeros() >= 19)
+    );
+    all.sort_unstable();
+    all.dedup();
+    assert_eq!(all.len(), 7);
+    // Gateways of different versions must compute the same number.
+    assert_eq!(usual, 3_951_926_626_580_112_579_068_643_770_368);
+}

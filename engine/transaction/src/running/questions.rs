@@ -1,0 +1,138 @@
+//! The requests that an attempt sends in each of its steps.
+
+use ledger::instruction::operation;
+use ledger::transaction::{Context, DELEGATE, Reserve, Resolve, TELL, WITHDRAW};
+use ledger::transfer::Transfer;
+use zerocopy::IntoBytes;
+
+use crate::decisions;
+use crate::mutants::{Mutant, is_planted};
+use crate::part::Part;
+use crate::running::{Running, Step};
+
+/// A request for this chain: the part that it concerns, and its bytes.
+pub(crate) struct Question {
+    pub(crate) part: usize,
+    pub(crate) group: u64,
+    pub(crate) operation: u8,
+    pub(crate) bytes: Vec<u8>,
+}
+
+impl Running {
+    /// The next requests; `after` is the latest timestamp seen.
+    pub(crate) fn questions(&self, after: u64) -> Vec<Question> {
+        let contended = self.retries.as_ref().and_then(|retries| retries.contended);
+        let only = contended.filter(|at| self.parts[*at].is_open());
+        let polls_gate = self.is_decider_silent && self.retries.is_some();
+        let question = |(at, part): (usize, &Part)| {
+            let is_due = part.is_open() && !part.is_left && only.is_none_or(|only| only == at);
+            let reserve = || self.reserve(at, after);
+            let resolve = |action| self.resolve(at, action, after);
+            match self.step {
+                Step::Reserve => (is_due && !part.is_abroad).then(reserve),
+                Step::ReserveAbroad => (is_due && part.is_abroad).then(reserve),
+                Step::Gate if at != self.gate => None,
+                Step::Gate => Some(resolve(self.broken.map_or(DELEGATE, |_| WITHDRAW))),
+                Step::Decide if at == self.decider || is_planted(Mutant::PostsUndecided) => {
+                    Some(resolve(self.outcome()))
+                }
+                Step::Decide => (polls_gate && at == self.gate).then(|| resolve(TELL)),
+                Step::Follow => {
+                    (part.is_followed() && !part.has_ended()).then(|| resolve(self.outcome()))
+                }
+                Step::Done => None,
+            }
+        };
+        self.parts.iter().enumerate().filter_map(question).collect()
+    }
+
+    /// Notifications for groups of other regions after the chain has ended. A group that does not get them asks the
+    /// decider.
+    pub(crate) fn news(&self) -> Vec<Question> {
+        // A coordinator that finds the chain posted cannot know whether the first one sent its news.
+        let tells_all = self.broken.is_none() && self.retries.is_some();
+        let parts = self.parts.iter().enumerate();
+        let told = parts.filter(|(_, part)| {
+            let may_wait = part.answer.is_some() || tells_all && !part.places.is_empty();
+            part.is_abroad && !part.is_left && may_wait && !part.has_ended()
+        });
+        let told = told.filter(|(_, part)| part.group != crate::address::NOWHERE);
+        told.map(|(at, _)| self.resolve(at, self.outcome(), 0))
+            .collect()
+    }
+
+    /// Returns the action that posts or voids, as the chain stands.
+    fn outcome(&self) -> u32 {
+        u32::from(self.broken.is_none())
+    }
+
+    fn reserve(&self, at: usize, after: u64) -> Question {
+        let part = &self.parts[at];
+        let events: Vec<Transfer> = match part.places.is_empty() {
+            true => vec![decisions::event(self.number)],
+            false => part
+                .places
+                .iter()
+                .map(|&place| self.events[place])
+                .collect(),
+        };
+        let head = Reserve {
+            number: self.number.into(),
+            after: part.moment(after).into(),
+            first_group: self.parts[self.decider].group.into(),
+            events: (events.len() as u32).into(),
+            ..Reserve::default()
+        };
+        let head = head.with_context(self.context(at));
+        Question {
+            part: at,
+            group: part.group,
+            operation: operation::RESERVE,
+            bytes: [head.as_bytes(), events.as_bytes()].concat(),
+        }
+    }
+
+    fn context(&self, at: usize) -> Context {
+        let mut context = Context::default();
+        let Some(retries) = &self.retries else {
+            return context;
+        };
+        context.fingerprint.set(retries.fingerprint);
+        context
+            .is_gate
+            .set((at == self.gate && self.decider != self.gate).into());
+        if self.across.is_some() {
+            context.gate.set(self.parts[self.gate].group);
+        }
+        // A record has room for one partner. With several, the number picks one, so that each gets a turn.
+        let partners = || {
+            self.parts
+                .iter()
+                .filter(|part| part.is_abroad && !part.places.is_empty())
+        };
+        let turn = (self.number >> 32) as usize % partners().count().max(1);
+        if let Some(partner) = partners().nth(turn).filter(|_| !self.parts[at].is_abroad) {
+            context.partner.set(partner.group);
+        }
+        context
+    }
+
+    fn resolve(&self, at: usize, action: u32, after: u64) -> Question {
+        let (event, status) = self.broken.unwrap_or_default();
+        let part = &self.parts[at];
+        let resolve = Resolve {
+            number: self.number.into(),
+            after: part.moment(after).into(),
+            posts: action.into(),
+            event: (event as u32).into(),
+            status: status.into(),
+            ..Resolve::default()
+        };
+        Question {
+            part: at,
+            group: part.group,
+            operation: operation::RESOLVE,
+            bytes: resolve.as_bytes().to_vec(),
+        }
+    }
+}

@@ -1,0 +1,303 @@
+//! Chains at level 5 when they are repeated, meet a dead decider, or outlive a restore.
+
+use ledger::instruction::operation;
+use ledger::partners::PartnerPayment;
+use ledger::status::{CreateResult, CreateTransferStatus as S};
+use ledger::transaction::number;
+use ledger::transfer::{Transfer, TransferFlags};
+use raft::state_machine::StateMachine;
+use transaction::carrier::{Across, Carrier, Chain};
+use transaction::history_check::HistoryCheck;
+use transaction::{Ask, address, numbers};
+use zerocopy::{FromBytes, IntoBytes};
+
+use crate::world::{World, transfer};
+
+const PAYER: u64 = address::of(1, 0);
+const PAYEE: u64 = address::of(2, 0);
+const CREATED: [S; 2] = [S::Created, S::Created];
+
+/// Returns the first world of regions with so many decision clusters; every call returns an equal one.
+fn regions(deciders: usize) -> World {
+    let mut worlds = (0..).map(World::of_regions);
+    let world = worlds.find(|world| world.deciders().len() == deciders);
+    world.expect("some seed draws it").with_retries()
+}
+
+/// Returns the payment of 5 to account 2 in each of two groups, with these ids.
+fn payment(world: &World, groups: [u64; 2], id: u128) -> Vec<(u64, Transfer)> {
+    let event = |at: usize| {
+        let mut event = transfer(
+            id + at as u128,
+            (1, 2),
+            5,
+            world.sites[world.at(groups[at])].ledger,
+        );
+        event.flags.set([TransferFlags::LINKED.0, 0][at]);
+        (groups[at], event)
+    };
+    vec![event(0), event(1)]
+}
+
+fn chain(world: &World, number: u128, events: &[(u64, Transfer)]) -> Chain {
+    let across = world.map.as_ref().map(|_| Across {
+        home: 1,
+        decider: world.deciders().first().copied(),
+    });
+    let events = events.to_vec();
+    Chain {
+        number,
+        events,
+        across,
+    }
+}
+
+fn coordinator(world: &World, client: u128, events: &[(u64, Transfer)]) -> Carrier {
+    let number = numbers::first(1, client, 1, 0, events.iter().map(|one| &one.1));
+    Carrier::new(vec![chain(world, number, events)], 0).with_retries(&world.deciders())
+}
+
+/// Runs up to so many rounds in which this group is silent. Returns the statuses if the chain has ended.
+fn run(
+    world: &mut World,
+    carrier: &mut Carrier,
+    rounds: usize,
+    silent: Option<u64>,
+) -> Option<Vec<S>> {
+    let mut ask = |ask: &Ask| match silent == Some(ask.group) {
+        true => Vec::new(),
+        false => world.ask_from(1, ask),
+    };
+    for _ in 0..rounds {
+        let asks = carrier.asks();
+        if asks.is_empty() {
+            carrier.news().iter().for_each(|news| drop(ask(news)));
+            return Some(statuses(&carrier.results()[0]));
+        }
+        let answers: Vec<Vec<u8>> = asks.iter().map(&mut ask).collect();
+        carrier.answered(&answers).expect("they fit");
+        carrier
+            .take_early_news()
+            .iter()
+            .for_each(|news| drop(ask(news)));
+    }
+    None
+}
+
+fn statuses(results: &[CreateResult]) -> Vec<S> {
+    results
+        .iter()
+        .filter_map(CreateResult::transfer_status)
+        .collect()
+}
+
+fn pay(world: &mut World, client: u128, events: &[(u64, Transfer)]) -> Vec<S> {
+    let mut carrier = coordinator(world, client, events);
+    run(world, &mut carrier, 20, None).expect("nothing is in its way")
+}
+
+fn has(world: &World, (group, event): &(u64, Transfer)) -> bool {
+    world.groups[world.at(*group)]
+        .transfer(event.id.get())
+        .is_some()
+}
+
+/// Puts a group back to the state of a new world, as a restore does.
+fn put_back(world: &mut World, group: u64) {
+    let at = world.at(group);
+    world.groups[at] = regions(world.deciders().len()).groups.swap_remove(at);
+}
+
+#[test]
+fn two_requests_that_each_hold_one_group_end_as_created_and_exists() {
+    let mut world = World::found(0).with_retries();
+    let events = payment(&world, [0, 1], 50);
+    let mut both = [1, 2].map(|client| coordinator(&world, client, &events));
+    let asks = both.each_mut().map(Carrier::asks);
+    let mut answers = [[vec![], vec![]], [vec![], vec![]]];
+    for (request, group) in [(0, 0), (1, 1), (0, 1), (1, 0)] {
+        answers[request][group] = world.ask(&asks[request][group]);
+    }
+    for (carrier, answers) in both.iter_mut().zip(&answers) {
+        carrier.answered(answers).expect("they fit");
+    }
+    let [first, second] = &mut both;
+    assert_eq!(
+        run(&mut world, second, 50, None),
+        None,
+        "it gives way, and waits"
+    );
+    assert_eq!(run(&mut world, first, 50, None), Some(CREATED.into()));
+    assert_eq!(
+        run(&mut world, second, 50, None),
+        Some(vec![S::Exists, S::LinkedEventFailed])
+    );
+    assert_eq!(world.check_books(), Ok(()));
+}
+
+#[test]
+fn a_repeat_waits_however_long_the_decider_is_cut_off() {
+    let mut world = regions(1);
+    let (events, decider) = (payment(&world, [PAYER, PAYEE], 50), world.deciders()[0]);
+    let (mut first, mut repeat) = (
+        coordinator(&world, 1, &events),
+        coordinator(&world, 2, &events),
+    );
+    // Both regions reserve, and the gate delegates.
+    assert_eq!(run(&mut world, &mut first, 3, None), None);
+    assert_eq!(run(&mut world, &mut repeat, 5_000, Some(decider)), None);
+    assert_eq!(run(&mut world, &mut first, 5, None), Some(CREATED.into()));
+    assert_eq!(
+        run(&mut world, &mut repeat, 5, None),
+        Some(vec![S::Exists, S::LinkedEventFailed])
+    );
+}
+
+#[test]
+fn the_second_decider_decides_when_the_first_is_dead_and_a_sole_one_holds_no_money() {
+    for (deciders, expected) in [
+        (2, CREATED),
+        (1, [S::PendingTransferExpired, S::LinkedEventFailed]),
+    ] {
+        let mut world = regions(deciders);
+        let (events, dead) = (payment(&world, [PAYER, PAYEE], 50), world.deciders()[0]);
+        let mut carrier = coordinator(&world, 1, &events);
+        assert_eq!(
+            run(&mut world, &mut carrier, 20, Some(dead)),
+            Some(expected.into())
+        );
+        assert!(
+            events
+                .iter()
+                .all(|event| has(&world, event) == (deciders == 2))
+        );
+        assert_eq!(world.check_books(), Ok(()));
+    }
+}
+
+#[test]
+fn a_record_answers_only_for_the_events_that_it_was_made_for() {
+    let mut world = regions(0);
+    // A gateway of an older version takes its numbers from the session counter.
+    let mut pay_under_one_number = |id| {
+        let events = payment(&world, [PAYER, PAYEE], id);
+        let mut carrier = Carrier::new(vec![chain(&world, number(1, 1, 1, 0), &events)], 0);
+        let statuses = run(&mut world, &mut carrier, 20, None);
+        let happened: Vec<bool> = events.iter().map(|event| has(&world, event)).collect();
+        put_back(&mut world, PAYER);
+        (statuses.expect("it ends"), happened)
+    };
+    assert_eq!(pay_under_one_number(50), (CREATED.into(), vec![true; 2]));
+    let refused = vec![S::LinkedEventFailed, S::IdAlreadyFailed];
+    assert_eq!(pay_under_one_number(60), (refused, vec![false; 2]));
+}
+
+#[test]
+fn a_chain_whose_number_is_taken_goes_on_under_the_next() {
+    for (deciders, restored) in [(0, None), (0, Some(PAYER)), (1, Some(PAYER))] {
+        let mut world = regions(deciders);
+        let taken = numbers::first(1, 1, 1, 0, [].iter());
+        for id in [50, 60] {
+            let events = payment(&world, [PAYER, PAYEE], id);
+            let carrier = Carrier::new(vec![chain(&world, taken, &events)], 0);
+            let mut carrier = carrier.with_retries(&world.deciders());
+            assert_eq!(
+                run(&mut world, &mut carrier, 30, None),
+                Some(CREATED.into())
+            );
+            assert!(events.iter().all(|event| has(&world, event)));
+            restored
+                .into_iter()
+                .for_each(|group| put_back(&mut world, group));
+        }
+    }
+}
+
+#[test]
+fn a_payee_follows_the_gate_when_the_decider_has_lost_its_decision() {
+    let mut world = regions(1);
+    let (events, decider) = (payment(&world, [PAYER, PAYEE], 50), world.deciders()[0]);
+    let mut carrier = coordinator(&world, 1, &events);
+    // The payer has posted, and the news for the payee is never sent.
+    assert_eq!(run(&mut world, &mut carrier, 5, None), None);
+    assert!(has(&world, &events[0]) && !has(&world, &events[1]));
+    put_back(&mut world, decider);
+    assert_eq!(world.settle(), Ok(()));
+    assert!(has(&world, &events[1]));
+}
+
+#[test]
+fn closing_waits_for_a_reservation_on_the_account() {
+    let mut world = World::found(0).with_retries();
+    let events = payment(&world, [0, 1], 50);
+    let mut carrier = coordinator(&world, 1, &events);
+    let closing = Transfer {
+        flags: (TransferFlags::PENDING | TransferFlags::CLOSING_DEBIT)
+            .0
+            .into(),
+        ..transfer(70, (2, 1), 0, events[1].1.ledger.get())
+    };
+    let close = |world: &mut World| {
+        let is_held = world.groups[1].is_held(operation::CREATE_TRANSFERS, closing.as_bytes());
+        let reply = world.create(1, operation::CREATE_TRANSFERS, closing.as_bytes());
+        (
+            is_held,
+            statuses(<[CreateResult]>::ref_from_bytes(&reply).expect("results")),
+        )
+    };
+    assert_eq!(run(&mut world, &mut carrier, 1, None), None);
+    world.restart(1);
+    assert_eq!(close(&mut world), (true, vec![S::PendingsFull]));
+    assert_eq!(run(&mut world, &mut carrier, 5, None), Some(CREATED.into()));
+    assert_eq!(close(&mut world), (false, vec![S::Created]));
+}
+
+/// Lets a group check its partners, and returns the clusters that it then reports.
+fn reported(world: &mut World, group: u64) -> Vec<u32> {
+    let payments = |world: &World| {
+        let mut reply = Vec::new();
+        world.groups[world.at(group)].query(operation::GET_PARTNER_PAYMENTS, &[], &mut reply);
+        <[PartnerPayment]>::ref_from_bytes(&reply)
+            .expect("payments")
+            .to_vec()
+    };
+    let (home, map) = (address::cluster(group), world.map.clone().expect("a map"));
+    let mut check = HistoryCheck::new(home, group);
+    for inquiry in check.inquiries(&payments(world), &map) {
+        let answer = world.ask_from(home, &inquiry.ask);
+        check
+            .answered(&inquiry, &answer)
+            .inspect(|mark| drop(world.ask(mark)));
+    }
+    world.restart(world.at(group));
+    let missing = payments(world)
+        .into_iter()
+        .filter(PartnerPayment::is_missing);
+    missing
+        .map(|payment| address::cluster(payment.partner.get()))
+        .collect()
+}
+
+#[test]
+fn every_partner_notices_a_restore_even_after_later_payments() {
+    let all = [PAYER, PAYEE, regions(1).deciders()[0]];
+    for restored in all {
+        let mut world = regions(1);
+        let [before, after] = [50, 60].map(|id| payment(&world, [PAYER, PAYEE], id));
+        assert_eq!(pay(&mut world, 1, &before), CREATED);
+        assert!(
+            all.iter()
+                .all(|group| reported(&mut world, *group).is_empty())
+        );
+        put_back(&mut world, restored);
+        world.now += 1_000_000_000;
+        assert_eq!(pay(&mut world, 2, &after), CREATED);
+        // The payee's partners are the payer and the decider, and a decider knows only the payer.
+        let noticing = all
+            .into_iter()
+            .filter(|group| *group != restored && (*group, restored) != (all[2], PAYEE));
+        for group in noticing {
+            assert_eq!(reported(&mut world, group), [address::cluster(restored)]);
+        }
+    }
+}
