@@ -14,7 +14,8 @@ use crate::settings::given::Settings;
 use crate::settings::join_lists;
 use crate::verbs::{
     balance, bench, cert, changes, cold, completion, config, credit, doctor, examples, explain,
-    format, history, import, inspect, limits, man, members, proxy, start, status, upgrade,
+    format, history, import, inspect, limits, man, members, proxy, start, status, transactions,
+    upgrade,
 };
 
 const TEMPLATE: &str = "\
@@ -22,34 +23,35 @@ const TEMPLATE: &str = "\
 {usage-heading} {usage}
 
 Try:
-  bench       Start a cluster here, load it, check the result, report
-  doctor      Examine this machine, with advice
-  examples    Worked examples, by topic
-  explain     Explain an error code
+  bench         Start a cluster here, load it, check the result, report
+  doctor        Examine this machine, with advice
+  examples      Worked examples, by topic
+  explain       Explain an error code
 
 Run:
-  format      Prepare a data folder for a node
-  start       Run the node that lives in a data folder
-  config      Check and show the settings of a node
-  proxy       Carry TigerBeetle's clients to the nodes over TLS
-  status      Ask a cluster whether it is safe and who leads
-  balance     Tell what accounts hold or held, and what came and went
-  changes     Stream what happens in the ledger, as lines of JSON
-  import      Take a running TigerBeetle cluster over, and compare every balance
-  credit      Show and set how much an account may owe
-  limits      Show how full the ledger's tables are, and raise their limits
-  history     Read entries of a group back, however old they are
+  format        Prepare a data folder for a node
+  start         Run the node that lives in a data folder
+  config        Check and show the settings of a node
+  proxy         Carry TigerBeetle's clients to the nodes over TLS
+  status        Ask a cluster whether it is safe and who leads
+  balance       Tell what accounts hold or held, and what came and went
+  changes       Stream what happens in the ledger, as lines of JSON
+  import        Take a running TigerBeetle cluster over, and compare every balance
+  credit        Show and set how much an account may owe
+  limits        Show how full the ledger's tables are, and raise their limits
+  transactions  List open transactions and what they wait for
+  history       Read entries of a group back, however old they are
 
 Care:
-  members     Show, add, remove and replace the nodes of a running cluster
-  upgrade     Switch on what is new, once all nodes run the newer program
-  inspect     Examine the data folder of a stopped node
-  cert        Make, renew and list certificates for TLS
-  keys        Make, rotate and check keys for encrypted disks
-  cold        List, verify and fetch segments in the object store
-  completion  Print a completion script for your shell
-  man         Write the man pages
-  help        Explain a command
+  members       Show, add, remove and replace the nodes of a running cluster
+  upgrade       Switch on what is new, once all nodes run the newer program
+  inspect       Examine the data folder of a stopped node
+  cert          Make, renew and list certificates for TLS
+  keys          Make, rotate and check keys for encrypted disks
+  cold          List, verify and fetch segments in the object store
+  completion    Print a completion script for your shell
+  man           Write the man pages
+  help          Explain a command
 
 Options:
 {options}{after-help}";
@@ -133,6 +135,8 @@ pub(crate) enum Verb {
     Credit(credit::Arguments),
     /// Show how full the tables of each group are, and raise their limits
     Limits(limits::Arguments),
+    /// List open transactions over groups and regions, with their age and what they wait for
+    Transactions(transactions::Arguments),
     /// Read a group's entries from any index on, wherever they are kept
     History(history::Arguments),
     /// Print a completion script for your shell

@@ -74,3 +74,13 @@ pub(crate) const fn is_forbidden(error: &ClientError) -> bool {
         ))
     )
 }
+
+/// Returns the failure of a request that no group has answered.
+pub(crate) fn unanswered(error: &engine::client::ClientError, place: String) -> Failure {
+    match error {
+        engine::client::ClientError::TimedOut(Some(cause)) if is_forbidden(cause) => {
+            Failure::new(&cluster::CERTIFICATE_REFUSED, cause.to_string(), place)
+        }
+        _ => Failure::new(&cluster::NOBODY_ANSWERS, error.to_string(), place),
+    }
+}

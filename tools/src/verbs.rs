@@ -22,6 +22,7 @@ pub(crate) mod members;
 pub(crate) mod proxy;
 pub(crate) mod start;
 pub(crate) mod status;
+pub(crate) mod transactions;
 pub(crate) mod upgrade;
 
 use crate::answer::Answer;
@@ -51,6 +52,7 @@ pub(crate) fn run(verb: &Verb, output: Output) -> Result<Answer, Failure> {
         Verb::Cold(arguments) => cold::run(arguments, output),
         Verb::Changes(arguments) => changes::run(arguments),
         Verb::Limits(arguments) => limits::run(arguments, output),
+        Verb::Transactions(arguments) => transactions::run(arguments, output),
         Verb::Credit(arguments) => credit::run(arguments, output),
         Verb::History(arguments) => history::run(arguments, output),
         Verb::Completion(arguments) => Ok(completion::run(arguments)),

@@ -26,6 +26,8 @@ pub const KINDS: &[(&str, Finder, &str)] = &[
     ("no_answer", Finder::Everybody, "Not all nodes answer"),
     ("no_leader", Finder::Everybody, "Groups have no leader"),
     ("replica_damaged", Finder::Engine, "A replica lost data"),
+    ("region_went_back", Finder::Engine, "Another region has lost payments"),
+    ("transaction_stuck", Finder::Engine, "Money stays reserved for another region"),
     ("certificate_ends", Finder::Engine, "A certificate ends within 30 days"),
     ("certificate_not_taken", Finder::Engine, "New certificate files do not match"),
     ("disk_fills", Finder::Watch, "A disk is 90 % full, or full in 30 days"),

@@ -116,3 +116,15 @@ tests:
     promql_expr_test:
       - { eval_time: 1430m, expr: *firing, exp_samples: [] }
       - { eval_time: 1450m, expr: *firing, exp_samples: [{ labels: '{alertname="QuorateVersionsDiffer"}', value: 1 }] }
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_troubles{what="region_went_back"}', values: 0x30 2x30 }
+    promql_expr_test:
+      - { eval_time: 30m, expr: *firing, exp_samples: [] }
+      - { eval_time: 31m, expr: *firing, exp_samples: [{ labels: '{alertname="QuorateRegionsDisagree"}', value: 1 }] }
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_troubles{what="transaction_stuck"}', values: 0x30 1x30 }
+    promql_expr_test:
+      - { eval_time: 35m, expr: *firing, exp_samples: [] }
+      - { eval_time: 36m, expr: *firing, exp_samples: [{ labels: '{alertname="QuorateTransactionStuck"}', value: 1 }] }

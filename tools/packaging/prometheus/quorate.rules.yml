@@ -99,6 +99,19 @@ groups:
         annotations:
           summary: "The clock of {{ $labels.instance }} is wrong ({{ $labels.what }})"
           description: Check the time server with timedatectl.
+      - alert: QuorateRegionsDisagree
+        expr: quorate_troubles{what="region_went_back"} > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "Another region has lost payments that {{ $labels.instance }} has posted"
+          description: quorate transactions names the region and the time.
+      - alert: QuorateTransactionStuck
+        expr: quorate_troubles{what="transaction_stuck"} > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Money stays reserved at {{ $labels.instance }}"
+          description: quorate transactions names the cluster that has to decide.
       - alert: QuorateCertificateEnds
         expr: quorate_troubles{what="certificate_ends"} == 2
         for: 5m

@@ -115,10 +115,7 @@ fn failure(error: &ClientError, place: String) -> Failure {
         ClientError::Refused(Status::UnknownOperation) => {
             Failure::new(&cluster::LIMITS_FIXED, "the group is below level 2", place)
         }
-        ClientError::TimedOut(Some(cause)) if crate::client::is_forbidden(cause) => {
-            Failure::new(&cluster::CERTIFICATE_REFUSED, cause.to_string(), place)
-        }
-        _ => Failure::new(&cluster::NOBODY_ANSWERS, error.to_string(), place),
+        _ => crate::client::unanswered(error, place),
     }
 }
 

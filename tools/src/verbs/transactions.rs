@@ -1,0 +1,241 @@
+//! `quorate transactions`: lists the open transactions of a cluster, and the payments that other regions lack.
+
+use std::fmt::Write;
+use std::time::Duration;
+
+use clap::Args;
+use engine::GroupId;
+use engine::client::{Client, ClientError};
+use engine::clock::SystemClock;
+use ledger::instruction::operation;
+use ledger::partners::PartnerPayment;
+use ledger::transaction::{OpenFilter, OpenTransaction};
+use net::request::Status;
+use serde::Serialize;
+use transaction::address;
+use zerocopy::{FromBytes, Immutable, IntoBytes};
+
+use crate::answer::{Answer, SCHEMA_VERSION, to_json};
+use crate::arguments::Output;
+use crate::failure::Failure;
+use crate::moment::display_instant;
+use crate::nodes::Nodes;
+use crate::quantity::{parse_cluster, parse_positive_duration};
+use crate::verbs::history::layout;
+
+const EXAMPLES: &str = "\
+Examples:
+  quorate transactions --cluster 49 --addresses 127.0.0.1:4000
+  quorate transactions --cluster 49 --addresses 127.0.0.1:4000 --dismiss 1
+
+A chain of transfers over several groups or regions is a transaction. It is open in a group from its
+reservation there until that group learns the decision, which normally takes milliseconds.";
+
+/// Open transactions that one request lists.
+const PAGE: u32 = 8_000;
+/// Lines of the table; JSON has all transactions.
+const LINES_MAX: usize = 100;
+
+/// Flags of `quorate transactions`.
+#[derive(Clone, Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct Arguments {
+    #[command(flatten)]
+    pub(crate) nodes: Nodes,
+
+    /// Stop reporting that this cluster went back in time, after the difference is settled. No balance changes
+    #[arg(long, value_name = "CLUSTER", value_parser = parse_cluster)]
+    pub(crate) dismiss: Option<u64>,
+
+    /// How long to wait for a group's answer
+    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = parse_positive_duration)]
+    pub(crate) timeout: Duration,
+}
+
+#[derive(Default, Serialize)]
+struct Report {
+    schema_version: u32,
+    /// The oldest first.
+    transactions: Vec<Open>,
+    missing_payments: Vec<Missing>,
+    /// The number of missing payments that this command has dismissed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    dismissed: Option<usize>,
+}
+
+#[derive(Serialize)]
+struct Open {
+    number: String,
+    group: u64,
+    age_ms: u64,
+    decider_cluster: u32,
+    decider_group: u64,
+    waits_for: String,
+}
+
+#[derive(Serialize)]
+struct Missing {
+    number: String,
+    group: u64,
+    posted_at: String,
+    partner_cluster: u32,
+    partner_group: u64,
+}
+
+pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
+    let layout = layout(&arguments.nodes, arguments.timeout)?;
+    let (home, groups) = (layout.cluster as u32, layout.groups);
+    let mut client = arguments.nodes.client(layout);
+    client.set_patience(arguments.timeout);
+    let mut report = Report {
+        schema_version: SCHEMA_VERSION,
+        dismissed: arguments.dismiss.map(|_| 0),
+        ..Report::default()
+    };
+    for group in 0..groups {
+        let added = add_open(&mut client, home, group, &mut report)
+            .and_then(|()| add_missing(&mut client, group, arguments.dismiss, &mut report));
+        let place = || format!("group {group} at {}", arguments.nodes.places());
+        added.map_err(|error| crate::client::unanswered(&error, place()))?;
+    }
+    report
+        .transactions
+        .sort_by_key(|open| std::cmp::Reverse(open.age_ms));
+    Ok(Answer::done(match output {
+        Output::Text => render(&report),
+        Output::Json => to_json(&report),
+    }))
+}
+
+/// Reads a list from a group. A group of an older version, which lacks the operation, has none.
+fn list<T: FromBytes + Immutable + Clone>(
+    client: &mut Client,
+    group: u64,
+    operation: u8,
+    body: &[u8],
+) -> Result<Vec<T>, ClientError> {
+    match client.request(GroupId(group), operation, body.to_vec()) {
+        Ok(reply) => <[T]>::ref_from_bytes(&reply)
+            .map(<[T]>::to_vec)
+            .map_err(|_| ClientError::Refused(Status::Malformed)),
+        Err(ClientError::Refused(Status::UnknownOperation)) => Ok(Vec::new()),
+        Err(error) => Err(error),
+    }
+}
+
+fn add_open(
+    client: &mut Client,
+    home: u32,
+    group: u64,
+    report: &mut Report,
+) -> Result<(), ClientError> {
+    let mut filter = OpenFilter {
+        before: u64::MAX.into(),
+        limit: PAGE.into(),
+        ..OpenFilter::default()
+    };
+    loop {
+        let page: Vec<OpenTransaction> = list(
+            client,
+            group,
+            operation::GET_OPEN_TRANSACTIONS,
+            filter.as_bytes(),
+        )?;
+        report
+            .transactions
+            .extend(page.iter().map(|open| describe(open, home, group)));
+        match page.get(PAGE as usize - 1) {
+            Some(last) => filter.from = last.number + 1,
+            None => return Ok(()),
+        }
+    }
+}
+
+fn describe(open: &OpenTransaction, home: u32, group: u64) -> Open {
+    let decider_group = address::group(open.first_group.get());
+    let (decider_cluster, waits_for) = match address::cluster(open.first_group.get()) {
+        cluster if cluster != 0 && cluster != home => {
+            (cluster, format!("the decision of cluster {cluster}"))
+        }
+        _ if decider_group == group => (home, "its coordinator, or its expiry".to_owned()),
+        _ => (home, format!("the decision of group {decider_group}")),
+    };
+    Open {
+        number: open.number.get().to_string(),
+        group,
+        age_ms: SystemClock.wall().saturating_sub(open.since.get()) / 1_000_000,
+        decider_cluster,
+        decider_group,
+        waits_for,
+    }
+}
+
+fn add_missing(
+    client: &mut Client,
+    group: u64,
+    dismiss: Option<u64>,
+    report: &mut Report,
+) -> Result<(), ClientError> {
+    let payments: Vec<PartnerPayment> = list(client, group, operation::GET_PARTNER_PAYMENTS, &[])?;
+    let is_dismissed = |payment: &PartnerPayment| {
+        dismiss.is_some_and(|cluster| cluster as u32 == address::cluster(payment.partner.get()))
+    };
+    for payment in payments.iter().filter(|payment| payment.is_missing()) {
+        if is_dismissed(payment) {
+            let body = payment
+                .marked(PartnerPayment::DISMISSED)
+                .as_bytes()
+                .to_vec();
+            client.request(GroupId(group), operation::MARK_PARTNER_PAYMENTS, body)?;
+            report.dismissed = report.dismissed.map(|count| count + 1);
+            continue;
+        }
+        report.missing_payments.push(Missing {
+            number: payment.number.get().to_string(),
+            group,
+            posted_at: display_instant(payment.timestamp.get()),
+            partner_cluster: address::cluster(payment.partner.get()),
+            partner_group: address::group(payment.partner.get()),
+        });
+    }
+    Ok(())
+}
+
+fn render(report: &Report) -> String {
+    let mut text = String::new();
+    if report.transactions.is_empty() {
+        text += "no transaction is open\n";
+    } else {
+        _ = writeln!(
+            text,
+            "{:<39}  {:>5}  {:>10}  waits for",
+            "transaction", "group", "age"
+        );
+    }
+    for open in report.transactions.iter().take(LINES_MAX) {
+        let age = format!("{:.1} s", open.age_ms as f64 / 1_000.0);
+        _ = writeln!(
+            text,
+            "{:<39}  {:>5}  {age:>10}  {}",
+            open.number, open.group, open.waits_for
+        );
+    }
+    if let more @ 1.. = report.transactions.len().saturating_sub(LINES_MAX) {
+        _ = writeln!(text, "and {more} younger ones; --output json lists all");
+    }
+    for one in &report.missing_payments {
+        _ = writeln!(
+            text,
+            "cluster {} went back in time: its group {} lacks transaction {}, which group {} posted at {}",
+            one.partner_cluster, one.partner_group, one.number, one.group, one.posted_at
+        );
+    }
+    match report.dismissed {
+        Some(0) => {
+            text += "nothing was dismissed: no payment is reported as missing in that cluster\n"
+        }
+        Some(count) => _ = writeln!(text, "missing payments dismissed: {count}"),
+        None => {}
+    }
+    text
+}
