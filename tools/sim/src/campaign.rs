@@ -2,6 +2,7 @@
 //!
 //! - Seed `n` uses configuration `n` modulo their number: a failing seed is repeated by its number alone.
 //! - In every fifth round nodes are also added and removed under new ids.
+//! - Seeds from [`stack::FIRST_SEED`] on run the production stack, in worlds of their own.
 //! - A campaign reports seeds, simulated hours, faults by kind, and operations checked.
 
 use std::path::Path;
@@ -10,6 +11,7 @@ use crate::atlas::{self, AtlasError};
 use crate::faults::Kind;
 use crate::machine::Workload;
 use crate::plan::{Asked, Planted};
+use crate::stack;
 use crate::topology::Topology;
 
 const SECOND: u64 = 1_000_000_000;
@@ -86,6 +88,8 @@ pub struct Campaign {
     settled: Vec<Asked>,
     /// The same worlds, in which nodes come and go.
     moving: Vec<Asked>,
+    /// The worlds of the production stack.
+    stack: Vec<Asked>,
 }
 
 impl Campaign {
@@ -103,7 +107,11 @@ impl Campaign {
         for asked in &mut moving {
             asked.faults = Kind::ALL.to_vec();
         }
-        Ok(Self { settled, moving })
+        Ok(Self {
+            settled,
+            moving,
+            stack: stack::worlds::all(),
+        })
     }
 
     /// In all worlds clients do this.
@@ -125,6 +133,9 @@ impl Campaign {
     /// The run of a seed.
     #[must_use]
     pub fn of(&self, seed: u64) -> &Asked {
+        if seed >= stack::FIRST_SEED {
+            return &self.stack[(seed % self.stack.len() as u64) as usize];
+        }
         let count = self.settled.len() as u64;
         let place = usize::try_from(seed % count).expect("below a length");
         let is_moving = seed / count % ROUNDS == ROUNDS - 1;

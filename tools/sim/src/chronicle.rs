@@ -84,6 +84,17 @@ impl Chronicle {
         inner.agreed_bytes.get(&scope).copied().unwrap_or_default()
     }
 
+    /// Forgets the entries that a cluster applied after this time, because it was put back to then.
+    pub(crate) fn forget_since(&self, cluster: usize, since: u64) {
+        let groups = &mut self.0.borrow_mut().groups;
+        for (_, group) in groups
+            .iter_mut()
+            .filter(|(scope, _)| scope.cluster == cluster)
+        {
+            group.retain(|_, applied| applied.seen_at < since);
+        }
+    }
+
     fn meet(&self, met: Option<Met>) {
         match met {
             Some(Met::ReadOlder) => self.0.borrow_mut().met[0] += 1,

@@ -98,9 +98,9 @@ pub struct Client {
 }
 
 #[derive(Debug)]
-struct Wire {
-    end: End,
-    session: Session,
+pub(crate) struct Wire {
+    pub(crate) end: End,
+    pub(crate) session: Session,
 }
 
 #[derive(Debug)]
@@ -486,16 +486,23 @@ impl Wire {
             client: client as u128 + 1,
             number: request.number,
         };
-        let crc = crc32fast::hash(&request.payload);
-        let bulk = if request.payload.is_empty() {
-            &[][..]
-        } else {
-            std::slice::from_ref(&request.payload)
-        };
-        self.session.request(&head, bulk, crc)
+        self.request(&head, &request.payload)
     }
 
-    fn write(&mut self, network: &Network) {
+    pub(crate) fn request(
+        &mut self,
+        head: &RequestHead,
+        body: &bytes::Bytes,
+    ) -> Result<(), net::transport::SendError> {
+        let bulk = if body.is_empty() {
+            &[][..]
+        } else {
+            std::slice::from_ref(body)
+        };
+        self.session.request(head, bulk, crc32fast::hash(body))
+    }
+
+    pub(crate) fn write(&mut self, network: &Network) {
         while !self.session.outbound.is_empty() {
             let written = network.write(self.end, self.session.outbound.next_chunk());
             if written == 0 {
@@ -506,7 +513,7 @@ impl Wire {
     }
 
     /// Moves bytes both ways; false if the connection is over.
-    fn drive(&mut self, network: &Network, now: u64, frames: &mut Vec<Frame>) -> bool {
+    pub(crate) fn drive(&mut self, network: &Network, now: u64, frames: &mut Vec<Frame>) -> bool {
         self.write(network);
         while network.is_ready(self.end) {
             let inbound: &mut Inbound = &mut self.session.inbound;

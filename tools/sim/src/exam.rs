@@ -12,6 +12,7 @@ use crate::chronicle::Flaw;
 use crate::faults::Kind;
 use crate::plan::{Asked, Planted};
 use crate::run;
+use crate::stack;
 use crate::topology::Topology;
 use crate::verdict::Broken;
 
@@ -115,6 +116,12 @@ pub fn candidates() -> Vec<Candidate> {
 /// windows, and one kind alone with restless clients.
 #[must_use]
 pub fn question(seed: u64, planted: Planted) -> Asked {
+    if seed >= stack::FIRST_SEED {
+        return Asked {
+            planted,
+            ..stack::worlds::of(seed)
+        };
+    }
     let settled = settled(seed, planted);
     if seed < MOVING {
         return settled;

@@ -103,6 +103,12 @@ impl Judges {
         self.kept.retain(|(kept, _), _| *kept != node);
     }
 
+    /// Forgets a cluster, whose nodes were all stopped and put back to an earlier state.
+    pub(crate) fn forget_cluster(&mut self, cluster: usize, nodes: &[usize]) {
+        self.groups.retain(|scope, _| scope.cluster != cluster);
+        nodes.iter().for_each(|node| self.excuse(*node));
+    }
+
     fn forget(&mut self, judged: Judged) {
         if let Some(seen) = self.seen.get_mut(judged.node) {
             seen.clear();

@@ -7,6 +7,7 @@
 //!     transport network     the endpoint of production over simulated streams
 //!     clock     chance      a node's clocks; random numbers
 //!     object_store keeper   the object store, with production's client; its keys
+//!   stack                   gateways, sessions, peering and operators above the shards, with their judge
 //!   judges, chronicle       checks after every turn
 //!     kept                  what a replica knew to be durable, and must have after a restart
 //!   budgets                 memory limits of processes and states
@@ -78,6 +79,7 @@ pub mod sealed_judges;
 mod seen;
 pub mod shrink;
 pub mod sites;
+pub mod stack;
 pub mod survey;
 mod told;
 pub mod topology;

@@ -5,8 +5,10 @@
 //!   of a snapshot that has versions.
 //! - Operations of the two never share a number.
 
+use engine::gateway::with_sessions;
 use ledger::ledger::Ledger;
 use ledger::operations::Operation;
+use raft::ids::GroupId;
 use raft::state_machine::{Admission, Asker, Command, Refusal, StateMachine};
 use shard::sessions::{REGISTER, Sessions};
 
@@ -64,6 +66,10 @@ impl Machine {
             limits.chapter_rows = 16;
         }
         match model.workload {
+            Workload::Chains if model.has_sessions => {
+                let ledger = Ledger::new(limits).expect("the limits are within bounds");
+                Self::Held(Box::new(with_sessions(GroupId(group), ledger)))
+            }
             Workload::Chains => {
                 let mut ledger = Ledger::new(limits).expect("the limits are within bounds");
                 // All programs of this simulation support such chains.

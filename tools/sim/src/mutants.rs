@@ -249,6 +249,51 @@ mod list {
             Books(B::TimestampFromClock),
             &[1],
         ),
+        (
+            "stack-numbers-from-the-counter",
+            Chains(X::NumberFromCounter),
+            &[10_000_000],
+        ),
+        (
+            "stack-sends-unrouted-voids-home",
+            Chains(X::UnroutedGoesHome),
+            &[10_000_000],
+        ),
+        (
+            "stack-refuses-unmapped-ledgers",
+            Chains(X::UnknownLedgerRefused),
+            &[10_000_000],
+        ),
+        (
+            "stack-lets-any-replica-refuse",
+            Turn(T::AnyReplicaRefuses),
+            &[10_000_000],
+        ),
+        (
+            "stack-does-not-wait-for-the-holder",
+            Chains(X::HolderNotAwaited),
+            &[10_000_000],
+        ),
+        (
+            "stack-keeps-a-dead-decider",
+            Chains(X::SilentDeciderKept),
+            &[10_000_000],
+        ),
+        (
+            "stack-withdraws-after-delegating",
+            Books(B::WithdrawsAfterDelegation),
+            &[10_000_000],
+        ),
+        (
+            "stack-ignores-a-partner-that-went-back",
+            Books(B::MissingPaymentIgnored),
+            &[10_000_000],
+        ),
+        (
+            "stack-closes-despite-a-reservation",
+            Books(B::ClosesDespiteReservation),
+            &[10_000_000],
+        ),
         ("books-never-expire", Books(B::ExpiryForgotten), &[0]),
         (
             "books-forget-ids-with-a-snapshot",

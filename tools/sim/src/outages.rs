@@ -23,6 +23,9 @@ const OUTAGES: u64 = 9;
 impl World {
     /// Makes the clusters regions, if there are several and their clients send chains.
     pub(crate) fn join_regions(&mut self) {
+        if self.plan.has_stack() {
+            return;
+        }
         let clusters = &self.plan.asked.topology.clusters;
         let Some(federation) = Federation::new(clusters.len(), clusters[0].groups).map(Rc::new)
         else {
@@ -63,23 +66,28 @@ impl World {
                 What::Fault(name, lasts / 1_000_000),
             );
             *self.faults.entry(name).or_default() += 1;
-            let own: Vec<usize> = self
-                .clients_of(nodes[0])
-                .chain(nodes.iter().copied())
-                .collect();
-            let others = (0..self.nodes.len() + self.clients.len())
-                .filter(|other| is_lost || !own.contains(other));
-            let pairs = others.flat_map(|other| {
-                own.iter()
-                    .flat_map(move |&one| [(one, other), (other, one)])
-            });
-            let pairs: Vec<_> = pairs.collect();
-            self.cut(&pairs);
-            self.later(lasts, Undo::Heal(pairs));
+            self.cut_region(nodes, is_lost, lasts);
             for &node in nodes.iter().filter(|_| is_lost) {
                 self.end(node, Ending::PowerLoss, "is lost with its region");
             }
         }
         Ok(())
+    }
+
+    /// Cuts these nodes and their clients off from all others for a while, or also from each other.
+    pub(crate) fn cut_region(&mut self, nodes: &[usize], also_within: bool, lasts: u64) {
+        let own: Vec<usize> = self
+            .clients_of(nodes[0])
+            .chain(nodes.iter().copied())
+            .collect();
+        let others = (0..self.nodes.len() + self.clients.len())
+            .filter(|other| also_within || !own.contains(other));
+        let pairs = others.flat_map(|other| {
+            own.iter()
+                .flat_map(move |&one| [(one, other), (other, one)])
+        });
+        let pairs: Vec<_> = pairs.collect();
+        self.cut(&pairs);
+        self.later(lasts, Undo::Heal(pairs));
     }
 }

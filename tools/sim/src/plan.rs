@@ -156,12 +156,18 @@ impl Plan {
         self.asked.workload == Workload::Bank && self.swarm.kinds.contains(&Kind::Upgrade)
     }
 
+    /// Clients pay through the gateways and sessions of production.
+    #[must_use]
+    pub fn has_stack(&self) -> bool {
+        self.asked.workload == Workload::Chains && self.seed >= crate::stack::FIRST_SEED
+    }
+
     /// The machine of its replicas.
     #[must_use]
     pub fn model(&self) -> Model {
         Model {
             workload: self.asked.workload,
-            has_sessions: self.is_upgraded(),
+            has_sessions: self.is_upgraded() || self.has_stack(),
         }
     }
 

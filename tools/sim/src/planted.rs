@@ -24,6 +24,10 @@ pub(crate) fn plant(planted: &Planted) {
     });
     transaction::mutants::plant(match planted.mutant {
         Some(Mutant::Chains(mutant)) => Some(mutant),
+        // The gateway guards against such replicas too, because those of older versions are like that.
+        Some(Mutant::Turn(shard::mutants::Mutant::AnyReplicaRefuses)) => {
+            Some(transaction::mutants::Mutant::AnyRefusalIsFinal)
+        }
         _ => None,
     });
     cold::mutants::plant(match planted.mutant {

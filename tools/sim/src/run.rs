@@ -164,11 +164,21 @@ fn live(world: &mut World, recovered_ns: &mut u64) -> Result<(), Broken> {
     let healed_at = world.now();
     *recovered_ns = recover(world, healed_at)?;
     world.run_until(world.now().max(healed_at + CALM_NS))?;
-    rest(world, healed_at)?;
+    world.judge_stack()?;
+    rest(
+        world,
+        if world.plan.has_stack() {
+            world.now()
+        } else {
+            healed_at
+        },
+    )?;
     world.logs()?;
     world.judge_pasts()?;
     wall_judge::judge(world, healed_at + WELL_CLOCKS_NS + travel_ns(world))?;
-    finals::judge(world.plan.model(), &world.chronicle, &world.history)?;
+    if !world.plan.has_stack() {
+        finals::judge(world.plan.model(), &world.chronicle, &world.history)?;
+    }
     for node in &world.nodes {
         for group in 0..node.groups {
             let scope = Scope {
@@ -343,6 +353,7 @@ fn unequal(world: &World) -> Option<Broken> {
 
 fn numbers(world: &World) -> Numbers {
     let history = &world.history;
+    let (payments, refused_payments) = world.payments_answered();
     Numbers {
         trace_hash: world.trace.hash(),
         simulated_ns: world.now(),
@@ -350,8 +361,8 @@ fn numbers(world: &World) -> Numbers {
         turns: world.turns,
         drawn: world.struck,
         faults: world.faults.clone(),
-        answered: history.done.len() as u64,
-        refused: history.refused.len() as u64,
+        answered: history.done.len() as u64 + payments,
+        refused: history.refused.len() as u64 + refused_payments,
         unknown: history.unknown.len() as u64,
         attempts: history.attempts,
         timeouts: history.timeouts,

@@ -37,6 +37,14 @@ impl SealedJudges {
         self.files.retain(|(of, ..), _| *of != node);
     }
 
+    /// Forgets a cluster, whose nodes were all stopped and put back to an earlier state.
+    pub(crate) fn forget_cluster(&mut self, cluster: usize, nodes: &[usize]) {
+        self.alike.retain(|(scope, ..), _| scope.cluster != cluster);
+        self.entries
+            .retain(|(scope, _), _| scope.cluster != cluster);
+        nodes.iter().for_each(|node| self.excuse(*node));
+    }
+
     /// The sealed segments of a node: the same bytes as before, and the agreed entries.
     ///
     /// # Errors

@@ -32,6 +32,7 @@ use crate::object_store::SimObjectStore;
 use crate::plan::Plan;
 use crate::rosters::Rosters;
 use crate::sealed_judges::{self, SealedJudges};
+use crate::stack::{Actor, Stack};
 use crate::trace::{Event, Trace, What, Who};
 use crate::verdict::{Broken, Scope};
 use crate::workloads::RequestSource;
@@ -60,6 +61,8 @@ enum Due {
     Logs,
     /// An operator checks for replicas to readmit.
     Operator,
+    /// A party of the production stack acts.
+    Stack(Actor),
 }
 
 /// A run in progress.
@@ -120,6 +123,8 @@ pub struct World {
     pub(crate) granted: BTreeMap<Scope, VecDeque<Membership>>,
     /// The intended members of groups whose members change.
     pub(crate) rosters: Rosters,
+    /// Gateways, payers and operators, in worlds that run the production stack.
+    pub(crate) stack: Option<Box<Stack>>,
     undone: u32,
     /// By instant, then lot, then the order in which they came.
     queue: BinaryHeap<Reverse<(u64, u64, Due)>>,
@@ -172,6 +177,7 @@ impl World {
             aside: BTreeMap::new(),
             granted: BTreeMap::new(),
             rosters: Rosters::default(),
+            stack: None,
             undone: 0,
             queue: BinaryHeap::new(),
             order: Chance::named(plan.seed, "order"),
@@ -186,6 +192,7 @@ impl World {
         world.build();
         world.join_regions();
         world.let_clients_demand();
+        world.build_stack();
         for node in 0..world.nodes.len() {
             world.start(node)?;
         }
@@ -382,6 +389,7 @@ impl World {
                 Some(undo) => self.undo(undo),
                 None => Ok(()),
             },
+            Due::Stack(actor) => self.act(actor),
             Due::Logs => self.logs(),
             Due::Operator => {
                 self.tend_rosters();
@@ -400,6 +408,16 @@ impl World {
         self.due(at, Due::Client(client as u32));
     }
 
+    /// A party of the production stack acts at this instant.
+    pub(crate) fn act_at(&mut self, at: u64, actor: Actor) {
+        self.due(at, Due::Stack(actor));
+    }
+
+    /// Returns the place in the network of a node's gateway and services, behind those of the clients.
+    pub(crate) fn services_place(&self, node: usize) -> usize {
+        self.nodes.len() * usize::from(self.plan.cores) + self.clients.len() + node
+    }
+
     /// Runs turns for the network's wake-ups.
     fn wake(&mut self) {
         let mut wakes = std::mem::take(&mut self.wakes);
@@ -409,6 +427,8 @@ impl World {
             let node = place / cores;
             if node < self.nodes.len() {
                 self.due(at, Due::Turn(node as u32, (place % cores) as u16));
+            } else if let Some(node) = place.checked_sub(self.services_place(0)) {
+                self.wake_services(node, at);
             } else {
                 let client = place - self.nodes.len() * cores;
                 self.due(at, Due::Client(client as u32));
@@ -536,6 +556,7 @@ impl World {
             self.nodes[number].plant_lost_writes(odds, &mut self.chance);
         }
         self.nudge(number);
+        self.start_services(number);
         Ok(())
     }
 

@@ -8,7 +8,7 @@ use toml::{Table, Value};
 
 use super::tree::{Finding, Tree};
 
-/// Everything that the engine puts together, and the simulator in its own way.
+/// Everything that the engine puts together.
 const BELOW_THE_ENGINE: [&str; 9] = [
     "wal",
     "wal/sealed",
@@ -35,10 +35,24 @@ const PLAN: [(&str, &[&str]); 15] = [
         "engine/shard",
         &["wal", "wal/sealed", "net", "engine/raft", "engine/rows"],
     ),
-    ("tools/sim", &BELOW_THE_ENGINE),
     ("engine", &BELOW_THE_ENGINE),
     ("engine/c", &["engine/ledger", "engine"]),
     ("tools/admin", &["net", "engine"]),
+    (
+        "tools/sim",
+        &[
+            "wal",
+            "wal/sealed",
+            "wal/cold",
+            "net",
+            "engine/raft",
+            "engine/ledger",
+            "engine/transaction",
+            "engine/shard",
+            "engine",
+            "tools/admin",
+        ],
+    ),
     (
         "bench",
         &[
@@ -57,6 +71,7 @@ const PLAN: [(&str, &[&str]); 15] = [
             "wal/cold",
             "net",
             "engine/ledger",
+            "engine/transaction",
             "engine",
             "tools/admin",
             "bench",

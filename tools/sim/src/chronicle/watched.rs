@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use raft::state_machine::{
     Admission, Asker, ChapterBytes, Command, Handover, Refusal, RestoreError, StateMachine,
+    TableFill,
 };
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::Chronicle;
 use crate::build::{Build, Met, NEWER};
-use crate::machine::{Machine, Model};
+use crate::machine::{Machine, Model, Workload};
 use crate::verdict::Scope;
 
 /// How a machine goes wrong; planted by the exam.
@@ -87,7 +88,75 @@ impl Watched {
     }
 }
 
+// A wrapper that relied on a default method would hide the production machine's.
+#[deny(clippy::missing_trait_methods)]
 impl StateMachine for Watched {
+    raft::former_methods!();
+
+    fn admit_for(&self, asker: Asker, operation: u8, payload: &[u8]) -> Result<Admission, Refusal> {
+        match self.machine.kept() {
+            Some(kept) => kept.admit_for(asker, operation, payload),
+            None => self.machine.admit(operation, payload),
+        }
+    }
+
+    fn has_room(&self, operation: u8, events: &[u8]) -> bool {
+        self.machine
+            .kept()
+            .is_none_or(|kept| kept.has_room(operation, events))
+    }
+
+    fn is_held(&self, operation: u8, events: &[u8]) -> bool {
+        self.machine
+            .kept()
+            .is_some_and(|kept| kept.is_held(operation, events))
+    }
+
+    fn assign_group(&mut self, group: u64, groups: u64) {
+        // The judges of the other workloads apply the history again, with the lanes of `Machine::new`.
+        let has_stack = self.model.has_sessions && self.model.workload == Workload::Chains;
+        if let Some(kept) = self.machine.kept_mut().filter(|_| has_stack) {
+            kept.assign_group(group, groups);
+        }
+    }
+
+    fn due_body(&self, operation: u8) -> Vec<u8> {
+        self.machine
+            .kept()
+            .map_or(Vec::new(), |kept| kept.due_body(operation))
+    }
+
+    fn is_unfinished(&self) -> bool {
+        self.machine.kept().is_some_and(StateMachine::is_unfinished)
+    }
+
+    fn attach_unchanged(
+        &mut self,
+        chapter: u64,
+        bytes: Arc<dyn ChapterBytes>,
+    ) -> Result<(), RestoreError> {
+        self.machine
+            .kept_mut()
+            .ok_or(RestoreError::Unsupported)?
+            .attach_unchanged(chapter, bytes)
+    }
+
+    fn reads_again(&self, chapter: u64) -> bool {
+        self.machine
+            .kept()
+            .is_none_or(|kept| kept.reads_again(chapter))
+    }
+
+    fn fullest_table(&self) -> Option<TableFill> {
+        self.machine.kept()?.fullest_table()
+    }
+
+    fn tables(&self, each: &mut dyn FnMut(TableFill)) {
+        if let Some(kept) = self.machine.kept() {
+            kept.tables(each);
+        }
+    }
+
     fn admit(&self, operation: u8, payload: &[u8]) -> Result<Admission, Refusal> {
         self.machine.admit(operation, payload)
     }

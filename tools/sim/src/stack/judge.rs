@@ -1,0 +1,436 @@
+//! The judge of truthful answers, and of the books that the payers' requests leave behind.
+//!
+//! - A payment that is answered with a refusal had not happened when the request was sent, and does not
+//!   happen under that request. One that is answered `created` or `exists` is whole.
+//! - Without a fault no payment expires, and none waits for a decider that was dead before it began.
+//! - A closed account has no balance, and no reservation stays open.
+//! - A region reports a partner that lacks one of its payments, and reports none without a restore.
+//!
+//! A restore excuses only the payments that it has lost: in the restored region if that was a payee,
+//! and everywhere if the decision was lost.
+
+use std::collections::BTreeSet;
+
+use ledger::account::AccountFlags;
+use ledger::instruction::operation;
+use ledger::ledger::Ledger;
+use ledger::partners::PartnerPayment;
+use ledger::status::{CreateResult, CreateTransferStatus};
+use ledger::transaction::{OpenFilter, OpenTransaction};
+use ledger::transfer::Transfer;
+use raft::state_machine::StateMachine;
+use transaction::address;
+use zerocopy::{FromBytes, IntoBytes};
+
+use crate::chance::Chance;
+use crate::federation::account_id;
+use crate::node::cluster_id;
+use crate::stack::bank::{CLOSED_ACCOUNT, Events};
+use crate::stack::{MILLISECOND, SECOND, Stack};
+use crate::verdict::{Broken, Scope};
+use crate::world::World;
+
+/// After the faults, payers have their answers and resolvers have ended everything within this time.
+const SETTLED_NS: u64 = 40 * SECOND;
+/// Every node has asked its partners within this time.
+const CHECKED_NS: u64 = 4 * SECOND;
+/// A request passes over a dead decider within this time, even if its payments wait for each other.
+const FAILOVER_NS: u64 = 8 * SECOND;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Answer {
+    Created,
+    Exists,
+    Refused,
+}
+
+/// One request that contains a payment.
+struct Asking {
+    payer: usize,
+    sent_at: u64,
+    /// A part of the payment was in the books when the request was sent.
+    had_happened: bool,
+    answer: Option<Answer>,
+}
+
+struct Payment {
+    home: usize,
+    events: Events,
+    askings: Vec<Asking>,
+    /// The clusters that may have lost their part of it in a restore.
+    lost_in: BTreeSet<usize>,
+    is_decision_lost: bool,
+}
+
+/// Every payment of a world, with what its clients were told.
+#[derive(Default)]
+pub(super) struct Payments {
+    all: Vec<Payment>,
+    restored: BTreeSet<usize>,
+    pub(super) decider_died_at: Option<u64>,
+}
+
+impl Payments {
+    /// Adds a payment, made from its number, and returns that number.
+    pub(super) fn add(&mut self, home: usize, events: impl FnOnce(u64) -> Events) -> usize {
+        self.all.push(Payment {
+            home,
+            events: events(self.all.len() as u64),
+            askings: Vec::new(),
+            lost_in: BTreeSet::new(),
+            is_decision_lost: false,
+        });
+        self.all.len() - 1
+    }
+
+    /// Draws one of the latest payments, and returns it if it is one of this region.
+    pub(super) fn recent(&self, home: usize, chance: &mut Chance) -> Option<usize> {
+        let number = self
+            .all
+            .len()
+            .checked_sub(chance.magnitude(1, 64) as usize)?;
+        (self.all[number].home == home).then_some(number)
+    }
+
+    /// Records that a payer sends a new request with these payments, and returns their transfers.
+    pub(super) fn sent(
+        &mut self,
+        world: &World,
+        payer: usize,
+        payments: &[usize],
+    ) -> Vec<Transfer> {
+        let mut transfers = Vec::new();
+        for number in payments {
+            let payment = &mut self.all[*number];
+            let had_happened = payment.events.iter().any(|event| world.has_transfer(event));
+            payment.askings.push(Asking {
+                payer,
+                sent_at: world.now,
+                had_happened,
+                answer: None,
+            });
+            transfers.extend(payment.events.iter().map(|(_, event)| *event));
+        }
+        transfers
+    }
+
+    /// Judges the answer to a payer's request, as far as that can be done at once.
+    pub(super) fn answered(
+        &mut self,
+        world: &World,
+        payer: usize,
+        payments: &[usize],
+        mut results: &[CreateResult],
+    ) -> Result<(), Broken> {
+        use CreateTransferStatus as S;
+        for &number in payments {
+            let payment = &mut self.all[number];
+            let own = results
+                .split_off(..payment.events.len())
+                .expect("a result for each transfer");
+            let has = |status: S| {
+                own.iter()
+                    .any(|result| result.status.get() == status.number())
+            };
+            let answer = match (has(S::Created), has(S::Exists)) {
+                (true, _) => Answer::Created,
+                (false, true) => Answer::Exists,
+                (false, false) => Answer::Refused,
+            };
+            let asking = payment
+                .askings
+                .iter_mut()
+                .rfind(|asking| asking.payer == payer);
+            let asking = asking.expect("the payer has sent it");
+            asking.answer = Some(answer);
+            let is_late = self.decider_died_at.is_some_and(|at| at < asking.sent_at)
+                && world.now - asking.sent_at > FAILOVER_NS;
+            let is_untrue = answer == Answer::Refused && asking.had_happened;
+            // Payments that were delegated to a decider wait for it, and expire if it stays away.
+            let is_spared = self
+                .decider_died_at
+                .is_none_or(|at| at < payment.askings[0].sent_at);
+            let is_quiet = world.plan.asked.faults.is_empty() && is_spared;
+            if is_untrue && !payment.is_decision_lost && payment.lost_in.is_empty() {
+                return Err(
+                    payment.broken(number, "it was refused, although it had happened before")
+                );
+            }
+            if is_quiet && (has(S::PendingTransferExpired) || is_late) {
+                return Err(payment.broken(
+                    number,
+                    "it expired or hung, although nothing was in its way",
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the payments whose transfers are all in the books.
+    pub(super) fn complete(&self, world: &World) -> BTreeSet<usize> {
+        let is_complete = |number: &usize| {
+            self.all[*number]
+                .events
+                .iter()
+                .all(|one| world.has_transfer(one))
+        };
+        (0..self.all.len()).filter(is_complete).collect()
+    }
+
+    /// Records that a cluster was put back to a state in which these payments were complete.
+    pub(super) fn went_back(
+        &mut self,
+        cluster: usize,
+        keeps_ledgers: bool,
+        complete: &BTreeSet<usize>,
+    ) {
+        self.restored.insert(cluster);
+        let all = self.all.iter_mut().enumerate();
+        for (_, payment) in all.filter(|(number, _)| !complete.contains(number)) {
+            let has_part_in = |is_it: &dyn Fn(usize) -> bool| {
+                payment.events.iter().any(|one| is_it(one.0.cluster))
+            };
+            let is_across = has_part_in(&|other| other != payment.home);
+            if has_part_in(&|other| other == cluster) {
+                payment.lost_in.insert(cluster);
+            }
+            payment.is_decision_lost |= cluster == payment.home || is_across && !keeps_ledgers;
+        }
+    }
+}
+
+impl Payment {
+    fn broken(&self, number: usize, how: &'static str) -> Broken {
+        Broken::Acknowledged {
+            scope: self.events[0].0,
+            request: number as u64,
+            index: 0,
+            how,
+        }
+    }
+
+    fn count(&self, answer: Option<Answer>) -> usize {
+        self.askings
+            .iter()
+            .filter(|asking| asking.answer == answer)
+            .count()
+    }
+
+    /// Compares the answers with the books at the end.
+    fn judge(&self, world: &World, number: usize) -> Result<(), Broken> {
+        let kept = self
+            .events
+            .iter()
+            .filter(|(scope, _)| !self.lost_in.contains(&scope.cluster));
+        let (length, there) = (
+            kept.clone().count(),
+            kept.filter(|one| world.has_transfer(one)).count(),
+        );
+        if self.is_decision_lost {
+            return Ok(());
+        }
+        if there != 0 && there != length {
+            return Err(Broken::HalfAChain {
+                scope: self.events[0].0,
+                chain: number as u128,
+                there: there as u64,
+                length: length as u64,
+            });
+        }
+        let created = self.count(Some(Answer::Created));
+        let how = match there {
+            0 if created + self.count(Some(Answer::Exists)) > 0 => {
+                "it was confirmed, and is not in the books"
+            }
+            _ if created > 1 => "two requests were told that they had created it",
+            1.. if created + self.count(None) == 0 => {
+                "it happened, and no request was told that it had created it"
+            }
+            _ => return Ok(()),
+        };
+        Err(self.broken(number, how))
+    }
+
+    /// Returns a region that has posted this payment and one that lacks it, if it has no other parts.
+    fn disagreement(&self, world: &World) -> Option<(Scope, usize)> {
+        let has = self.events.iter().find(|one| world.has_transfer(one))?.0;
+        let lacks = self.events.iter().find(|one| !world.has_transfer(one))?.0;
+        let is_of_two = self
+            .events
+            .iter()
+            .all(|(scope, _)| [has.cluster, lacks.cluster].contains(&scope.cluster));
+        is_of_two.then_some((has, lacks.cluster))
+    }
+}
+
+impl Stack {
+    /// Returns the reason why the bank is not at rest yet.
+    fn unrest(&self, world: &World, waited_ms: u64) -> Option<Broken> {
+        // A region that went back may have forgotten a payment that its decider never heard of.
+        let is_orphan = |open: &OpenTransaction| {
+            let owner = address::owner(open.number.get());
+            self.payments
+                .restored
+                .iter()
+                .any(|cluster| cluster_id(*cluster) as u32 == owner)
+        };
+        let mut has_orphans = false;
+        for scope in world.scopes() {
+            let filter = OpenFilter {
+                before: u64::MAX.into(),
+                limit: u32::MAX.into(),
+                ..OpenFilter::default()
+            };
+            let open: Vec<OpenTransaction> =
+                world.read(scope, operation::GET_OPEN_TRANSACTIONS, filter.as_bytes());
+            if !open.iter().all(is_orphan) {
+                return Some(Broken::NotConserved {
+                    scope,
+                    node: usize::MAX,
+                });
+            }
+            has_orphans |= !open.is_empty();
+        }
+        // Closing an account waits for an orphan on it.
+        let number = self
+            .payers
+            .iter()
+            .find_map(|payer| payer.waits_for())
+            .filter(|_| !has_orphans)?;
+        Some(Broken::Unanswered {
+            scope: self.payments.all[number].events[0].0,
+            request: number as u64,
+            waited_ms,
+        })
+    }
+
+    fn judge_reports(&self, world: &World) -> Result<(), Broken> {
+        let mut reported = BTreeSet::new();
+        for scope in world.scopes() {
+            let payments: Vec<PartnerPayment> =
+                world.read(scope, operation::GET_PARTNER_PAYMENTS, &[]);
+            let missing = payments.iter().filter(|payment| payment.is_missing());
+            reported
+                .extend(missing.map(|one| (scope.cluster, address::cluster(one.partner.get()))));
+        }
+        let Payments { all, restored, .. } = &self.payments;
+        if restored.is_empty() && !reported.is_empty() {
+            return Err(all[0].broken(
+                0,
+                "a region reports a lost payment, although none was restored",
+            ));
+        }
+        for (number, payment) in all.iter().enumerate() {
+            if let Some((has, lacks)) = payment.disagreement(world)
+                && !restored.contains(&has.cluster)
+                && !reported
+                    .iter()
+                    .any(|(reporter, _)| *reporter == has.cluster)
+                && restored.contains(&lacks)
+            {
+                return Err(
+                    payment.broken(number, "a region lost it, and its partner reports nothing")
+                );
+            }
+        }
+        Ok(())
+    }
+}
+
+impl World {
+    /// Lets the payers and resolvers finish, and judges the answers and the books.
+    pub(crate) fn judge_stack(&mut self) -> Result<(), Broken> {
+        let Some(stack) = &mut self.stack else {
+            return Ok(());
+        };
+        stack.operator.is_closing = true;
+        let began_at = self.now;
+        while let Some(broken) = self
+            .the_stack()
+            .unrest(self, (self.now - began_at) / MILLISECOND)
+        {
+            if self.now - began_at > SETTLED_NS {
+                return Err(broken);
+            }
+            self.run_until(self.now + 200 * MILLISECOND)?;
+        }
+        if !self.the_stack().payments.restored.is_empty() {
+            self.run_until(self.now + CHECKED_NS)?;
+        }
+        let stack = self.the_stack();
+        for (number, payment) in stack.payments.all.iter().enumerate() {
+            payment.judge(self, number)?;
+        }
+        stack.judge_reports(self)
+    }
+
+    /// Returns the number of answers that payers got, and of those that were refusals.
+    pub(crate) fn payments_answered(&self) -> (u64, u64) {
+        let payments = self.stack.iter().flat_map(|stack| &stack.payments.all);
+        let answers = payments
+            .flat_map(|payment| &payment.askings)
+            .filter_map(|asking| asking.answer);
+        let refused = answers.clone().filter(|answer| *answer == Answer::Refused);
+        (answers.count() as u64, refused.count() as u64)
+    }
+
+    /// Checks that the account that payers close has no balance while it is closed.
+    pub(super) fn judge_closed_accounts(&self, keepers: usize) -> Result<(), Broken> {
+        for scope in self.scopes().filter(|scope| scope.cluster < keepers) {
+            let id = account_id(scope.group, CLOSED_ACCOUNT);
+            if let Some(account) = self
+                .newest_ledger(scope)
+                .and_then(|ledger| ledger.account(id))
+                && account.flags().has(AccountFlags::CLOSED)
+                && account.credits_posted != account.debits_posted
+            {
+                let how = "an account that was emptied and closed has a balance";
+                return Err(Broken::Acknowledged {
+                    scope,
+                    request: 0,
+                    index: 0,
+                    how,
+                });
+            }
+        }
+        Ok(())
+    }
+
+    fn the_stack(&self) -> &Stack {
+        self.stack.as_ref().expect("the world has a stack")
+    }
+
+    fn scopes(&self) -> impl Iterator<Item = Scope> {
+        let clusters = self.plan.asked.topology.clusters.iter().enumerate();
+        clusters
+            .flat_map(|(cluster, one)| (0..one.groups).map(move |group| Scope { cluster, group }))
+    }
+
+    /// Returns the ledger of the running replica that has applied the most.
+    fn newest_ledger(&self, scope: Scope) -> Option<&Ledger> {
+        let nodes = self
+            .nodes
+            .iter()
+            .filter(|node| node.cluster == scope.cluster);
+        let newest = nodes
+            .filter_map(|node| node.replica(scope))
+            .max_by_key(|replica| replica.applied)?;
+        newest.machine.machine().ledger()
+    }
+
+    fn has_transfer(&self, (scope, event): &(Scope, Transfer)) -> bool {
+        self.newest_ledger(*scope)
+            .is_some_and(|ledger| ledger.transfer(event.id.get()).is_some())
+    }
+
+    fn read<T: FromBytes>(&self, scope: Scope, operation: u8, body: &[u8]) -> Vec<T> {
+        let mut reply = Vec::new();
+        if let Some(ledger) = self.newest_ledger(scope) {
+            ledger.query(operation, body, &mut reply);
+        }
+        let elements = reply.chunks_exact(size_of::<T>());
+        elements
+            .filter_map(|element| T::read_from_bytes(element).ok())
+            .collect()
+    }
+}

@@ -1,0 +1,104 @@
+//! Messages between payers, gateways and peering ports, and the times at which each party has to act.
+//!
+//! A letter takes as long as the link between the two machines, and is lost if that link is cut.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use net::request::{ReplyHead, RequestHead};
+use net::tigerbeetle::message::{Envelope, Message, Request};
+
+use crate::network::{Machine, Network};
+use crate::stack::Actor;
+
+/// One message. `start` tells the asking process from earlier ones of its node.
+pub(super) enum Letter {
+    /// A payer's request on its connection with this number.
+    Request(u64, Envelope, Request, Bytes),
+    /// A payer has closed its connection with this number.
+    Closed(u64),
+    /// A gateway's message for a payer.
+    Said(Envelope, Message, Bytes),
+    /// A request for a peering port.
+    Peering {
+        start: u64,
+        head: RequestHead,
+        body: Bytes,
+    },
+    /// The answer of a peering port.
+    Answer {
+        start: u64,
+        head: ReplyHead,
+        body: Bytes,
+    },
+    /// Nothing listens at the peering port.
+    Refused { start: u64, id: u64 },
+}
+
+/// All letters on their way.
+pub(super) struct Mail {
+    network: Network,
+    /// The machines of payers follow those of so many nodes.
+    nodes: usize,
+    /// By recipient, time of arrival and order of sending.
+    letters: BTreeMap<(Actor, u64, u64), (Actor, Letter)>,
+    sent: u64,
+    /// The times at which parties will act.
+    due: BTreeSet<(u64, Actor)>,
+    /// Those of them that the world's queue does not have yet.
+    unscheduled: Vec<(u64, Actor)>,
+}
+
+impl Mail {
+    pub(super) fn new(network: &Network, nodes: usize) -> Self {
+        Self {
+            network: network.clone(),
+            nodes,
+            letters: BTreeMap::new(),
+            sent: 0,
+            due: BTreeSet::new(),
+            unscheduled: Vec::new(),
+        }
+    }
+
+    fn machine(&self, actor: Actor) -> Machine {
+        match actor {
+            Actor::Process(node) => node as usize,
+            Actor::Payer(payer) => self.nodes + payer as usize,
+            Actor::Operator => unreachable!("the operator gets no letters"),
+        }
+    }
+
+    pub(super) fn send(&mut self, now: u64, from: Actor, to: Actor, letter: Letter) {
+        let link = self.network.link(self.machine(from), self.machine(to));
+        if !link.is_cut {
+            let at = now + 1 + link.delay_ns + link.clog_ns;
+            self.sent += 1;
+            self.letters.insert((to, at, self.sent), (from, letter));
+            self.wake(to, at);
+        }
+    }
+
+    /// Returns the letters that have arrived for a party, each with its sender.
+    pub(super) fn take(&mut self, to: Actor, now: u64) -> Vec<(Actor, Letter)> {
+        let arrived = self
+            .letters
+            .extract_if((to, 0, 0)..=(to, now, u64::MAX), |_, _| true);
+        arrived.map(|(_, letter)| letter).collect()
+    }
+
+    /// Makes a party act at this time, once however often it is asked.
+    pub(super) fn wake(&mut self, actor: Actor, at: u64) {
+        if self.due.insert((at, actor)) {
+            self.unscheduled.push((at, actor));
+        }
+    }
+
+    pub(super) fn take_wake(&mut self) -> Option<(u64, Actor)> {
+        self.unscheduled.pop()
+    }
+
+    pub(super) fn is_due(&mut self, actor: Actor, now: u64) -> bool {
+        self.due.remove(&(now, actor))
+    }
+}

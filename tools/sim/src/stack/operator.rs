@@ -1,0 +1,257 @@
+//! The operator of a bank, who acts on whole clusters at any moment, among all other faults.
+//!
+//! | action | what happens |
+//! |---|---|
+//! | `cluster-copied` | all nodes of a cluster are stopped, and their disks are copied |
+//! | `cluster-restored` | they are stopped, and get the disks of the last copy |
+//! | `cluster-founded-again` | they are stopped, and get empty disks |
+//! | `map-changed` | one node restarts with the map that has the last region and the deciders |
+//! | `region-cut` | a cluster and its clients reach nobody else for some seconds |
+//! | `decider-dead` | in a world without faults, the first of two deciders is unreachable until the end |
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use wal::archive::memory::MemoryStore;
+
+use crate::chance::Chance;
+use crate::damage::Disk;
+use crate::faults::Undo;
+use crate::node::Ending;
+use crate::stack::bank::Bank;
+use crate::stack::{Actor, MILLISECOND, SECOND, Stack};
+use crate::trace::{What, Who};
+use crate::verdict::Broken;
+use crate::world::World;
+
+/// The interval at which the operator acts by chance, and at which the books are looked at.
+const LOOK_NS: u64 = 100 * MILLISECOND;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Action {
+    /// Copies a cluster, or restores one that has a copy.
+    Restore,
+    FoundAgain,
+    ChangeMap,
+    CutRegion,
+}
+
+/// The disks of a cluster's nodes at one moment.
+struct Backup {
+    at: u64,
+    disks: Vec<Vec<Disk>>,
+    /// The payments that were complete at that moment.
+    complete: BTreeSet<usize>,
+}
+
+/// One per world.
+pub(super) struct Operator {
+    actions: Vec<Action>,
+    /// The chance, in permille, that it acts at one look.
+    odds: u64,
+    /// The nodes that still have the old map.
+    outdated: BTreeSet<usize>,
+    backups: BTreeMap<usize, Backup>,
+    /// The clusters whose nodes have not all recovered from a restore. Their disks suffer no damage.
+    restoring: BTreeSet<usize>,
+    dead_decider: Option<usize>,
+    /// Payers begin no new payments.
+    pub(super) is_closing: bool,
+}
+
+impl Operator {
+    pub(super) fn new(world: &World, bank: &Bank, chance: &mut Chance) -> Self {
+        let asked = &world.plan.asked;
+        let (keepers, clusters) = (bank.keepers(), asked.topology.clusters.len());
+        let all = [
+            Action::Restore,
+            Action::Restore,
+            Action::FoundAgain,
+            Action::ChangeMap,
+            Action::CutRegion,
+        ];
+        let is_on = |action: &Action| {
+            let fits = clusters > 1 || matches!(action, Action::Restore | Action::FoundAgain);
+            chance.permille(400) && fits && !asked.faults.is_empty()
+        };
+        let actions: Vec<Action> = all.into_iter().filter(is_on).collect();
+        let outdated = world.nodes.iter().filter(|node| node.cluster + 1 < keepers);
+        let outdated = outdated.filter(|_| actions.contains(&Action::ChangeMap));
+        Self {
+            outdated: outdated.map(|node| node.number).collect(),
+            actions,
+            odds: chance.pick(&[30, 80]),
+            backups: BTreeMap::new(),
+            restoring: BTreeSet::new(),
+            dead_decider: (asked.faults.is_empty() && clusters >= keepers + 2).then_some(keepers),
+            is_closing: false,
+        }
+    }
+
+    pub(super) fn has_old_map(&self, node: usize) -> bool {
+        self.outdated.contains(&node)
+    }
+}
+
+impl Stack {
+    pub(super) fn operate(&mut self, world: &mut World) -> Result<(), Broken> {
+        self.mail.wake(Actor::Operator, world.now + LOOK_NS);
+        world.judge_closed_accounts(self.bank.keepers())?;
+        let recovered = self
+            .operator
+            .restoring
+            .extract_if(.., |cluster| world.is_sound(*cluster));
+        for cluster in Vec::from_iter(recovered) {
+            world.scattered.remove(&cluster);
+        }
+        if world.is_calm {
+            for node in std::mem::take(&mut self.operator.outdated) {
+                self.start_process(world, node);
+            }
+            return Ok(());
+        }
+        if let Some(decider) = self.operator.dead_decider.take() {
+            world.cut_off(decider, "decider-dead", world.plan.asked.faulty_ns);
+            self.payments.decider_died_at = Some(world.now);
+        }
+        if self.operator.actions.is_empty() || !self.chance.permille(self.operator.odds) {
+            return Ok(());
+        }
+        let cluster = self.chance.place(world.plan.asked.topology.clusters.len());
+        match self.chance.pick(&self.operator.actions) {
+            Action::Restore => self.restore(world, cluster),
+            Action::FoundAgain if self.chance.permille(400) => self.found_again(world, cluster),
+            Action::FoundAgain => {}
+            Action::ChangeMap => self.change_map(world),
+            Action::CutRegion => world.cut_off(
+                cluster,
+                "region-cut",
+                self.chance.between(SECOND / 2, 8 * SECOND),
+            ),
+        }
+        Ok(())
+    }
+
+    fn change_map(&mut self, world: &mut World) {
+        let outdated = Vec::from_iter(self.operator.outdated.iter().copied());
+        if !outdated.is_empty() {
+            let node = self.chance.pick(&outdated);
+            self.operator.outdated.remove(&node);
+            world.note_action(node, "map-changed");
+            world.end(node, Ending::Killed, "gets a new map");
+        }
+    }
+
+    /// Restores a cluster that has a copy, preferably, and copies this one otherwise.
+    fn restore(&mut self, world: &mut World, cluster: usize) {
+        if let Some((cluster, backup)) = self.operator.backups.pop_first() {
+            return self.put_back(world, cluster, backup, "cluster-restored");
+        }
+        if !world.is_sound(cluster) || !world.can_go_back(cluster) {
+            return;
+        }
+        let complete = self.payments.complete(world);
+        let nodes = world.stop_cluster(cluster, "cluster-copied");
+        let disks = nodes.iter().map(|node| {
+            let cores = world.nodes[*node]
+                .disks
+                .iter()
+                .zip(&world.nodes[*node].stores);
+            cores
+                .map(|(disk, store)| (disk.image(), disk.marks(), store.copy()))
+                .collect()
+        });
+        let (at, disks) = (world.now, disks.collect());
+        self.operator.backups.insert(
+            cluster,
+            Backup {
+                at,
+                disks,
+                complete,
+            },
+        );
+    }
+
+    fn found_again(&mut self, world: &mut World, cluster: usize) {
+        let empty = |_| (BTreeMap::new(), Vec::new(), MemoryStore::new(0));
+        let nodes = world.nodes_of(cluster).into_iter();
+        let backup = Backup {
+            at: 0,
+            disks: nodes
+                .map(|node| node.disks.iter().map(empty).collect())
+                .collect(),
+            complete: BTreeSet::new(),
+        };
+        self.operator.backups.remove(&cluster);
+        self.put_back(world, cluster, backup, "cluster-founded-again");
+    }
+
+    fn put_back(&mut self, world: &mut World, cluster: usize, backup: Backup, name: &'static str) {
+        if !world.can_go_back(cluster) {
+            return;
+        }
+        let nodes = world.stop_cluster(cluster, name);
+        for (node, disks) in nodes.iter().zip(backup.disks) {
+            let node = &world.nodes[*node];
+            for (core, (slots, marks, files)) in disks.into_iter().enumerate() {
+                node.disks[core].heal_reads();
+                node.disks[core].exchange_all(slots, marks);
+                node.stores[core].exchange(&files);
+            }
+        }
+        world.forget_since(cluster, &nodes, backup.at);
+        world.scattered.insert(cluster);
+        self.operator.restoring.insert(cluster);
+        self.payments
+            .went_back(cluster, self.bank.keeps_ledgers(cluster), &backup.complete);
+    }
+}
+
+impl World {
+    fn note_action(&mut self, node: usize, name: &'static str) {
+        self.trace
+            .note(self.now, Who::Node(node), What::Fault(name, 0));
+        *self.faults.entry(name).or_default() += 1;
+    }
+
+    /// Returns true if all nodes of a cluster run, and no damage is on their disks.
+    fn is_sound(&self, cluster: usize) -> bool {
+        let is_sound = |node: &usize| self.is_whole(*node) && !self.suspects.contains(node);
+        self.nodes_of(cluster)[0].members.iter().all(is_sound)
+    }
+
+    /// The manual has no procedure yet that takes an object store back in time, and the operator who
+    /// changes members keeps targets that a restore would invalidate.
+    fn can_go_back(&self, cluster: usize) -> bool {
+        !self.plan.has_store && self.plan.asked.topology.clusters[cluster].spares == 0
+    }
+
+    /// Stops all nodes of a cluster, which start again one by one, and returns them.
+    fn stop_cluster(&mut self, cluster: usize, name: &'static str) -> Vec<usize> {
+        let nodes = self.nodes_of(cluster)[0].members.clone();
+        self.note_action(nodes[0], name);
+        for node in &nodes {
+            self.end(*node, Ending::Killed, "is stopped with its cluster");
+        }
+        nodes
+    }
+
+    /// Makes the judges forget what a cluster did after this time, and the damage to its former disks.
+    fn forget_since(&mut self, cluster: usize, nodes: &[usize], since: u64) {
+        self.chronicle.forget_since(cluster, since);
+        self.judges.forget_cluster(cluster, nodes);
+        self.sealed_judges.forget_cluster(cluster, nodes);
+        for damaged in [&mut self.suspects, &mut self.scarred, &mut self.remembering] {
+            damaged.retain(|node| !nodes.contains(node));
+        }
+        self.undos.retain(|_, undo| {
+            !matches!(undo, Undo::Exchange(node, _) | Undo::PutBack(node, _) if nodes.contains(node))
+        });
+    }
+
+    /// Cuts a cluster and its clients off from all others for a while.
+    fn cut_off(&mut self, cluster: usize, name: &'static str, lasts: u64) {
+        let nodes = self.nodes_of(cluster)[0].members.clone();
+        self.note_action(nodes[0], name);
+        self.cut_region(&nodes, false, lasts);
+    }
+}

@@ -1,0 +1,290 @@
+//! A client of the gateways. It has one request at a time, as a TigerBeetle client has.
+//!
+//! - It sends a request to one gateway or to two, and again to others until it is answered.
+//! - Now and then it gives its session up, and repeats the unanswered payments from a new one.
+//! - It repeats earlier payments, and those that another client is sending at the same moment.
+
+use bytes::Bytes;
+use ledger::account::Account;
+use ledger::status::CreateResult;
+use ledger::transfer::Transfer;
+use net::tigerbeetle::Release;
+use net::tigerbeetle::batches::{self, Batches};
+use net::tigerbeetle::message::{Envelope, Message, Request};
+use net::tigerbeetle::operation::{CREATE_ACCOUNTS, CREATE_TRANSFERS, REGISTER, REGISTER_BYTES};
+use zerocopy::{FromBytes, IntoBytes};
+
+use crate::chance::Chance;
+use crate::node::cluster_id;
+use crate::stack::mail::{Letter, Mail};
+use crate::stack::{Actor, MILLISECOND, Stack};
+use crate::trace::{What, Who};
+use crate::verdict::Broken;
+use crate::world::World;
+
+/// The mean time after which an unanswered request is sent to another gateway.
+const RESEND_NS: u64 = 400 * MILLISECOND;
+
+/// One per client machine.
+pub(super) struct Payer {
+    number: usize,
+    pub(super) cluster: usize,
+    gateways: Vec<usize>,
+    chance: Chance,
+    /// The number of its connection; each session has another.
+    connection: u64,
+    client: u128,
+    /// 0 until it is registered.
+    session: u64,
+    requests: u32,
+    view: u32,
+    has_accounts: bool,
+    sent: Option<(Request, Bytes)>,
+    /// The payments of the request that was sent, or that is to be sent next.
+    payments: Vec<usize>,
+    next_at: u64,
+}
+
+impl Payer {
+    pub(super) fn new(world: &World, number: usize) -> Self {
+        let cluster = number / world.plan.clients;
+        Self {
+            number,
+            cluster,
+            gateways: world.nodes_of(cluster)[0].members.clone(),
+            chance: Chance::named(world.plan.seed.wrapping_add((number as u64) << 32), "payer"),
+            connection: 0,
+            client: 0,
+            session: 0,
+            requests: 0,
+            view: 0,
+            has_accounts: false,
+            sent: None,
+            payments: Vec::new(),
+            next_at: 0,
+        }
+    }
+
+    pub(super) const fn actor(&self) -> Actor {
+        Actor::Payer(self.number as u32)
+    }
+
+    /// Returns a payment whose answer it still waits for.
+    pub(super) fn waits_for(&self) -> Option<usize> {
+        self.payments.first().copied()
+    }
+
+    /// Ends its session. Its payments stay, to be repeated from the next one.
+    fn hang_up(&mut self, now: u64, mail: &mut Mail) {
+        for gateway in &self.gateways {
+            mail.send(
+                now,
+                self.actor(),
+                Actor::Process(*gateway as u32),
+                Letter::Closed(self.connection),
+            );
+        }
+        (self.session, self.sent) = (0, None);
+    }
+
+    fn begin(&mut self, operation: u8, body: Vec<u8>) {
+        self.requests += 1;
+        if operation == REGISTER {
+            self.connection += 1;
+            self.client = u128::from(self.chance.roll()) << 64 | u128::from(self.chance.roll());
+            self.requests = 0;
+        }
+        let request = Request {
+            parent: 0,
+            client: self.client,
+            session: self.session,
+            timestamp: 0,
+            number: self.requests,
+            operation,
+            latency: 0,
+            checksum: self.client ^ u128::from(self.requests),
+        };
+        self.sent = Some((request, body.into()));
+    }
+
+    /// Sends its request to a gateway, at first mostly to the leader's, and sometimes to a second one.
+    fn send(&mut self, is_first: bool, now: u64, mail: &mut Mail) {
+        let (request, body) = self.sent.clone().expect("it has a request");
+        let leader = self.gateways[self.view as usize % self.gateways.len()];
+        for copy in 0..1 + u8::from(self.chance.permille(300)) {
+            let is_to_leader = is_first && copy == 0 && self.chance.permille(600);
+            let gateway = if is_to_leader {
+                leader
+            } else {
+                self.chance.pick(&self.gateways)
+            };
+            let envelope = Envelope {
+                cluster: cluster_id(self.cluster).into(),
+                // A gateway that is not the leader's takes a request at once only if its view differs.
+                view: self.view + u32::from(self.chance.permille(600)),
+                release: Release::MAX,
+                replica: 0,
+            };
+            let letter = Letter::Request(self.connection, envelope, request, body.clone());
+            mail.send(now, self.actor(), Actor::Process(gateway as u32), letter);
+        }
+        self.next_at = now + 1 + self.chance.around(RESEND_NS);
+    }
+}
+
+impl Stack {
+    /// Lets a payer read its answers, and send what is due.
+    pub(super) fn pay(&mut self, world: &World, number: usize) -> Result<(), Broken> {
+        let (now, actor) = (world.now, self.payers[number].actor());
+        for (_, letter) in self.mail.take(actor, now) {
+            if let Letter::Said(envelope, message, body) = letter {
+                self.hear(world, number, envelope.view, message, &body)?;
+            }
+        }
+        let payer = &mut self.payers[number];
+        if now < payer.next_at {
+            return Ok(());
+        }
+        if payer.sent.is_some() && !world.is_calm && payer.chance.permille(150) {
+            payer.hang_up(now, &mut self.mail);
+        }
+        let is_first = payer.sent.is_none();
+        if is_first && !self.begin_request(world, number) {
+            return Ok(());
+        }
+        let payer = &mut self.payers[number];
+        payer.send(is_first, now, &mut self.mail);
+        self.mail.wake(actor, payer.next_at);
+        Ok(())
+    }
+
+    /// Makes the payer's next request. Returns false if it has nothing more to do.
+    fn begin_request(&mut self, world: &World, number: usize) -> bool {
+        let payer = &mut self.payers[number];
+        if payer.payments.is_empty() && self.operator.is_closing {
+            return false;
+        }
+        if payer.session == 0 {
+            payer.begin(REGISTER, vec![0; REGISTER_BYTES]);
+            return true;
+        }
+        if !payer.has_accounts {
+            let accounts = self.bank.accounts(payer.cluster);
+            payer.begin(
+                CREATE_ACCOUNTS,
+                batch(accounts.as_bytes(), size_of::<Account>()),
+            );
+            return true;
+        }
+        if payer.payments.is_empty() {
+            self.choose_payments(world, number);
+        }
+        let payer = &mut self.payers[number];
+        let transfers = self.payments.sent(world, number, &payer.payments);
+        payer.begin(
+            CREATE_TRANSFERS,
+            batch(transfers.as_bytes(), size_of::<Transfer>()),
+        );
+        let what = What::Asked(
+            payer.payments[0] as u64,
+            0,
+            CREATE_TRANSFERS,
+            payer.gateways[0],
+        );
+        world.trace.note(world.now, Who::Client(number), what);
+        true
+    }
+
+    fn choose_payments(&mut self, world: &World, number: usize) {
+        let (cluster, chance) = (self.payers[number].cluster, &mut self.chance);
+        let mut payments = Vec::new();
+        for _ in 0..chance.pick(&[1, 1, 1, 2, 3, 8]) {
+            let earlier = self
+                .payments
+                .recent(cluster, chance)
+                .filter(|_| chance.permille(150));
+            payments.push(
+                match earlier.filter(|earlier| !payments.contains(earlier)) {
+                    Some(earlier) => earlier,
+                    None => self
+                        .payments
+                        .add(cluster, |number| self.bank.payment(cluster, number, chance)),
+                },
+            );
+        }
+        let is_idle = |other: &&mut Payer| {
+            other.cluster == cluster
+                && other.number != number
+                && other.sent.is_none()
+                && other.payments.is_empty()
+        };
+        if let Some(twin) = self
+            .payers
+            .iter_mut()
+            .find(is_idle)
+            .filter(|_| chance.permille(200))
+        {
+            (twin.payments, twin.next_at) = (payments.clone(), world.now + chance.below(200_000));
+            self.mail.wake(twin.actor(), twin.next_at);
+        }
+        self.payers[number].payments = payments;
+    }
+
+    fn hear(
+        &mut self,
+        world: &World,
+        number: usize,
+        view: u32,
+        message: Message,
+        body: &[u8],
+    ) -> Result<(), Broken> {
+        let payer = &mut self.payers[number];
+        let mut pause_ns = 0;
+        match (message, &payer.sent) {
+            (Message::Eviction(eviction), _) if eviction.client == payer.client => {
+                payer.hang_up(world.now, &mut self.mail);
+                // The cluster may have been founded again.
+                payer.has_accounts = false;
+            }
+            (Message::Reply(reply), Some((sent, _))) if reply.request_checksum == sent.checksum => {
+                (payer.sent, payer.view) = (None, view);
+                match reply.operation {
+                    REGISTER => payer.session = reply.commit,
+                    CREATE_ACCOUNTS => payer.has_accounts = true,
+                    _ => {
+                        let results = Batches::parse(body, size_of::<CreateResult>())
+                            .expect("a list of batches");
+                        let results =
+                            <[CreateResult]>::ref_from_bytes(results.elements()).expect("results");
+                        let payments = std::mem::take(&mut payer.payments);
+                        let what = What::Answered(
+                            payments[0] as u64,
+                            results[0].status.get() as u8,
+                            reply.commit,
+                        );
+                        world.trace.note(world.now, Who::Client(number), what);
+                        self.payments.answered(world, number, &payments, results)?;
+                        pause_ns = payer.chance.around(world.plan.think_ns);
+                        payer.has_accounts &= !payer.chance.permille(30);
+                    }
+                }
+            }
+            _ => return Ok(()),
+        }
+        payer.next_at = world.now + 1 + pause_ns;
+        self.mail.wake(payer.actor(), payer.next_at);
+        Ok(())
+    }
+}
+
+/// Returns the body with one batch of these elements.
+fn batch(elements: &[u8], element_bytes: usize) -> Vec<u8> {
+    let mut body = elements.to_vec();
+    batches::close(
+        &mut body,
+        0,
+        &[(elements.len() / element_bytes) as u16],
+        element_bytes,
+    );
+    body
+}

@@ -1,0 +1,197 @@
+//! The part of a node's process that runs beside its cores: the gateway's event loop, and the services.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use engine::config::{Layout, NodeAddress};
+use engine::gateway::coordinator::{ClientConnectionId, Coordinator, Effect};
+use engine::gateway::limits::SWEEP_NS;
+use net::request::{ReplyHead, RequestHead};
+use net::tigerbeetle::message::Announced;
+use raft::ids::Time;
+use transaction::regions::Regions;
+
+use crate::clock::WALL_START_NS;
+use crate::node::cluster_id;
+use crate::stack::Actor;
+use crate::stack::mail::{Letter, Mail};
+use crate::stack::services::{Services, Target};
+use crate::stack::wires::Wires;
+use crate::transport;
+use crate::world::World;
+
+/// One per running node.
+pub(super) struct Process {
+    node: usize,
+    /// Tells this process from earlier ones of the node.
+    start: u64,
+    /// The number of nodes in the own cluster.
+    members: usize,
+    /// The nodes of other regions, in the order of this process's map, each with its cluster's number.
+    ports: Vec<(u32, usize)>,
+    wires: Wires,
+    coordinator: Coordinator,
+    effects: Vec<Effect>,
+    services: Services,
+    sweep_at: u64,
+}
+
+impl Process {
+    pub(super) fn new(world: &World, number: usize, map: Option<Arc<Regions>>, start: u64) -> Self {
+        let node = &world.nodes[number];
+        let addresses = (1..).zip(&node.members).map(|(id, machine)| NodeAddress {
+            id,
+            address: transport::address(*machine, 0),
+        });
+        let cluster = cluster_id(node.cluster);
+        let layout = Layout::new(cluster, addresses.collect(), world.plan.cores, node.groups);
+        let mut coordinator = Coordinator::new(layout, node.id.0 as usize - 1, Arc::default());
+        let mut ports = Vec::new();
+        if let Some(map) = &map {
+            coordinator = coordinator.in_region(map);
+            for other in map.all.iter().filter(|other| other.cluster != cluster) {
+                let nodes = world
+                    .nodes
+                    .iter()
+                    .filter(|node| cluster_id(node.cluster) == other.cluster);
+                ports.extend(nodes.map(|node| (other.cluster as u32, node.number)));
+            }
+        }
+        Self {
+            node: number,
+            start,
+            members: node.members.len(),
+            ports,
+            wires: Wires::new(world, number),
+            coordinator,
+            effects: Vec::new(),
+            services: Services::new(world, number, map),
+            sweep_at: 0,
+        }
+    }
+
+    fn actor(&self) -> Actor {
+        Actor::Process(self.node as u32)
+    }
+
+    /// Takes what has arrived, runs the timers, and sends what follows from both.
+    pub(super) fn turn(&mut self, world: &World, mail: &mut Mail) {
+        // Clocks that drift or stand still are the shards' concern: timeouts here use the world's.
+        let now = Time(world.now);
+        self.coordinator.wall_is(WALL_START_NS + now.0);
+        let (answers, lost) = self.wires.drive(now.0);
+        for (head, body) in answers {
+            self.answer(0, &head, body, now);
+        }
+        for (place, core) in lost {
+            self.coordinator.upstream_lost(place, core, now);
+        }
+        for (from, letter) in mail.take(self.actor(), now.0) {
+            self.read(world, from, letter);
+        }
+        self.coordinator.tick(true, now, &mut self.effects);
+        if now.0 >= self.sweep_at {
+            self.sweep_at = now.0 + SWEEP_NS;
+            self.coordinator.sweep(now);
+            self.coordinator.give_up(now, &mut self.effects);
+            self.services.tick(world);
+        }
+        self.carry_out(now, mail);
+        let due = self.coordinator.next_due().map_or(u64::MAX, |due| due.0);
+        mail.wake(self.actor(), due.clamp(now.0 + 1, self.sweep_at));
+    }
+
+    fn answer(&mut self, from: u32, head: &ReplyHead, body: Bytes, now: Time) {
+        match Services::has_asked(head.id) {
+            true => self.services.answer(head, body, now.0),
+            false => self
+                .coordinator
+                .answer(from, head, body, now, &mut self.effects),
+        }
+    }
+
+    fn read(&mut self, world: &World, from: Actor, letter: Letter) {
+        let now = Time(world.now);
+        let (Actor::Process(sender) | Actor::Payer(sender)) = from else {
+            unreachable!("the operator writes no letters");
+        };
+        let connection = |turn| ClientConnectionId {
+            place: sender,
+            turn,
+            origin: sender + 1,
+        };
+        let region = || cluster_id(world.nodes[sender as usize].cluster) as u32;
+        match letter {
+            Letter::Request(turn, envelope, request, body) => {
+                let effects = &mut self.effects;
+                self.coordinator
+                    .request(connection(turn), envelope, request, body, now, effects);
+            }
+            Letter::Closed(turn) => self.coordinator.gone(connection(turn)),
+            Letter::Peering { start, head, body } => {
+                self.services
+                    .serve(region(), (from, start), head, &body, now.0);
+            }
+            Letter::Answer { start, head, body } if start == self.start => {
+                self.answer(region(), &head, body, now);
+            }
+            Letter::Refused { start, id } if start == self.start => {
+                self.coordinator.unreachable(id, now)
+            }
+            Letter::Answer { .. } | Letter::Refused { .. } | Letter::Said(..) => {}
+        }
+    }
+
+    fn carry_out(&mut self, now: Time, mail: &mut Mail) {
+        for effect in std::mem::take(&mut self.effects) {
+            match effect {
+                Effect::Ask {
+                    place,
+                    core,
+                    head,
+                    body,
+                    ..
+                } => match place.checked_sub(self.members) {
+                    Some(port) => self.ask_port(self.ports[port].1, head, body, now.0, mail),
+                    None if self.wires.ask((place, core), head, body, now.0) => {}
+                    None => self.coordinator.unreachable(head.id, now),
+                },
+                Effect::Say {
+                    guest,
+                    header,
+                    body,
+                } => {
+                    let said =
+                        Announced::parse(&header).expect("the coordinator writes valid headers");
+                    let letter = Letter::Said(said.envelope, said.message, body);
+                    mail.send(now.0, self.actor(), Actor::Payer(guest.place), letter);
+                }
+                Effect::Close(_) => unreachable!("payers keep to the protocol"),
+            }
+        }
+        for (target, head, body) in self.services.take_requests() {
+            match target {
+                Target::Core(core) => drop(self.wires.ask(core, head, body, now.0)),
+                Target::Port { cluster, tries } => {
+                    let ports = self.ports.iter().filter(|(known, _)| *known == cluster);
+                    if let Some((_, node)) = ports.cycle().nth(tries) {
+                        self.ask_port(*node, head, body, now.0, mail);
+                    }
+                }
+            }
+        }
+        for (to, letter) in self.services.take_letters() {
+            mail.send(now.0, self.actor(), to, letter);
+        }
+    }
+
+    fn ask_port(&self, node: usize, head: RequestHead, body: Bytes, now: u64, mail: &mut Mail) {
+        let start = self.start;
+        mail.send(
+            now,
+            self.actor(),
+            Actor::Process(node as u32),
+            Letter::Peering { start, head, body },
+        );
+    }
+}

@@ -1,0 +1,125 @@
+//! The streams from a node's gateway and services to the cores of its cluster.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use bytes::Bytes;
+use net::frame::{Codec, Kind};
+use net::pool::Pool;
+use net::request::{ReplyHead, RequestHead};
+use net::session::Session;
+
+use crate::client::Wire;
+use crate::network::{Machine, Network, Place};
+use crate::node::cluster_id;
+use crate::stack::SECOND;
+use crate::transport;
+use crate::world::World;
+
+/// A stream that owes an answer for so long is dialled again, as the kernel would give it up.
+const SILENT_NS: u64 = 3 * SECOND;
+
+/// A node's index in its cluster, and one of its cores.
+pub(super) type Core = (usize, u16);
+
+struct Upstream {
+    wire: Wire,
+    /// Requests that wait for the handshake.
+    waiting: VecDeque<(RequestHead, Bytes)>,
+    silent_since: Option<u64>,
+}
+
+/// One per process. Dropping it closes its streams.
+pub(super) struct Wires {
+    network: Network,
+    place: Place,
+    machine: Machine,
+    cluster: u64,
+    members: Vec<Machine>,
+    pool: Pool,
+    upstreams: BTreeMap<Core, Upstream>,
+}
+
+impl Wires {
+    pub(super) fn new(world: &World, node: usize) -> Self {
+        Self {
+            network: world.network.clone(),
+            place: world.services_place(node),
+            machine: node,
+            cluster: cluster_id(world.nodes[node].cluster),
+            members: world.nodes[node].members.clone(),
+            pool: Pool::new(64 * Session::POOL_BYTES),
+            upstreams: BTreeMap::new(),
+        }
+    }
+
+    /// Sends a request as soon as the stream is open. Returns false if none can be dialled.
+    pub(super) fn ask(&mut self, to: Core, head: RequestHead, body: Bytes, now: u64) -> bool {
+        if !self.upstreams.contains_key(&to) {
+            let address = transport::address(self.members[to.0], to.1);
+            let Some(end) = self.network.dial(self.place, self.machine, address) else {
+                return false;
+            };
+            let session = Session::new(self.cluster, Codec::None, self.pool.clone());
+            let upstream = Upstream {
+                wire: Wire { end, session },
+                waiting: VecDeque::new(),
+                silent_since: None,
+            };
+            self.upstreams.insert(to, upstream);
+        }
+        let upstream = self.upstreams.get_mut(&to).expect("it was just made");
+        upstream.silent_since.get_or_insert(now);
+        upstream.waiting.push_back((head, body));
+        upstream.flush(&self.network);
+        true
+    }
+
+    /// Moves bytes both ways. Returns the answers, and the cores whose stream has ended.
+    pub(super) fn drive(&mut self, now: u64) -> (Vec<(ReplyHead, Bytes)>, Vec<Core>) {
+        let (mut frames, mut lost) = (Vec::new(), Vec::new());
+        self.upstreams.retain(|core, upstream| {
+            let before = frames.len();
+            let lives = upstream.wire.drive(&self.network, now, &mut frames);
+            if frames.len() > before {
+                upstream.silent_since = None;
+            }
+            if lives
+                && upstream
+                    .silent_since
+                    .is_none_or(|since| now - since < SILENT_NS)
+            {
+                upstream.flush(&self.network);
+                return true;
+            }
+            self.network.close(upstream.wire.end, false);
+            lost.push(*core);
+            false
+        });
+        let replies = frames.iter().filter(|frame| frame.kind == Kind::REPLY);
+        let answers = replies.filter_map(|frame| {
+            let head = ReplyHead::decode(&frame.head).ok()?;
+            Some((head, Bytes::copy_from_slice(&frame.bulk)))
+        });
+        (answers.collect(), lost)
+    }
+}
+
+impl Upstream {
+    fn flush(&mut self, network: &Network) {
+        while self.wire.session.welcome().is_some()
+            && let Some((head, body)) = self.waiting.pop_front()
+        {
+            // A request that finds no room is repeated after its timeout.
+            let _ = self.wire.request(&head, &body);
+        }
+        self.wire.write(network);
+    }
+}
+
+impl Drop for Wires {
+    fn drop(&mut self) {
+        for upstream in self.upstreams.values() {
+            self.network.close(upstream.wire.end, false);
+        }
+    }
+}
