@@ -185,12 +185,7 @@ impl TransferCreation<'_> {
         use CreateTransferStatus as S;
         let flags = event.flags();
         if flags.has(TransferFlags::RESERVED) {
-            self.may_promise(event).map_err(|status| match status {
-                S::ExistsWithDifferentFlags => {
-                    imported::compare_reservation(self.books, event).unwrap_or(status)
-                }
-                _ => status,
-            })?;
+            self.may_promise(event)?;
         }
         let id = event.id.get();
         if id == 0 {

@@ -11,8 +11,6 @@
 
 use crate::account::AccountFlags;
 use crate::books::Books;
-use crate::new_transfer;
-use crate::status::CreateTransferStatus;
 use crate::transfer::{Transfer, TransferFlags};
 use crate::transfer_table::Known;
 
@@ -67,18 +65,9 @@ pub(crate) fn account_flags_as_stored(
     sent.with(AccountFlags::IMPORTED).without(removed)
 }
 
-/// Compares the reservation of a chain over several groups with the imported transfer that has the
-/// client's id. Returns `None` if there is no such transfer, or if it has flags that the chain
-/// cannot have.
-pub(crate) fn compare_reservation(
-    books: &Books,
-    reservation: &Transfer,
-) -> Option<CreateTransferStatus> {
-    let row = books
-        .transfers
-        .find_transfer(reservation.pending_id.get())?;
-    let existing = books.transfers.row(row);
+/// Returns true if this transfer came from an import, and has no flags that a chain over several
+/// groups cannot have.
+pub(crate) fn is_plain_import(books: &Books, existing: &Transfer) -> bool {
     let flags = TransferFlags(existing.flags().0 & !TransferFlags::LINKED.0);
-    (books.has_safe_retries && flags == TransferFlags::IMPORTED)
-        .then(|| new_transfer::compare(reservation, &existing))
+    books.has_safe_retries && flags == TransferFlags::IMPORTED
 }

@@ -14,6 +14,7 @@ use crate::batch;
 use crate::books::Books;
 use crate::create_transfers::TransferCreation;
 use crate::digest::Digest;
+use crate::imported;
 use crate::lane::Timestamps;
 use crate::mutants::{Mutant, is_planted};
 use crate::new_transfer;
@@ -431,7 +432,7 @@ impl Books {
         row: TransferRow,
     ) -> CreateTransferStatus {
         let existing = self.transfers.row(row);
-        match self.is_of_transaction(&existing) {
+        match self.is_of_transaction(&existing) || imported::is_plain_import(self, &existing) {
             true => new_transfer::compare(event, &existing),
             false => CreateTransferStatus::ExistsWithDifferentFlags,
         }

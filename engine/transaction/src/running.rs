@@ -29,12 +29,10 @@ const BUSY_MAX: u32 = 2_000;
 /// The same for a group of another region, where each attempt costs a round trip.
 const BUSY_ABROAD_MAX: u32 = 20;
 /// Rounds, about a third of a second, for which an attempt keeps its reservations while it waits for
-/// held ids at home. It must let go long before resolvers take it for abandoned.
+/// held ids. It must let go long before resolvers take it for abandoned.
 const HELD_ROUNDS_MAX: u32 = 8;
-/// Rounds, about five seconds, for which an attempt waits for ids that are held in another region.
-const HELD_ABROAD_ROUNDS_MAX: u32 = 55;
-/// Attempts of one chain; another region could make it start again for ever.
-const ATTEMPTS_MAX: u32 = 32;
+/// Attempts of one chain. Another region that keeps its ids held could make it start again for ever.
+const ATTEMPTS_MAX: u32 = 64;
 /// The status of a chain that is cancelled although no event broke it.
 pub(crate) const GIVEN_UP: u32 = CreateTransferStatus::PendingTransferExpired.number();
 /// The status of an attempt that is cancelled in favour of the next one. No client sees it.
@@ -241,16 +239,15 @@ impl Running {
         }
         let part = &mut self.parts[at];
         self.busy += u32::from(!part.is_held);
-        let gives_up = match (part.is_held, part.is_abroad) {
+        let status = match (part.is_held, part.is_abroad) {
             // The holder may be the same chain, so a refusal could be untrue.
-            (true, false) => is_planted(Mutant::HolderNotAwaited),
-            // This attempt holds the ids at home, so the chain has not happened.
-            (true, true) => self.held_rounds > HELD_ABROAD_ROUNDS_MAX,
-            (false, false) => self.busy > BUSY_MAX,
-            (false, true) => self.busy > BUSY_ABROAD_MAX,
+            (true, false) => is_planted(Mutant::HolderNotAwaited).then_some(GIVEN_UP),
+            (true, true) => (self.held_rounds > HELD_ROUNDS_MAX).then_some(RESTARTED),
+            (false, false) => (self.busy > BUSY_MAX).then_some(GIVEN_UP),
+            (false, true) => (self.busy > BUSY_ABROAD_MAX).then_some(GIVEN_UP),
         };
-        if gives_up {
-            self.broken.get_or_insert((part.first_place(), GIVEN_UP));
+        if let Some(status) = status {
+            self.broken.get_or_insert((part.first_place(), status));
             part.answer = Some(Answer::default());
         }
         match part.is_held {

@@ -1,7 +1,7 @@
 //! A client of the gateways. It has one request at a time, as a TigerBeetle client has.
 //!
 //! - It sends a request to one gateway or to two, and again to others until it is answered.
-//! - Now and then it gives its session up, and repeats the unanswered payments from a new one.
+//! - In worlds with faults it now and then gives its session up, and repeats the unanswered payments from a new one.
 //! - It repeats earlier payments, and those that another client is sending at the same moment.
 
 use bytes::Bytes;
@@ -145,7 +145,8 @@ impl Stack {
         if now < payer.next_at {
             return Ok(());
         }
-        if payer.sent.is_some() && !world.is_calm && payer.chance.permille(150) {
+        let has_faults = !world.is_calm && !world.plan.asked.faults.is_empty();
+        if payer.sent.is_some() && has_faults && payer.chance.permille(150) {
             payer.hang_up(now, &mut self.mail);
         }
         let is_first = payer.sent.is_none();
