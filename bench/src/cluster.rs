@@ -336,6 +336,16 @@ pub(crate) fn start(
     node: u32,
     folder: &Path,
 ) -> Result<Replica, BenchError> {
+    start_as(Command::new(program), options, node, folder)
+}
+
+/// Starts a node with a command that runs the program, for example under a resource limit.
+pub(crate) fn start_as(
+    mut command: Command,
+    options: &Options,
+    node: u32,
+    folder: &Path,
+) -> Result<Replica, BenchError> {
     let path = folder.join(format!("node-{node}.stderr"));
     let failed = |source| BenchError::File {
         doing: "making",
@@ -343,7 +353,7 @@ pub(crate) fn start(
         source,
     };
     let stderr = File::create(&path).map_err(failed)?;
-    let child = Command::new(program)
+    let child = command
         .args(["start", "--data"])
         .arg(node_folder(folder, node))
         .args(["--io", options.io.as_str()])
@@ -358,7 +368,7 @@ pub(crate) fn start(
         .stderr(stderr)
         .spawn()
         .map_err(|source| BenchError::Program {
-            program: program.to_owned(),
+            program: command.get_program().into(),
             source,
         })?;
     Ok(Replica {

@@ -62,13 +62,18 @@ impl Scraper {
     }
 }
 
-fn scrape(address: &SocketAddr) -> io::Result<()> {
-    let mut stream = TcpStream::connect_timeout(address, LIMIT)?;
-    stream.set_read_timeout(Some(LIMIT))?;
-    stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n")?;
+/// Requests a path from an admin port, and returns the HTTP status of the answer.
+pub(crate) fn get(address: &SocketAddr, path: &str, limit: Duration) -> io::Result<Option<String>> {
+    let mut stream = TcpStream::connect_timeout(address, limit)?;
+    stream.set_read_timeout(Some(limit))?;
+    stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes())?;
     let mut answer = String::new();
     stream.read_to_string(&mut answer)?;
-    match answer.split(' ').nth(1) {
+    Ok(answer.split(' ').nth(1).map(str::to_owned))
+}
+
+fn scrape(address: &SocketAddr) -> io::Result<()> {
+    match get(address, "/metrics", LIMIT)?.as_deref() {
         // A node that is asked too often refuses; that belongs to what is measured.
         Some("200" | "429") => Ok(()),
         status => Err(io::Error::other(format!(

@@ -10,13 +10,13 @@
 
 pub mod atlas;
 mod bank;
-mod customer;
+pub(crate) mod customer;
 mod load;
 pub mod outage;
 pub mod page;
 pub mod picture;
 mod proof;
-mod strait;
+pub(crate) mod strait;
 
 use crate::clock::Clock;
 use crate::cluster::tail;

@@ -1,8 +1,9 @@
-//! The short form of `faults` (docs/simulation.md): each fault strikes real processes once.
+//! The short form of `faults` (docs/simulation.md): each fault strikes real processes once, and so do
+//! three of the procedures.
 
 use std::path::Path;
 
-use bench::faults::{FAULTS, Trouble};
+use bench::faults::{FAULTS, Fault, Trouble};
 
 #[test]
 fn nothing_acknowledged_is_lost_to_any_fault() {
@@ -14,6 +15,22 @@ fn nothing_acknowledged_is_lost_to_any_fault() {
             Err(failed) if matches!(failed.trouble, Trouble::Impossible(_)) => {
                 println!("SKIPPED {}: {}", fault.name, failed.trouble);
             }
+            Err(failed) => panic!("{failed}"),
+        }
+    }
+}
+
+#[test]
+fn answers_and_health_stay_truthful_through_procedures() {
+    let program = Path::new(env!("CARGO_BIN_EXE_quorate"));
+    for (name, seed) in [
+        ("restore-region", 1),
+        ("change-map", 1),
+        ("disk-in-request", 1),
+    ] {
+        let procedure = Fault::named(name).expect("it is in the table");
+        match procedure.run(program, seed) {
+            Ok(passed) => assert!(passed.transfers > 0, "{name}: nothing was shown"),
             Err(failed) => panic!("{failed}"),
         }
     }

@@ -5,14 +5,15 @@
 //! - Under `cargo run` the nodes' program is built from the same sources first.
 
 use bench::clock::Clock;
-use bench::faults::{FAULTS, Fault, Trouble};
+use bench::faults::{Fault, Trouble};
 use clap::Parser;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Injects faults of machines and disks into real processes, and proves that no acknowledged transfer is lost.
+/// Injects faults of machines and disks into real processes, carries out operators' procedures on them, and proves that no
+/// acknowledged transfer is lost.
 #[derive(Debug, Parser)]
 #[command(name = "faults", version, max_term_width = 100, after_help = table())]
 struct Arguments {
@@ -53,7 +54,7 @@ fn main() -> ExitCode {
             .any(|asked| asked.name == fault.name);
         named || arguments.faults.is_empty()
     };
-    let faults: Vec<&Fault> = FAULTS.iter().filter(is_asked).collect();
+    let faults: Vec<&Fault> = Fault::all().filter(is_asked).collect();
     let cases = seeds.flat_map(|seed| faults.iter().map(move |fault| (*fault, seed)));
     let cases: Vec<(&Fault, u64)> = cases.collect();
     let [next, failed, skipped] = [0; 3].map(AtomicUsize::new);
@@ -100,7 +101,7 @@ fn passes(fault: &Fault, program: &Path, seed: u64) -> Option<bool> {
 
 fn named(name: &str) -> Result<&'static Fault, String> {
     Fault::named(name).ok_or_else(|| {
-        let names: Vec<&str> = FAULTS.iter().map(|fault| fault.name).collect();
+        let names: Vec<&str> = Fault::all().map(|fault| fault.name).collect();
         format!("the faults are {}", names.join(", "))
     })
 }
@@ -108,7 +109,7 @@ fn named(name: &str) -> Result<&'static Fault, String> {
 /// What there is to choose from, for the help.
 fn table() -> String {
     let line = |fault: &Fault| format!("  {}\n      {} {}\n", fault.name, fault.does, fault.holds);
-    let lines: String = FAULTS.iter().map(line).collect();
+    let lines: String = Fault::all().map(line).collect();
     format!("Faults, and what must hold beside the books:\n{lines}")
 }
 

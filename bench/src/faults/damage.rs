@@ -150,12 +150,7 @@ impl Log {
     }
 
     fn flip(&self, entry: Entry, offset: u64) -> Result<String, Trouble> {
-        change(&self.folder.join(inspect::file_name(entry.slot)), |file| {
-            let mut byte = [0];
-            file.read_exact_at(&mut byte, offset)?;
-            file.write_all_at(&[byte[0] ^ 0x10], offset)?;
-            file.sync_all()
-        })?;
+        flip_bit(&self.folder.join(inspect::file_name(entry.slot)), offset)?;
         Ok(self.told(entry, &format!("a bit at {offset}")))
     }
 
@@ -196,10 +191,20 @@ fn sent_bytes(head: &[u8], payload: &[u8]) -> u64 {
     }
 }
 
+/// Flips one bit of the byte at an offset of a file.
+pub(crate) fn flip_bit(path: &Path, offset: u64) -> Result<(), Trouble> {
+    change(path, |file| {
+        let mut byte = [0];
+        file.read_exact_at(&mut byte, offset)?;
+        file.write_all_at(&[byte[0] ^ 0x10], offset)?;
+        file.sync_all()
+    })
+}
+
 fn change(path: &Path, change: impl FnOnce(File) -> io::Result<()>) -> Result<(), Trouble> {
     let file = OpenOptions::new().read(true).write(true).open(path);
     file.and_then(change)
-        .map_err(Trouble::io("damaging a file of a log"))
+        .map_err(Trouble::io("damaging a file"))
 }
 
 /// Copies a folder with all that is in it. Files that go meanwhile are left out: a node may be running on it.

@@ -172,7 +172,8 @@ fn some_log(lab: &mut Lab, node: usize) -> Result<Log, Trouble> {
     lab.log(node, core)
 }
 
-fn replace(old: &Path, new: &Path) -> std::io::Result<()> {
+/// Replaces the folder `new` by a copy of the folder `old`.
+pub(super) fn replace(old: &Path, new: &Path) -> std::io::Result<()> {
     fs::remove_dir_all(new)?;
     copy(old, new)
 }

@@ -28,9 +28,9 @@ use std::path::Path;
 use std::time::Duration;
 
 /// How long a condition may take to become true on a machine that is also used for other work.
-const PATIENCE: Duration = Duration::from_secs(60);
+pub(super) const PATIENCE: Duration = Duration::from_secs(60);
 /// How long nodes that lack something are given to misbehave: some elections.
-const TEMPTATION_NS: u64 = 4_000_000_000;
+pub(super) const TEMPTATION_NS: u64 = 4_000_000_000;
 /// How often facts are looked at.
 const LOOK_NS: u64 = 10_000_000;
 
@@ -328,7 +328,7 @@ impl Lab {
 }
 
 /// Free addresses on loopback for the nodes of a cluster.
-fn somewhere(options: &Options, clock: Clock) -> Result<Target, BenchError> {
+pub(super) fn somewhere(options: &Options, clock: Clock) -> Result<Target, BenchError> {
     let ports = free_ports(options.replicas, options.cores)?;
     let nodes = (1..).zip(&ports.bases).map(|(id, &port)| Node {
         id,

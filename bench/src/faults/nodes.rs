@@ -85,12 +85,22 @@ impl Nodes {
 
     /// Starts a node with further flags.
     pub(crate) fn start(&mut self, node: usize, flags: &[&str]) -> Result<(), Trouble> {
+        self.start_as(Command::new(&self.program), node, flags)
+    }
+
+    /// Starts a node with a command that runs the program, for example under a resource limit.
+    pub(crate) fn start_as(
+        &mut self,
+        command: Command,
+        node: usize,
+        flags: &[&str],
+    ) -> Result<(), Trouble> {
         let options = Options {
             start_flags: flags.iter().map(|&flag| flag.to_owned()).collect(),
             ..self.options.clone()
         };
         let (id, folder) = (self.id(node), self.folder.path());
-        let replica = cluster::start(&self.program, &options, id, folder)?;
+        let replica = cluster::start_as(command, &options, id, folder)?;
         self.replicas[node] = Some(replica);
         Ok(())
     }
@@ -103,6 +113,24 @@ impl Nodes {
         // Dropping one waits for its process.
         nodes.iter().for_each(|&node| self.replicas[node] = None);
         Ok(())
+    }
+
+    /// Stops nodes as an operator does, with SIGTERM, and waits for their ends.
+    pub(crate) fn stop(&mut self, nodes: &[usize]) -> Result<(), Trouble> {
+        for &node in nodes {
+            self.signal(node, Signal::TERM)?;
+        }
+        for &node in nodes {
+            let mut replica = self.replicas[node].take().expect("it was started");
+            cluster::wait_or_kill(&mut replica.child).map_err(Trouble::io("stopping a node"))?;
+        }
+        Ok(())
+    }
+
+    /// Checks a node that is allowed to end by itself. If it has ended, it counts as stopped.
+    pub(crate) fn has_ended(&mut self, node: usize) -> bool {
+        let has_ended = |replica: &mut Replica| replica.check(Phase::Start).is_err();
+        self.replicas[node].take_if(has_ended).is_some()
     }
 
     /// The process of a node that was started.

@@ -24,7 +24,7 @@ pub enum Trouble {
     /// The nodes' ledgers differ from what was acknowledged.
     #[error("the ledgers are wrong: {}", told(.0))]
     Wrong(Box<Correctness>),
-    /// The program lacks a flag, or a field in its status.
+    /// The program lacks a flag, omits something that it must report, or reports something false.
     #[error("{0}")]
     Unsaid(String),
     /// A node ended, did not answer, or broke the protocol.

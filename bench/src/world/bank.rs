@@ -5,7 +5,7 @@ use crate::cluster::{free_ports, make_folder};
 use crate::error::BenchError;
 use crate::options::Options;
 use crate::world::atlas::Atlas;
-use crate::world::customer::Customer;
+use crate::world::customer::{Customer, Gateways};
 use crate::world::strait::Strait;
 use crate::world::{WorldOptions, check_stopped};
 use std::fs::File;
@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 use tempfile::TempDir;
 
 /// One cluster.
@@ -141,8 +142,13 @@ impl Bank {
     /// Registers a customer's session with a region; `client` must be unique.
     pub(crate) fn register(&self, at: usize, client: u128) -> Result<Customer, BenchError> {
         let region = &self.regions[at];
-        let stopped = Arc::clone(&self.stopped);
-        Customer::register(region.gateway(), region.cluster, client, stopped)
+        let gateways = Gateways {
+            cluster: region.cluster,
+            addresses: vec![region.gateway()],
+            timeout: Duration::from_secs(3),
+            tries: 40,
+        };
+        Customer::register(gateways, client, Arc::clone(&self.stopped))
     }
 
     /// Cuts a region off from all others, or connects it again.

@@ -16,17 +16,23 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-/// After this time without an answer the request is sent again, as TigerBeetle's clients do.
-const REPEAT: Duration = Duration::from_secs(3);
-/// Maximum number of repetitions.
-const REPEATS: u32 = 40;
+/// The gateways of a region, and the persistence of a customer that uses them.
+#[derive(Clone, Debug)]
+pub(crate) struct Gateways {
+    pub(crate) cluster: u64,
+    /// The customer begins with the first address, and takes the next when its connection fails.
+    pub(crate) addresses: Vec<SocketAddr>,
+    /// A request is sent again after this time without an answer, as TigerBeetle's clients do.
+    pub(crate) timeout: Duration,
+    /// A request fails after it has been sent this many times.
+    pub(crate) tries: u32,
+}
 
 /// A session with one region.
 #[derive(Debug)]
 pub(crate) struct Customer {
-    gateway: SocketAddr,
+    gateways: Gateways,
     stream: Option<(TcpStream, Reader)>,
-    cluster: u64,
     client: u128,
     session: u64,
     number: u32,
@@ -38,15 +44,13 @@ pub(crate) struct Customer {
 impl Customer {
     /// Registers a session; `client` must be unique.
     pub(crate) fn register(
-        gateway: SocketAddr,
-        cluster: u64,
+        gateways: Gateways,
         client: u128,
         stopped: Arc<AtomicBool>,
     ) -> Result<Self, BenchError> {
         let mut customer = Self {
-            gateway,
+            gateways,
             stream: None,
-            cluster,
             client,
             session: 0,
             number: 0,
@@ -103,7 +107,7 @@ impl Customer {
             checksum: 0,
         });
         let envelope = Envelope {
-            cluster: self.cluster.into(),
+            cluster: self.gateways.cluster.into(),
             view: 0,
             release: Release::MAX,
             replica: 0,
@@ -111,16 +115,21 @@ impl Customer {
         let mut bytes = request.encode(&envelope, body).to_vec();
         bytes.extend_from_slice(body);
         let mut last = io::Error::from(ErrorKind::TimedOut);
-        for _ in 0..REPEATS {
+        for _ in 0..self.gateways.tries {
             check_stopped(&self.stopped)?;
             match self.exchange(&bytes) {
-                Ok(answer) => return Ok(answer),
+                Ok(Some(answer)) => return Ok(answer),
+                Ok(None) => {
+                    last = io::Error::other("the session was evicted");
+                    break;
+                }
                 Err(error) => {
                     let is_late =
                         matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut);
                     if !is_late {
                         self.stream = None;
-                        std::thread::park_timeout(REPEAT / 10);
+                        self.gateways.addresses.rotate_left(1);
+                        std::thread::park_timeout(self.gateways.timeout / 10);
                     }
                     last = error;
                 }
@@ -129,11 +138,12 @@ impl Customer {
         Err(BenchError::io("asking a region")(last))
     }
 
-    fn exchange(&mut self, bytes: &[u8]) -> io::Result<(u64, Bytes)> {
+    /// Sends a request once and reads its reply. Returns `None` if the session was evicted.
+    fn exchange(&mut self, bytes: &[u8]) -> io::Result<Option<(u64, Bytes)>> {
         if self.stream.is_none() {
-            let stream = TcpStream::connect(self.gateway)?;
+            let stream = TcpStream::connect(self.gateways.addresses[0])?;
             stream.set_nodelay(true)?;
-            stream.set_read_timeout(Some(REPEAT))?;
+            stream.set_read_timeout(Some(self.gateways.timeout))?;
             self.stream = Some((stream, Reader::default()));
         }
         let (stream, reader) = self.stream.as_mut().expect("it was opened");
@@ -151,10 +161,11 @@ impl Customer {
             match frame.announced.message {
                 Message::Reply(reply) if reply.number == self.number => {
                     self.parent = reply.context;
-                    return Ok((reply.commit, frame.body));
+                    return Ok(Some((reply.commit, frame.body)));
                 }
                 // A repeated request may be answered twice.
                 Message::Reply(_) | Message::Pong(_) => {}
+                Message::Eviction(_) => return Ok(None),
                 _ => return Err(ErrorKind::ConnectionAborted.into()),
             }
         }
