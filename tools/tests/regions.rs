@@ -3,7 +3,7 @@
 //! Each region has two accounts for every other one: its debt, and the other's debt. In the end the books of both sides
 //! agree.
 
-mod bank;
+pub(crate) mod bank;
 
 use std::path::Path;
 use std::process::Stdio;
@@ -135,10 +135,10 @@ fn wrong_maps_and_expired_certificates_are_told_and_reserve_nothing_for_ever() {
     // The other region's map keeps no account for this one.
     let map = bank.map().replace("de = [", "us = [");
     std::fs::write(base.path().join("other.toml"), map).expect("writable");
-    drop(bank.regions[1].node.take());
+    bank.kill(1, 0);
     let flags = bank.flags(1, "other.toml");
     let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
-    let mut other = Node::start(Path::new(&bank.regions[1].folder), &flags);
+    let mut other = Node::start(Path::new(&bank.regions[1].nodes[0].folder), &flags);
     let mut statuses = Vec::new();
     until("the other region answers", || {
         next += 1;
@@ -166,7 +166,7 @@ fn wrong_maps_and_expired_certificates_are_told_and_reserve_nothing_for_ever() {
     });
     let flags = bank.flags(1, "bank.toml");
     let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
-    let mut other = Node::start(Path::new(&bank.regions[1].folder), &flags);
+    let mut other = Node::start(Path::new(&bank.regions[1].nodes[0].folder), &flags);
     assert!(other.says("ended on").contains("bank/region-us"));
     let payment = bank.payment(5000, 0, &[1], 5);
     let statuses = client.create_transfers(&payment);
@@ -190,7 +190,7 @@ fn reservations_that_wait_for_a_lost_region_are_freed_by_the_map() {
         ..Reserve::default()
     };
     let event = transfer(5, bank.regions[0].ledger(), PAYER, PAYEE);
-    let address = bank.regions[0].listen;
+    let address = bank.regions[0].nodes[0].listen;
     let layout = Layout::new(49, vec![NodeAddress { id: 1, address }], 1, 1);
     let body = [head.as_bytes(), event.as_bytes()].concat();
     let reserved = Client::new(layout, 1).request(GroupId(0), RESERVE, body);
@@ -208,11 +208,11 @@ fn reservations_that_wait_for_a_lost_region_are_freed_by_the_map() {
 fn a_region_that_never_ends_its_payments_stops_no_others() {
     let base = tempfile::tempdir().expect("a temporary folder");
     let mut bank = Bank::open(base.path(), &[("de", 49), ("us", 1), ("in", 91)], &[]);
-    drop(bank.regions[1].node.take());
+    bank.kill(1, 0);
     let flags = bank.flags(1, "bank.toml");
     let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
-    let mut us = Node::start(Path::new(&bank.regions[1].folder), &flags);
-    let address = bank.regions[1].listen;
+    let mut us = Node::start(Path::new(&bank.regions[1].nodes[0].folder), &flags);
+    let address = bank.regions[1].nodes[0].listen;
     let mut core = Client::new(
         Layout::new(1, vec![NodeAddress { id: 1, address }], 1, 1),
         1,
@@ -257,10 +257,10 @@ fn a_region_that_exceeds_the_rate_has_to_wait() {
     let mut bank = Bank::open(base.path(), &[("de", 49), ("us", 1)], &[]);
     let map = format!("rate = 1\n{}", bank.map());
     std::fs::write(base.path().join("slow.toml"), map).expect("writable");
-    drop(bank.regions[1].node.take());
+    bank.kill(1, 0);
     let flags = bank.flags(1, "slow.toml");
     let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
-    let mut slow = Node::start(Path::new(&bank.regions[1].folder), &flags);
+    let mut slow = Node::start(Path::new(&bank.regions[1].nodes[0].folder), &flags);
     let (mut client, mut next) = (bank.client(0), 0);
     let mut sent = pays(&mut bank, &mut client, (0, 1), &mut next);
     // Six seconds' worth.
@@ -285,9 +285,9 @@ fn a_map_with_a_mistake_or_without_the_nodes_cluster_stops_the_start() {
         (format!("rate = 0\n{}", bank.map()), "rate is 0"),
     ] {
         std::fs::write(base.path().join("wrong.toml"), wrong).expect("writable");
-        drop(bank.regions[1].node.take());
+        bank.kill(1, 0);
         let flags = bank.flags(1, "wrong.toml");
-        let mut start = quorate(&["start", "--data-dir", &bank.regions[1].folder]);
+        let mut start = quorate(&["start", "--data-dir", &bank.regions[1].nodes[0].folder]);
         let output = start
             .args(flags)
             .stderr(Stdio::piped())
@@ -307,7 +307,8 @@ fn the_rust_client_pays_a_region_that_the_map_gives_by_name() {
     assert_ne!(map, bank.map());
     std::fs::write(base.path().join("names.toml"), map).expect("writable");
     (0..2).for_each(|at| bank.start(at, "names.toml"));
-    let client = engine::LedgerClient::connect_to_gateways(49, &[bank.regions[0].gateway], None);
+    let client =
+        engine::LedgerClient::connect_to_gateways(49, &[bank.regions[0].nodes[0].gateway], None);
     let (client, mut sent) = (client.expect("it answers"), Vec::new());
     until("a payment goes through", || {
         let payment = bank.payment(1 + sent.len() as u128, 0, &[1], 5);

@@ -1,1 +1,487 @@
 //! Payments between regions stay whole and truthfully answered through restores, map changes and retries.
+//!
+//! The tests hold a payment at a chosen step by pausing the cluster that it needs next.
+
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use ledger::account::{Account, AccountFlags};
+use ledger::filter::QueryFilter;
+use ledger::status::CreateTransferStatus as Status;
+use ledger::transfer::{Transfer, TransferFlags};
+use net::tigerbeetle::batches::Batches;
+use net::tigerbeetle::operation::{
+    CREATE_TRANSFERS, LOOKUP_ACCOUNTS, LOOKUP_TRANSFERS, QUERY_TRANSFERS,
+};
+use serde_json::Value;
+use tempfile::TempDir;
+use zerocopy::{FromBytes, FromZeros, IntoBytes};
+
+use crate::caller::{Caller, account, batch, statuses, transfer};
+use crate::processes::{quorate, signal, until};
+use crate::regions::bank::{Bank, CREATED, PAYEE, PAYER, Plan, look_up};
+
+/// The indexes of the payer's region and the payee's region in every bank.
+const DE: usize = 0;
+const US: usize = 1;
+/// The index of the third cluster: a decision cluster, or a further region.
+const THIRD: usize = 2;
+const TWO_REGIONS: [(&str, u64); 2] = [("de", 49), ("us", 1)];
+const THREE_REGIONS: [(&str, u64); 3] = [("de", 49), ("us", 1), ("in", 91)];
+const NORTH: (&str, u64) = ("north", 9001);
+const MAP: &str = "bank.toml";
+/// No payment expires while a test holds it, or because the machine is busy.
+const PATIENT: Plan = Plan {
+    patience: "120s",
+    ..Plan::SMALL
+};
+const REPEATED: [u32; 2] = [Status::Exists.number(), Status::LinkedEventFailed.number()];
+
+#[test]
+fn new_payments_of_a_restored_or_refounded_region_arrive() {
+    let (_base, mut bank) = open(PATIENT, &TWO_REGIONS, &[]);
+    back_up(&mut bank, DE);
+    pay_and_find(&mut bank, 100..110);
+    restore(&mut bank, DE);
+    // The new session gets the number of the lost one, and counts its requests from 1 again.
+    pay_and_find(&mut bank, 200..210);
+    bank.kill(DE, 0);
+    bank.format(DE, 0);
+    bank.start(DE, MAP);
+    bank.create_accounts(DE);
+    pay_and_find(&mut bank, 300..310);
+    assert_eq!(balance(&mut bank, US, PAYEE).credits_posted, 30 * 5);
+}
+
+#[test]
+fn a_node_whose_map_lacks_the_decider_does_not_void_a_decided_payment() {
+    repeat_under_the_old_map("north");
+}
+
+#[test]
+fn a_node_whose_map_lacks_the_payee_does_not_refuse_a_decided_payment() {
+    repeat_under_the_old_map("us");
+}
+
+#[test]
+fn an_empty_replica_does_not_end_a_request_of_many_chains() {
+    let plan = Plan {
+        nodes: 3,
+        groups: 2,
+        ..PATIENT
+    };
+    let (_base, mut bank) = open(plan, &TWO_REGIONS, &[]);
+    let mut reader = bank.client(DE);
+    let ledger = bank.regions[DE].ledger();
+    create_second_ledger(&mut reader, ledger);
+    // Each chain spends what the one before it brings, so they are carried out one by one.
+    let chain = |id| chain_over_groups(id, ledger, id % 2 == 0);
+    let chains: Vec<Vec<Transfer>> = (1..=400).map(chain).collect();
+    let mut request = Request::send(bank.client(DE), &chains.concat());
+    until("a chain is posted", || reader.balance(PAYER) != (0, 0));
+    // Without a quorum the gateway finds no leader, and tries every replica that is up.
+    (1..3).for_each(|node| bank.kill(DE, node));
+    bank.format(DE, 1);
+    bank.start_node(DE, 1, MAP);
+    let early = request.answer_within(Duration::from_secs(3));
+    bank.start_node(DE, 2, MAP);
+    let answer = early.unwrap_or_else(|| request.answer());
+    // A chain that was open during the outage may expire, but then it must be absent.
+    for (chain, statuses) in chains.iter().zip(answer.chunks(2)) {
+        let found = find(&mut reader, chain);
+        let is_expired = statuses.contains(&Status::PendingTransferExpired.number());
+        let is_truthful = statuses == [CREATED; 2] && found == 2 || is_expired && found == 0;
+        assert!(is_truthful, "{statuses:?}, and {found} transfers are there");
+    }
+}
+
+#[test]
+fn of_two_clients_with_the_same_chain_one_creates_it_and_one_finds_it() {
+    let plan = Plan {
+        nodes: 3,
+        groups: 2,
+        ..PATIENT
+    };
+    let (_base, mut bank) = open(plan, &TWO_REGIONS, &[]);
+    let ledger = bank.regions[DE].ledger();
+    let mut clients = [1, 2].map(|node| bank.client_at(DE, node));
+    create_second_ledger(&mut clients[0], ledger);
+    for id in 1..=60 {
+        let chain = match id % 2 {
+            0 => chain_over_groups(id, ledger, true),
+            _ => bank.payment(id, DE, &[US], 5),
+        };
+        let mut requests = clients.map(|client| Request::send(client, &chain));
+        let mut answers = requests.each_mut().map(Request::answer);
+        answers.sort_by_key(|answer| answer[0] != CREATED);
+        assert_eq!(answers, [[CREATED; 2], REPEATED], "chain {id}");
+        clients = requests.map(|request| request.client);
+    }
+}
+
+#[test]
+fn a_new_session_waits_for_the_payment_whose_decider_is_cut_off() {
+    let (_base, mut bank) = open(PATIENT, &TWO_REGIONS, &[NORTH]);
+    let payment = bank.payment(1, DE, &[US], 5);
+    let mut first = hold_before_decision(&mut bank, &payment);
+    let mut second = Request::send(bank.client(DE), &payment);
+    // This is longer than a request waits for a group that is merely busy.
+    assert_eq!(second.answer_within(Duration::from_secs(20)), None);
+    signal(bank.regions[THIRD].pid(), "-CONT");
+    assert_eq!(first.answer(), [CREATED; 2]);
+    assert_eq!(second.answer(), REPEATED);
+    assert_eq!(bank.check(&[payment]), 1);
+}
+
+#[test]
+fn the_second_decision_cluster_decides_when_the_first_has_died() {
+    let plan = Plan {
+        patience: "10s",
+        ..Plan::SMALL
+    };
+    let (_base, mut bank) = open(plan, &TWO_REGIONS, &[NORTH, ("south", 9002)]);
+    pay_and_find(&mut bank, 1..2);
+    bank.kill(THIRD, 0);
+    pay_and_find(&mut bank, 2..4);
+    assert_eq!(decisions(&mut bank.client(THIRD + 1)), 2);
+    assert_eq!(bank.check(&[]), 0);
+}
+
+#[test]
+fn the_payer_reports_a_restored_payee() {
+    notice_restore(US, DE);
+}
+
+#[test]
+fn the_payee_reports_a_restored_payer() {
+    notice_restore(DE, US);
+}
+
+#[test]
+fn a_region_reports_a_restored_decider() {
+    notice_restore(THIRD, DE);
+}
+
+#[test]
+fn a_reservation_that_a_restored_decider_does_not_know_is_listed_and_reported() {
+    let decider = 3;
+    let (_base, mut bank) = open(PATIENT, &THREE_REGIONS, &[NORTH]);
+    bank.write_map("short.toml", "", "1s");
+    bank.start(US, "short.toml");
+    back_up(&mut bank, decider);
+    assert_eq!(open_transactions(&bank, US), [Value::Null; 0]);
+    let payment = bank.payment(1, DE, &[US, THIRD], 5);
+    let _request = hold(&mut bank, &payment, THIRD, US);
+    bank.kill(DE, 0);
+    restore(&mut bank, decider);
+    signal(bank.regions[THIRD].pid(), "-CONT");
+    until("it is reported", || reports(&bank, US, "transaction_stuck"));
+    let open = open_transactions(&bank, US);
+    assert_eq!(open.len(), 1, "{open:?}");
+    assert_eq!(open[0]["decider_cluster"], NORTH.1, "{open:?}");
+    assert!(open[0]["age_ms"].as_u64() > Some(1_000), "{open:?}");
+    assert!(open[0]["waits_for"].is_string(), "{open:?}");
+
+    // The payer's region returns and has the decider void the payment.
+    [DE, THIRD]
+        .iter()
+        .for_each(|&at| bank.start(at, "short.toml"));
+    assert_eq!(bank.check(&[payment]), 0);
+    assert_eq!(open_transactions(&bank, US), [Value::Null; 0]);
+    until("it is over", || !reports(&bank, US, "transaction_stuck"));
+}
+
+#[test]
+fn closing_an_account_waits_for_a_payment_that_is_reserved_to_it() {
+    let (_base, mut bank) = open(PATIENT, &THREE_REGIONS, &[]);
+    let payment = bank.payment(1, DE, &[US, THIRD], 5);
+    let mut paying = hold(&mut bank, &payment, THIRD, US);
+    let ledger = bank.regions[US].ledger();
+    let empty = Transfer {
+        amount: u128::MAX.into(),
+        flags: TransferFlags::BALANCING_DEBIT
+            .with(TransferFlags::LINKED)
+            .0
+            .into(),
+        ..transfer(901, ledger, PAYEE, PAYER)
+    };
+    let close = Transfer {
+        amount: 0.into(),
+        flags: TransferFlags::CLOSING_DEBIT
+            .with(TransferFlags::PENDING)
+            .0
+            .into(),
+        ..transfer(902, ledger, PAYEE, PAYER)
+    };
+    let mut closing = Request::send(bank.client(US), &[empty, close]);
+    assert_eq!(closing.answer_within(Duration::from_secs(1)), None);
+    signal(bank.regions[THIRD].pid(), "-CONT");
+    assert_eq!(paying.answer(), [CREATED; 4]);
+    assert_eq!(closing.answer(), [CREATED; 2]);
+    assert_eq!(bank.check(&[payment]), 1);
+    let payee = balance(&mut bank, US, PAYEE);
+    assert_ne!(payee.flags.get() & AccountFlags::CLOSED.0, 0);
+    assert_eq!(
+        (payee.debits_posted.get(), payee.credits_posted.get()),
+        (5, 5)
+    );
+}
+
+/// Only the first node of `de` has a map with the cluster `added`. It dies after the decision and
+/// before `de` has posted, and the client repeats its request at the second node.
+fn repeat_under_the_old_map(added: &str) {
+    let plan = Plan {
+        nodes: 3,
+        ..PATIENT
+    };
+    let (_base, mut bank) = open(plan, &TWO_REGIONS, &[NORTH]);
+    bank.write_map("old.toml", added, PATIENT.patience);
+    (1..3).for_each(|node| bank.start_node(DE, node, "old.toml"));
+    let payment = bank.payment(1, DE, &[US], 5);
+    let mut request = hold_before_decision(&mut bank, &payment);
+    // Without a quorum `de` cannot post.
+    (1..3).for_each(|node| bank.kill(DE, node));
+    signal(bank.regions[THIRD].pid(), "-CONT");
+    let mut north = bank.client(THIRD);
+    until("the payment is decided", || decisions(&mut north) == 1);
+    bank.kill(DE, 0);
+
+    // With a short patience the resolvers of both regions take the payment up.
+    bank.write_map("old.toml", added, "1s");
+    bank.write_map("short.toml", "", "1s");
+    bank.start(US, "short.toml");
+    (1..3).for_each(|node| bank.start_node(DE, node, "old.toml"));
+    let mut payee = bank.client(US);
+    until("the payee has the money", || payee.balance(PAYEE) == (0, 5));
+
+    // The node may stay silent, but the payment has happened and must not be refused.
+    let is_success = |answer: &[u32]| answer == [CREATED; 2] || answer == REPEATED;
+    request.move_to(&bank, 1);
+    let answer = request.answer_within(Duration::from_secs(5));
+    assert!(answer.as_deref().is_none_or(is_success), "{answer:?}");
+    bank.start(DE, "short.toml");
+    request.move_to(&bank, 1);
+    let answer = request.answer();
+    assert!(is_success(&answer), "{answer:?}");
+    assert_eq!(bank.check(&[payment]), 1);
+}
+
+/// Puts a cluster back from a copy that lacks payments, and waits for the report of its partner.
+fn notice_restore(restored: usize, partner: usize) {
+    let (_base, mut bank) = open(PATIENT, &TWO_REGIONS, &[NORTH]);
+    pay_and_find(&mut bank, 1..3);
+    back_up(&mut bank, restored);
+    pay_and_find(&mut bank, 3..6);
+    let went_back = |bank: &Bank| reports(bank, partner, "region_went_back");
+    assert!(!went_back(&bank), "a restart is no restore");
+    restore(&mut bank, restored);
+    until("the partner reports it", || went_back(&bank));
+    pay_and_find(&mut bank, 6..8);
+    assert!(went_back(&bank), "new payments do not repair the books");
+}
+
+/// A request whose answer the test awaits later. It is repeated as TigerBeetle's clients do.
+struct Request {
+    client: Caller,
+    bytes: Vec<u8>,
+}
+
+impl Request {
+    fn send(mut client: Caller, transfers: &[Transfer]) -> Self {
+        client.number += 1;
+        // A follower's gateway serves a request at once if its sender does not know the leader.
+        client.envelope.view = 0;
+        let body = batch(transfers.as_bytes(), size_of::<Transfer>());
+        let bytes = client.bytes_of(client.number, CREATE_TRANSFERS, &body);
+        client.send(&bytes);
+        Self { client, bytes }
+    }
+
+    /// Continues the session at another node of `de`.
+    fn move_to(&mut self, bank: &Bank, node: usize) {
+        self.client = self.client.reconnect(bank.regions[DE].nodes[node].gateway);
+        self.client.send(&self.bytes);
+    }
+
+    fn answer(&mut self) -> Vec<u32> {
+        statuses(&self.client.ask(&self.bytes, self.client.number).1)
+    }
+
+    /// Returns the statuses, or `None` if the gateway stays silent for this time.
+    fn answer_within(&mut self, time: Duration) -> Option<Vec<u32>> {
+        let stream = &self.client.stream;
+        stream.set_read_timeout(Some(time)).expect("a time");
+        stream.peek(&mut [0]).ok()?;
+        Some(statuses(&self.client.reply().1))
+    }
+}
+
+fn open(
+    plan: Plan,
+    regions: &[(&'static str, u64)],
+    deciders: &[(&'static str, u64)],
+) -> (TempDir, Bank) {
+    let base = tempfile::tempdir().expect("a temporary folder");
+    let bank = Bank::open_as(plan, base.path(), regions, deciders);
+    (base, bank)
+}
+
+/// Pauses a region and sends a payment from `de` that needs it. Returns once the region `reserving`
+/// has reserved its part.
+fn hold(bank: &mut Bank, payment: &[Transfer], paused: usize, reserving: usize) -> Request {
+    let mut reader = bank.client(reserving);
+    signal(bank.regions[paused].pid(), "-STOP");
+    let request = Request::send(bank.client(DE), payment);
+    until("the payment is reserved", || {
+        let accounts = look_up::<Account>(&mut reader, LOOKUP_ACCOUNTS, &[PAYER, PAYEE]);
+        accounts[0].debits_pending.get() + accounts[1].credits_pending.get() > 0
+    });
+    request
+}
+
+/// Sends a payment from `de` to `us`. Returns once everything is reserved, and the request to
+/// decide waits in a socket of the paused decision cluster.
+fn hold_before_decision(bank: &mut Bank, payment: &[Transfer]) -> Request {
+    let request = hold(bank, payment, US, DE);
+    let mut north = bank.client(THIRD);
+    until("the decider has reserved", || {
+        !decision_rows(&mut north).is_empty()
+    });
+    // A write takes longer than the decider's answer to the gateway, which is under way.
+    north.create_accounts(&[account(PAYER, 2)]);
+    signal(bank.regions[THIRD].pid(), "-STOP");
+    signal(bank.regions[US].pid(), "-CONT");
+    let port = bank.regions[THIRD].nodes[0].peering.port();
+    until("the decider is asked", || has_unread_bytes(port));
+    request
+}
+
+/// Returns true if a connection to this port of the loopback has bytes that its process has not read.
+fn has_unread_bytes(port: u16) -> bool {
+    const ESTABLISHED: &str = "01";
+    let sockets = std::fs::read_to_string("/proc/net/tcp").expect("the kernel lists its sockets");
+    sockets.lines().any(|line| {
+        let fields: Vec<&str> = line.split_whitespace().collect();
+        let (local, state, queues) = (fields[1], fields[3], fields[4]);
+        local.ends_with(&format!(":{port:04X}"))
+            && state == ESTABLISHED
+            && !queues.ends_with(":00000000")
+    })
+}
+
+/// Makes payments from `de` to `us` in a new session. Each must be created and arrive.
+fn pay_and_find(bank: &mut Bank, ids: std::ops::Range<u128>) {
+    let (mut payer, mut payee) = (bank.client(DE), bank.client(US));
+    for id in ids {
+        let payment = bank.payment(id, DE, &[US], 5);
+        assert_eq!(
+            payer.create_transfers(&payment),
+            [CREATED; 2],
+            "payment {id}"
+        );
+        assert_eq!(find(&mut payer, &payment), 1, "payment {id} in de");
+        until("the payment arrives", || find(&mut payee, &payment) == 1);
+    }
+}
+
+/// Counts the transfers of a chain that the client's region has.
+fn find(client: &mut Caller, chain: &[Transfer]) -> usize {
+    let ids: Vec<u128> = chain.iter().map(|transfer| transfer.id.get()).collect();
+    look_up::<Transfer>(client, LOOKUP_TRANSFERS, &ids).len()
+}
+
+fn balance(bank: &mut Bank, at: usize, id: u128) -> Account {
+    look_up(&mut bank.client(at), LOOKUP_ACCOUNTS, &[id])[0]
+}
+
+/// Counts the payments that a decision cluster has decided to post.
+fn decisions(client: &mut Caller) -> usize {
+    let is_post = |row: &Transfer| {
+        row.flags.get() & (TransferFlags::PENDING.0 | TransferFlags::VOID_PENDING_TRANSFER.0) == 0
+    };
+    decision_rows(client).into_iter().filter(is_post).count()
+}
+
+/// Lists the reservations of a decision cluster, and their posts and voids.
+fn decision_rows(client: &mut Caller) -> Vec<Transfer> {
+    let mut filter = QueryFilter::new_zeroed();
+    filter.ledger = transaction::decisions::LEDGER.into();
+    filter.limit = 100.into();
+    let body = batch(filter.as_bytes(), size_of::<QueryFilter>());
+    let body = client.request(QUERY_TRANSFERS, &body);
+    let batches = Batches::parse(&body, size_of::<Transfer>()).expect("results");
+    let rows = <[Transfer]>::ref_from_bytes(batches.elements()).expect("transfers");
+    rows.to_vec()
+}
+
+/// Creates the accounts of the ledger after `ledger`, which belongs to the other group.
+fn create_second_ledger(client: &mut Caller, ledger: u32) {
+    let accounts = [PAYER, PAYEE].map(|id| account(id + 10, ledger + 1));
+    assert_eq!(client.create_accounts(&accounts), [CREATED; 2]);
+}
+
+/// Builds a chain with a transfer in `ledger` and one in the next, from the payers or back to them.
+fn chain_over_groups(id: u128, ledger: u32, is_forward: bool) -> Vec<Transfer> {
+    let (from, to) = if is_forward {
+        (PAYER, PAYEE)
+    } else {
+        (PAYEE, PAYER)
+    };
+    let first = Transfer {
+        flags: TransferFlags::LINKED.0.into(),
+        ..transfer(id * 16, ledger, from, to)
+    };
+    vec![first, transfer(id * 16 + 1, ledger + 1, from + 10, to + 10)]
+}
+
+/// Stops a cluster of one node, copies its folder, and starts it again.
+fn back_up(bank: &mut Bank, at: usize) {
+    let folder = stop(bank, at);
+    copy(&folder, &format!("{folder}.copy"));
+    bank.start(at, MAP);
+}
+
+/// Stops a cluster of one node, and starts it from the copy of its folder.
+fn restore(bank: &mut Bank, at: usize) {
+    let folder = stop(bank, at);
+    std::fs::remove_dir_all(&folder).expect("it is ours");
+    copy(&format!("{folder}.copy"), &folder);
+    bank.start(at, MAP);
+}
+
+/// Stops a cluster of one node cleanly, and returns its folder.
+fn stop(bank: &mut Bank, at: usize) -> String {
+    signal(bank.regions[at].pid(), "-TERM");
+    let node = &mut bank.regions[at].nodes[0];
+    let mut process = node.process.take().expect("it runs");
+    assert!(process.end().all(|status| status.success()));
+    node.folder.clone()
+}
+
+fn copy(from: &str, to: &str) {
+    let copied = Command::new("cp").args(["-a", from, to]).status();
+    assert!(copied.expect("cp is there").success());
+}
+
+/// Returns true if `quorate status` lists a trouble of this name for a region.
+fn reports(bank: &Bank, at: usize, trouble: &str) -> bool {
+    let status = document(bank, at, "status");
+    let mut troubles = status["troubles"].as_array().into_iter().flatten();
+    troubles.any(|found| found["what"] == trouble)
+}
+
+fn open_transactions(bank: &Bank, at: usize) -> Vec<Value> {
+    let listed = document(bank, at, "transactions");
+    let open = listed["transactions"].as_array();
+    open.unwrap_or_else(|| panic!("no list: {listed}")).clone()
+}
+
+/// Runs a command against a region, and returns its JSON document, or null if there is none.
+fn document(bank: &Bank, at: usize, verb: &str) -> Value {
+    let region = &bank.regions[at];
+    let cluster = format!("--cluster={}", region.cluster);
+    let addresses = format!("--addresses={}", region.nodes[0].listen);
+    let mut command = quorate(&[verb, &cluster, &addresses, "--output=json"]);
+    let output = command.stdout(Stdio::piped()).output();
+    serde_json::from_slice(&output.expect("the binary runs").stdout).unwrap_or_default()
+}

@@ -1,4 +1,4 @@
-//! A bank of several regions, each a cluster of one node, and checks of its books.
+//! A bank of several regions, each a cluster of real processes, and checks of its books.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -14,30 +14,56 @@ use crate::caller::{Caller, account, batch, transfer};
 use crate::ports::free_address;
 use crate::processes::{Nodes, quorate, until};
 
-pub(super) const CREATED: u32 = Status::Created.number();
-pub(super) const PAYER: u128 = 10;
-pub(super) const PAYEE: u128 = 11;
+pub(crate) const CREATED: u32 = Status::Created.number();
+pub(crate) const PAYER: u128 = 10;
+pub(crate) const PAYEE: u128 = 11;
 
-/// One region: a cluster of one node.
-pub(super) struct Region {
+/// One region, or a cluster that decides.
+pub(crate) struct Region {
     name: &'static str,
-    cluster: u64,
+    pub(crate) cluster: u64,
     decides: bool,
-    pub(super) node: Option<Nodes>,
-    pub(super) folder: String,
-    pub(super) listen: SocketAddr,
-    pub(super) gateway: SocketAddr,
-    peering: SocketAddr,
+    groups: u32,
+    pub(crate) nodes: Vec<Member>,
 }
 
-pub(super) struct Bank {
+/// One node of a region.
+pub(crate) struct Member {
+    pub(crate) process: Option<Nodes>,
+    pub(crate) folder: String,
+    pub(crate) listen: SocketAddr,
+    pub(crate) gateway: SocketAddr,
+    pub(crate) peering: SocketAddr,
+}
+
+/// The properties of a bank that differ between tests.
+#[derive(Clone, Copy)]
+pub(crate) struct Plan {
+    /// The number of nodes of the first region. Every other cluster has one.
+    pub(crate) nodes: usize,
+    /// The number of groups of the first region. Every other cluster has one.
+    pub(crate) groups: u32,
+    /// The `patience` of the map.
+    pub(crate) patience: &'static str,
+}
+
+impl Plan {
+    pub(crate) const SMALL: Self = Self {
+        nodes: 1,
+        groups: 1,
+        patience: "2s",
+    };
+}
+
+pub(crate) struct Bank {
     base: PathBuf,
-    pub(super) regions: Vec<Region>,
+    pub(crate) regions: Vec<Region>,
+    patience: &'static str,
     clients: u128,
 }
 
 impl Region {
-    pub(super) fn ledger(&self) -> u32 {
+    pub(crate) fn ledger(&self) -> u32 {
         self.cluster as u32 * 1000
     }
 
@@ -46,33 +72,54 @@ impl Region {
         [100, 200].map(|kind| kind * 1000 + u128::from(other.cluster))
     }
 
-    pub(super) fn pid(&self) -> u32 {
-        self.node.as_ref().expect("it runs").pid(1)
+    pub(crate) fn pid(&self) -> u32 {
+        self.nodes[0].process.as_ref().expect("it runs").pid(1)
     }
 }
 
 impl Bank {
-    /// Formats and starts all regions; the map is the same everywhere.
-    pub(super) fn open(
+    /// Formats and starts all regions with one node each; the map is the same everywhere.
+    pub(crate) fn open(
         base: &Path,
         names: &[(&'static str, u64)],
         deciders: &[(&'static str, u64)],
     ) -> Self {
-        let all = names.iter().map(|one| (one, false));
-        let all = all.chain(deciders.iter().map(|one| (one, true)));
-        let region = |(&(name, cluster), decides): (&(&'static str, u64), bool)| Region {
-            name,
-            cluster,
-            decides,
-            node: None,
-            folder: base.join(name).display().to_string(),
-            listen: free_address(1),
-            gateway: free_address(1),
-            peering: free_address(1),
+        Self::open_as(Plan::SMALL, base, names, deciders)
+    }
+
+    /// Formats and starts all regions according to a plan.
+    pub(crate) fn open_as(
+        plan: Plan,
+        base: &Path,
+        names: &[(&'static str, u64)],
+        deciders: &[(&'static str, u64)],
+    ) -> Self {
+        let region = |(at, &(name, cluster)): (usize, &(&'static str, u64))| {
+            let Plan { nodes, groups, .. } = if at == 0 { plan } else { Plan::SMALL };
+            let member = |id| Member {
+                process: None,
+                folder: base.join(format!("{name}-{id}")).display().to_string(),
+                listen: free_address(1),
+                gateway: free_address(1),
+                peering: free_address(1),
+            };
+            Region {
+                name,
+                cluster,
+                decides: at >= names.len(),
+                groups,
+                nodes: (1..=nodes).map(member).collect(),
+            }
         };
         let mut bank = Self {
             base: base.to_owned(),
-            regions: all.map(region).collect(),
+            regions: names
+                .iter()
+                .chain(deciders)
+                .enumerate()
+                .map(region)
+                .collect(),
+            patience: plan.patience,
             clients: 0,
         };
         let named: Vec<&str> = bank.regions.iter().map(|region| region.name).collect();
@@ -90,22 +137,7 @@ impl Bank {
         assert!(bank.succeeds(&cert));
         std::fs::write(base.join("bank.toml"), bank.map()).expect("writable");
         for at in 0..bank.regions.len() {
-            let region = &bank.regions[at];
-            let (cluster, nodes) = (region.cluster.to_string(), format!("1={}", region.listen));
-            let format = [
-                "format",
-                "--data-dir",
-                &region.folder,
-                "--cluster",
-                &cluster,
-                "--node",
-                "1",
-                "--nodes",
-                &nodes,
-                "--segment",
-                "4MiB",
-            ];
-            assert!(bank.succeeds(&format));
+            (0..bank.regions[at].nodes.len()).for_each(|node| bank.format(at, node));
             bank.start(at, "bank.toml");
         }
         for at in 0..names.len() {
@@ -114,29 +146,60 @@ impl Bank {
         bank
     }
 
-    pub(super) fn succeeds(&self, arguments: &[&str]) -> bool {
+    /// Gives a stopped node a newly formatted folder.
+    pub(crate) fn format(&self, at: usize, node: usize) {
+        let region = &self.regions[at];
+        let folder = &region.nodes[node].folder;
+        if Path::new(folder).exists() {
+            std::fs::remove_dir_all(folder).expect("it is ours");
+        }
+        let nodes = (1..).zip(&region.nodes);
+        let nodes: Vec<String> = nodes
+            .map(|(id, one)| format!("{id}={}", one.listen))
+            .collect();
+        assert!(self.succeeds(&[
+            "format",
+            "--segment=4MiB",
+            &format!("--data-dir={folder}"),
+            &format!("--cluster={}", region.cluster),
+            &format!("--groups={}", region.groups),
+            &format!("--node={}", node + 1),
+            &format!("--nodes={}", nodes.join(",")),
+        ]));
+    }
+
+    pub(crate) fn succeeds(&self, arguments: &[&str]) -> bool {
         let status = quorate(arguments).current_dir(&self.base).status();
         status.expect("the binary runs").success()
     }
 
-    pub(super) fn map(&self) -> String {
+    pub(crate) fn map(&self) -> String {
+        self.map_without("", self.patience)
+    }
+
+    /// Writes a map with this patience that lacks the cluster of this name, if there is one.
+    pub(crate) fn write_map(&self, file: &str, without: &str, patience: &str) {
+        let map = self.map_without(without, patience);
+        std::fs::write(self.base.join(file), map).expect("writable");
+    }
+
+    fn map_without(&self, without: &str, patience: &str) -> String {
+        let listed = self.regions.iter().filter(|region| region.name != without);
         let region = |region: &Region| {
-            let Region {
-                name,
-                cluster,
-                peering,
-                decides,
-                ..
-            } = region;
-            let head = format!(
-                "[[region]]\nname = \"{name}\"\ncluster = {cluster}\npeering = [\"{peering}\"]\n"
+            let Region { name, cluster, .. } = region;
+            let peering = region.nodes.iter().map(|node| node.peering.to_string());
+            let peering: Vec<String> = peering.collect();
+            let mut head = format!(
+                "[[region]]\nname = \"{name}\"\ncluster = {cluster}\npeering = {peering:?}\n"
             );
-            if *decides {
+            if region.groups > 1 {
+                head += &format!("groups = {}\n", region.groups);
+            }
+            if region.decides {
                 return head + "decides = true\n";
             }
-            let others = self
-                .regions
-                .iter()
+            let others = listed
+                .clone()
                 .filter(|other| !other.decides && other.name != *name);
             let others = others
                 .map(|other| format!("{} = [{}]", other.name, Region::accounts_for(other)[1]));
@@ -147,16 +210,21 @@ impl Bank {
                 from + 999
             )
         };
-        let regions: Vec<String> = self.regions.iter().map(region).collect();
-        format!("patience = \"2s\"\n\n{}", regions.join("\n"))
+        let regions: Vec<String> = listed.clone().map(region).collect();
+        format!("patience = \"{patience}\"\n\n{}", regions.join("\n"))
     }
 
-    pub(super) fn flags(&self, at: usize, map: &str) -> Vec<String> {
+    /// Lists the flags of a region's first node.
+    pub(crate) fn flags(&self, at: usize, map: &str) -> Vec<String> {
+        self.flags_of(at, 0, map)
+    }
+
+    fn flags_of(&self, at: usize, node: usize, map: &str) -> Vec<String> {
         let region = &self.regions[at];
         let tls = self.base.join(format!("bank/region-{}", region.name));
         [
             "--tigerbeetle",
-            &region.gateway.to_string(),
+            &region.nodes[node].gateway.to_string(),
             "--map",
             &self.base.join(map).display().to_string(),
             "--region-tls",
@@ -167,28 +235,44 @@ impl Bank {
     }
 
     /// Starts a region, or kills it and starts it again.
-    pub(super) fn start(&mut self, at: usize, map: &str) {
-        let flags = self.flags(at, map);
+    pub(crate) fn start(&mut self, at: usize, map: &str) {
+        (0..self.regions[at].nodes.len()).for_each(|node| self.start_node(at, node, map));
+    }
+
+    /// Starts a node, or kills it and starts it again.
+    pub(crate) fn start_node(&mut self, at: usize, node: usize, map: &str) {
+        self.kill(at, node);
+        let flags = self.flags_of(at, node, map);
         let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
-        let region = &mut self.regions[at];
-        drop(region.node.take());
-        let folder = std::slice::from_ref(&region.folder);
-        region.node = Some(Nodes::start(folder, "threads", &flags));
+        let member = &mut self.regions[at].nodes[node];
+        let folder = std::slice::from_ref(&member.folder);
+        member.process = Some(Nodes::start(folder, "threads", &flags));
         until("the gateway is open", || {
-            std::net::TcpStream::connect(region.gateway).is_ok()
+            std::net::TcpStream::connect(member.gateway).is_ok()
         });
     }
 
-    pub(super) fn client(&mut self, at: usize) -> Caller {
+    /// Kills a node if it runs.
+    pub(crate) fn kill(&mut self, at: usize, node: usize) {
+        self.regions[at].nodes[node].process = None;
+    }
+
+    /// Registers a new session at the gateway of a region's first node.
+    pub(crate) fn client(&mut self, at: usize) -> Caller {
+        self.client_at(at, 0)
+    }
+
+    /// Registers a new session at the gateway of a node.
+    pub(crate) fn client_at(&mut self, at: usize, node: usize) -> Caller {
         self.clients += 1;
         let region = &self.regions[at];
-        let mut caller = Caller::connect(region.gateway, 1000 + self.clients);
+        let mut caller = Caller::connect(region.nodes[node].gateway, 1000 + self.clients);
         caller.envelope.cluster = region.cluster.into();
         caller.register();
         caller
     }
 
-    fn create_accounts(&mut self, at: usize) {
+    pub(crate) fn create_accounts(&mut self, at: usize) {
         let region = &self.regions[at];
         let others = self
             .regions
@@ -204,7 +288,7 @@ impl Bank {
     }
 
     /// A payment from one region to others: what the payer pays is owed to them, and they pay it out.
-    pub(super) fn payment(
+    pub(crate) fn payment(
         &self,
         id: u128,
         from: usize,
@@ -236,7 +320,7 @@ impl Bank {
     }
 
     /// Nothing is reserved for ever, each payment is there as a whole or not at all, and what one region owes the other is owed.
-    pub(super) fn check(&mut self, payments: &[Vec<Transfer>]) -> usize {
+    pub(crate) fn check(&mut self, payments: &[Vec<Transfer>]) -> usize {
         let places: Vec<usize> = (0..self.regions.len())
             .filter(|at| !self.regions[*at].decides)
             .collect();
@@ -296,7 +380,7 @@ impl Bank {
     }
 }
 
-pub(super) fn look_up<
+pub(crate) fn look_up<
     T: FromBytes + zerocopy::Immutable + zerocopy::KnownLayout + zerocopy::Unaligned + Copy,
 >(
     client: &mut Caller,
