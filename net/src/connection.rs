@@ -265,6 +265,12 @@ impl Connection {
             (is_known || node > 0 && hello.may_be_stranger()) && !demands.removed.contains(&node)
         };
         let welcome = hello.answer_demanding(&context.identity, is_member, versions)?;
+        let is_rival = |&(node, incarnation): &(u32, u64)| {
+            node == hello.node && incarnation != hello.incarnation
+        };
+        if hello.role == Role::Peer && demands.incumbents.iter().any(is_rival) {
+            return Err(Refusal::duplicate(hello.node));
+        }
         self.level = welcome.version;
         let Limits {
             clients_max,

@@ -151,6 +151,14 @@ impl Dialer {
         });
     }
 
+    /// Dials the core's own address from now on, without the pause that is left to a lower node.
+    pub(crate) fn dial_self(&mut self, own: u32, address: SocketAddr, now: u64) {
+        self.meet(own, own, address, now);
+        if let Some(target) = self.target(own) {
+            (target.due_at, target.courtesy) = (Some(now), 0);
+        }
+    }
+
     /// Whether `node` may not know this one.
     pub(crate) fn is_met(&mut self, node: u32) -> bool {
         self.target(node).is_some_and(|target| target.is_met)

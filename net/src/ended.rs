@@ -83,9 +83,10 @@ fn write_refusal(f: &mut fmt::Formatter<'_>, refusal: Refusal) -> fmt::Result {
             )
         }
         Refusal::SelfConnection => f.write_str("this node connected to itself"),
-        Refusal::TooManyConnections(most) => {
-            write!(f, "there are too many connections, at most {most}")
-        }
+        Refusal::TooManyConnections(most) => match refusal.duplicate_node() {
+            Some(node) => write!(f, "it is a second process that runs as node {node}"),
+            None => write!(f, "there are too many connections, at most {most}"),
+        },
         Refusal::Malformed(_) => f.write_str("what came is malformed"),
         Refusal::TooSlow => f.write_str("the other end is too slow, or silent"),
         Refusal::ShuttingDown => f.write_str("this node is shutting down"),

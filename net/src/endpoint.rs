@@ -2,7 +2,8 @@
 //!
 //! - Whatever moves the bytes (sockets, an executor's tasks, simulated wires) decides nothing: it reads into `space`,
 //!   tells `filled`, writes `slices`, tells `wrote` or `lost`, and carries out orders.
-//! - One open connection per peer: a newer one takes the place of an older one, whose end is told first.
+//! - One open connection per peer: a newer one takes the place of an older one, whose end is told first. A connection of
+//!   another process with the same node number does so only after the older one has fallen silent.
 //! - At most `clients_max` clients; strangers (handshakes, and refused ones being told so) are bounded apart, and half
 //!   of their places are kept for the addresses of peers: a flood of clients does not keep a peer out.
 //! - One client does not keep others out: where all places are taken, whoever has the most gives way; one address has at most
@@ -26,6 +27,7 @@ use crate::dialer::{Dialer, PeerReport};
 use crate::ended::Ended;
 use crate::handshake::{Demands, Identity, LEVEL_OF_MEMBERS};
 use crate::inbound::Lent;
+use crate::incumbent::Incumbent;
 use crate::limits::KIB;
 use crate::pool::{Pool, PoolExhausted};
 use crate::refusal::Refusal;
@@ -33,7 +35,7 @@ use crate::slots::Slots;
 use crate::tls::fault::Fault;
 use crate::tls::name::Holder;
 use crate::tls::pass::Pass;
-use crate::transport::{ConnectionId, Event, Outgoing, PeerChange, Remote, SendError};
+use crate::transport::{ConnectionId, Event, Outgoing, OwnAddress, PeerChange, Remote, SendError};
 
 /// How often stalled connections are looked for.
 const TICK_NS: u64 = 250_000_000;
@@ -66,6 +68,11 @@ pub struct Endpoint {
     dialer: Dialer,
     demands: Demands,
     peers: BTreeMap<u32, ConnectionId>,
+    /// See [`PeerChange::KeepIncumbents`].
+    incumbent_timeout_ns: Option<u64>,
+    own_address: OwnAddress,
+    /// The core dials its own address.
+    dials_self: bool,
     clients: usize,
     crowd: Crowd,
     /// Accepted connections that are not open.
@@ -96,6 +103,7 @@ struct Entry {
     is_ordered: bool,
     /// Whether an order to close is in the queue.
     is_doomed: bool,
+    incumbent: Incumbent,
 }
 
 impl Endpoint {
@@ -143,6 +151,9 @@ impl Endpoint {
             demands: Demands::default(),
             dialer,
             peers: BTreeMap::new(),
+            incumbent_timeout_ns: None,
+            own_address: OwnAddress::Accepted,
+            dials_self: false,
             clients: 0,
             crowd: Crowd::default(),
             strangers: 0,
@@ -285,7 +296,19 @@ impl Endpoint {
     /// The cluster's nodes or its level have changed.
     pub fn change_peers(&mut self, change: PeerChange) {
         match change {
-            PeerChange::Meet(..) if self.is_closing => {}
+            PeerChange::Meet(..) | PeerChange::CheckOwnAddress { .. } if self.is_closing => {}
+            PeerChange::KeepIncumbents(timeout) => self.incumbent_timeout_ns = Some(timeout),
+            PeerChange::CheckOwnAddress {
+                address,
+                is_required,
+            } => {
+                self.dials_self = true;
+                if is_required {
+                    self.own_address = OwnAddress::Unverified;
+                }
+                let own = self.context.identity.node;
+                self.dialer.dial_self(own, address, self.now);
+            }
             PeerChange::Meet(node, address) => {
                 self.peer_addresses.retain(|known| known.0 != node);
                 self.peer_addresses
@@ -366,6 +389,9 @@ impl Endpoint {
     /// Takes out the frames that are there; call it again after a read was postponed because no buffer was free.
     pub fn resume(&mut self, id: ConnectionId, now: u64) {
         self.now = now;
+        if (self.slots.get(id)).is_some_and(|entry| entry.connection.is_greeting()) {
+            self.list_incumbents();
+        }
         while let Some(entry) = living(&mut self.slots, id) {
             let (has_place, origin) = (
                 self.clients < self.context.limits.clients_max,
@@ -378,6 +404,7 @@ impl Endpoint {
                     .next_arrival_with(&self.context, &self.demands, &is_full);
             match arrival {
                 Ok(Some(Arrival::Frame(frame))) => {
+                    entry.incumbent.heard_at = now;
                     self.counters.frames_received += 1;
                     self.events.push(Event::Received(id, frame));
                 }
@@ -386,9 +413,15 @@ impl Endpoint {
                         self.crowd_out(origin);
                     }
                     self.opened(id, remote);
+                    if remote != Remote::Client && self.own_address == OwnAddress::Taken {
+                        self.close(id, Refusal::ShuttingDown);
+                    }
                 }
                 Ok(None) => return,
-                Err(end) => self.end(id, end),
+                Err(end) => {
+                    let end = self.look_for_duplicate(id, end);
+                    self.end(id, end);
+                }
             }
         }
     }
@@ -472,6 +505,10 @@ impl Endpoint {
         while let Some((node, address)) = self.dialer.next_due(now) {
             if self.peers.contains_key(&node) {
                 self.dialer.put_off(node);
+                continue;
+            }
+            if self.own_address != OwnAddress::Accepted && node != self.context.identity.node {
+                self.dialer.lost(node, now);
                 continue;
             }
             let least = u8::from(self.dialer.is_met(node)) * LEVEL_OF_MEMBERS;
@@ -577,6 +614,11 @@ impl Endpoint {
         self.peers.get(&node).copied()
     }
 
+    /// Returns the result of [`PeerChange::CheckOwnAddress`] so far.
+    pub fn own_address(&self) -> OwnAddress {
+        self.own_address
+    }
+
     /// Clients connected.
     pub fn clients(&self) -> usize {
         self.clients
@@ -618,6 +660,7 @@ impl Endpoint {
             from,
             is_ordered: false,
             is_doomed: false,
+            incumbent: Incumbent::default(),
         })
     }
 
@@ -633,8 +676,70 @@ impl Endpoint {
         }
     }
 
+    /// Lists the peers whose places a handshake must not take at this moment.
+    #[cold]
+    fn list_incumbents(&mut self) {
+        let incumbents = &mut self.demands.incumbents;
+        incumbents.clear();
+        let Some(timeout) = self.incumbent_timeout_ns else {
+            return;
+        };
+        for entry in self.peers.values().filter_map(|id| self.slots.get(*id)) {
+            if let Some(Remote::Peer { node, incarnation }) = entry.connection.remote()
+                && !entry.incumbent.gives_way(timeout, self.now)
+            {
+                incumbents.push((node, incarnation));
+            }
+        }
+    }
+
+    /// Draws the conclusions from a failed handshake that involves two processes with one node
+    /// number. Returns the reason with which the connection ends.
+    #[cold]
+    fn look_for_duplicate(&mut self, id: ConnectionId, end: End) -> End {
+        let own = self.context.identity.node;
+        let duplicate = Refusal::duplicate(own);
+        match end {
+            End::Refused(Refusal::SelfConnection) if self.dials_self => {
+                self.dials_self = false;
+                self.dialer.forget(own);
+                if self.own_address == OwnAddress::Unverified {
+                    self.own_address = OwnAddress::Accepted;
+                }
+                End::Refused(Refusal::Superseded)
+            }
+            // An older program takes any process with its own number for itself.
+            End::Told(refusal)
+                if self.dials_self
+                    && self.dialled(id) == Some(own)
+                    && [duplicate, Refusal::SelfConnection].contains(&refusal) =>
+            {
+                self.own_address = OwnAddress::Taken;
+                for peer in self.peers.values().copied().collect::<Vec<_>>() {
+                    self.close(peer, Refusal::ShuttingDown);
+                }
+                End::Told(duplicate)
+            }
+            End::Refused(refusal) => match refusal.duplicate_node() {
+                Some(node) if node != own && !self.challenge(node) => {
+                    End::Refused(Refusal::Superseded)
+                }
+                _ => end,
+            },
+            _ => end,
+        }
+    }
+
+    /// Records that another process has claimed a peer's number. Returns true if both are alive.
+    fn challenge(&mut self, node: u32) -> bool {
+        let entry = self.peer(node).and_then(|id| self.slots.get_mut(id));
+        (entry.zip(self.incumbent_timeout_ns))
+            .is_some_and(|(entry, timeout)| entry.incumbent.challenged(timeout, self.now))
+    }
+
     fn opened(&mut self, id: ConnectionId, remote: Remote) {
         let entry = self.slots.get_mut(id).expect("it has just opened");
+        entry.incumbent.heard_at = self.now;
         let (origin, from) = (entry.origin(), entry.from);
         let was_accepted = entry.dialled.is_none();
         order_write(id, entry, &mut self.orders);
@@ -648,6 +753,10 @@ impl Endpoint {
                 self.counters.clients_opened += 1;
             }
             Remote::Peer { node, .. } => {
+                if self.own_address == OwnAddress::Unverified {
+                    // The peer has dialled this process, so its operator gave it the new address.
+                    self.own_address = OwnAddress::Accepted;
+                }
                 self.dialer.opened(node);
                 self.counters.peers_opened += 1;
                 if let Some(older) = self.peers.get(&node).copied() {
@@ -718,7 +827,10 @@ impl Endpoint {
             holder,
             why,
         };
-        if self.ended.len() < ENDED_MAX && !ended.is_everyday() {
+        // A network that does not route a node's address back to the node is not a fault.
+        let is_failed_check = dialled == Some(self.context.identity.node)
+            && !matches!(why, End::Told(refusal) if refusal.duplicate_node().is_some());
+        if self.ended.len() < ENDED_MAX && !ended.is_everyday() && !is_failed_check {
             self.ended.push_back(ended);
         }
     }

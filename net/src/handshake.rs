@@ -35,6 +35,8 @@ pub(crate) struct Demands {
     pub(crate) level: u8,
     /// They are none of these.
     pub(crate) removed: Vec<u32>,
+    /// Connected nodes with their incarnations. No other process may take their places.
+    pub(crate) incumbents: Vec<(u32, u64)>,
 }
 
 /// What the dialling end is.
@@ -261,7 +263,13 @@ impl Hello {
         }
         if self.role == Role::Peer {
             if self.node == own.node {
-                return Err(Refusal::SelfConnection);
+                let checks_address = self.expected == own.node;
+                return Err(
+                    match checks_address && self.incarnation != own.incarnation {
+                        true => Refusal::duplicate(own.node),
+                        false => Refusal::SelfConnection,
+                    },
+                );
             }
             if !is_member(self.node) {
                 return Err(Refusal::UnknownNode(self.node));

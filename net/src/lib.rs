@@ -39,6 +39,7 @@ pub mod frame;
 pub mod fuzz;
 pub mod handshake;
 pub mod inbound;
+mod incumbent;
 pub mod inspect;
 pub mod limits;
 pub mod outbound;

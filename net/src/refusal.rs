@@ -47,8 +47,8 @@ pub enum Refusal {
     /// (7) A node dialled itself.
     #[error("a node dialled itself")]
     SelfConnection,
-    /// (8) The endpoint is full; its bound.
-    #[error("too many connections (at most {0})")]
+    /// (8) The endpoint is full; its bound. [`Refusal::duplicate`] uses this code, too.
+    #[error("{}", too_many(*.0))]
     TooManyConnections(u64),
     /// (9) What was sent is not a frame, or not one to be sent here; see `FrameError::number`, 0 for a wrong kind.
     #[error("a frame was malformed (check {0} in docs/formats-net.md)")]
@@ -88,7 +88,35 @@ struct WireGoodbye {
 
 const _: () = assert!(size_of::<WireGoodbye>() == 16);
 
+/// This bit in the detail of [`Refusal::TooManyConnections`] marks the rest as the number of a
+/// node that runs twice. Older programs can decode that, which they could not do with a new code.
+const DUPLICATE: u64 = 1 << 63;
+
+fn too_many(detail: u64) -> String {
+    match Refusal::TooManyConnections(detail).duplicate_node() {
+        Some(node) => format!("another process already runs as node {node}"),
+        None => format!("too many connections (at most {detail})"),
+    }
+}
+
 impl Refusal {
+    /// Refuses a process because another live process has the same node number.
+    #[must_use]
+    pub const fn duplicate(node: u32) -> Refusal {
+        Refusal::TooManyConnections(DUPLICATE | node as u64)
+    }
+
+    /// Returns the node that runs twice, if [`Refusal::duplicate`] made this refusal.
+    #[must_use]
+    pub const fn duplicate_node(self) -> Option<u32> {
+        match self {
+            Refusal::TooManyConnections(detail) if detail >> 32 == DUPLICATE >> 32 => {
+                Some(detail as u32)
+            }
+            _ => None,
+        }
+    }
+
     /// One more than the highest code.
     pub const CODES: usize = 17;
 

@@ -109,6 +109,30 @@ pub enum PeerChange {
     Refuse(u32),
     /// The same for all nodes whose programs do not know this level.
     Require(u8),
+    /// A connected peer keeps its place against another process with its node number until it has
+    /// been silent for this many nanoseconds. Without this, the newer connection always wins.
+    KeepIncumbents(u64),
+    /// The core dials its own address in the layout, to find out which process answers there.
+    CheckOwnAddress {
+        /// The address at which the other nodes expect this core.
+        address: SocketAddr,
+        /// If this is true, the core dials no peer until the address has led back to it.
+        is_required: bool,
+    },
+}
+
+/// The result of [`PeerChange::CheckOwnAddress`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum OwnAddress {
+    /// The address leads to this process, or nothing depends on it.
+    #[default]
+    Accepted,
+    /// The address has not led to this process yet, so no peer is dialled.
+    Unverified,
+    /// Another process with this node's number has answered there. This process neither dials nor
+    /// accepts peers until it ends.
+    Taken,
 }
 
 /// The network of one core. Peers are dialled and redialled by the transport itself.
@@ -136,6 +160,11 @@ pub trait Transport {
 
     /// The cluster's nodes or its level have changed.
     fn change_peers(&mut self, _change: PeerChange) {}
+
+    /// Returns the result of [`PeerChange::CheckOwnAddress`] so far.
+    fn own_address(&self) -> OwnAddress {
+        OwnAddress::Accepted
+    }
 
     /// Says whether a link is long: then its bulk is compressed, whatever the handshake agreed on.
     fn compress(&mut self, _connection: ConnectionId, _is_long: bool) {}

@@ -1,6 +1,7 @@
 //! What the network promises, shown from outside: streams of bytes, formats, connections, sockets.
 
 mod authority;
+mod duplicates;
 mod fairness;
 mod formats;
 mod heads;

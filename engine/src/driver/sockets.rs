@@ -16,7 +16,7 @@ use net::counters::Counters;
 use net::ended::Ended;
 use net::tls::stream::Reception;
 use net::transport::tcp::{TcpError, TcpTransport};
-use net::transport::{ConnectionId, Event, Outgoing, PeerChange, SendError, Transport};
+use net::transport::{ConnectionId, Event, Outgoing, OwnAddress, PeerChange, SendError, Transport};
 use raft::ids::Time;
 
 use crate::access::allows;
@@ -138,6 +138,10 @@ impl Transport for Sockets {
     fn close(&mut self, connection: ConnectionId) {
         // The channel stays open: unanswered requests are repeated.
         self.tcp.borrow_mut().close(connection);
+    }
+
+    fn own_address(&self) -> OwnAddress {
+        self.tcp.borrow().own_address()
     }
 
     fn change_peers(&mut self, change: PeerChange) {

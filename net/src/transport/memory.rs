@@ -20,7 +20,9 @@ use crate::ended::Ended;
 use crate::endpoint::{Endpoint, Order};
 use crate::refusal::Refusal;
 use crate::session::{Session, SessionError};
-use crate::transport::{ConnectionId, Event, Frame, Outgoing, PeerChange, SendError, Transport};
+use crate::transport::{
+    ConnectionId, Event, Frame, Outgoing, OwnAddress, PeerChange, SendError, Transport,
+};
 
 mod wire;
 
@@ -297,6 +299,10 @@ impl Transport for MemoryTransport {
 
     fn close(&mut self, connection: ConnectionId) {
         self.endpoint.close(connection, Refusal::ShuttingDown);
+    }
+
+    fn own_address(&self) -> OwnAddress {
+        self.endpoint.own_address()
     }
 
     fn change_peers(&mut self, change: PeerChange) {

@@ -30,7 +30,9 @@ use crate::refusal::Refusal;
 use crate::tls::name::Holder;
 use crate::tls::stream::Wire;
 use crate::transport::tcp::secure::Security;
-use crate::transport::{ConnectionId, Event, Outgoing, PeerChange, SendError, Transport};
+use crate::transport::{
+    ConnectionId, Event, Outgoing, OwnAddress, PeerChange, SendError, Transport,
+};
 use crate::write_queue::{WriteQueue, write_some};
 
 const LISTENER: Token = Token(usize::MAX);
@@ -507,6 +509,10 @@ impl Transport for TcpTransport {
 
     fn close(&mut self, connection: ConnectionId) {
         self.endpoint.close(connection, Refusal::ShuttingDown);
+    }
+
+    fn own_address(&self) -> OwnAddress {
+        self.endpoint.own_address()
     }
 
     fn change_peers(&mut self, change: PeerChange) {

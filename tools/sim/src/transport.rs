@@ -9,9 +9,10 @@ use std::net::{IpAddr, SocketAddr};
 
 use net::config::{ConfigError, TransportConfig};
 use net::counters::Counters;
+use net::ended::Ended;
 use net::endpoint::{Endpoint, Order};
 use net::refusal::Refusal;
-use net::transport::{ConnectionId, Event, Outgoing, PeerChange, SendError, Transport};
+use net::transport::{ConnectionId, Event, Outgoing, OwnAddress, PeerChange, SendError, Transport};
 
 use crate::network::{End, Machine, Network, Place, Taken};
 
@@ -239,6 +240,10 @@ impl Transport for SimTransport {
         self.endpoint.close(connection, Refusal::ShuttingDown);
     }
 
+    fn own_address(&self) -> OwnAddress {
+        self.endpoint.own_address()
+    }
+
     fn change_peers(&mut self, change: PeerChange) {
         self.endpoint.change_peers(change);
     }
@@ -249,6 +254,10 @@ impl Transport for SimTransport {
 
     fn spare(&mut self) -> Outgoing {
         self.endpoint.spare()
+    }
+
+    fn next_ended(&mut self) -> Option<Ended> {
+        self.endpoint.next_ended()
     }
 
     fn counters(&self) -> Counters {
