@@ -39,7 +39,7 @@ impl Raft {
         let at = self.configurations.latest_index();
         let open = at > self.commit;
         let allowed = leads(self.membership()) || open && leads(self.configurations.at(at.prev()));
-        allowed && self.counts()
+        allowed && self.counts() && !self.is_below_floor()
     }
 
     /// Becomes or stays a follower of `term`, of `leader` if known. Everything that belonged to the role or

@@ -107,6 +107,14 @@ impl Raft {
         true
     }
 
+    fn retracts_acknowledgements(&self) -> bool {
+        #[cfg(feature = "mutants")]
+        if self.is_mutant(crate::mutants::Mutant::MatchedNeverFalls) {
+            return false;
+        }
+        true
+    }
+
     /// The configuration in effect is committed, and so is an entry of this term.
     fn on_configuration_committed(&mut self) {
         let membership = self.membership();
@@ -170,6 +178,7 @@ impl Raft {
     pub(crate) fn on_append_reply(&mut self, from: NodeId, reply: &AppendReply) {
         let last = self.log.last_index();
         let first_index = self.log.first_index();
+        let retracts = self.retracts_acknowledgements();
         let Some(leader_state) = self.leader_state.as_deref_mut() else {
             return;
         };
@@ -212,6 +221,9 @@ impl Raft {
                 // Below the snapshot nothing can be compared: it is the snapshot that is needed.
                 let below = hint.index < self.log.snapshot().index;
                 let common = if below { hint.index } else { common.index };
+                if retracts {
+                    progress.retract(prev);
+                }
                 leader_state.dirty |= progress.rejected(prev, common);
             }
         }

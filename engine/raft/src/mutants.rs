@@ -4,6 +4,7 @@
 //! - Every fault here is caught by a test of this crate: by an exhaustive search of `tests/model.rs`, except for
 //!   `StaleAcknowledgement` and `CommitUnverified`, whose schedules are longer than a search goes and are written down
 //!   there, and the two faults of bounded staleness, which need clocks: `tests/freshness.rs`.
+//!   `MatchedNeverFalls` needs two processes with one number, and a test of the shard has them.
 
 use crate::quorum_read::QuorumRead;
 use crate::raft::Raft;
@@ -74,4 +75,7 @@ pub enum Mutant {
     ClosedWithoutRound,
     /// Statements of the leader's clock are read as if clocks did not drift.
     DriftForgotten,
+    /// A leader insists on entries that another process with a member's number has acknowledged,
+    /// so the member never catches up.
+    MatchedNeverFalls,
 }

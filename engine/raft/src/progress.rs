@@ -1,6 +1,7 @@
 //! What a leader knows about one member's log, and what it may send to it.
 //!
-//! - `matched < next`; `matched` never falls within a leadership, unless the member reports a loss.
+//! - `matched < next`; `matched` never falls within a leadership, unless the member reports a loss or refuses
+//!   a probe at `matched`.
 //! - Probe: one append at a time, until one fits. Replicate: appends follow each other without waiting, up to the window,
 //!   in appends, entries and bytes. Snapshot: entries wait until the state is installed.
 //! - Nothing is sent to a member that is not alive; it is probed when it returns.
@@ -269,6 +270,15 @@ impl Progress {
         self.inflight.clear();
         self.inflight_bytes = 0;
         true
+    }
+
+    /// Forgets what the member has acknowledged if it refuses a probe at that very entry. Another
+    /// process with the member's number has then sent the acknowledgement, and the leader would
+    /// otherwise repeat the same probe for as long as it leads.
+    pub(crate) fn retract(&mut self, refused: Index) {
+        if self.mode == Mode::Probe && refused == self.matched && refused.next() == self.next {
+            self.matched = Index(0);
+        }
     }
 
     /// The member reports whether it has lost acknowledged entries. `last` is the end of the leader's log: all that it may

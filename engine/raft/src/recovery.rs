@@ -16,7 +16,7 @@
 use crate::alarm::Alarms;
 use crate::config::Damage;
 use crate::effects::{Made, Role};
-use crate::ids::{EntryId, Index, NodeId, Time};
+use crate::ids::{EntryId, Index, NodeId, Term, Time};
 use crate::membership::Membership;
 use crate::raft::Raft;
 
@@ -27,7 +27,8 @@ pub(crate) struct Recovery {
     whole_at: Option<Index>,
     /// The end of the log when the leader first reported this. A later entry was proposed when the loss was known.
     told_at: Option<Index>,
-    /// The last entry of the log before the loss, if that is known.
+    /// The last entry of the log before the loss, if that is known. In an undamaged replica it is
+    /// the floor that a log must reach to get this replica's vote.
     lost_end: Option<EntryId>,
     /// The last entry that is known to precede that end.
     on_the_way: Option<EntryId>,
@@ -64,6 +65,52 @@ impl Raft {
         if self.leader.is_none() {
             self.wait_for_leader();
         }
+    }
+
+    /// Confirms a copied replica after all members have reported their highest `term` and their
+    /// most up-to-date log, which ends with `floor`. The copy may lack its last vote or its last
+    /// entries. It therefore votes in later terms only, and only for a log that reaches `floor`.
+    pub fn confirm_copy(&mut self, term: Term, floor: EntryId, now: Time) {
+        self.now = self.now.max(now);
+        if term > self.term {
+            self.follow(term, None);
+        }
+        if self.vote.is_none() {
+            self.vote = Some(self.config.id);
+            self.persist_hard_state_again();
+        }
+        if self.damage == Damage::None && floor > self.log.last_id() {
+            self.recovery.lost_end = Some(floor);
+        }
+        self.confirm_memory(now);
+    }
+
+    /// Returns whether an undamaged replica waits for entries that another member is known to have.
+    #[must_use]
+    pub fn is_below_floor(&self) -> bool {
+        self.damage == Damage::None
+            && (self.recovery.lost_end).is_some_and(|floor| self.log.last_id() < floor)
+    }
+
+    /// Gives up everything that this replica may have promised beyond `floor`, the end of the most
+    /// up-to-date log that is left, and continues in `term`.
+    ///
+    /// A replica that has this log is complete from now on. A damaged replica that has less counts
+    /// as one that lost the entries up to `floor`, so it votes only for a log that has them.
+    pub fn accept_loss(&mut self, term: Term, floor: EntryId, now: Time) {
+        self.now = self.now.max(now);
+        let is_behind = self.log.last_id() < floor;
+        self.damage = match is_behind && !self.counts() {
+            true => Damage::Entries,
+            false => Damage::None,
+        };
+        self.recovery = Recovery {
+            lost_end: is_behind.then_some(floor),
+            is_unmatched: self.recovery.is_unmatched,
+            ..Recovery::default()
+        };
+        self.persist_hard_state_again();
+        self.follow(term.max(self.term), None);
     }
 
     /// Term, vote or entries may be older than what was promised: the disk shows an earlier state.
@@ -279,7 +326,6 @@ impl Raft {
 #[test]
 fn lost_entries_do_not_continue_what_a_later_leader_may_have_sent() {
     use crate::config::{Config, Restored};
-    use crate::ids::Term;
 
     let id = |term, index| EntryId {
         term: Term(term),
