@@ -9,9 +9,10 @@ use net::tls::stream::Reception;
 use net::transport::Transport;
 use raft::ids::{GroupId, NodeId, Time};
 use raft::state_machine::StateMachine;
+use shard::metrics::incident::Incident;
 use shard::open::{Meanwhile, OpenError};
 use shard::setup::Setup;
-use shard::shard::{NextTurn, Shard};
+use shard::shard::{NextTurn, SetAside, Shard};
 use wal::Device;
 use wal::archive::folder::{ArchiveThread, FolderArchive};
 use wal::device::file::FileDevice;
@@ -26,6 +27,7 @@ use crate::driver::wake::Wake;
 use crate::driver::{Build, CoreIo, Turn};
 use crate::error::EngineError;
 use crate::folder::ARCHIVE;
+use crate::gateway::counters::Counters;
 use crate::keys::FolderKeys;
 use crate::log;
 use crate::losses::Losses;
@@ -33,6 +35,7 @@ use crate::monitor::{self, Reporter};
 use crate::notices::{Notices, Severity};
 use crate::offload_thread::OffloadThread;
 use crate::security::Report;
+use crate::set_aside::set_aside;
 
 /// What is known of a core before its thread runs.
 #[derive(Clone, Debug)]
@@ -71,6 +74,8 @@ pub(crate) struct Host<F> {
     pub(crate) lookup: Lookup,
     /// The latest time in any group; all cores share it.
     pub(crate) newest_time: Arc<AtomicU64>,
+    /// The gateway's counters, through which a core closes the gateway of a possible copy.
+    pub(crate) gateway: Arc<Counters>,
 }
 
 /// A core's shard, and where its notices go.
@@ -81,6 +86,7 @@ struct Hosted<T, M> {
     notices: Notices,
     node: NodeId,
     lookup: Lookup,
+    gateway: Arc<Counters>,
 }
 
 /// A shard over one of the two devices; which one is decided once, at start.
@@ -91,7 +97,10 @@ enum OnDisk<T, M> {
 
 impl<T: Transport, M: StateMachine> Turn for Hosted<T, M> {
     fn turn(&mut self, clock: SystemClock) -> NextTurn {
-        let (tell, lookup) = ((self.node, self.core, &self.notices), &mut self.lookup);
+        let (tell, lookup) = (
+            (self.node, self.core, &self.notices, &*self.gateway),
+            &mut self.lookup,
+        );
         match (&mut self.reporter, &mut self.shard) {
             (None, _) => {}
             (Some(reporter), OnDisk::Ring(shard)) => reporter.between_turns(shard),
@@ -129,7 +138,7 @@ fn turn<D: Device, T: Transport, M: StateMachine>(
     shard: &mut Shard<D, T, M>,
     clock: SystemClock,
     lookup: &mut Lookup,
-    (own, core, notices): (NodeId, u16, &Notices),
+    (own, core, notices, gateway): (NodeId, u16, &Notices, &Counters),
 ) -> NextTurn {
     lookup.moved(|node, address| shard.name_found(node, address));
     let next = shard.turn(&clock);
@@ -137,6 +146,7 @@ fn turn<D: Device, T: Transport, M: StateMachine>(
         lookup.hear(&notice);
         notices.core(core, notice);
     });
+    shard.take_incidents(|incident| report(incident, notices, gateway));
     if let Some(mut peers) = shard.take_nodes() {
         peers.retain(|(node, _)| *node != own);
         if core == 0
@@ -173,6 +183,40 @@ fn turn<D: Device, T: Transport, M: StateMachine>(
     next
 }
 
+/// Logs an incident, and opens or closes the gateway if it says so.
+#[cold]
+fn report(incident: Incident, notices: &Notices, gateway: &Counters) {
+    let (severity, kind) = match incident {
+        Incident::Withheld | Incident::Admitted => {
+            gateway.withhold(incident == Incident::Withheld);
+            (Severity::Info, "admission")
+        }
+        Incident::Diverged { .. } => (Severity::Error, "diverged"),
+        _ => (Severity::Warning, "loss accepted"),
+    };
+    notices.say(severity, kind, 0, incident.to_string());
+}
+
+/// Returns the function that copies a core's folder before an accepted loss discards something.
+fn setting_aside(core_dir: PathBuf, notices: Notices) -> SetAside {
+    Box::new(move || {
+        let from = core_dir.display();
+        let result = set_aside(&core_dir, SystemClock.wall() / 1_000_000_000);
+        let (severity, text) = match &result {
+            Ok(copy) => (
+                Severity::Warning,
+                format!("{from} is kept as it was in {}", copy.display()),
+            ),
+            Err(error) => (
+                Severity::Error,
+                format!("{from} cannot be set aside: {error}"),
+            ),
+        };
+        notices.say(severity, "set aside", 0, text);
+        result.map(drop).map_err(|error| error.to_string())
+    })
+}
+
 fn is_locked(error: &wal::DeviceError) -> bool {
     *error == wal::DeviceError::Locked
 }
@@ -199,7 +243,7 @@ where
         let (core, notices, lookup) = (self.core, self.notices.clone(), self.lookup.clone());
         let keys = self.keys.as_ref().map(FolderKeys::of_log).transpose()?;
         let reporter = self.reporter.clone();
-        let node = self.node;
+        let (node, gateway) = (self.node, Arc::clone(&self.gateway));
         let shard = match self.options.io {
             Io::Glommio => {
                 let device = patiently(|| log::ring(&self.path, bytes, &io.wake), is_locked)
@@ -221,6 +265,7 @@ where
             notices,
             node,
             lookup,
+            gateway,
         })
     }
 }
@@ -277,8 +322,11 @@ where
         let recovery = self.notices.recovery(core);
         let nodes = self.layout.nodes.iter();
         let addresses: Vec<SocketAddr> = nodes.map(|node| node.address).collect();
+        // A copy needs another address to run beside its original. Until its log is read, nothing
+        // else tells it apart, and it must not lead its clients to the original cluster.
+        let may_be_copy = !self.addresses.is_empty();
         let opened = Shard::open_answering(
-            setup.accepting(self.losses.accepted),
+            setup.accepting(self.losses.accepted.clone()),
             device,
             Box::new(archive),
             options,
@@ -286,12 +334,23 @@ where
             machine,
             Meanwhile {
                 clock: &SystemClock,
-                addresses: &addresses,
+                addresses: if may_be_copy { &[] } else { &addresses },
             },
         );
         let (mut shard, opening) = opened.map_err(|source| EngineError::Open { core, source })?;
         recovery.ends(opening.records, opening.bytes);
         shard.set_addresses(addresses);
+        shard.set_aside_with(setting_aside(self.path.clone(), self.notices.clone()));
+        let listen = self.addresses.listen(&self.layout, self.node).ok();
+        if self.layout.address_of(self.node, 0) != listen
+            && let Some(address) = self.layout.address_of(self.node, core)
+        {
+            let mut places = self.addresses.places();
+            let is_named = places.any(|(node, place)| node == self.node && place.fixed().is_none());
+            shard.listens_apart_from(address, !is_named);
+        }
+        // The gateway opens when all cores have started, which may be before this one's first turn.
+        shard.take_incidents(|incident| report(incident, &self.notices, &self.gateway));
         shard.hold_level(self.level);
         shard.share_time(self.newest_time);
         shard.set_founding(self.founding.to_toml());

@@ -32,6 +32,7 @@ pub mod prefault;
 pub mod region;
 pub mod resolver;
 pub mod security;
+mod set_aside;
 pub mod spill;
 pub mod tls;
 mod uploads;

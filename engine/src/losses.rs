@@ -11,7 +11,7 @@ pub use shard::setup::Accepted;
 pub struct Losses {
     /// The disk is new, or has an earlier state than this node has acknowledged.
     pub is_disk_lost: bool,
-    /// Groups whose lost entries on this node count as never acknowledged.
+    /// Groups that may continue from the most up-to-date log that is left on any reachable node.
     pub accepted: Accepted,
 }
 
@@ -23,7 +23,7 @@ impl Losses {
         self
     }
 
-    /// What these groups lost on this node counts as never promised.
+    /// Lets these groups continue from the most up-to-date log that is left on any reachable node.
     #[must_use]
     pub fn accepting(mut self, accepted: Accepted) -> Self {
         self.accepted = accepted;

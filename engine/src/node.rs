@@ -121,7 +121,7 @@ impl Node {
             options,
             addresses,
             security,
-            counters,
+            counters: Arc::clone(&counters),
             writer,
         };
         let node = start.begin(|folder, (lookup, addresses, report), core| Host {
@@ -144,6 +144,7 @@ impl Node {
             notices: notices.clone(),
             lookup: lookup.of_core(core),
             newest_time: Arc::clone(&newest_time),
+            gateway: Arc::clone(&counters),
         })?;
         keys.inspect(|keys| keys.opened());
         Ok(node)

@@ -1,6 +1,7 @@
 //! The groups of a core: their entries, their replicas, and the files that hold their state.
 
 pub mod entry;
+pub(crate) mod era;
 pub mod fault;
 pub(crate) mod filling;
 pub mod group_files;
@@ -14,6 +15,7 @@ pub(crate) mod refetched;
 pub mod replica;
 pub mod sealed_segments;
 pub(crate) mod shown_terms;
+pub(crate) mod stall;
 pub mod window;
 
 use raft::ids::GroupId;

@@ -78,6 +78,14 @@ pub enum Mutant {
     LateNodeHoldsLevel,
     /// A group raises its level without an order once all disks were replaced.
     NewDisksRaiseLevel,
+    /// A replica that accepts a loss continues from its own log, although another one has more.
+    LossAcceptedBlindly,
+    /// A copied folder counts as an old one as soon as a peer with an original folder answers.
+    MovedFolderLosesVotes,
+    /// A copied folder joins the cluster without checking who runs at its address.
+    CopyJoinsUnchecked,
+    /// A group that commits nothing is not reported as long as it has a leader.
+    StallUnnoticed,
 }
 
 #[cfg(feature = "mutants")]

@@ -17,6 +17,7 @@ pub(crate) mod peer_fetch;
 pub(crate) mod question;
 pub(crate) mod relay;
 pub(crate) mod round_trip;
+pub(crate) mod standing;
 
 use std::collections::VecDeque;
 
@@ -194,6 +195,11 @@ impl Peer {
         self.outbox.clear();
         self.outbox_bytes = 0;
         self.building = false;
+    }
+
+    /// Returns whether the peer is connected and was heard within an election timeout.
+    pub(crate) const fn is_up(&self) -> bool {
+        self.alive && self.connection.is_some()
     }
 
     /// It could take over a leadership now: it is connected and alive, has space in its log, and is not stopping.

@@ -89,7 +89,8 @@ pub struct Setup {
     pub seed: u64,
 }
 
-/// A setup, and the losses that an operator accepts: where no copy is left, they count as never promised on this node.
+/// A setup, and the losses that an operator accepts. If too few replicas of such a group are
+/// complete, it continues from the most up-to-date log that can be reached.
 #[derive(Clone, Debug)]
 pub struct Accepting {
     /// The setup.

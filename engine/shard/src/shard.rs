@@ -5,8 +5,10 @@
 //! - The same turn runs in production, in the simulator and in the benchmarks: only the I/O interfaces differ.
 
 mod admin;
+pub(crate) mod admission;
 mod background;
 mod between_turns;
+pub(crate) mod comparison;
 mod condition;
 mod demands;
 mod heartbeat;
@@ -47,6 +49,9 @@ use crate::mutants::{Mutant, is_planted};
 use crate::peers::Peer;
 use crate::peers::cluster::Cluster;
 use crate::setup::Setup;
+use crate::shard::admission::Admission;
+use crate::shard::comparison::Comparisons;
+pub use crate::shard::comparison::SetAside;
 use crate::shard::leaving::Leaving;
 use crate::shard::members::Members;
 use crate::shard::peer_positions::PeerPositions;
@@ -80,6 +85,8 @@ pub struct Shard<D: Device, T, M> {
     pub(crate) cluster: Cluster,
     /// What the nodes remember of each other's logs.
     pub(crate) peer_positions: PeerPositions,
+    pub(crate) comparisons: Comparisons,
+    pub(crate) admission: Admission,
     /// The node is to stop.
     pub(crate) leaving: Option<Leaving>,
     pub(crate) members: Members,

@@ -1,5 +1,7 @@
 //! A shard between its I/O interfaces: three of them on one thread, in virtual time, over disks that crash.
 
+#[path = "main/accepted_loss.rs"]
+mod accepted_loss;
 #[path = "main/backfill.rs"]
 mod backfill;
 #[path = "main/chapter_scrub.rs"]
@@ -36,6 +38,8 @@ mod laggards;
 mod leadership;
 #[path = "main/levels.rs"]
 mod levels;
+#[path = "main/moved_folders.rs"]
+mod moved_folders;
 #[path = "main/overtaken.rs"]
 mod overtaken;
 #[path = "main/refusals.rs"]

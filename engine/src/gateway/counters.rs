@@ -3,7 +3,7 @@
 //! - Written by the gateway's thread alone, read by any: a number may be behind, never torn.
 
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use serde_json::{Value, json};
 
@@ -38,6 +38,7 @@ macro_rules! counters {
         pub struct Counters {
             $($(#[$doc])* pub $name: Count,)*
             notices: OnceLock<Notices>,
+            is_withheld: AtomicBool,
         }
 
         impl Counters {
@@ -55,6 +56,15 @@ impl Counters {
     pub(crate) fn tell_to(&self, notices: Notices) {
         // Only the first one counts: a gateway belongs to one node.
         let _ = self.notices.set(notices);
+    }
+
+    /// Keeps the gateway from accepting clients while its node may be a copy started for a trial.
+    pub(crate) fn withhold(&self, is_withheld: bool) {
+        self.is_withheld.store(is_withheld, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_withheld(&self) -> bool {
+        self.is_withheld.load(Ordering::Relaxed)
     }
 
     /// Logs details that counters cannot show: see [`Notices::say`].

@@ -51,6 +51,7 @@ pub(crate) struct EventLoop {
     acceptable: bool,
     /// The listener failed because open files or memory ran out; no event reports when that is over.
     accepts_later: bool,
+    counters: Arc<Counters>,
     busy_poll: BusyPoll,
     /// Where nodes are that are known by name, if there are any.
     pub(crate) lookup: Option<Lookup>,
@@ -83,6 +84,7 @@ impl EventLoop {
             swept_at: SystemClock.now(),
             acceptable: true,
             accepts_later: false,
+            counters: Arc::clone(counters),
             busy_poll: BusyPoll::new(awake_ns),
             lookup: None,
         })
@@ -253,6 +255,10 @@ impl EventLoop {
         // Stays set until the kernel has no more connections, because it reports each only once.
         self.acceptable |= std::mem::take(&mut self.accepts_later);
         if !self.acceptable {
+            return;
+        }
+        if self.counters.is_withheld() {
+            (self.acceptable, self.accepts_later) = (false, true);
             return;
         }
         for _ in 0..ACCEPTS_PER_TURN {

@@ -27,7 +27,7 @@ pub struct Event {
 
 /// The kinds of [`super::Notices::say`] that have a name.
 const KINDS: &[(&str, &[&str])] = &[
-    ("node.starting", &["start", "tls"]),
+    ("node.starting", &["start", "tls", "admission"]),
     ("node.recovering", &["recovery", "progress"]),
     ("node.stopped", &["end"]),
     (
@@ -39,6 +39,8 @@ const KINDS: &[(&str, &[&str])] = &[
             "certificate_not_taken",
         ],
     ),
+    ("damage.found", &["diverged"]),
+    ("damage.accepted", &["loss accepted", "set aside"]),
     ("peer.list", &["peers"]),
     ("peer.moved", &["a node has moved"]),
     ("peer.unresolved", &["a name is unknown"]),

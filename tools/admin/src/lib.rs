@@ -8,6 +8,7 @@
 //! It is given the node's [`engine::monitor::Monitor`], and nothing by which it could change the node.
 
 pub mod access;
+pub mod cluster;
 mod console;
 pub mod events;
 #[doc(hidden)]
@@ -18,6 +19,7 @@ pub mod json;
 pub mod kinds;
 pub mod metrics;
 mod peers;
+pub mod readiness;
 mod reading;
 mod routes;
 pub mod service;

@@ -82,6 +82,8 @@ pub(crate) struct Groups {
     pub(crate) leaders: BTreeMap<u32, u64>,
     pub(crate) leaderless: u64,
     pub(crate) damaged: u64,
+    #[serde(skip)]
+    pub(crate) stalled: u64,
     pub(crate) fetching: u64,
     /// Those that have not caught up since the start; the second number are those of them without a leader.
     #[serde(skip)]
@@ -231,6 +233,7 @@ impl Reading {
             groups.catching_up.0 += 1;
             groups.catching_up.1 += u64::from(group.leader.is_none());
         }
+        groups.stalled += u64::from(group.is_stalled);
         groups.damaged += u64::from(group.is_damaged);
         groups.entries_behind += group.commit.saturating_sub(group.applied);
         groups.spare_voters = Some(

@@ -112,7 +112,7 @@ impl Watch {
             },
         );
         (self.reading, self.wall) = (reading, wall);
-        self.has_caught_up |= self.unready().is_none();
+        self.has_caught_up |= self.absent().is_none();
         self.remember(now);
         let found = troubles::find(self);
         self.since
@@ -222,6 +222,13 @@ impl Watch {
 
     /// Why the node should get no requests, and a rolling upgrade should wait.
     pub(crate) fn unready(&self) -> Option<String> {
+        let stalled = self.reading.groups.stalled;
+        let stalls = || format!("writes do not succeed in {}", count(stalled, "group"));
+        self.absent().or_else(|| (stalled > 0).then(stalls))
+    }
+
+    /// Returns why the node does not take part in the cluster, whatever the state of its groups.
+    fn absent(&self) -> Option<String> {
         let ((has_majority, lasted), (behind, leaderless)) =
             (self.majority, self.reading.groups.catching_up);
         let behind = behind - if lasted >= ELECTION_NS { leaderless } else { 0 };
@@ -250,12 +257,10 @@ impl Watch {
 
     pub(crate) fn verdict(&self) -> Verdict {
         let has_failure = self.troubles.iter().any(|trouble| trouble.is_failure);
-        let is_leaderless = self
-            .troubles
-            .iter()
-            .any(|trouble| trouble.what == "no_leader");
+        let is_halted = (self.troubles.iter())
+            .any(|trouble| matches!(trouble.what.as_str(), "no_leader" | "writes_stall"));
         match has_failure {
-            true if is_leaderless || self.failures_tolerated().is_some_and(i32::is_negative) => {
+            true if is_halted || self.failures_tolerated().is_some_and(i32::is_negative) => {
                 Verdict::Unavailable
             }
             true => Verdict::Degraded,

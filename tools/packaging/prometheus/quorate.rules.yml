@@ -17,7 +17,7 @@ groups:
           summary: "Cluster {{ $labels.cluster }} survives no further failure"
           description: Bring the missing nodes back, and stop no other one.
       - alert: QuorateNoLeader
-        expr: quorate_troubles{what="no_leader"} > 0
+        expr: quorate_troubles{what=~"no_leader|writes_stall"} > 0
         for: 1m
         labels: { severity: critical }
         annotations:
@@ -58,7 +58,7 @@ groups:
           summary: "The disk of {{ $labels.instance }} will be full within a day"
           description: Enlarge the disk.
       - alert: QuorateDamaged
-        expr: quorate_troubles{what="replica_damaged"} > 0
+        expr: quorate_troubles{what=~"replica_damaged|replica_diverged|loss_waits"} > 0
         for: 15m
         labels: { severity: critical }
         annotations:
@@ -120,7 +120,7 @@ groups:
           summary: "A certificate of {{ $labels.instance }} ends within 7 days"
           description: Run quorate cert renew, and copy the files to the node.
       - alert: QuorateNeedsAttention
-        expr: quorate_troubles{what=~"certificate_ends|certificate_not_taken|open_port|plain_taken|settings_not_taken|other"} > 0
+        expr: quorate_troubles{what=~"certificate_ends|certificate_not_taken|copy_elsewhere|node_twice|open_port|plain_taken|settings_not_taken|other"} > 0
         for: 15m
         labels: { severity: warning }
         annotations:

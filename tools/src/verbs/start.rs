@@ -224,8 +224,8 @@ pub(crate) struct Arguments {
     #[arg(long)]
     pub(crate) lost_disk: bool,
 
-    /// Groups that continue without the entries that this node has lost: only for entries without a good copy on any node.
-    /// `quorate status` lists them [without a value: all]
+    /// Let halted groups continue from the reachable node that has the most; later entries are given up, and kept in
+    /// DIR/set-aside. `quorate status` names the groups and the node [without a value: all]
     #[arg(long, value_name = "GROUPS", value_parser = parse_accepted, num_args = 0..=1, default_missing_value = "all")]
     pub(crate) accept_loss: Option<Accepted>,
 

@@ -25,6 +25,7 @@ use crate::group::group_time::GroupTime;
 use crate::group::hard_state::{Base, HardStateRecord};
 use crate::group::refetched::Refetched;
 use crate::group::shown_terms::ShownTerms;
+use crate::group::stall::Stall;
 use crate::group::window::Window;
 use crate::mutants::{Mutant, is_planted};
 
@@ -80,6 +81,9 @@ pub struct Replica<M> {
     /// The table of the state machine that is full or nearly full, and since when.
     pub(crate) crowded: Option<(TableFill, Time)>,
     pub(crate) filling: Filling,
+    pub(crate) stall: Stall,
+    /// The replica may follow the leader of this term, although that term is of a later era.
+    pub(crate) compared_term: Term,
     pub(crate) refetched: Refetched,
     /// Older chapters that are still to be read.
     pub(crate) warm: Vec<u64>,
@@ -246,6 +250,8 @@ impl<M> Replica<M> {
             led_by: None,
             crowded: None,
             filling: Filling::default(),
+            stall: Stall::default(),
+            compared_term: Term(0),
             warm: Vec::new(),
             level: 0,
             packs: false,

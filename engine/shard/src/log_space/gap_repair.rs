@@ -94,6 +94,14 @@ impl GapRepairs {
         });
     }
 
+    /// Makes a replica fetch the entries up to `end`, in place of those that it had before.
+    pub(crate) fn redirect(&mut self, slot: u32, end: EntryId) {
+        match self.of(slot) {
+            Some(one) => (one.lost_end, one.trusts_log, one.behind_hole) = (end, false, None),
+            None => self.begin(slot, end, false),
+        }
+    }
+
     fn of(&mut self, slot: u32) -> Option<&mut GapRepair> {
         self.list.iter_mut().find(|one| one.slot == slot)
     }

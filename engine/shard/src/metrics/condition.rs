@@ -36,6 +36,8 @@ pub(crate) struct Condition {
     /// The disk is slow, and was called so.
     pub(crate) stalls_since: Option<Time>,
     pub(crate) store: StoreHealth,
+    /// The slot of the next replica that is checked for a stall.
+    pub(crate) stall_cursor: usize,
     /// What was found wrong with the log, the first things only.
     pub(crate) damage: Vec<Damage>,
     /// How many things were found wrong with it.

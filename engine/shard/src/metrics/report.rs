@@ -91,6 +91,9 @@ pub struct GroupReport {
     pub spare_voters: i32,
     /// The replica lacks something that it had acknowledged.
     pub is_damaged: bool,
+    /// For some seconds the replica has had no leader that can write, or has applied nothing although
+    /// entries or requests were waiting.
+    pub is_stalled: bool,
     /// Since the start it has once applied all that its leader had committed.
     pub has_caught_up: bool,
     /// Bytes of its records in the log.

@@ -33,6 +33,9 @@ pub(crate) const LOG_END: u8 = 16;
 /// Kind: the asked node's round trips to its peers.
 pub(crate) const DISTANCES: u8 = 17;
 
+/// Kind: the asked node's standing in the groups that the bulk lists.
+pub(crate) const STANDINGS: u8 = 24;
+
 /// The kind of file with this number.
 pub(crate) fn kind_of(number: u8) -> Option<FileKind> {
     FileKind::ALL

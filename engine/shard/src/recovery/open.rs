@@ -41,6 +41,8 @@ use crate::peers::peer_fetch::PeerFetch;
 use crate::recovery::recover::RecoverError;
 use crate::setup::{Accepted, Accepting};
 use crate::shard::Shard;
+use crate::shard::admission::Admission;
+use crate::shard::comparison::Comparisons;
 use crate::shard::members::Members;
 use crate::shard::peer_positions::{FoundLog, PeerPositions};
 use crate::snapshot::Snapshots;
@@ -88,8 +90,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     /// shard is ready for its first turn. Damage does not prevent opening: affected groups repair themselves from their
     /// peers, and neither vote nor count until then. The report lists it.
     ///
-    /// `machine` makes the empty state machine of a group; `setup` may declare losses as never promised
-    /// ([`crate::setup::Setup::accepting`]).
+    /// `machine` makes the empty state machine of a group; `setup` may allow groups to continue from the most
+    /// up-to-date log that is left ([`crate::setup::Setup::accepting`]).
     ///
     /// # Errors
     /// Nothing that concerns one group alone, except a shortage and a state of an unsupported
@@ -187,6 +189,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                 time: ClusterTime::new(others),
             },
             peer_positions,
+            comparisons: Comparisons::default(),
+            admission: Admission::default(),
             leaving: None,
             members: Members::new(&setup),
             turn: Turn::new(
@@ -219,12 +223,18 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             metrics: Metrics::new(Stopwatch::new(setup.stopwatch), faults),
             setup,
         };
-        (opening.damage.iter()).for_each(|damage| shard.lend().0.found_damage(*damage));
-        (0..shard.groups.replicas.len() as u32).for_each(|slot| shard.start(slot, &accepted, now));
-        shard.confirm_replicas(now);
-        shard.mark_later_peers();
-        shard.io.wal.settle_marks();
+        shard.prepare(&opening, &accepted, now);
         Ok((shard, opening))
+    }
+
+    /// Prepares the first turn.
+    fn prepare(&mut self, opening: &Opening, accepted: &Accepted, now: Time) {
+        (opening.damage.iter()).for_each(|damage| self.lend().0.found_damage(*damage));
+        (0..self.groups.replicas.len() as u32).for_each(|slot| self.start(slot, accepted, now));
+        self.begin_admission();
+        self.confirm_replicas(now);
+        self.mark_later_peers();
+        self.io.wal.settle_marks();
     }
 
     /// Requests the first deadline of a group's core.
@@ -234,9 +244,11 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             self.snapshots.maintenance.want_chapter(slot, replica);
         }
         (self.snapshots.fetches).complete_state(slot, replica, &self.setup, now);
-        let is_in_doubt = self.peer_positions.doubts() && replica.raft.damage() != Damage::Votes;
-        if is_in_doubt && !accepted.covers(replica.group) {
+        if self.peer_positions.doubts() && replica.raft.damage() != Damage::Votes {
             replica.raft.suspect_memory();
+        }
+        if accepted.covers(replica.group) {
+            self.comparisons.accept_loss(slot, now);
         }
         replica.mark(slot, &mut self.io.wal);
         (replica.led_since, replica.damaged_since) = (now, now);

@@ -7,6 +7,7 @@ use crate::group::sealed_segments::{History, SealCounts, SealedSegments};
 use crate::history::HistoryCounts;
 use crate::history::offload::StoreClient;
 use crate::metrics::counts::MaintenanceCounts;
+use crate::metrics::incident::Incident;
 use crate::metrics::notice::Notice;
 use crate::shard::{Counts, Shard, StatusExtension};
 use crate::turn::reply::ReplyCounts;
@@ -209,6 +210,13 @@ impl<D: Device, T, M: StateMachine> Shard<D, T, M> {
     /// Calls `taken` with the notices since the last call, in order.
     pub fn take_notices(&mut self, mut taken: impl FnMut(Notice)) {
         self.turn.notices.take(&mut taken);
+    }
+
+    /// Calls `taken` with the incidents since the last call, in order.
+    pub fn take_incidents(&mut self, taken: impl FnMut(Incident)) {
+        if !self.metrics.incidents.is_empty() {
+            self.metrics.incidents.drain(..).for_each(taken);
+        }
     }
 
     /// The network interface, for the driver.

@@ -5,11 +5,18 @@ use raft::ids::Time;
 use raft::state_machine::StateMachine;
 use wal::Device;
 
+use crate::group::replica::Replica;
 use crate::history::offload::StoreCounts;
 use crate::limits;
 use crate::metrics::condition::SpaceLeft;
 use crate::metrics::notice::Notice;
+use crate::mutants::{Mutant, is_planted};
 use crate::shard::Shard;
+
+/// The number of replicas that one heartbeat checks for stalls.
+const STALL_CHECKS_MAX: usize = 256;
+/// A stall is reported after this time, or after three election timeouts if those take longer.
+const STALL_NS_MIN: u64 = 3_000_000_000;
 
 impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     /// Reports changes since the last heartbeat.
@@ -46,13 +53,43 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             }
         }
         while let Some(ended) = self.io.transport.next_ended() {
+            self.admission.connection_ended(&ended, now);
             self.turn.notices.tell(Notice::ConnectionEnded(ended));
         }
+        self.check_admission(now);
+        self.check_stalls(now);
         for peer in self.cluster.peers.iter_mut() {
             if let Some(notice) = peer.change(self.setup.election_timeout, now) {
                 self.turn.notices.tell(notice);
             }
         }
+    }
+
+    /// Checks the next share of the replicas for stalls.
+    fn check_stalls(&mut self, now: Time) {
+        let (replicas, condition) = (&mut self.groups.replicas, &mut self.metrics.condition);
+        let from = condition.stall_cursor;
+        let end = replicas.len().min(from + STALL_CHECKS_MAX);
+        condition.stall_cursor = if end == replicas.len() { 0 } else { end };
+        for replica in &mut replicas[from..end] {
+            let can_write = match replica.raft.leader() {
+                None => false,
+                Some(leader) if leader == self.setup.node => condition.room == SpaceLeft::Enough,
+                Some(leader) => {
+                    (self.cluster.peers.get(leader)).is_some_and(|peer| peer.alive && !peer.is_full)
+                }
+            };
+            let has_work =
+                replica.raft.last_index() > replica.applied || !replica.waiting.is_empty();
+            (replica.stall).check(replica.applied, has_work || !can_write, now);
+        }
+    }
+
+    /// Returns since when a replica has made no progress, if an election cannot explain that.
+    pub(crate) fn stalled_since(&self, replica: &Replica<M>, now: Time) -> Option<Time> {
+        let limit = STALL_NS_MIN.max(3 * self.setup.election_timeout);
+        (replica.stall.since(replica.applied, limit, now))
+            .filter(|_| !is_planted(Mutant::StallUnnoticed))
     }
 }
 

@@ -44,6 +44,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             self.measure_links(now);
             self.compare_clocks(now, clock.own_wall());
             self.heartbeat(now);
+            self.compare_logs(now, clock.wall());
         }
     }
 

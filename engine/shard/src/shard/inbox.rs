@@ -10,13 +10,14 @@ use raft::state_machine::StateMachine;
 use wal::Device;
 
 use crate::clock::Clock;
+use crate::group::era;
 use crate::history;
 use crate::limits;
 use crate::metrics::notice::Notice;
 use crate::mutants::{Mutant, is_planted};
 use crate::peers::cluster_time::AgreedClock;
 use crate::peers::packet::{self, PacketError};
-use crate::peers::question::{CLOCK, DISTANCES, LOG_END, POSITION};
+use crate::peers::question::{CLOCK, DISTANCES, LOG_END, POSITION, STANDINGS};
 use crate::peers::relay::Label;
 use crate::shard::Shard;
 use crate::shard::inspect;
@@ -171,6 +172,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             CLOCK => self.tell_clock(connection, &head, clock.own_wall()),
             DISTANCES => self.tell_distances(connection, &head, clock.now()),
             LOG_END => self.tell_log_end(connection, &head),
+            STANDINGS => return self.tell_standings(node, &head, &frame.bulk, clock.now()),
             _ => self.snapshots.asked_for(connection, node, head),
         }
         true
@@ -187,7 +189,10 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             self.cluster.time.heard_of(wall.map_or(0, |_| head.number));
             return true;
         }
-        if self.log_end_came(head, bulk) || self.distances_came(head, bulk) {
+        if self.log_end_came(head, bulk)
+            || self.distances_came(head, bulk)
+            || self.standings_came(head, bulk)
+        {
             return true;
         }
         let (mut context, snapshots, history, log_space) = self.lend();
@@ -255,12 +260,15 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     /// Gives a group a message, whose entries are in the stash. A follower that is out of memory drops entries, and its
     /// leader sends them again.
     pub(super) fn step(&mut self, from: NodeId, slot: u32, message: &Message, now: Time) {
+        let last_term = self.groups.replicas[slot as usize].raft.last_id().term;
+        let must_compare =
+            era::is_later(message.term, last_term) && !self.may_follow(from, slot, message);
         let replica = &mut self.groups.replicas[slot as usize];
         let is_dropped = !self.turn.stash.is_empty()
             && self.turn.write_queue.snapshot_bytes > 0
             && replica.is_overrun()
             && replica.raft.follows(from, message.term);
-        if !is_dropped {
+        if !is_dropped && !must_compare {
             replica
                 .raft
                 .step(from, message, now, &self.cluster.liveness);
@@ -286,6 +294,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         (peer.alive, peer.alive_since) = (true, now);
         self.cluster.liveness.heard(node, incarnation, now);
         self.snapshots.fetches.peer_reset(node, now);
+        self.comparisons.forget_answers_of(node);
         self.tell_position(node);
         self.ask_clock(node, now);
         for slot in 0..self.groups.replicas.len() as u32 {

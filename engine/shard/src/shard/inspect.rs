@@ -177,6 +177,8 @@ struct GroupStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     leaderless_ns: Option<u64>,
     last: u64,
+    /// The term of the last entry.
+    last_term: u64,
     commit: u64,
     applied: u64,
     digest: String,
@@ -242,6 +244,7 @@ pub(crate) fn answer<D: Device, T: Transport, M: StateMachine>(
     let body = match head.topic {
         Topic::Status => status(shard, head.argument, now, wall),
         Topic::Histograms => histograms(shard),
+        Topic::Layout if shard.is_withheld() => layout(&shard.setup, &[]),
         Topic::Layout => layout(&shard.setup, &shard.cluster.addresses),
         Topic::Digests => digests(shard, head.argument),
     };
@@ -263,6 +266,14 @@ pub(crate) fn answer<D: Device, T: Transport, M: StateMachine>(
         token: 0,
     };
     shard.turn.replies.other(connection, outgoing);
+}
+
+impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
+    /// Returns the JSON document that answers a status request, with the groups from `from` on.
+    #[must_use]
+    pub fn status_page(&self, from: u64, now: Time, wall: u64) -> Vec<u8> {
+        status(self, from, now, wall)
+    }
 }
 
 fn status<D: Device, T: Transport, M: StateMachine>(
@@ -374,6 +385,7 @@ fn group_status<D: Device, T, M: StateMachine>(
         leader: replica.raft.leader().map_or(0, |node| node.0),
         leaderless_ns: (replica.raft.leader().is_none()).then(|| now.since(replica.led_since)),
         last: replica.raft.last_index().0,
+        last_term: replica.raft.last_id().term.0,
         commit: replica.commit.0,
         applied: replica.applied.0,
         digest: format!("{:032x}", replica.machine.digest()),

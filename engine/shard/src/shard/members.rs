@@ -183,6 +183,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             return;
         }
         self.setup.election_timeout = timeout;
+        self.keep_incumbents();
         for (slot, replica) in (0..).zip(&mut self.groups.replicas) {
             replica.raft.set_election_timeout(timeout);
             replica.raft.tick(now, &self.cluster.liveness);

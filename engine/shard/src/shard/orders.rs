@@ -153,6 +153,12 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         now: Time,
     ) -> bool {
         let answer = match (head.group, head.operation) {
+            // Both answers have the addresses of the other nodes.
+            (CORE, NODES | ORDER) if self.is_withheld() => {
+                let replies = &mut self.turn.replies;
+                replies.refuse(connection, head, Status::Unavailable, None);
+                return true;
+            }
             (CORE, NODES) => Some(serde_json::to_vec(&self.nodes())),
             (CORE, ORDER) => self.ordered(body, now).as_ref().map(serde_json::to_vec),
             _ => return false,

@@ -12,8 +12,8 @@
 //! - As many peers must answer as it takes to elect a leader, which is impossible without them anyway.
 //! - A peer whose own disk is younger than the cluster cannot tell a new log from the successor of a lost one, and abstains.
 //!   If too few are left, the log counts as incomplete.
-//! - A copied log and its marks may be old even if they match: then an original peer decides. If all nodes are copies, all
-//!   must agree.
+//! - A copied log and its marks may be old even if they match: if the peers with original logs form the
+//!   quorums, the copy recovers from them. Otherwise all members must agree and compare their logs.
 //! - Nodes send each other their log positions a few times a second, and record them in the marks beside the log.
 
 mod found_log;
@@ -24,6 +24,7 @@ use net::frame::Kind;
 use net::transport::{ConnectionId, Outgoing, Transport};
 use raft::config::Damage;
 use raft::ids::{NodeId, Time};
+use raft::membership::Membership;
 use raft::state_machine::StateMachine;
 use wal::Device;
 use wal::marks::{PeerMark, Trust};
@@ -32,6 +33,7 @@ pub(crate) use self::found_log::FoundLog;
 use crate::mutants::{Mutant, is_planted};
 use crate::peers::question::POSITION;
 use crate::shard::Shard;
+use crate::shard::comparison::can_compare;
 use crate::turn::decide;
 
 /// How often a node sends its log position, in nanoseconds.
@@ -52,6 +54,8 @@ struct PeerPosition {
     said: Option<PeerMark>,
     /// It answered what it saw of this log: no more than there is, or the votes are lost.
     has_answered: bool,
+    /// Its answer said that its own log is no copy in doubt.
+    is_original: bool,
     /// Its answer proves nothing.
     abstains: bool,
     /// Its last report said that it does not know yet whether its own log is complete.
@@ -69,6 +73,7 @@ impl PeerPosition {
             node,
             said: None,
             has_answered: false,
+            is_original: false,
             abstains: false,
             doubts: false,
             asked: 0,
@@ -136,6 +141,10 @@ impl PeerPositions {
         self.trust != Trust::Proven && !is_planted(Mutant::NobodyAsked)
     }
 
+    pub(super) const fn trust(&self) -> Trust {
+        self.trust
+    }
+
     /// After a power loss this peer might count as a lost disk.
     pub(super) fn is_unsettled(&self, node: NodeId) -> bool {
         self.peers.iter().any(|one| one.node == node && one.doubts)
@@ -149,6 +158,15 @@ impl PeerPositions {
     fn agrees(&self, node: NodeId) -> bool {
         let mut all = self.peers.iter();
         all.any(|one| one.node == node && one.has_answered && !one.abstains)
+    }
+
+    /// Returns whether the peers with original logs can repair a copied replica without its help.
+    fn originals_suffice(&self, membership: &Membership, own: NodeId) -> bool {
+        let is_original = |node| (self.peers.iter()).any(|one| one.node == node && one.is_original);
+        if !membership.is_voter(own) || is_planted(Mutant::MovedFolderLosesVotes) {
+            return self.peers.iter().any(|one| one.is_original);
+        }
+        membership.is_election_quorum(is_original) && membership.is_commit_quorum(is_original)
     }
 
     /// Whether it is better to recover from this leader than to wait for more answers.
@@ -241,10 +259,12 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         }
         let is_known = head.status == PartStatus::Ok;
         let saw_more = is_known && found.lacks(head.total, head.number);
-        let is_copy = head.group & IS_COPY > 0;
         peer.has_answered = true;
+        peer.is_original = head.group & IS_COPY == 0;
         peer.abstains = head.group & IS_YOUNG > 0 && !found.was_settled;
-        if saw_more || peer_positions.trust == Trust::Copied && !is_copy {
+        // An older program cannot compare logs, so a copy cannot find out whether it has more.
+        let is_older = (self.cluster.peers.get(peer.node)).is_some_and(|one| !can_compare(one));
+        if saw_more || peer_positions.trust == Trust::Copied && peer.is_original && is_older {
             self.lose_votes_everywhere(now);
         } else {
             self.confirm_replicas(now);
@@ -277,19 +297,14 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             let (own, peer_positions) = (self.setup.node, &self.peer_positions);
             let agrees = |node: NodeId| node == own || peer_positions.agrees(node);
             let membership = replica.raft.membership();
-            let is_enough = if is_copy {
-                let mut members = membership.members().iter();
-                members.all(|member| agrees(member.node))
-            } else {
-                membership.is_election_quorum(agrees)
-            };
-            if is_enough {
+            let gives_up = |leader| peer_positions.gives_up(leader);
+            if is_copy && peer_positions.originals_suffice(membership, own) {
+                replica.raft.lose_votes(now);
+            } else if is_copy && (membership.members().iter()).all(|member| agrees(member.node)) {
+                self.comparisons.confirm_copy(slot);
+            } else if !is_copy && membership.is_election_quorum(agrees) {
                 replica.raft.confirm_memory(now);
-            } else if replica
-                .raft
-                .leader()
-                .is_some_and(|leader| peer_positions.gives_up(leader))
-            {
+            } else if replica.raft.leader().is_some_and(gives_up) {
                 replica.raft.lose_votes(now);
             } else {
                 continue;

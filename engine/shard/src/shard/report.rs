@@ -13,7 +13,6 @@ use crate::group::replica::Replica;
 use crate::limits;
 use crate::metrics::condition::SpaceLeft;
 use crate::metrics::report::{CoreReport, GroupReport, PeerReport, TABLES_MAX};
-use crate::peers::Peer;
 use crate::setup::RetentionOptions;
 use crate::shard::Shard;
 use crate::shard::inspect::troubles::troubles;
@@ -63,7 +62,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             PeerReport {
                 node: peer.node.0,
                 address: rank.and_then(|rank| self.cluster.addresses.get(rank).copied()),
-                is_up: is_up(peer),
+                is_up: peer.is_up(),
                 distance: self.cluster.time.distance(peer.node, now, wall),
                 waiting_bytes: peer.outbox_bytes() as u64,
             }
@@ -88,7 +87,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         report.groups.resize(known, GroupReport::default());
         let share = &replicas[from..report.cursor];
         for (replica, row) in share.iter().zip(&mut report.groups[from..]) {
-            let mut new = self.report_group(replica, row);
+            let mut new = self.report_group(replica, row, now);
             // A replica that fetches a state may not have been told how far its leader is.
             new.has_caught_up &= row.has_caught_up || report.fetching == 0;
             report.leader_changes += u64::from(row.term != 0 && row.term != new.term);
@@ -111,10 +110,10 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         report.troubles.truncate(limits::TROUBLES_MAX);
     }
 
-    fn report_group(&self, replica: &Replica<M>, before: &GroupReport) -> GroupReport {
+    fn report_group(&self, replica: &Replica<M>, before: &GroupReport, now: Time) -> GroupReport {
         let (raft, own) = (&replica.raft, self.setup.node);
         let is_damaged = raft.damage() != Damage::None;
-        let heard = |node: NodeId| self.cluster.peers.get(node).filter(|peer| is_up(peer));
+        let heard = |node: NodeId| self.cluster.peers.get(node).filter(|peer| peer.is_up());
         let writes = |node| match node == own {
             true => !is_damaged && self.metrics.condition.room == SpaceLeft::Enough,
             false => heard(node).is_some_and(|peer| !peer.is_full),
@@ -143,6 +142,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             applied: replica.applied.0,
             spare_voters: voters.count() as i32 - quorum.election().max(quorum.commit()) as i32,
             is_damaged,
+            is_stalled: self.stalled_since(replica, now).is_some(),
             has_caught_up: before.has_caught_up || (is_current && !is_damaged && !replica.is_void),
             log_bytes: self.io.wal.group_bytes(replica.group.0),
             files: (replica.files.chapters.len() + replica.files.sealed.files().len()) as u64,
@@ -162,8 +162,4 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         self.setup.retention = retention;
         self.turn.look_at_log = true;
     }
-}
-
-const fn is_up(peer: &Peer) -> bool {
-    peer.alive && peer.connection.is_some()
 }

@@ -36,7 +36,7 @@ pub(crate) fn payload(number: u8) -> Vec<u8> {
     noise(u64::from(number) + 1, 1_000)
 }
 
-fn whole(world: &World, node: u32) -> bool {
+pub(crate) fn whole(world: &World, node: u32) -> bool {
     let replicas = world.shard(node).replicas().iter();
     replicas
         .map(|one| (one.raft.damage(), one.raft.is_unconfirmed()))
@@ -340,7 +340,9 @@ fn an_entry_without_a_good_copy_halts_its_group() {
     });
     (1..=3).for_each(|node| world.kill(node, Crash::Everything));
     (1..=3).for_each(|node| world.start(node));
-    assert_eq!(world.settle(0), expected, "and that is not asked again");
+    world.run_until(SECOND, "no second acceptance is needed", |world| {
+        (1..=3).all(|node| world.payloads(node, 0) == expected)
+    });
 }
 
 /// A single node has no peer to recover from: it continues when an operator accepts the loss.

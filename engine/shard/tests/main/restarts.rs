@@ -187,6 +187,7 @@ fn an_accepted_loss_sets_the_damaged_state_aside() {
     world.accepts = Accepted::Everything;
     world.start(1);
     assert_eq!(world.stores[0].names_set_aside(), names);
+    world.elect();
     assert_eq!(world.shard(1).replicas()[0].raft.damage(), Damage::None);
 }
 

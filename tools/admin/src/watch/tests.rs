@@ -95,6 +95,18 @@ fn a_node_is_ready_once_it_has_caught_up_and_while_it_hears_a_majority() {
 }
 
 #[test]
+fn a_node_is_not_ready_while_writes_to_one_of_its_groups_stall() {
+    let mut watch = healthy();
+    pass(&mut watch, 1, |reading, _| reading.groups.stalled = 1);
+    assert_eq!(
+        watch.unready().as_deref(),
+        Some("writes do not succeed in 1 group")
+    );
+    pass(&mut watch, 1, |_, _| {});
+    assert_eq!(watch.unready(), None);
+}
+
+#[test]
 fn a_core_that_stands_for_a_minute_is_dead_and_a_paused_process_is_not() {
     let stands = |reading: &mut Reading, _| reading.cores[1].heartbeats = SECOND;
     let mut watch = healthy();

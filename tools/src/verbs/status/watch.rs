@@ -4,8 +4,7 @@ use std::io::{self, IsTerminal, Write};
 use std::thread;
 use std::time::Duration;
 
-use admin::summary::Summary;
-use admin::words::{display_nanos, percent, thousands, timestamp};
+use admin::words::timestamp;
 use engine::clock::SystemClock;
 
 use super::{Arguments, look};
@@ -56,32 +55,4 @@ fn show(answer: &Answer, output: Output) -> io::Result<()> {
         Output::Text => format!("{time}\n{}", answer.text),
     };
     writeln!(out, "{text}")
-}
-
-/// A node's load and distances.
-pub(super) fn lines(summary: &Summary) -> Vec<String> {
-    let location = if summary.location.is_empty() {
-        String::new()
-    } else {
-        format!("{}: ", summary.location)
-    };
-    let p99 = summary
-        .request_p99_ns
-        .map(|p99| format!(", p99 {}", display_nanos(p99)))
-        .unwrap_or_default();
-    let (busy, disk) = (
-        percent(summary.busy_ratio),
-        percent(summary.disk_used_ratio),
-    );
-    let mut lines = vec![format!(
-        "{location}{} transfers/s{p99}, busy {busy}, disk {disk}",
-        thousands(summary.transfers_per_second)
-    )];
-    let trips: Vec<String> = summary
-        .round_trips_ns
-        .iter()
-        .map(|(node, trip)| format!("{} to node {node}", display_nanos(*trip)))
-        .collect();
-    lines.extend((!trips.is_empty()).then(|| format!("round trip {}", trips.join(", "))));
-    lines
 }

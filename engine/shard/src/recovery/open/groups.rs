@@ -110,7 +110,7 @@ pub(super) fn recover<D: Device, M: StateMachine>(
         let mark = marked.and_then(|wal| wal.marked(replicas.len(), group.0));
         recovering.compare(mark.as_ref(), lacks_end);
         give_up(&mut wal, group, recovering.overtaken());
-        recovering.is_told(setup.is_rejoining, accepted.covers(group));
+        recovering.is_told(setup.is_rejoining, false);
         let receipts = std::mem::take(&mut recovering.receipts);
         let trusts_log = !recovering.is_ambiguous;
         let mut replica = restore(setup, group, recovering, &wal, now)?;

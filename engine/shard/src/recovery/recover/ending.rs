@@ -124,6 +124,9 @@ impl<M: StateMachine> Recovering<M> {
     }
 
     /// Applies the operator's statements: the disk forgot promises, or lost entries count as never promised.
+    ///
+    /// `is_accepted` ignores the other replicas. A shard therefore passes false, and accepts a loss
+    /// only after it has compared its log with theirs.
     pub fn is_told(&mut self, is_rejoining: bool, is_accepted: bool) {
         if is_rejoining {
             self.damage = Damage::Votes;

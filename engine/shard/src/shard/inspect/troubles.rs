@@ -1,7 +1,8 @@
 //! The current problems of a core: since when, and what to do.
 
-use net::transport::Transport;
+use net::transport::{OwnAddress, Transport};
 use raft::config::Damage;
+use raft::effects::Role;
 use raft::ids::Time;
 use raft::state_machine::StateMachine;
 use wal::Device;
@@ -9,9 +10,11 @@ use wal::Device;
 use crate::group::replica::Replica;
 use crate::limits;
 use crate::metrics::condition::SpaceLeft;
+use crate::metrics::incident::Incident;
 use crate::metrics::notice::{Notice, Severity};
 use crate::metrics::report::Trouble;
 use crate::shard::Shard;
+use crate::shard::comparison::can_compare;
 
 const FREE_SPACE: &str = "free disk space, or raise the log's limit: quorate start --log-max";
 const STORE_REMEDY: &str =
@@ -21,7 +24,15 @@ const LOOK_AT_DISK: &str =
 const SET_CLOCK: &str = "set the machine's clock: check the time server with timedatectl, and the offset with chronyc tracking";
 const LARGER_LIMITS: &str = "raise the limit while the cluster runs: quorate limits --accounts-max, --transfers-max or --pendings-max";
 const KEEP_PEERS: &str = "start all nodes of the cluster: they restore what is missing. If they all run and the group still has no leader, \
-    no copy is left: `quorate start --accept-loss GROUP` on each of them goes on without it";
+    `quorate status` names the node to start with --accept-loss";
+const CHOOSE_HISTORY: &str = "to follow the group, stop this node, move its folder aside, and replace its disk. To go back to this replica, \
+    do that with the other nodes, and start this one with --accept-loss";
+const FIND_STALL: &str = "look for hanging or full disks, and for nodes that lag or are damaged; if there are none, restart this node";
+const STOP_DUPLICATE: &str = "stop the process that is not meant to run. To try out copies, give each of them the addresses of all copies with --nodes";
+const NAME_ADDRESS: &str = "if the node has moved, give it and the other nodes its new address: quorate start --nodes ID=HOST:PORT. \
+    To try out copies, give each of them the addresses of all copies";
+const MAKE_ROOM_ASIDE: &str = "free disk space, or make set-aside in the data folder a link to a folder on another disk; the node tries again";
+const UPGRADE_PEER: &str = "start that node with this version of the program, or stop it";
 
 /// Those of the core and of these replicas, as many as fit a page, and how many there are.
 pub(crate) fn troubles<D: Device, T: Transport, M: StateMachine>(
@@ -72,25 +83,110 @@ pub(crate) fn troubles<D: Device, T: Transport, M: StateMachine>(
         found.push(fails);
     }
     shard.add_file_troubles(&mut found, replicas, &since);
+    found.extend(of_repairs(shard, &since));
     let mut count = found.len() as u64;
     for replica in replicas {
-        for (what, notice, since_ns, what_to_do) in
-            of_replica(replica, now, &since).into_iter().flatten()
-        {
+        let own = of_replica(replica, now, &since).into_iter().flatten();
+        let own = own.map(|(what, notice, since_ns, fix)| of(what, &notice, since_ns, fix));
+        for trouble in own.chain(of_progress(shard, replica, now, &since)) {
             count += 1;
             if found.len() < limits::TROUBLES_MAX {
-                let trouble = of(what, &notice, since_ns, what_to_do);
-                let group = Some(replica.group.0);
-                let is_failure = trouble.is_failure || what == TABLE_FULL;
                 found.push(Trouble {
-                    group,
-                    is_failure,
+                    group: Some(replica.group.0),
+                    is_failure: trouble.is_failure || trouble.what == TABLE_FULL,
                     ..trouble
                 });
             }
         }
     }
     (found, count)
+}
+
+const fn failure(
+    what: &'static str,
+    text: String,
+    since_ns: Option<u64>,
+    what_to_do: &'static str,
+) -> Trouble {
+    Trouble {
+        what,
+        is_failure: true,
+        group: None,
+        since_ns,
+        text,
+        what_to_do,
+    }
+}
+
+/// Lists the troubles that follow from an operator's repairs: second processes and accepted losses.
+fn of_repairs<D: Device, T: Transport, M: StateMachine>(
+    shard: &Shard<D, T, M>,
+    since: &impl Fn(Time) -> Option<u64>,
+) -> Vec<Trouble> {
+    let (admission, own) = (&shard.admission, shard.setup.node);
+    let own_address = shard.io.transport.own_address();
+    let mut found = Vec::new();
+    if admission.was_refused.is_some() || own_address == OwnAddress::Taken {
+        let text = format!("this process is refused, because another one runs as node {own}");
+        let since_ns = admission.was_refused.and_then(|one| since(one.first_at));
+        found.push(failure("node_twice", text, since_ns, STOP_DUPLICATE));
+    } else if own_address == OwnAddress::Unverified {
+        let text = format!(
+            "the folder is a copy, and the address of node {own} does not lead to this process"
+        );
+        let since_ns = since(shard.metrics.condition.opened_at);
+        found.push(failure("copy_elsewhere", text, since_ns, NAME_ADDRESS));
+    }
+    for (node, refusals) in &admission.refused {
+        let from = refusals
+            .from
+            .map(|from| format!(" at {}", from.to_canonical()));
+        let from = from.unwrap_or_default();
+        let text = format!("a second process{from} runs as node {node}, and is refused");
+        found.push(Trouble {
+            is_failure: false,
+            ..failure("node_twice", text, since(refusals.first_at), STOP_DUPLICATE)
+        });
+    }
+    if let Some((_, reason)) = &shard.comparisons.failure {
+        let text = format!(
+            "an accepted loss waits, because what it discards cannot be set aside: {reason}"
+        );
+        found.push(failure("loss_waits", text, None, MAKE_ROOM_ASIDE));
+    }
+    found
+}
+
+/// Returns the reason why a replica makes no progress, unless that is damage or a missing leader.
+fn of_progress<D: Device, T: Transport, M: StateMachine>(
+    shard: &Shard<D, T, M>,
+    replica: &Replica<M>,
+    now: Time,
+    since: &impl Fn(Time) -> Option<u64>,
+) -> Option<Trouble> {
+    let stalled_at = shard.stalled_since(replica, now)?;
+    let (group, commit) = (replica.group, replica.raft.commit());
+    let slot = *shard.groups.slots.get(&group)?;
+    if let Some(at) = shard.comparisons.diverged_at(slot) {
+        let text = Incident::Diverged { group, commit }.to_string();
+        return Some(failure("replica_diverged", text, since(at), CHOOSE_HISTORY));
+    }
+    let mut peers = shard.cluster.peers.iter();
+    if shard.comparisons.is_accepting(slot)
+        && let Some(older) = peers.find(|peer| peer.is_up() && !can_compare(peer))
+    {
+        let text = format!(
+            "group {group}: an accepted loss waits, because node {} cannot say how much it has",
+            older.node
+        );
+        return Some(failure("loss_waits", text, None, UPGRADE_PEER));
+    }
+    // A full log is reported with its own cause.
+    let has_room = shard.metrics.condition.room == SpaceLeft::Enough;
+    (replica.raft.role() == Role::Leader && has_room).then(|| {
+        let text = format!("group {group}: this node leads, but writes do not succeed");
+        failure("writes_stall", text, since(stalled_at), FIND_STALL)
+    })
 }
 
 const TABLE_FULL: &str = "table_full";

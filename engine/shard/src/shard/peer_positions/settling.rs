@@ -14,7 +14,7 @@ use crate::shard::Shard;
 use crate::turn::decide;
 
 fn is_sure(raft: &Raft) -> bool {
-    !raft.is_unconfirmed() && raft.damage() != Damage::Votes
+    !raft.is_unconfirmed() && raft.damage() != Damage::Votes && !raft.is_below_floor()
 }
 
 fn is_member(raft: &Raft) -> bool {

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use admin::kinds::{Finder, finder};
-use admin::words::lasting;
 use serde::{Deserialize, Serialize};
 
-use super::{Answered, Page, Peer, Told};
+use super::{Answered, Page, Peer, Told, survivor};
+use crate::kinds::{Finder, finder};
+use crate::words::lasting;
 
 /// Problems of one kind on one node that are listed one by one; more are only counted.
 const EACH_MAX: usize = 3;
@@ -75,7 +75,7 @@ pub(super) fn find(
     let mut silent = Vec::new();
     for (address, answer) in answers {
         let Err(silence) = answer else { continue };
-        if let Some(theirs) = silence.other_cluster() {
+        if let Some(theirs) = silence.other_cluster {
             let text = format!("{address} belongs to another cluster, {theirs}");
             let fix = "name this cluster's own nodes with --addresses";
             found.push(own("other_cluster", text, fix));
@@ -108,6 +108,8 @@ pub(super) fn find(
         });
         found.push(own("no_leader", text, fix).lasting(leaderless));
     }
+    let lost = survivor::advice(pages(), members).into_iter();
+    found.extend(lost.map(|(text, fix)| own("quorum_lost", text, &fix)));
     found.extend(of_maps(answers));
     for (_, answer) in answers {
         let Ok(pages) = answer else { continue };
@@ -361,7 +363,7 @@ mod tests {
         first.groups[0].leaderless_ns = Some(7_000_000_000);
         let answers = [
             ("a:1".to_owned(), Ok(vec![first])),
-            ("b:1".to_owned(), Err(crate::nodes::Silence::Report)),
+            ("b:1".to_owned(), Err(super::super::Silence::default())),
         ];
         let found = find(&answers, &BTreeMap::new(), &[0], 2);
         let texts: Vec<String> = found.iter().map(ToString::to_string).collect();

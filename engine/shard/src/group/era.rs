@@ -1,0 +1,44 @@
+//! Eras are ranges of terms, and a group begins a new one whenever a loss is accepted.
+//!
+//! After an accepted loss, a replica that was away may hold committed entries that the group no
+//! longer has. The jump in terms keeps the group from using their terms again, and it tells that
+//! replica to compare its log with the leader's before it follows. The wall clock chooses the era,
+//! because replicas with new disks do not remember the earlier ones.
+
+use raft::ids::Term;
+
+/// All terms below this one belong to the era in which a group is founded.
+const FIRST_ERA_TERMS: u64 = 1_000_000_000_000;
+/// The number of terms in each later era. A group that uses them up merely compares its logs once.
+const ERA_TERMS: u64 = 1_000_000;
+const MINUTE_NS: u64 = 60_000_000_000;
+
+const fn era(term: Term) -> u64 {
+    match term.0 {
+        ..FIRST_ERA_TERMS => 0,
+        term => term / ERA_TERMS,
+    }
+}
+
+/// Returns whether `term` belongs to a later era than `other`.
+#[inline]
+pub(crate) const fn is_later(term: Term, other: Term) -> bool {
+    term.0 > other.0 && era(term) > era(other)
+}
+
+/// Returns the first term of an era after that of `term`. `wall` is the time since the Unix epoch.
+pub(crate) fn begin_after(term: Term, wall: u64) -> Term {
+    let next = (era(term) + 1).max(wall / MINUTE_NS);
+    Term((next * ERA_TERMS).max(FIRST_ERA_TERMS))
+}
+
+#[test]
+fn a_new_era_is_later_whatever_the_clock_shows() {
+    for wall in [0, 1_700_000_000_000_000_000, u64::MAX] {
+        let first = begin_after(Term(7), wall);
+        let second = begin_after(Term(first.0 + 3), 0);
+        assert!(is_later(first, Term(7)) && is_later(second, Term(first.0 + 3)));
+        assert!(!is_later(Term(first.0 + 3), first));
+        assert!(second.0 < 1 << 53, "JSON readers round larger numbers");
+    }
+}

@@ -1,0 +1,55 @@
+//! Rare events of a shard that follow from an operator's actions, for the node's log.
+
+use std::fmt;
+
+use raft::ids::{GroupId, Index, NodeId};
+
+/// An event that the driver takes with [`crate::Shard::take_incidents`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Incident {
+    /// The replica has accepted a loss, and the group continues from the survivor's log.
+    LossAccepted {
+        /// The group.
+        group: GroupId,
+        /// The node with the most up-to-date log.
+        survivor: NodeId,
+        /// The last entry of that log.
+        last: Index,
+    },
+    /// The replica has committed entries that the group gave up while the replica was away.
+    Diverged {
+        /// The group.
+        group: GroupId,
+        /// The last entry that the replica knows to be committed.
+        commit: Index,
+    },
+    /// The node may be a copy that does not belong to the cluster. It must not pass on requests.
+    Withheld,
+    /// The cluster has taken the node in.
+    Admitted,
+}
+
+impl fmt::Display for Incident {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::LossAccepted {
+                group,
+                survivor,
+                last,
+            } => write!(
+                f,
+                "group {group}: the loss is accepted, and the group continues after entry {last} of node {survivor}"
+            ),
+            Self::Diverged { group, commit } => write!(
+                f,
+                "group {group}: this replica has entries up to {commit}, but the group gave up some of them in an \
+                 accepted loss; the replica stays out and keeps its files"
+            ),
+            Self::Withheld => f.write_str(
+                "this folder may be a copy, so the node serves no clients until the cluster has taken it in",
+            ),
+            Self::Admitted => f.write_str("the cluster has taken this node in"),
+        }
+    }
+}

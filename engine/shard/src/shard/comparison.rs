@@ -1,0 +1,364 @@
+//! Replicas compare their logs when Raft's own rules cannot tell which log the group continues from.
+//!
+//! | occasion | result |
+//! |---|---|
+//! | an operator accepts a loss (`acceptance`) | the most up-to-date log that can be reached wins |
+//! | the members are copies (`peer_positions`) | a copy votes only for the most up-to-date log |
+//! | a leader of a later era appears | the replica follows, or stays out if it has diverged |
+//!
+//! - A replica with an open comparison sends its [`Standing`] to its peers with every heartbeat,
+//!   and they answer with theirs. Nothing of a comparison is stored.
+//! - Before a replica gives up anything that it has stored, the driver sets a copy aside.
+
+mod acceptance;
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use net::fetch::{FetchHead, PartHead, PartStatus};
+use net::transport::{Outgoing, Transport};
+use raft::config::Damage;
+use raft::effects::Role;
+use raft::ids::{EntryId, Index, NodeId, Term, Time};
+use raft::message::{Body, Message};
+use raft::state_machine::StateMachine;
+use wal::Device;
+
+use self::acceptance::Acceptance;
+use crate::metrics::incident::Incident;
+use crate::peers::question::STANDINGS;
+use crate::peers::standing::{self, Standing};
+use crate::peers::{Peer, inquiry};
+use crate::shard::Shard;
+use crate::turn::decide;
+
+/// Programs of this level and later ones answer questions about standings.
+const LEVEL_OF_COMPARISONS: u8 = 5;
+/// The number of comparisons that one heartbeat continues.
+const SHARE: usize = 4096;
+/// The pause after a failed attempt to set a copy aside.
+const SET_ASIDE_PAUSE_NS: u64 = 10_000_000_000;
+
+/// Makes a durable copy of the core's log and files, or returns the reason why it cannot. The core
+/// waits for it.
+pub type SetAside = Box<dyn FnMut() -> Result<(), String> + Send>;
+
+/// Returns whether the peer's program can compare logs.
+pub(super) const fn can_compare(peer: &Peer) -> bool {
+    peer.level >= LEVEL_OF_COMPARISONS
+}
+
+/// The comparison of one replica.
+#[derive(Debug, Default)]
+struct Comparison {
+    answers: BTreeMap<NodeId, Standing>,
+    acceptance: Option<Acceptance>,
+    /// The replica is a copy, and no member remembers more of its log than it has.
+    is_copy: bool,
+    /// The leader of a later era, and its term. Its entries are dropped until it has answered.
+    new_leader: Option<(NodeId, Term)>,
+    /// Since when the replica is known to have committed entries that the group gave up.
+    diverged_at: Option<Time>,
+}
+
+/// One per shard.
+#[derive(Default)]
+pub(crate) struct Comparisons {
+    /// The open comparisons by slot.
+    open: BTreeMap<u32, Comparison>,
+    /// The slot with which the next heartbeat begins.
+    cursor: u32,
+    /// The id of all questions, since an answer may take longer than a heartbeat.
+    question: Option<u64>,
+    set_aside: Option<SetAside>,
+    /// The last entry of each replica at the time of the last copy.
+    copied: Vec<EntryId>,
+    /// The time and the reason of the last failure to make a copy.
+    pub(crate) failure: Option<(Time, String)>,
+}
+
+impl Comparisons {
+    /// Records that this node's operator accepts the loss of the replica's group.
+    pub(crate) fn accept_loss(&mut self, slot: u32, now: Time) {
+        self.open.entry(slot).or_default().acceptance = Some(Acceptance::ordered(now));
+    }
+
+    /// Begins the comparison that confirms a copied replica.
+    pub(super) fn confirm_copy(&mut self, slot: u32) {
+        self.open.entry(slot).or_default().is_copy = true;
+    }
+
+    /// Forgets a peer's answers, because another process may be behind its new connection.
+    pub(super) fn forget_answers_of(&mut self, node: NodeId) {
+        for comparison in self.open.values_mut() {
+            comparison.answers.remove(&node);
+        }
+    }
+
+    /// Returns since when a replica is known to have diverged from its group.
+    pub(crate) fn diverged_at(&self, slot: u32) -> Option<Time> {
+        self.open.get(&slot)?.diverged_at
+    }
+
+    /// Returns whether the replica waits for an accepted loss to take effect.
+    pub(crate) fn is_accepting(&self, slot: u32) -> bool {
+        (self.open.get(&slot)).is_some_and(|comparison| comparison.acceptance.is_some())
+    }
+}
+
+impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
+    /// Sets the function that keeps a copy of everything that an accepted loss discards. Without
+    /// one, no copy is kept.
+    pub fn set_aside_with(&mut self, set_aside: SetAside) {
+        self.comparisons.set_aside = Some(set_aside);
+    }
+
+    /// Continues the open comparisons. Call it with every heartbeat.
+    pub(super) fn compare_logs(&mut self, now: Time, wall: u64) {
+        let comparisons = &mut self.comparisons;
+        if comparisons.open.is_empty() {
+            comparisons.failure = None;
+            return;
+        }
+        let next = comparisons.open.range(comparisons.cursor..);
+        let slots: Vec<u32> = next.map(|(slot, _)| *slot).take(SHARE).collect();
+        comparisons.cursor = slots.get(SHARE - 1).map_or(0, |last| last + 1);
+        let mut standings = Vec::new();
+        for slot in slots {
+            let mut one = self.comparisons.open.remove(&slot).unwrap_or_default();
+            let peers = &self.cluster.peers;
+            (one.answers).retain(|node, _| peers.get(*node).is_some_and(Peer::is_up));
+            self.continue_acceptance(slot, &mut one, now, wall);
+            self.continue_confirmation(slot, &mut one, now);
+            self.continue_with_new_leader(slot, &mut one, now);
+            let replica = &mut self.groups.replicas[slot as usize];
+            decide::carry(replica, slot, &mut self.turn, now);
+            if one.acceptance.is_some() || one.is_copy || one.new_leader.is_some() {
+                self.standing(slot, Some(&one)).encode(&mut standings);
+                self.comparisons.open.insert(slot, one);
+            }
+        }
+        self.ask_for_standings(Bytes::from(standings));
+    }
+
+    fn ask_for_standings(&mut self, own: Bytes) {
+        if own.is_empty() {
+            return;
+        }
+        let next_id = || self.cluster.peer_fetch.next_id();
+        let id = *self.comparisons.question.get_or_insert_with(next_id);
+        let question = Outgoing {
+            bulk_crc: crc32fast::hash(&own),
+            bulk: vec![own],
+            ..inquiry::ask(STANDINGS, id, 0)
+        };
+        let peers = self.cluster.peers.iter().filter(|peer| can_compare(peer));
+        for connection in peers.filter_map(|peer| peer.connection) {
+            // A question that cannot be sent is repeated with the next heartbeat.
+            let _ = self.io.transport.send(connection, question.clone());
+        }
+    }
+
+    /// Answers a peer's standings with this core's. Returns false if the question is malformed.
+    pub(super) fn tell_standings(
+        &mut self,
+        node: NodeId,
+        head: &FetchHead,
+        bulk: &[u8],
+        now: Time,
+    ) -> bool {
+        let (Some(asked), Some(peer)) = (Standing::parse_all(bulk), self.cluster.peers.get(node))
+        else {
+            return false;
+        };
+        let (connection, process) = (peer.connection, (node, peer.incarnation));
+        let mut answer = Vec::new();
+        for theirs in asked {
+            let Some(&slot) = self.groups.slots.get(&theirs.group) else {
+                continue;
+            };
+            if theirs.has(standing::ACCEPTS_LOSS) {
+                let comparison = self.comparisons.open.entry(slot).or_default();
+                Acceptance::join(&mut comparison.acceptance, process, theirs.best, now);
+            }
+            let mut own = self.standing(slot, self.comparisons.open.get(&slot));
+            let log = self.groups.replicas[slot as usize].raft.term_log();
+            let has = |id: EntryId| log.term_at(id.index) == Some(id.term);
+            let is_compacted = theirs.commit.index < log.snapshot().index;
+            own.flags |= u64::from(has(theirs.last)) * standing::HAS_LAST;
+            own.flags |= u64::from(!has(theirs.commit) && !is_compacted) * standing::LACKS_COMMIT;
+            own.encode(&mut answer);
+        }
+        if let Some(connection) = connection {
+            let answer = inquiry::answer(head, self.setup.node, Some((0, answer)));
+            // If the answer cannot be sent, the peer asks again.
+            let _ = self.io.transport.send(connection, answer);
+        }
+        true
+    }
+
+    /// Takes a peer's standings. Returns false if the frame answers another question.
+    pub(super) fn standings_came(&mut self, head: &PartHead, bulk: &[u8]) -> bool {
+        if self.comparisons.question != Some(head.id) {
+            return false;
+        }
+        let standings = Standing::parse_all(bulk).filter(|_| head.status == PartStatus::Ok);
+        for theirs in standings.unwrap_or_default() {
+            if let Ok(node) = u32::try_from(head.number)
+                && let Some(slot) = self.groups.slots.get(&theirs.group)
+                && let Some(comparison) = self.comparisons.open.get_mut(slot)
+            {
+                comparison.answers.insert(NodeId(node), theirs);
+            }
+        }
+        true
+    }
+
+    fn standing(&self, slot: u32, comparison: Option<&Comparison>) -> Standing {
+        let replica = &self.groups.replicas[slot as usize];
+        let raft = &replica.raft;
+        let acceptance = comparison.and_then(|one| one.acceptance.as_ref());
+        let answers = comparison.into_iter().flat_map(|one| one.answers.values());
+        let is_complete = raft.damage() == Damage::None && !raft.is_unconfirmed();
+        let flags = [
+            (
+                standing::ACCEPTS_LOSS,
+                acceptance.is_some_and(Acceptance::is_ordered),
+            ),
+            (standing::IS_COMPLETE, is_complete),
+            (standing::HAS_VOTES, raft.damage() != Damage::Votes),
+            (standing::IS_LEADER, raft.role() == Role::Leader),
+            (
+                standing::IS_HALTED,
+                acceptance.is_some_and(|one| one.is_halted),
+            ),
+        ];
+        Standing {
+            group: replica.group,
+            term: raft.term(),
+            last: raft.last_id(),
+            commit: EntryId {
+                term: raft.term_at(raft.commit()).unwrap_or_default(),
+                index: raft.commit(),
+            },
+            best: answers.fold(raft.last_id(), |best, theirs| best.max(theirs.last)),
+            flags: flags
+                .iter()
+                .map(|(flag, is_set)| flag * u64::from(*is_set))
+                .sum(),
+        }
+    }
+
+    /// Confirms a copied replica once all members have answered. The positions that peers remember
+    /// are a moment old, so a member may still have entries that the copy once acknowledged.
+    fn continue_confirmation(&mut self, slot: u32, comparison: &mut Comparison, now: Time) {
+        let raft = &mut self.groups.replicas[slot as usize].raft;
+        comparison.is_copy &= raft.is_unconfirmed();
+        if !comparison.is_copy {
+            return;
+        }
+        let (mut term, mut floor) = (raft.term(), raft.last_id());
+        for member in raft.membership().members() {
+            let peer = self.cluster.peers.get(member.node);
+            let is_older = peer.is_some_and(|peer| peer.is_up() && !can_compare(peer));
+            match comparison.answers.get(&member.node) {
+                Some(theirs) if member.may_lead() => {
+                    (term, floor) = (term.max(theirs.term), floor.max(theirs.last));
+                }
+                None if member.node != raft.id() && !is_older => return,
+                _ => {}
+            }
+        }
+        comparison.is_copy = false;
+        raft.confirm_copy(term, floor, now);
+    }
+
+    /// Returns whether a replica may handle a message whose term is of a later era than its log.
+    /// Otherwise the replica begins to compare its log with the sender's.
+    #[cold]
+    pub(super) fn may_follow(&mut self, from: NodeId, slot: u32, message: &Message) -> bool {
+        let replica = &self.groups.replicas[slot as usize];
+        let overwrites = matches!(message.body, Body::Append(_) | Body::Snapshot { .. });
+        if !overwrites
+            || message.term == replica.compared_term
+            || message.term < replica.raft.term()
+        {
+            return true;
+        }
+        let is_empty = replica.raft.last_index() == Index(0) && !self.stores_more_than_log(slot);
+        if is_empty
+            || self
+                .cluster
+                .peers
+                .get(from)
+                .is_some_and(|peer| !can_compare(peer))
+        {
+            self.groups.replicas[slot as usize].compared_term = message.term;
+            return true;
+        }
+        self.comparisons.open.entry(slot).or_default().new_leader = Some((from, message.term));
+        false
+    }
+
+    /// Lets a replica follow the leader of a later era if that leader has all its committed entries.
+    fn continue_with_new_leader(&mut self, slot: u32, comparison: &mut Comparison, now: Time) {
+        let Some((leader, term)) = comparison.new_leader else {
+            return;
+        };
+        let replica = &self.groups.replicas[slot as usize];
+        let (group, commit) = (replica.group, replica.raft.commit());
+        if replica.raft.last_id().term >= term {
+            (comparison.new_leader, comparison.diverged_at) = (None, None);
+            return;
+        }
+        let leads = |theirs: &&Standing| theirs.has(standing::IS_LEADER) && theirs.term == term;
+        let Some(theirs) = comparison.answers.get(&leader).filter(leads) else {
+            return;
+        };
+        if theirs.has(standing::LACKS_COMMIT) {
+            if comparison.diverged_at.is_none() {
+                comparison.diverged_at = Some(now);
+                self.metrics.report(Incident::Diverged { group, commit });
+            }
+            return;
+        }
+        let discards = !theirs.has(standing::HAS_LAST) || self.stores_more_than_log(slot);
+        if !discards || self.set_aside(slot, now) {
+            (comparison.new_leader, comparison.diverged_at) = (None, None);
+            self.groups.replicas[slot as usize].compared_term = term;
+        }
+    }
+
+    /// Returns whether the disk holds entries or files of a group that its replica cannot use,
+    /// because something that they depend on is lost.
+    fn stores_more_than_log(&self, slot: u32) -> bool {
+        let replica = &self.groups.replicas[slot as usize];
+        let (group, last) = (replica.group.0, replica.raft.last_index());
+        let entries = self.io.wal.entries(group);
+        entries.is_some_and(|(first, count)| first + count > last.next().0)
+            || replica.base.is_some_and(|base| base.last.index > last)
+            || (self.metrics.faults.iter()).any(|fault| fault.name.group == group)
+    }
+
+    /// Returns true once a copy of everything that the replica stores has been set aside. One copy
+    /// serves all replicas of the core whose logs have not changed since.
+    fn set_aside(&mut self, slot: u32, now: Time) -> bool {
+        let (comparisons, replicas) = (&mut self.comparisons, &self.groups.replicas);
+        let last = replicas[slot as usize].raft.last_id();
+        let Some(set_aside) = &mut comparisons.set_aside else {
+            return true;
+        };
+        if comparisons.copied.get(slot as usize) == Some(&last) {
+            return true;
+        }
+        if (comparisons.failure.as_ref()).is_some_and(|(at, _)| now.since(*at) < SET_ASIDE_PAUSE_NS)
+        {
+            return false;
+        }
+        comparisons.failure = set_aside().err().map(|reason| (now, reason));
+        if comparisons.failure.is_none() {
+            comparisons.copied = replicas.iter().map(|one| one.raft.last_id()).collect();
+        }
+        comparisons.failure.is_none()
+    }
+}

@@ -1,0 +1,191 @@
+//! Continues a halted group from the most up-to-date log, after an operator has accepted its loss.
+//!
+//! - The order on one node is enough. The other nodes join while that node keeps asking them.
+//! - Nothing happens while the group can still work or repair itself, or while a connected peer
+//!   has not answered.
+//! - Each replica takes the best log that it or any peer has heard of as its floor, and votes only
+//!   for a log that reaches it. So no replica wins against a reachable one that has more.
+
+use std::collections::BTreeMap;
+
+use net::transport::Transport;
+use raft::config::Damage;
+use raft::effects::Role;
+use raft::ids::{EntryId, Index, NodeId, Time};
+use raft::state_machine::StateMachine;
+use wal::Device;
+
+use super::Comparison;
+use crate::group::era;
+use crate::metrics::incident::Incident;
+use crate::mutants::{Mutant, is_planted};
+use crate::peers::standing::{self, Standing};
+use crate::shard::Shard;
+
+/// The part that one replica has in an accepted loss.
+#[derive(Debug)]
+pub(super) struct Acceptance {
+    /// The processes whose orders this replica has joined. It is empty if the order was given here.
+    orders: Vec<(NodeId, u64)>,
+    /// The time at which one of them last asked.
+    asked_at: Time,
+    /// The best log end heard of. It never falls, so a survivor that crashes is waited for.
+    floor: EntryId,
+    /// The replica's own log end at the last check.
+    last: EntryId,
+    /// The time since which the group has been halted and no log has grown.
+    steady_since: Time,
+    /// The floor with which the replica has accepted the loss.
+    accepted: Option<EntryId>,
+    /// See [`standing::IS_HALTED`].
+    pub(super) is_halted: bool,
+}
+
+impl Acceptance {
+    /// Begins with the order of this node's operator.
+    pub(super) fn ordered(now: Time) -> Self {
+        Self {
+            orders: Vec::new(),
+            asked_at: now,
+            floor: EntryId::default(),
+            last: EntryId::default(),
+            steady_since: now,
+            accepted: None,
+            is_halted: false,
+        }
+    }
+
+    /// Joins the order that a peer's process was started with. A new order forgets the floor, so
+    /// that an operator can give up a survivor that does not come back.
+    pub(super) fn join(own: &mut Option<Self>, process: (NodeId, u64), best: EntryId, now: Time) {
+        let is_new = |own: &Self| !own.is_ordered() && !own.orders.contains(&process);
+        if own.as_ref().is_none_or(is_new) {
+            let mut orders = own.take().map(|own| own.orders).unwrap_or_default();
+            orders.retain(|(node, _)| *node != process.0);
+            orders.push(process);
+            *own = Some(Self {
+                orders,
+                ..Self::ordered(now)
+            });
+        }
+        if let Some(own) = own {
+            (own.asked_at, own.floor) = (now, own.floor.max(best));
+        }
+    }
+
+    pub(super) const fn is_ordered(&self) -> bool {
+        self.orders.is_empty()
+    }
+}
+
+impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
+    /// Accepts the loss once the logs have been steady for a while, and ends the acceptance when
+    /// the group works again.
+    pub(super) fn continue_acceptance(
+        &mut self,
+        slot: u32,
+        comparison: &mut Comparison,
+        now: Time,
+        wall: u64,
+    ) {
+        // Peers reconnect, and gap repairs begin, within this time.
+        let settle_ns = 2 * self.setup.patience();
+        let own = self.standing(slot, Some(comparison));
+        let raft = &self.groups.replicas[slot as usize].raft;
+        let has_leader = raft.leader().is_some();
+        let works = has_leader && own.has(standing::IS_COMPLETE) && own.commit.term == own.term;
+        let is_alone = matches!(raft.membership().members(), [only] if only.node == raft.id());
+        comparison.acceptance.take_if(|one| match one.is_ordered() {
+            true => works,
+            false => now.since(one.asked_at) >= settle_ns,
+        });
+        let Some(acceptance) = &mut comparison.acceptance else {
+            return;
+        };
+        let mut all = comparison.answers.clone();
+        all.insert(self.setup.node, own);
+        let has = |flag| {
+            let all = &all;
+            move |node| all.get(&node).is_some_and(|one: &Standing| one.has(flag))
+        };
+        let (membership, is_complete) = (raft.membership(), has(standing::IS_COMPLETE));
+        let can_work = match raft.role() {
+            Role::Leader => membership.is_commit_quorum(has(standing::HAS_VOTES)),
+            _ => has_leader || membership.is_election_quorum(is_complete),
+        };
+        acceptance.is_halted =
+            !can_work && membership.is_election_quorum(|node| all.contains_key(&node));
+
+        let floor = (all.values()).fold(acceptance.floor, |floor, one| floor.max(one.best));
+        let survivor = survivor(&all, floor);
+        let before = (acceptance.floor, acceptance.last);
+        (acceptance.floor, acceptance.last) = (floor, own.last);
+        // A leader that cannot commit still appends entries, so its log never becomes steady.
+        if survivor.is_none() || !has_leader && before != (floor, own.last) {
+            acceptance.steady_since = now;
+        }
+        let have_all_answered =
+            (self.cluster.peers.iter()).all(|peer| !peer.is_up() || all.contains_key(&peer.node));
+        // Only a node's own operator can give up everything while a member does not answer.
+        let may_accept = acceptance.is_ordered()
+            || floor.index > Index(0)
+            || (membership.members().iter()).all(|member| all.contains_key(&member.node));
+        let is_due = (is_alone || now.since(acceptance.steady_since) >= settle_ns)
+            && have_all_answered
+            && acceptance.accepted.is_none_or(|accepted| accepted < floor);
+        if let Some(survivor) = survivor.filter(|_| may_accept && is_due)
+            && self.accept_loss(slot, (survivor, floor), &all, now, wall)
+        {
+            acceptance.accepted = Some(floor);
+        }
+    }
+
+    /// Continues from the survivor's log. Returns false if no copy could be set aside first.
+    fn accept_loss(
+        &mut self,
+        slot: u32,
+        (survivor, floor): (NodeId, EntryId),
+        all: &BTreeMap<NodeId, Standing>,
+        now: Time,
+        wall: u64,
+    ) -> bool {
+        if self.stores_more_than_log(slot) && !self.set_aside(slot, now) {
+            return false;
+        }
+        let replica = &mut self.groups.replicas[slot as usize];
+        let last = replica.raft.last_id();
+        let highest = (all.values()).fold(floor.term, |term, one| term.max(one.term));
+        // The first replica to get here begins the era, and the others join it.
+        let term = match era::is_later(highest, floor.term) {
+            true => highest,
+            false => era::begin_after(highest, wall),
+        };
+        let floor = match is_planted(Mutant::LossAcceptedBlindly) {
+            true => last,
+            false => floor,
+        };
+        replica.raft.accept_loss(term, floor, now);
+        // The next start would miss a snapshot that the log does not reach.
+        replica.base.take_if(|base| base.last.index > last.index);
+        if replica.raft.damage() == Damage::Entries {
+            // The best log may be that of a member that cannot lead.
+            self.log_space.gap_repairs.redirect(slot, floor);
+        }
+        self.metrics.report(Incident::LossAccepted {
+            group: replica.group,
+            survivor,
+            last: floor.index,
+        });
+        true
+    }
+}
+
+/// Returns the node whose log ends at the floor, if that node finds the group halted.
+fn survivor(all: &BTreeMap<NodeId, Standing>, floor: EntryId) -> Option<NodeId> {
+    let has_best_log = |one: &Standing| {
+        one.last == floor || one.has(standing::IS_LEADER) && one.last.term >= floor.term
+    };
+    let mut all = all.iter();
+    let found = all.find(|(_, one)| one.has(standing::IS_HALTED) && has_best_log(one));
+    found.map(|(node, _)| *node)
+}

@@ -1,0 +1,105 @@
+//! Finds groups that have too few complete replicas to work, and the node to continue each from.
+
+use std::collections::BTreeMap;
+
+use super::{Page, Replica};
+
+/// With more groups than this, the command accepts the loss of all groups instead of listing them.
+const LISTED_MAX: usize = 16;
+
+/// Returns a description and a remedy for each node that has the most of some halted groups.
+pub(super) fn advice<'a>(
+    pages: impl Iterator<Item = &'a Page>,
+    members: u32,
+) -> Vec<(String, String)> {
+    let mut groups: BTreeMap<u64, BTreeMap<u32, &Replica>> = BTreeMap::new();
+    for page in pages {
+        for replica in &page.groups {
+            let replicas = groups.entry(replica.group).or_default();
+            replicas.insert(page.node, replica);
+        }
+    }
+    let is_anybody_missing = (groups.values()).any(|replicas| replicas.len() < members as usize);
+    let mut survivors: BTreeMap<u32, Vec<&Replica>> = BTreeMap::new();
+    for (node, replica) in groups.values().filter_map(|all| survivor(all, members)) {
+        survivors.entry(node).or_default().push(replica);
+    }
+    let describe = |(node, replicas): (u32, Vec<&Replica>)| {
+        let (group, last) = (replicas[0].group, replicas[0].last);
+        let mut text = format!(
+            "group {group} has too few complete replicas to go on; node {node} has the most of it, entries up to {last}"
+        );
+        if replicas.len() > 1 {
+            text += &format!(", and likewise of {} more", replicas.len() - 1);
+        }
+        let listed: Vec<String> = replicas.iter().map(|one| one.group.to_string()).collect();
+        let listed = match listed.len() {
+            ..=LISTED_MAX => listed.join(","),
+            _ => "all".to_owned(),
+        };
+        let first = match is_anybody_missing {
+            true => "start the missing nodes, which may have more. If they are lost",
+            false => "if the nodes have not repaired each other within a minute",
+        };
+        let fix = format!(
+            "{first}, stop node {node} and continue from it: `quorate start --accept-loss {listed}` with its usual flags"
+        );
+        (text, fix)
+    };
+    survivors.into_iter().map(describe).collect()
+}
+
+/// Returns the replica with the most up-to-date log, if enough voters answer to form a quorum but
+/// damage keeps them from it.
+fn survivor<'a>(replicas: &BTreeMap<u32, &'a Replica>, members: u32) -> Option<(u32, &'a Replica)> {
+    let all = replicas.iter().rev();
+    let (node, best) = all.max_by_key(|(_, one)| (one.last_term.unwrap_or(one.term), one.last))?;
+    let is_voter = |node: &u32| best.voters.as_ref().is_none_or(|all| all.contains(node));
+    let voters = || replicas.iter().filter(|(node, _)| is_voter(node));
+    // A leader repairs lost entries by itself, but it needs a quorum to restore lost votes.
+    let is_led = voters().any(|(_, one)| one.role == "leader");
+    let counts = |one: &Replica| match one.damage.as_deref() {
+        Some("votes") => false,
+        Some("entries") => is_led,
+        _ => true,
+    };
+    let needs = best.needs.unwrap_or(members / 2 + 1) as usize;
+    let is_halted = voters().filter(|(_, one)| counts(one)).count() < needs;
+    (is_halted && voters().count() >= needs).then_some((*node, *best))
+}
+
+#[test]
+fn the_node_with_the_most_is_named_once_damage_halts_the_group() {
+    let advice = |replicas: &[(&str, u64, u64)]| {
+        let page = |(node, &(damage, term, last)): (u32, &(&str, u64, u64))| {
+            let mut page = super::tests::page(node, "follower", "ok");
+            let replica = &mut page.groups[0];
+            replica.damage = Some(damage.to_owned());
+            (replica.last_term, replica.last) = (Some(term), last);
+            page
+        };
+        let pages: Vec<Page> = (1..).zip(replicas).map(page).collect();
+        advice(pages.iter(), 3).pop()
+    };
+    let (text, fix) =
+        advice(&[("votes", 0, 0), ("votes", 1, 900), ("none", 2, 103)]).expect("halted");
+    assert!(
+        text.ends_with("node 3 has the most of it, entries up to 103"),
+        "{text}"
+    );
+    assert!(
+        fix.contains("stop node 3 and continue from it: `quorate start --accept-loss 0`"),
+        "{fix}"
+    );
+    let (_, fix) = advice(&[("votes", 0, 0), ("votes", 0, 0)]).expect("halted");
+    assert!(fix.starts_with("start the missing nodes"), "{fix}");
+    assert_eq!(
+        advice(&[("votes", 0, 0), ("none", 2, 9), ("none", 2, 9)]),
+        None
+    );
+    assert_eq!(
+        advice(&[("votes", 0, 0)]),
+        None,
+        "one node of three is no quorum"
+    );
+}

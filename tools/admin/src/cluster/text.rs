@@ -1,0 +1,137 @@
+//! Writes the health of a cluster as text for people.
+
+use std::fmt::Write;
+
+use super::{Cluster, Node};
+use crate::summary::Summary;
+use crate::words::{display_nanos, percent, printable, thousands};
+
+/// Returns the report. With `has_load` it includes the load and the round trips of each node.
+#[must_use]
+pub fn render(cluster: &Cluster, has_load: bool) -> String {
+    let mut out = String::new();
+    let safety = match (cluster.failures_tolerated, cluster.nodes.len()) {
+        (Some(0), 1) if cluster.healthy => {
+            "a single node: no other takes over if it fails".to_owned()
+        }
+        (Some(0), _) if cluster.healthy => {
+            "no node may fail; that needs a cluster of three or more".to_owned()
+        }
+        (Some(count), _) => format!("{count} more node(s) may fail"),
+        (None, _) => "some groups cannot write".to_owned(),
+    };
+    let verdict = if cluster.healthy {
+        "healthy"
+    } else {
+        "degraded"
+    };
+    let mut line = |text: String| {
+        writeln!(out, "{}", printable(&text)).expect("memory takes every line");
+    };
+    line(format!("{verdict}: {safety}"));
+    for trouble in &cluster.troubles {
+        line(format!("{:10}{trouble}", ""));
+        line(format!("{:10}  do: {}", "", trouble.what_to_do));
+    }
+    line(format!(
+        "groups    {}, {} without a leader",
+        cluster.groups,
+        cluster.groups_without_leader.len()
+    ));
+    for node in &cluster.nodes {
+        let name = node.node.map_or("?".to_owned(), |id| id.to_string());
+        let led = node
+            .node
+            .and_then(|id| cluster.leaders.get(&id))
+            .copied()
+            .unwrap_or(0);
+        line(match &node.trouble {
+            Some(trouble) => format!("node {name:<4} {:<22} {trouble}", node.address),
+            None => format!(
+                "node {name:<4} {:<22} leads {led}, {} entries behind, storage {}",
+                node.address,
+                node.behind,
+                node.storage.as_deref().unwrap_or("?")
+            ),
+        });
+        let load = node
+            .summary
+            .iter()
+            .filter(|_| has_load)
+            .flat_map(load_lines);
+        for told in load.chain(history_lines(node)) {
+            line(format!("{:10}{told}", ""));
+        }
+    }
+    out
+}
+
+/// The lines of a node's history: what lies where, and how its object store does.
+fn history_lines(node: &Node) -> Vec<String> {
+    let mut lines = Vec::new();
+    let sealed = node.sealed;
+    if sealed.files > 0 || sealed.stored_entries > 0 {
+        lines.push(format!(
+            "history: {} sealed segments here with {} bytes, {} of them only here; {} entries stored",
+            sealed.files, sealed.bytes, sealed.local_only_bytes, sealed.stored_entries
+        ));
+    }
+    if let Some(store) = &node.store {
+        let count = |name: &str| {
+            store
+                .get(name)
+                .and_then(serde_json::Value::as_u64)
+                .unwrap_or(0)
+        };
+        lines.push(format!(
+            "store: {} bytes stored, {} downloaded; {} requests, {} repeated, {} jobs failed",
+            count("uploaded_bytes"),
+            count("downloaded_bytes"),
+            count("requests"),
+            count("repeated"),
+            count("failed")
+        ));
+        lines.push(format!(
+            "store: cache {} hits, {} misses; {} bytes prefetched, {} of them unused",
+            count("cache_hits"),
+            count("cache_misses"),
+            count("guessed_bytes"),
+            count("guessed_wasted_bytes")
+        ));
+        if let Some(error) = store.get("last_error").and_then(serde_json::Value::as_str) {
+            lines.push(format!(
+                "store: last error, at second {}: {error}",
+                count("last_error_at")
+            ));
+        }
+    }
+    lines
+}
+
+/// A node's load and distances.
+fn load_lines(summary: &Summary) -> Vec<String> {
+    let location = if summary.location.is_empty() {
+        String::new()
+    } else {
+        format!("{}: ", summary.location)
+    };
+    let p99 = summary
+        .request_p99_ns
+        .map(|p99| format!(", p99 {}", display_nanos(p99)))
+        .unwrap_or_default();
+    let (busy, disk) = (
+        percent(summary.busy_ratio),
+        percent(summary.disk_used_ratio),
+    );
+    let mut lines = vec![format!(
+        "{location}{} transfers/s{p99}, busy {busy}, disk {disk}",
+        thousands(summary.transfers_per_second)
+    )];
+    let trips: Vec<String> = summary
+        .round_trips_ns
+        .iter()
+        .map(|(node, trip)| format!("{} to node {node}", display_nanos(*trip)))
+        .collect();
+    lines.extend((!trips.is_empty()).then(|| format!("round trip {}", trips.join(", "))));
+    lines
+}

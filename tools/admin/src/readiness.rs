@@ -1,0 +1,30 @@
+//! The verdict of `/ready`, for a program that takes the reports of a node's cores itself.
+
+use engine::monitor::CoreReport;
+
+use crate::reading::Reading;
+use crate::watch::Watch;
+
+/// One for each start of a node.
+#[derive(Debug, Default)]
+pub struct Readiness(Watch);
+
+impl Readiness {
+    /// Takes the reports of all cores. Call it about once a second, with both clocks in nanoseconds.
+    pub fn take<'a>(
+        &mut self,
+        cores: impl IntoIterator<Item = &'a CoreReport>,
+        now: u64,
+        wall: u64,
+    ) {
+        let mut reading = Reading::default();
+        cores.into_iter().for_each(|core| reading.add(core));
+        self.0.take(reading, now, wall);
+    }
+
+    /// Returns whether `/ready` would answer 200.
+    #[must_use]
+    pub fn is_ready(&self) -> bool {
+        self.0.unready().is_none()
+    }
+}
