@@ -276,18 +276,18 @@ impl World {
         }
     }
 
+    /// Stops suspecting the nodes that have recovered.
+    pub(crate) fn clear_suspects(&mut self) {
+        for node in self.suspects.clone() {
+            if !self.scarred.contains(&node) && self.is_whole(node) && !self.is_rotting(node) {
+                self.suspects.remove(&node);
+            }
+        }
+    }
+
     /// A good copy of everything stays in the cluster, whatever happens to this node's disk.
-    fn may_damage(&mut self, node: usize) -> bool {
-        let suspects: Vec<usize> = self.suspects.iter().copied().collect();
-        let whole: Vec<usize> = suspects
-            .into_iter()
-            .filter(|node| {
-                !self.scarred.contains(node) && self.is_whole(*node) && !self.is_rotting(*node)
-            })
-            .collect();
-        whole.iter().for_each(|node| {
-            self.suspects.remove(node);
-        });
+    pub(crate) fn may_damage(&mut self, node: usize) -> bool {
+        self.clear_suspects();
         if self.scattered.contains(&self.nodes[node].cluster) || !self.keeps_the_past_without(node)
         {
             return false;

@@ -6,8 +6,10 @@
 //! - Every candidate names the seeds that are known to catch it; more are tried behind them.
 //! - Three profiles make the schedules likely in which a fault shows; a seed's remainder by three chooses. Seeds from
 //!   [`MOVING`] on are of two more, in which configurations change without a pause; those from [`LOSING`] on of another, in which
-//!   disks forget, and those from [`CLOCKS`] on of one in which clocks are set wrong.
+//!   disks forget, and those from [`CLOCKS`] on of one in which clocks are set wrong. Seeds from
+//!   [`actions::FIRST_SEED`] on have one of the operator's actions each, which their remainder chooses.
 
+use crate::actions::{self, Action};
 use crate::chronicle::Flaw;
 use crate::faults::Kind;
 use crate::plan::{Asked, Planted};
@@ -126,6 +128,9 @@ pub fn question(seed: u64, planted: Planted) -> Asked {
     if seed < MOVING {
         return settled;
     }
+    if seed >= actions::FIRST_SEED {
+        return acting(seed, settled);
+    }
     if seed >= CLOCKS {
         return Asked {
             faults: vec![Kind::ClockStep],
@@ -156,6 +161,27 @@ pub fn question(seed: u64, planted: Planted) -> Asked {
         all_on: true,
         is_storm: true,
         is_restless: true,
+        ..settled
+    }
+}
+
+/// One action of an operator, among the faults of the kind that it comes with.
+fn acting(seed: u64, settled: Asked) -> Asked {
+    let action = Action::ALL[((seed - actions::FIRST_SEED) % Action::ALL.len() as u64) as usize];
+    // Most faults are mild, so that the cluster is well enough for the action. A new leader would
+    // announce a level that is missing.
+    let mut faults = match action {
+        Action::ReplaceDisks => vec![Kind::SlowDisk; 5],
+        _ => vec![Kind::Transfer; 5],
+    };
+    faults.push(action.comes_with());
+    Asked {
+        topology: Topology::one_site("exam", 3, 2),
+        faulty_ns: 25 * SECOND,
+        faults,
+        rate: Some(60),
+        all_on: true,
+        is_storm: false,
         ..settled
     }
 }
@@ -239,7 +265,11 @@ pub fn sit(candidate: Candidate, others_max: u64) -> Mark {
     let mut kinds = [0, MOVING, LOSING, CLOCKS];
     let first = candidate.seeds.first().copied().unwrap_or(0);
     kinds.sort_by_key(|&kind| !(kind..kind + MOVING).contains(&first));
-    let others = kinds.into_iter().flat_map(|kind| kind..kind + others_max);
+    let acting = (actions::FIRST_SEED..stack::FIRST_SEED)
+        .contains(&first)
+        .then_some(actions::FIRST_SEED);
+    let kinds = acting.into_iter().chain(kinds);
+    let others = kinds.flat_map(|kind| kind..kind + others_max);
     for seed in known.chain(others) {
         seeds += 1;
         if let Some(broken) = run::run(seed, &question(seed, candidate.planted)).broken {

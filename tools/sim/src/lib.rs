@@ -8,6 +8,8 @@
 //!     clock     chance      a node's clocks; random numbers
 //!     object_store keeper   the object store, with production's client; its keys
 //!   stack                   gateways, sessions, peering and operators above the shards, with their judge
+//!   actions                 what an operator does to nodes, among the faults
+//!   health_judge            `status` and `/ready` tell the truth; levels follow orders
 //!   judges, chronicle       checks after every turn
 //!     kept                  what a replica knew to be durable, and must have after a restart
 //!   budgets                 memory limits of processes and states
@@ -26,6 +28,7 @@
 //!
 //! How to use it: `docs/simulation.md`.
 
+pub mod actions;
 pub mod arguments;
 pub mod atlas;
 pub mod bank;
@@ -48,6 +51,7 @@ pub mod exam;
 pub mod faults;
 mod federation;
 pub mod finals;
+mod health_judge;
 pub mod history;
 mod inject;
 pub mod jsonl;

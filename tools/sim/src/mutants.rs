@@ -123,6 +123,41 @@ mod list {
             Turn(T::RefusedTooEarly),
             &[1_000_003],
         ),
+        (
+            "operator-accepts-a-loss-blindly",
+            Turn(T::LossAcceptedBlindly),
+            &[9_000_001],
+        ),
+        (
+            "operator-moves-folders-and-loses-votes",
+            Turn(T::MovedFolderLosesVotes),
+            &[9_000_000],
+        ),
+        (
+            "operator-starts-a-copy-that-joins",
+            Turn(T::CopyJoinsUnchecked),
+            &[9_000_009],
+        ),
+        (
+            "start-removes-its-snapshot",
+            Turn(T::StartRemovesSnapshot),
+            &[9_000_003],
+        ),
+        (
+            "health-overlooks-a-stall",
+            Turn(T::StallUnnoticed),
+            &[9_000_006],
+        ),
+        (
+            "levels-wait-for-a-late-founder",
+            Turn(T::LateNodeHoldsLevel),
+            &[9_000_089],
+        ),
+        (
+            "levels-rise-with-new-disks",
+            Turn(T::NewDisksRaiseLevel),
+            &[9_000_012],
+        ),
         ("turn-seals-by-taste", Turn(T::SealedByTaste), &[5]),
         ("turn-seals-otherwise", Turn(T::SealedOtherwise), &[1]),
         (

@@ -10,6 +10,7 @@ use shard::shard::{NextTurn, Shard};
 use wal::device::memory::{Crash, MemoryDevice, MemoryDisk};
 use wal::{Identity, Opening, Options, WalError, archive::memory::MemoryStore};
 
+use crate::actions::Flags;
 use crate::build::Build;
 use crate::chance::Chance;
 use crate::chronicle::{Chronicle, Flaw, Watched};
@@ -77,6 +78,8 @@ pub struct Node {
     pub flaw: Flaw,
     /// Timeout of elections, in ns.
     pub election_ns: u64,
+    /// The circumstances of its next start.
+    pub(crate) flags: Flags,
 }
 
 /// A running core.
@@ -159,6 +162,15 @@ impl Node {
                     }
                 };
             shard.share_time(std::sync::Arc::clone(&newest_time));
+            if let Some(history) = plan.history {
+                let cluster = u128::from(cluster_id(self.cluster));
+                let opened = shard.open_history(History { cluster, ..history });
+                opened.map_err(|error| Broken::CannotOpen {
+                    node: self.number,
+                    core,
+                    error: error.to_string(),
+                })?;
+            }
             cores.push(Core {
                 has_cut: opening.cut.is_some(),
                 counted: Counted::of(&shard),
@@ -212,7 +224,7 @@ impl Node {
             heartbeat_interval: self.election_ns / 8,
             stopwatch: false,
             window_bytes: plan.window_bytes,
-            is_rejoining: false,
+            is_rejoining: self.flags.is_disk_lost,
             retention: plan.retention,
             seed: plan.seed ^ incarnation << 8 ^ u64::from(core),
         };
@@ -227,8 +239,10 @@ impl Node {
         let keys = crate::plan::log_keys(plan, incarnation);
         let device = self.disks[usize::from(core)].device().with_keys(keys);
         let archive = Box::new(self.stores[usize::from(core)].archive());
+        let setup = setup.accepting(self.flags.accepted());
         let (mut shard, opening) =
             Shard::open(setup, device, archive, options, tcp, machine, Time(local))?;
+        shard.hold_level(self.flags.level);
         let address = |(_, machine)| transport::address(machine, 0);
         shard.set_addresses(self.listed().map(address).collect());
         #[cfg(feature = "mutants")]
@@ -238,7 +252,7 @@ impl Node {
         Ok((shard, opening))
     }
 
-    /// The shard keeps its history, as far as the run does.
+    /// Connects the shard to the object store, if the run has one.
     fn give_past(
         &self,
         shard: &mut WorldShard,
@@ -246,11 +260,6 @@ impl Node {
         plan: &Plan,
         incarnation: u64,
     ) -> Option<SimStoreClient> {
-        let cluster = u128::from(cluster_id(self.cluster));
-        shard.keep_history(History {
-            cluster,
-            ..plan.history?
-        });
         let uploader = SimStoreClient::new(
             self.object_store.as_ref()?,
             plan.history?,

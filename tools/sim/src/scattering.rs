@@ -25,7 +25,9 @@ impl World {
                 && world.is_whole(*member)
                 && !world.suspects.contains(member)
         };
-        if !members.iter().all(|member| is_well(self, member)) || !self.elects_without_one(cluster)
+        if self.scattered.contains(&cluster)
+            || !members.iter().all(|member| is_well(self, member))
+            || !self.elects_without_one(cluster)
         {
             return false;
         }

@@ -497,7 +497,7 @@ pub enum Broken {
         /// Which object.
         why: String,
     },
-    /// An assertion of the code under test failed.
+    /// An assertion of the code under test failed, or that of a judge without a variant of its own.
     #[error("no assertion fails: {0}")]
     Panicked(String),
     /// One seed, two different runs.

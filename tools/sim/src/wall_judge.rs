@@ -65,7 +65,8 @@ pub(crate) fn judge(world: &World, from: u64) -> Result<(), Broken> {
                 .filter(alike)
                 .count();
             if agreeing + ahead.iter().filter(alike).count() > ahead.len() {
-                let from = from.max(world.rosters.done_at + SECOND);
+                let settled_at = world.rosters.done_at.max(world.actions.repaired_at);
+                let from = from.max(settled_at + SECOND);
                 entries(*scope, group, written, from..u64::MAX, median)?;
             }
         }

@@ -15,6 +15,7 @@ use shard::shard::NextTurn;
 use wal::archive::memory::MemoryStore;
 use wal::device::memory::{Fault, MemoryDisk};
 
+use crate::actions::{self, Actions};
 use crate::chance::Chance;
 use crate::chronicle::{Chronicle, Flaw};
 use crate::client::{Client, ClientSetup};
@@ -63,6 +64,8 @@ enum Due {
     Operator,
     /// A party of the production stack acts.
     Stack(Actor),
+    /// The operator's actions on nodes take a step.
+    Actions,
 }
 
 /// A run in progress.
@@ -125,6 +128,7 @@ pub struct World {
     pub(crate) rosters: Rosters,
     /// Gateways, payers and operators, in worlds that run the production stack.
     pub(crate) stack: Option<Box<Stack>>,
+    pub(crate) actions: Actions,
     undone: u32,
     /// By instant, then lot, then the order in which they came.
     queue: BinaryHeap<Reverse<(u64, u64, Due)>>,
@@ -178,6 +182,7 @@ impl World {
             granted: BTreeMap::new(),
             rosters: Rosters::default(),
             stack: None,
+            actions: Actions::default(),
             undone: 0,
             queue: BinaryHeap::new(),
             order: Chance::named(plan.seed, "order"),
@@ -193,15 +198,16 @@ impl World {
         world.join_regions();
         world.let_clients_demand();
         world.build_stack();
-        for node in 0..world.nodes.len() {
-            world.start(node)?;
-        }
+        world.start_founders()?;
         for client in 0..world.clients.len() {
             world.due(0, Due::Client(client as u32));
         }
         world.due(1_500 * MILLISECOND, Due::Fault);
         world.due(LOGS_NS, Due::Logs);
         world.due(OPERATOR_NS, Due::Operator);
+        if world.has_actions() {
+            world.due(actions::STEP_NS, Due::Actions);
+        }
         Ok(world)
     }
 
@@ -292,6 +298,7 @@ impl World {
                         Flaw::None
                     },
                     election_ns,
+                    flags: actions::Flags::default(),
                 });
             }
         }
@@ -391,6 +398,10 @@ impl World {
             },
             Due::Stack(actor) => self.act(actor),
             Due::Logs => self.logs(),
+            Due::Actions => {
+                self.due(self.now + actions::STEP_NS, Due::Actions);
+                self.step_actions()
+            }
             Due::Operator => {
                 self.tend_rosters();
                 self.due(self.now + OPERATOR_NS, Due::Operator);
@@ -518,14 +529,7 @@ impl World {
             return Ok(());
         }
         self.incarnation += 1;
-        let node = &mut self.nodes[number];
-        let is_up = node.start(
-            &self.plan,
-            &self.network,
-            &self.chronicle,
-            self.incarnation,
-            self.now,
-        )?;
+        let is_up = self.launch(number, self.incarnation)?;
         if let Some(broken) = self.chronicle.take_broken() {
             return Err(broken);
         }
@@ -614,7 +618,7 @@ impl World {
         let gap = self.dice.around(self.plan.swarm.gap_ns);
         self.due(self.now + gap.max(MILLISECOND), Due::Fault);
         let only = self.plan.asked.only_faults.as_ref();
-        if only.is_none_or(|only| only.contains(&number)) {
+        if only.is_none_or(|only| only.contains(&number)) && !self.begin_action() {
             let lasts = self.plan.swarm.lasts_ns.1;
             self.coverage.struck(kind, self.now, lasts);
             if self.inject(kind) {

@@ -238,6 +238,7 @@ impl World {
     /// Makes the judges forget what a cluster did after this time, and the damage to its former disks.
     fn forget_since(&mut self, cluster: usize, nodes: &[usize], since: u64) {
         self.chronicle.forget_since(cluster, since);
+        self.cancel_repair(cluster);
         self.judges.forget_cluster(cluster, nodes);
         self.sealed_judges.forget_cluster(cluster, nodes);
         for damaged in [&mut self.suspects, &mut self.scarred, &mut self.remembering] {

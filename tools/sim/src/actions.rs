@@ -1,0 +1,253 @@
+//! The actions of an operator on single nodes, drawn among the other faults.
+//!
+//! - Actions are drawn from seed [`FIRST_SEED`] on, so that lower seeds keep their faults.
+//! - [`Kind`] is a released enum that cannot grow. An action is therefore allowed in the runs that
+//!   allow the kind of fault that it resembles most.
+
+mod repairs;
+mod twin;
+
+use std::collections::BTreeMap;
+
+use shard::entry::LEVEL;
+use shard::setup::Accepted;
+use wal::Shortage;
+
+use self::repairs::Repair;
+use self::twin::Twin;
+use crate::chance::Chance;
+use crate::faults::{Kind, Undo};
+use crate::health_judge::HealthJudge;
+use crate::machine::Workload;
+use crate::node::Ending;
+use crate::trace::{What, Who};
+use crate::verdict::Broken;
+use crate::world::World;
+
+/// The lowest seed whose runs have actions, and the judges of health and levels.
+pub const FIRST_SEED: u64 = 9_000_000;
+
+const MILLISECOND: u64 = 1_000_000;
+const SECOND: u64 = 1_000 * MILLISECOND;
+/// The time between two steps of the actions in progress.
+pub(crate) const STEP_NS: u64 = 50 * MILLISECOND;
+/// The share of the drawn faults that are replaced by an action, in permille.
+const ODDS: u64 = 300;
+/// The time for which disks hang. It exceeds the time within which a stall must be reported.
+const HANG_NS: u64 = 12 * SECOND;
+/// The time for which clients are idle after a founder has started late.
+const IDLE_NS: u64 = 6 * SECOND;
+
+/// Something that an operator does, or a failure that needs more than one node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Action {
+    /// Some nodes of a cluster are stopped, and their folders are moved to other disks.
+    MoveFolders,
+    /// All nodes of a cluster but one get new disks, and the loss is accepted on any one node.
+    AcceptLoss,
+    /// A copy of a node's folder is started on another machine, and runs for a while.
+    StartTwice,
+    /// A node is started once with too few descriptors, mappings or rights.
+    StartShort,
+    /// All nodes of a cluster die, and each finds a different chapter of one group damaged.
+    BadChapters,
+    /// The disks of all nodes of a cluster are replaced in turn, formatted by the newest program.
+    ReplaceDisks,
+    /// The disks of all nodes of a cluster hang for longer than a stall may go unreported.
+    HangDisks,
+}
+
+impl Action {
+    /// All of them.
+    pub const ALL: &[Self] = &[
+        Self::MoveFolders,
+        Self::AcceptLoss,
+        Self::StartTwice,
+        Self::StartShort,
+        Self::BadChapters,
+        Self::ReplaceDisks,
+        Self::HangDisks,
+    ];
+
+    /// Returns its name in reports.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        self.row().0
+    }
+
+    /// Returns the kind of fault that a run must allow to have this action.
+    #[must_use]
+    pub const fn comes_with(self) -> Kind {
+        self.row().1
+    }
+
+    const fn row(self) -> (&'static str, Kind) {
+        match self {
+            Self::MoveFolders => ("move-folders", Kind::OldImage),
+            Self::AcceptLoss => ("accept-loss", Kind::EmptyDisk),
+            Self::StartTwice => ("start-twice", Kind::Crash),
+            Self::StartShort => ("start-short", Kind::Eio),
+            Self::BadChapters => ("bad-chapters", Kind::Scattered),
+            Self::ReplaceDisks => ("replace-disks", Kind::Upgrade),
+            Self::HangDisks => ("hang-disks", Kind::StallDisk),
+        }
+    }
+}
+
+/// The circumstances of a node's next start.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Flags {
+    pub(crate) is_disk_lost: bool,
+    accepts_loss: bool,
+    /// The level of the program that formatted its folder.
+    pub(crate) level: u8,
+    /// The resource that runs out, and the number of files that can be opened before.
+    shortage: Option<(Shortage, u64)>,
+}
+
+impl Default for Flags {
+    fn default() -> Self {
+        Self {
+            is_disk_lost: false,
+            accepts_loss: false,
+            level: LEVEL,
+            shortage: None,
+        }
+    }
+}
+
+impl Flags {
+    pub(crate) const fn accepted(self) -> Accepted {
+        match self.accepts_loss {
+            true => Accepted::Everything,
+            false => Accepted::Nothing,
+        }
+    }
+}
+
+/// The actions in progress. There is one per world.
+#[derive(Default)]
+pub(crate) struct Actions {
+    /// The repairs by cluster. No other damage strikes a cluster before its repair has ended.
+    repairs: BTreeMap<usize, Repair>,
+    /// The time at which the last repair ended. Entries may have waited until then.
+    pub(crate) repaired_at: u64,
+    twin: Option<Twin>,
+    pub(crate) health: HealthJudge,
+}
+
+impl World {
+    pub(crate) const fn has_actions(&self) -> bool {
+        self.plan.seed >= FIRST_SEED
+    }
+
+    fn allows(&self, action: Action) -> bool {
+        self.has_actions() && self.plan.asked.faults.contains(&action.comes_with())
+    }
+
+    /// Returns the level with which the clusters of this run were formatted. It is an older one in
+    /// half of the runs that replace disks and order no level.
+    pub(crate) fn founding_level(&self) -> u8 {
+        let plan = &self.plan;
+        let is_older = self.allows(Action::ReplaceDisks)
+            && plan.asked.workload != Workload::Chains
+            && !plan.swarm.kinds.iter().any(|kind| kind.is_of_nodes())
+            && Chance::named(plan.seed, "founding level").permille(500);
+        LEVEL - u8::from(is_older)
+    }
+
+    /// Starts the nodes of a new world. In some runs the last founder starts after the first election,
+    /// while the clients are idle.
+    pub(crate) fn start_founders(&mut self) -> Result<(), Broken> {
+        let mut chance = Chance::named(self.plan.seed, "late founder");
+        let topology = &self.plan.asked.topology;
+        let is_plain = topology.sites.len() == 1 && topology.clusters[0].spares == 0;
+        let has_late = self.allows(Action::ReplaceDisks) && is_plain && chance.permille(400);
+        let late = has_late.then(|| self.nodes[0].founders - 1);
+        for node in 0..self.nodes.len() {
+            self.nodes[node].flags.level = self.founding_level();
+            if late == Some(node) {
+                self.later(SECOND + chance.below(SECOND), Undo::Restart(node));
+                self.stir(Kind::Lull, node, IDLE_NS);
+                self.begin_repair(node, Repair::Founding);
+                *self.faults.entry("late-founder").or_default() += 1;
+            } else {
+                self.start(node)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Sometimes begins an action in place of the fault that was drawn. Returns whether it did.
+    pub(crate) fn begin_action(&mut self) -> bool {
+        let all = Action::ALL.iter().copied();
+        let allowed: Vec<Action> = all.filter(|action| self.allows(*action)).collect();
+        if allowed.is_empty() || !self.dice.permille(ODDS) {
+            return false;
+        }
+        let (action, node) = (self.dice.pick(&allowed), self.dice.place(self.nodes.len()));
+        let has_begun = match action {
+            Action::MoveFolders => self.move_folders(node),
+            Action::AcceptLoss => self.lose_all_but_one(node),
+            Action::StartTwice => self.start_twin(node),
+            Action::StartShort => self.start_short(node),
+            Action::BadChapters => self.damage_chapters(node),
+            Action::ReplaceDisks => self.begin_to_replace_disks(node),
+            Action::HangDisks => self.hang_disks(node),
+        };
+        if has_begun {
+            let what = What::Fault(action.name(), 0);
+            self.trace.note(self.now, Who::Node(node), what);
+            *self.faults.entry(action.name()).or_default() += 1;
+        }
+        has_begun
+    }
+
+    /// Takes the next step of the actions in progress, and lets the judges look.
+    pub(crate) fn step_actions(&mut self) -> Result<(), Broken> {
+        self.step_repairs();
+        self.step_twin()?;
+        self.judge_health()
+    }
+
+    /// Starts a node's process. Returns false if a full disk or a shortage keeps it from starting.
+    pub(crate) fn launch(&mut self, number: usize, incarnation: u64) -> Result<bool, Broken> {
+        self.actions.health.forget(number);
+        let node = &mut self.nodes[number];
+        let shortage = node.flags.shortage.take();
+        if let Some((shortage, opens)) = shortage {
+            (node.stores.iter()).for_each(|store| store.begin_shortage(shortage, opens));
+        }
+        let (plan, network, chronicle) = (&self.plan, &self.network, &self.chronicle);
+        let started = node.start(plan, network, chronicle, incarnation, self.now);
+        node.stores.iter().for_each(|store| store.end_shortage());
+        match started {
+            Err(Broken::CannotOpen { .. }) if shortage.is_some() => Ok(false),
+            started => started,
+        }
+    }
+
+    fn start_short(&mut self, node: usize) -> bool {
+        let all = [Shortage::Descriptors, Shortage::Memory, Shortage::Rights];
+        self.nodes[node].flags.shortage =
+            Some((self.dice.pick(&all), self.dice.magnitude(1, 40) - 1));
+        self.end(node, Ending::Killed, "is started with too few resources");
+        true
+    }
+
+    /// Holds the disks of a cluster. It is rare, because the cluster does nothing else meanwhile.
+    fn hang_disks(&mut self, node: usize) -> bool {
+        if self.faults.contains_key(Action::HangDisks.name()) || !self.dice.permille(300) {
+            return false;
+        }
+        for member in self.nodes[node].members.clone() {
+            self.nodes[member]
+                .disks
+                .iter()
+                .for_each(|disk| disk.hold(true));
+            self.later(HANG_NS, Undo::Release(member));
+        }
+        true
+    }
+}

@@ -1,0 +1,250 @@
+//! Actions after which a cluster must repair itself: moved folders, lost disks and bad chapters.
+//!
+//! Each begins only in a cluster without other damage and keeps a good copy of every committed
+//! entry, so nothing may be lost. Faults of processes, networks and clocks continue meanwhile.
+
+use std::collections::BTreeMap;
+
+use raft::membership::Member;
+use shard::entry::LEVEL;
+use wal::archive::FileKind;
+use wal::archive::memory::MemoryStore;
+
+use super::SECOND;
+use crate::faults::Undo;
+use crate::node::{Ending, Node};
+use crate::sealed_judges;
+use crate::verdict::Scope;
+use crate::world::World;
+
+/// The time after which the operator repeats an acceptance that has not helped.
+const REPEAT_NS: u64 = 8 * SECOND;
+
+/// The state of a cluster that has not recovered from an action yet.
+#[derive(Debug)]
+pub(super) enum Repair {
+    /// The cluster needs no help.
+    ByItself,
+    /// A founder starts late. Until it has met all others, it would take their new disks for the
+    /// first ones, so the loss of a disk would be one of two new disks.
+    Founding,
+    /// The operator accepts the loss on a node, and did so last at this time.
+    Accepting { node: usize, at: u64 },
+    /// These nodes get new disks next, each when the one before has recovered.
+    Replacing(Vec<usize>),
+}
+
+impl World {
+    /// Moves the folders of the node, and of a random choice of the others.
+    pub(super) fn move_folders(&mut self, node: usize) -> bool {
+        if !self.is_undamaged(node) {
+            return false;
+        }
+        for member in self.nodes[node].members.clone() {
+            if member == node || self.dice.permille(600) {
+                self.suspects.insert(member);
+                self.end(member, Ending::Killed, "is moved to other disks");
+                for disk in &self.nodes[member].disks {
+                    disk.exchange_all(disk.image(), disk.marks());
+                }
+            }
+        }
+        self.begin_repair(node, Repair::ByItself)
+    }
+
+    /// Gives new disks to all nodes but one that has everything, and accepts the loss on `node`.
+    pub(super) fn lose_all_but_one(&mut self, node: usize) -> bool {
+        let members = self.nodes[node].members.clone();
+        let survivor = members
+            .iter()
+            .copied()
+            .find(|one| self.has_everything(*one));
+        let Some(survivor) = survivor.filter(|_| self.is_undamaged(node)) else {
+            return false;
+        };
+        // A leader that kept running could commit by acknowledgements that are still on their way.
+        self.end(survivor, Ending::Killed, "was killed");
+        for member in members.into_iter().filter(|one| *one != survivor) {
+            self.replace_disks(member);
+        }
+        self.nodes[node].flags.accepts_loss = true;
+        self.begin_repair(node, Repair::Accepting { node, at: self.now })
+    }
+
+    /// Damages another chapter of one group on each node. Every chapter keeps a good copy.
+    pub(super) fn damage_chapters(&mut self, node: usize) -> bool {
+        let (cluster, members) = (self.nodes[node].cluster, self.nodes[node].members.clone());
+        let group = self.dice.below(self.nodes[node].groups);
+        let in_snapshot = |member: &usize| {
+            let replica = self.nodes[*member].replica(Scope { cluster, group });
+            let manifest = replica.and_then(|replica| replica.files.manifest.as_ref());
+            manifest.map_or(0, |manifest| manifest.chapters.len())
+        };
+        let shared = members.iter().map(in_snapshot).min().unwrap_or(0);
+        if shared < members.len() || !self.is_undamaged(node) {
+            return false;
+        }
+        let first = self.dice.place(shared);
+        for (nth, member) in members.into_iter().enumerate() {
+            self.suspects.insert(member);
+            self.end(member, Ending::Killed, "was killed");
+            let (number, roll) = (((first + nth) % shared) as u64, self.dice.roll());
+            for store in &self.nodes[member].stores {
+                let mut names = store.names().into_iter();
+                let wanted = (FileKind::Chapter, group, number);
+                if let Some(name) = names.find(|one| (one.kind, one.group, one.number) == wanted) {
+                    store.edit(name, |bytes| {
+                        let at = roll as usize % bytes.len();
+                        bytes[at] ^= 1;
+                    });
+                }
+            }
+        }
+        self.begin_repair(node, Repair::ByItself)
+    }
+
+    /// Begins to replace the disks of all nodes of a cluster.
+    pub(super) fn begin_to_replace_disks(&mut self, node: usize) -> bool {
+        let members = self.nodes[node].members.clone();
+        self.is_undamaged(node) && self.begin_repair(node, Repair::Replacing(members))
+    }
+
+    /// Does what the operator has to do next, and ends the repairs of clusters that have recovered.
+    pub(super) fn step_repairs(&mut self) {
+        for (cluster, mut repair) in std::mem::take(&mut self.actions.repairs) {
+            let members: Vec<usize> = self
+                .nodes_of(cluster)
+                .iter()
+                .map(|one| one.number)
+                .collect();
+            for &member in &members {
+                let node = &mut self.nodes[member];
+                // The loss is on the disk before any entry is.
+                let mut replicas = node.cores.iter().flat_map(|core| core.shard.replicas());
+                if node.is_up() && replicas.all(|replica| replica.raft.durable().0 > 0) {
+                    node.flags.is_disk_lost = false;
+                }
+            }
+            let has_recovered = members.iter().all(|member| self.has_recovered(*member));
+            match &mut repair {
+                Repair::Replacing(left) if has_recovered && !left.is_empty() && !self.is_calm => {
+                    self.replace_next(left);
+                }
+                Repair::Founding if !self.has_been_healthy(cluster) => {}
+                _ if has_recovered => {
+                    for member in members {
+                        self.nodes[member].flags.accepts_loss = false;
+                    }
+                    self.scattered.remove(&cluster);
+                    self.actions.repaired_at = self.now;
+                    continue;
+                }
+                // A node that is started with `--lost-disk` again needs another acceptance.
+                Repair::Accepting { node, at }
+                    if self.now - *at >= REPEAT_NS && self.is_acceptance_advised(cluster) =>
+                {
+                    *at = self.now;
+                    self.end(*node, Ending::Killed, "is started with an accepted loss");
+                    self.later(1, Undo::Restart(*node));
+                }
+                _ => {}
+            }
+            self.actions.repairs.insert(cluster, repair);
+        }
+    }
+
+    /// Forgets the repair of a cluster whose disks have all been put back to an earlier state.
+    pub(crate) fn cancel_repair(&mut self, cluster: usize) {
+        self.actions.repairs.remove(&cluster);
+        for node in self.nodes.iter_mut().filter(|node| node.cluster == cluster) {
+            (node.flags.is_disk_lost, node.flags.accepts_loss) = (false, false);
+        }
+    }
+
+    /// Replaces the disks of the next node, as soon as the others can do without it.
+    fn replace_next(&mut self, left: &mut Vec<usize>) {
+        let Some(&node) = left.last() else { return };
+        let cluster = self.nodes[node].cluster;
+        self.scattered.remove(&cluster);
+        if self.may_damage(node) {
+            left.pop();
+            self.replace_disks(node);
+            self.nodes[node].flags.level = LEVEL;
+        }
+        self.scattered.insert(cluster);
+    }
+
+    fn replace_disks(&mut self, node: usize) {
+        self.suspects.insert(node);
+        self.judges.excuse(node);
+        self.sealed_judges.excuse(node);
+        self.end(node, Ending::PowerLoss, "lost its disks");
+        let node = &mut self.nodes[node];
+        for (disk, store) in node.disks.iter().zip(&node.stores) {
+            disk.exchange_all(BTreeMap::new(), Vec::new());
+            store.exchange(&MemoryStore::new(0));
+        }
+        node.flags.is_disk_lost = true;
+    }
+
+    /// Records the repair, and protects the cluster from further damage. Always returns true.
+    pub(super) fn begin_repair(&mut self, node: usize, repair: Repair) -> bool {
+        let cluster = self.nodes[node].cluster;
+        self.scattered.insert(cluster);
+        self.actions.repairs.insert(cluster, repair);
+        true
+    }
+
+    /// Returns whether all nodes of the cluster run and are complete, with settled members.
+    fn is_undamaged(&mut self, node: usize) -> bool {
+        self.clear_suspects();
+        let cluster = self.nodes[node].cluster;
+        let is_well = |node: &Node| {
+            let mut replicas = node.cores.iter().flat_map(|core| core.shard.replicas());
+            let is_settled = replicas.all(|one| {
+                one.raft.membership_index() <= one.commit && !one.raft.membership().is_joint()
+            });
+            is_settled
+                && node.members.len() == node.founders
+                && self.is_whole(node.number)
+                && !self.suspects.contains(&node.number)
+        };
+        !self.scattered.contains(&cluster) && self.nodes_of(cluster).into_iter().all(is_well)
+    }
+
+    fn has_recovered(&self, node: usize) -> bool {
+        let mut cores = self.nodes[node].cores.iter();
+        let is_chapter = |fault: &shard::restoring::Fault| fault.name.kind == FileKind::Chapter;
+        self.is_whole(node)
+            && !self.nodes[node].flags.is_disk_lost
+            && cores.all(|core| !core.shard.faults().iter().any(is_chapter))
+    }
+
+    /// Returns whether the node may lead all groups, and durably has all their committed entries.
+    fn has_everything(&self, node: usize) -> bool {
+        let node = &self.nodes[node];
+        let others = self.nodes_of(node.cluster);
+        let has_group = |group| {
+            let cluster = node.cluster;
+            let scope = Scope { cluster, group };
+            let Some(own) = node.replica(scope).map(|replica| &replica.raft) else {
+                return false;
+            };
+            own.membership()
+                .member(node.id)
+                .is_some_and(Member::may_lead)
+                && others
+                    .iter()
+                    .filter_map(|other| other.replica(scope))
+                    .all(|other| {
+                        let other = &other.raft;
+                        let commit = other.commit();
+                        commit <= own.commit().min(own.durable())
+                            || commit <= own.durable()
+                                && own.term_at(commit) == other.term_at(commit)
+                    })
+        };
+        (0..node.groups).all(has_group)
+            && (self.plan.history.is_none() || sealed_judges::within_reach(&[node], true).is_ok())
+    }
+}

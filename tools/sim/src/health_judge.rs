@@ -1,0 +1,209 @@
+//! Checks that health is truthful: while `status` says healthy or `/ready` says 200, writes succeed.
+//!
+//! - The verdicts are those of production, made by `admin` from the cores' own pages and reports.
+//! - The writes are those of the clients. A write counts while its client has unimpaired links to
+//!   all nodes, and it ends when its group applies any command.
+//! - No verdict can be instant. One may be wrong for twice the time after which a replica reports a
+//!   stall, and two seconds more: 8 s, unless the election timeout exceeds a second.
+
+use std::collections::BTreeMap;
+
+use admin::cluster::{self, Cluster, Page, Silence};
+use admin::readiness::Readiness;
+use raft::state_machine::StateMachine;
+use shard::clock::Clock;
+use shard::metrics::report::CoreReport;
+
+use crate::machine::is_write;
+use crate::node::Node;
+use crate::verdict::{Broken, Scope};
+use crate::world::World;
+
+const SECOND: u64 = 1_000_000_000;
+/// The time for which a cluster must have been healthy before its groups must have their level.
+const LEVEL_NS: u64 = 2 * SECOND;
+
+/// The verdicts so far. There is one per world.
+#[derive(Default)]
+pub(crate) struct HealthJudge {
+    next_at: u64,
+    /// The admin port of each running process, by node.
+    ports: BTreeMap<usize, Port>,
+    /// The time since which each cluster has been healthy without a break.
+    healthy_since: BTreeMap<usize, u64>,
+    /// The writes that wait, by client and group: since when, and the group's progress at that time.
+    waiting: BTreeMap<(usize, Scope), (u64, u64)>,
+}
+
+#[derive(Default)]
+struct Port {
+    reports: Vec<CoreReport>,
+    readiness: Readiness,
+    ready_since: Option<u64>,
+}
+
+impl HealthJudge {
+    /// Forgets the admin port of a process that has ended.
+    pub(crate) fn forget(&mut self, node: usize) {
+        self.ports.remove(&node);
+    }
+}
+
+impl World {
+    /// Follows the waiting writes, and compares them with the verdicts once a second.
+    pub(crate) fn judge_health(&mut self) -> Result<(), Broken> {
+        self.follow_writes();
+        if self.now < self.actions.health.next_at {
+            return Ok(());
+        }
+        self.actions.health.next_at = self.now + SECOND;
+        self.take_verdicts();
+        let judge = &self.actions.health;
+        for (&(_, scope), &(since, _)) in &judge.waiting {
+            let nodes = self.nodes_of(scope.cluster);
+            let replicas = nodes.iter().filter_map(|node| node.replica(scope));
+            let timeout = replicas.map(|one| one.raft.config().election_timeout).max();
+            let bound = 6 * timeout.unwrap_or(0).max(SECOND) + 2 * SECOND;
+            let is_wrong =
+                |from: Option<u64>| from.is_some_and(|from| self.now - from.max(since) > bound);
+            let is_ready = |node: &&&Node| {
+                is_wrong(
+                    judge
+                        .ports
+                        .get(&node.number)
+                        .and_then(|port| port.ready_since),
+                )
+            };
+            let verdict = match nodes.iter().find(is_ready) {
+                _ if is_wrong(judge.healthy_since.get(&scope.cluster).copied()) => {
+                    "status says healthy".to_owned()
+                }
+                Some(node) => format!("node {} is ready", node.number),
+                None => continue,
+            };
+            let waited_ms = (self.now - since) / 1_000_000;
+            return Err(Broken::Panicked(format!(
+                "health is truthful: {scope}: {verdict}, and a write has waited for {waited_ms} ms"
+            )));
+        }
+        self.judge_levels()
+    }
+
+    /// Returns whether `status` said healthy at the last look.
+    pub(crate) fn has_been_healthy(&self, cluster: usize) -> bool {
+        self.actions.health.healthy_since.contains_key(&cluster)
+    }
+
+    /// Returns whether `status` advises an operator to accept a loss.
+    pub(crate) fn is_acceptance_advised(&self, cluster: usize) -> bool {
+        cluster::render(&self.status(cluster), false).contains("`quorate start --accept-loss")
+    }
+
+    fn follow_writes(&mut self) {
+        let mut waiting = BTreeMap::new();
+        for (number, client) in self.clients.iter().enumerate() {
+            let cluster = number / self.plan.clients;
+            let request = client.waits_for().filter(|one| is_write(one.operation));
+            let Some(scope) = request
+                .map(|one| one.scope)
+                .filter(|one| one.cluster == cluster)
+            else {
+                continue;
+            };
+            let machine = self.nodes.len() + number;
+            let is_clear = |from, to| {
+                let link = self.network.link(from, to);
+                let faults =
+                    link.clog_ns + link.bytes_per_second + link.flip_one_in + link.tear_one_in;
+                !link.is_cut && faults == 0
+            };
+            let mut nodes = self.nodes.iter().filter(|node| node.cluster == cluster);
+            if nodes.all(|node| is_clear(machine, node.number) && is_clear(node.number, machine)) {
+                let progress = self.chronicle.agreed_bytes(scope);
+                let before = self.actions.health.waiting.get(&(number, scope));
+                let before = before.copied().filter(|(_, then)| *then == progress);
+                waiting.insert((number, scope), before.unwrap_or((self.now, progress)));
+            }
+        }
+        self.actions.health.waiting = waiting;
+    }
+
+    fn take_verdicts(&mut self) {
+        let now = self.now;
+        for node in &self.nodes {
+            let port = self.actions.health.ports.entry(node.number).or_default();
+            if !answers(node, now) {
+                port.ready_since = None;
+                continue;
+            }
+            let clock = node.clock.at(now);
+            port.reports
+                .resize_with(node.cores.len(), CoreReport::default);
+            for (core, report) in node.cores.iter().zip(&mut port.reports) {
+                core.shard.report(report, clock.now(), clock.wall());
+            }
+            port.readiness
+                .take(&port.reports, clock.now().0, clock.wall());
+            port.ready_since = port
+                .readiness
+                .is_ready()
+                .then(|| port.ready_since.unwrap_or(now));
+        }
+        for cluster in 0..self.plan.asked.topology.clusters.len() {
+            let is_healthy = self.status(cluster).is_healthy();
+            let healthy_since = &mut self.actions.health.healthy_since;
+            if is_healthy {
+                healthy_since.entry(cluster).or_insert(now);
+            } else {
+                healthy_since.remove(&cluster);
+            }
+        }
+    }
+
+    /// Returns the verdict of `quorate status` with the addresses of all nodes of a cluster.
+    fn status(&self, cluster: usize) -> Cluster {
+        let ask = |node: &Node| {
+            let clock = node.clock.at(self.now);
+            let page = |core: &crate::node::Core| {
+                let json = core.shard.status_page(0, clock.now(), clock.wall());
+                Page::parse(&json).expect("a core's status can be read")
+            };
+            let pages = answers(node, self.now).then(|| node.cores.iter().map(page).collect());
+            (node.number.to_string(), pages.ok_or_else(Silence::default))
+        };
+        cluster::judge(
+            &self
+                .nodes_of(cluster)
+                .into_iter()
+                .map(ask)
+                .collect::<Vec<_>>(),
+        )
+    }
+
+    /// Checks that no group exceeds the level of its founding without an order, and that the state
+    /// machines of a healthy cluster have that level.
+    fn judge_levels(&self) -> Result<(), Broken> {
+        let founded = self.founding_level();
+        for node in &self.nodes {
+            let healthy_since = self.actions.health.healthy_since.get(&node.cluster);
+            let is_due = healthy_since.is_some_and(|since| self.now - since >= LEVEL_NS);
+            for replica in node.cores.iter().flat_map(|core| core.shard.replicas()) {
+                let has_levels = replica.machine.machine().kept().is_some();
+                let level = match replica.machine.level() {
+                    _ if replica.writes > founded => replica.writes,
+                    level if level < founded && is_due && has_levels => level,
+                    _ => continue,
+                };
+                return Err(Broken::Panicked(format!(
+                    "levels follow orders: group {} of node {} has level {level}, and was founded with {founded}",
+                    replica.group, node.number
+                )));
+            }
+        }
+        Ok(())
+    }
+}
+
+const fn answers(node: &Node, now: u64) -> bool {
+    !node.cores.is_empty() && node.paused_until <= now
+}
