@@ -265,10 +265,9 @@ pub fn sit(candidate: Candidate, others_max: u64) -> Mark {
     let mut kinds = [0, MOVING, LOSING, CLOCKS];
     let first = candidate.seeds.first().copied().unwrap_or(0);
     kinds.sort_by_key(|&kind| !(kind..kind + MOVING).contains(&first));
-    let acting = (actions::FIRST_SEED..stack::FIRST_SEED)
-        .contains(&first)
-        .then_some(actions::FIRST_SEED);
-    let kinds = acting.into_iter().chain(kinds);
+    // Only the worlds with actions, or with the production stack, reach the faults that belong to them.
+    let own = [stack::FIRST_SEED, actions::FIRST_SEED].into_iter();
+    let kinds = own.filter(|kind| (*kind..kind + MOVING).contains(&first)).chain(kinds);
     let others = kinds.flat_map(|kind| kind..kind + others_max);
     for seed in known.chain(others) {
         seeds += 1;

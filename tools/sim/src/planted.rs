@@ -20,6 +20,10 @@ pub(crate) fn plant(planted: &Planted) {
     });
     ledger::mutants::plant(match planted.mutant {
         Some(Mutant::Books(mutant)) => Some(mutant),
+        // A number that is used twice does harm only where the record does not compare the events.
+        Some(Mutant::Chains(transaction::mutants::Mutant::NumberFromCounter)) => {
+            Some(ledger::mutants::Mutant::RecordAnswersForAll)
+        }
         _ => None,
     });
     transaction::mutants::plant(match planted.mutant {
