@@ -71,7 +71,7 @@ impl World {
         let payers = (0..self.clients.len()).map(|number| Payer::new(self, number));
         let payers: Vec<Payer> = payers.collect();
         let mut mail = Mail::new(&self.network, self.nodes.len());
-        mail.wake(Actor::Operator, SECOND);
+        mail.wake(Actor::Operator, 0);
         for payer in payers
             .iter()
             .filter(|payer| bank.keeps_ledgers(payer.cluster))

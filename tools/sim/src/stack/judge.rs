@@ -67,7 +67,6 @@ struct Payment {
 pub(super) struct Payments {
     all: Vec<Payment>,
     restored: BTreeSet<usize>,
-    pub(super) decider_died_at: Option<u64>,
 }
 
 impl Payments {
@@ -143,14 +142,9 @@ impl Payments {
                 .rfind(|asking| asking.payer == payer);
             let asking = asking.expect("the payer has sent it");
             asking.answer = Some(answer);
-            let is_late = self.decider_died_at.is_some_and(|at| at < asking.sent_at)
-                && world.now - asking.sent_at > FAILOVER_NS;
+            let is_late = world.now - asking.sent_at > FAILOVER_NS;
             let is_untrue = answer == Answer::Refused && asking.had_happened;
-            // Payments that were delegated to a decider wait for it, and expire if it stays away.
-            let is_spared = self
-                .decider_died_at
-                .is_none_or(|at| at < payment.askings[0].sent_at);
-            let is_quiet = world.plan.asked.faults.is_empty() && is_spared;
+            let is_quiet = world.plan.asked.faults.is_empty();
             if is_untrue && !payment.is_decision_lost && payment.lost_in.is_empty() {
                 return Err(
                     payment.broken(number, "it was refused, although it had happened before")

@@ -7,7 +7,7 @@
 //! | `cluster-founded-again` | they are stopped, and get empty disks |
 //! | `map-changed` | one node restarts with the map that has the last region and the deciders |
 //! | `region-cut` | a cluster and its clients reach nobody else for some seconds |
-//! | `decider-dead` | in a world without faults, the first of two deciders is unreachable until the end |
+//! | `decider-dead` | in a world without faults, the first of two deciders is unreachable from the start |
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -111,9 +111,11 @@ impl Stack {
         }
         if let Some(decider) = self.operator.dead_decider.take() {
             world.cut_off(decider, "decider-dead", world.plan.asked.faulty_ns);
-            self.payments.decider_died_at = Some(world.now);
         }
-        if self.operator.actions.is_empty() || !self.chance.permille(self.operator.odds) {
+        if world.now < SECOND
+            || self.operator.actions.is_empty()
+            || !self.chance.permille(self.operator.odds)
+        {
             return Ok(());
         }
         let cluster = self.chance.place(world.plan.asked.topology.clusters.len());
