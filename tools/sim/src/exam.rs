@@ -267,7 +267,9 @@ pub fn sit(candidate: Candidate, others_max: u64) -> Mark {
     kinds.sort_by_key(|&kind| !(kind..kind + MOVING).contains(&first));
     // Only the worlds with actions, or with the production stack, reach the faults that belong to them.
     let own = [stack::FIRST_SEED, actions::FIRST_SEED].into_iter();
-    let kinds = own.filter(|kind| (*kind..kind + MOVING).contains(&first)).chain(kinds);
+    let kinds = own
+        .filter(|kind| (*kind..kind + MOVING).contains(&first))
+        .chain(kinds);
     let others = kinds.flat_map(|kind| kind..kind + others_max);
     for seed in known.chain(others) {
         seeds += 1;
