@@ -48,6 +48,8 @@ pub struct Carrier {
     /// The latest moment seen.
     after: u64,
     pause_ns: u64,
+    /// The decision clusters that have not failed this request, the preferred one first.
+    deciders: Vec<u64>,
     /// Notifications about attempts that have ended in favour of another.
     early_news: Vec<Ask>,
 }
@@ -69,6 +71,7 @@ impl Carrier {
             asked: Vec::new(),
             after,
             pause_ns: 0,
+            deciders: Vec::new(),
             early_news: Vec::new(),
         }
     }
@@ -80,9 +83,8 @@ impl Carrier {
     /// The caller waits for [`Self::pause_ns`], and sends [`Self::take_early_news`] after each round.
     #[must_use]
     pub fn with_retries(mut self, deciders: &[u64]) -> Self {
-        for chain in &mut self.chains {
-            chain.allow_retries(deciders);
-        }
+        self.chains.iter_mut().for_each(Running::allow_retries);
+        self.deciders = deciders.to_vec();
         self
     }
 
@@ -101,10 +103,11 @@ impl Carrier {
         };
         let mut asks: Vec<Ask> = Vec::new();
         self.asked.clear();
-        for (at, chain) in self.chains.iter().enumerate() {
+        for (at, chain) in self.chains.iter_mut().enumerate() {
             if self.waves[at] != wave {
                 continue;
             }
+            chain.begin(&self.deciders);
             for question in chain.questions(self.after) {
                 let ask = put(&question, &mut asks);
                 self.asked.resize_with(asks.len(), Vec::new);
@@ -141,7 +144,7 @@ impl Carrier {
                     if !self.chains[chain].is_abroad(part) {
                         return Err(Garbled);
                     }
-                    self.chains[chain].unheard(part);
+                    self.chains[chain].unheard(part, &mut self.deciders);
                     touched.push(chain);
                 }
                 continue;

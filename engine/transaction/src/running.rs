@@ -68,12 +68,11 @@ pub(crate) enum Wait {
 type Reason = (usize, u32);
 
 /// The state that a chain with retries takes from one attempt to the next.
-#[derive(Clone)]
 struct Retries {
     fingerprint: u64,
     attempts: u32,
-    /// The decision clusters that have not failed this chain, the preferred one first.
-    deciders: Vec<u64>,
+    /// No request of this attempt has been sent yet, so its decider can still be chosen.
+    is_new: bool,
     /// The part whose ids were held in the last attempt. It is reserved before all others, so that
     /// the chain holds nothing while it waits.
     contended: Option<usize>,
@@ -139,14 +138,24 @@ impl Running {
         running
     }
 
-    /// Lets the chain take several attempts, with these decision clusters to choose from.
-    pub(crate) fn allow_retries(&mut self, deciders: &[u64]) {
+    /// Lets the chain take several attempts.
+    pub(crate) fn allow_retries(&mut self) {
         self.retries = Some(Retries {
             fingerprint: numbers::fingerprint(self.events.iter()),
             attempts: 1,
-            deciders: self.across.map_or(Vec::new(), |_| deciders.to_vec()),
+            is_new: true,
             contended: None,
         });
+    }
+
+    /// Gives an attempt that has not begun the preferred one of these decision clusters.
+    pub(crate) fn begin(&mut self, deciders: &[u64]) {
+        let is_new =
+            (self.retries.as_mut()).is_some_and(|retries| std::mem::take(&mut retries.is_new));
+        if let Some(decider) = deciders.first().filter(|_| is_new && self.across.is_some()) {
+            self.parts.retain(|part| !part.places.is_empty());
+            self.decides(*decider);
+        }
     }
 
     /// Returns the next attempt, if this one has ended in favour of it.
@@ -162,19 +171,16 @@ impl Running {
                 .iter()
                 .for_each(|place| groups[*place] = part.group);
         }
-        let across = self.across.map(|across| Across {
-            decider: retries.deciders.first().copied().or(across.decider),
-            ..across
-        });
         let number = numbers::next(self.number, retries.fingerprint);
         let contended = |part: &Part| part.is_held && !part.is_abroad;
         Some(Self {
             retries: Some(Retries {
                 attempts: retries.attempts + 1,
+                is_new: true,
                 contended: self.parts.iter().position(contended),
-                ..retries.clone()
+                ..*retries
             }),
-            ..Self::new(number, self.events.clone(), &groups, across)
+            ..Self::new(number, self.events.clone(), &groups, self.across)
         })
     }
 
@@ -222,7 +228,7 @@ impl Running {
         if state == State::Unknown {
             match step {
                 // The answer does not fit the request.
-                Step::ReserveAbroad => self.unheard(at),
+                Step::ReserveAbroad => self.unheard(at, &mut Vec::new()),
                 // The group has lost its reservation with its data, so it can neither post nor follow.
                 Step::Gate | Step::Decide => drop(self.broken.get_or_insert((0, GIVEN_UP))),
                 Step::Follow => part.is_left = true,
@@ -257,7 +263,8 @@ impl Running {
     }
 
     /// A group of another region did not answer. If it has reserved, its reservation ends with the decision.
-    pub(crate) fn unheard(&mut self, at: usize) {
+    /// A silent decider is removed from `deciders`, which the request's later attempts choose from.
+    pub(crate) fn unheard(&mut self, at: usize, deciders: &mut Vec<u64>) {
         self.is_decider_silent |= self.step == Step::Decide;
         if self.step != Step::ReserveAbroad {
             return;
@@ -268,9 +275,9 @@ impl Running {
             return;
         }
         let mut status = GIVEN_UP;
-        if let Some(retries) = self.retries.as_mut().filter(|_| at == self.decider) {
-            retries.deciders.retain(|decider| *decider != part.group);
-            if !retries.deciders.is_empty() && !is_planted(Mutant::SilentDeciderKept) {
+        if at == self.decider {
+            deciders.retain(|decider| *decider != part.group);
+            if !deciders.is_empty() && !is_planted(Mutant::SilentDeciderKept) {
                 status = RESTARTED;
             }
         }

@@ -121,7 +121,9 @@ impl Carriers {
                 };
                 let mut carrier = Carrier::new(vec![chain], 0);
                 if world.has_retries() {
-                    carrier = carrier.with_retries(&world.deciders());
+                    let own = across.and_then(|across| across.decider);
+                    let others = world.deciders().into_iter().filter(|_| own.is_some());
+                    carrier = carrier.with_retries(&Vec::from_iter(own.into_iter().chain(others)));
                 }
                 let asks = carrier.asks();
                 self.all.push(Carrying {

@@ -78,7 +78,7 @@ impl World {
         {
             mail.wake(payer.actor(), 0);
         }
-        // The other clients only show, after the faults, that each group takes a write.
+        // The clients of the cores only probe whether the groups take writes.
         self.clients
             .iter_mut()
             .for_each(|client| client.is_closing = true);

@@ -10,3 +10,4 @@ mod regions;
 mod relays;
 mod seeds;
 mod shrinking;
+mod stack;

@@ -26,6 +26,9 @@ const TRIES_ELSEWHERE: u32 = 24;
 /// After this time a lost node is tried like any other: it may be the only one that a client reaches.
 const LOST_NS: u64 = 10_000_000_000;
 
+/// The terms of one era of a group (`shard::group::era`), which count as one in a view.
+const TERMS_FOLDED: u64 = 1_000_000;
+
 /// A node that is new or has moved: its place, its id, and the address of its core 0.
 pub(crate) type Found = (usize, NodeId, SocketAddr);
 
@@ -117,6 +120,8 @@ impl Roster {
             self.ranks().len() as u64,
             self.rank_of(leader).unwrap_or(0) as u64,
         );
+        // An accepted loss makes terms jump far beyond the 32 bits of a view.
+        let term = term / TERMS_FOLDED + term % TERMS_FOLDED;
         let round = term.max(u64::from(view).saturating_sub(rank).div_ceil(ranks));
         u32::try_from(round.saturating_mul(ranks).saturating_add(rank)).unwrap_or(u32::MAX)
     }
@@ -225,6 +230,15 @@ mod tests {
             [Some(5), None, None]
         );
         assert_eq!(roster.view(3, 4, 0) % 6, 4);
+    }
+
+    #[test]
+    fn views_point_at_the_leader_after_an_accepted_loss() {
+        let roster = founded(3);
+        let first = roster.view(30_000_000_000_001, 1, 20);
+        let second = roster.view(30_000_000_000_002, 0, first);
+        assert!(20 < first && first < second && second < u32::MAX / 2);
+        assert_eq!([first % 3, second % 3], [1, 0]);
     }
 
     #[test]

@@ -109,6 +109,7 @@ impl Stack {
             }
             return Ok(());
         }
+        world.probe_health(&mut self.chance);
         if let Some(decider) = self.operator.dead_decider.take() {
             world.cut_off(decider, "decider-dead", world.plan.asked.faulty_ns);
         }
@@ -213,6 +214,19 @@ impl World {
         self.trace
             .note(self.now, Who::Node(node), What::Fault(name, 0));
         *self.faults.entry(name).or_default() += 1;
+    }
+
+    /// Lets an idle client of the cores write to one group, so that the judge of health has writes to follow.
+    fn probe_health(&mut self, chance: &mut Chance) {
+        let number = chance.place(self.clients.len());
+        let groups = self.plan.asked.topology.clusters[number / self.plan.clients].groups;
+        let client = &mut self.clients[number];
+        if client.waits_for().is_none() && client.requests.is_empty() {
+            client
+                .requests
+                .push(client.workload.write_to(chance.below(groups)));
+            self.alarm(number, self.now + 1);
+        }
     }
 
     /// Returns true if all nodes of a cluster run, and no damage is on their disks.
