@@ -257,7 +257,7 @@ pub const PROCEDURES: &[Fault] = &[
     },
     Fault {
         name: "accept-loss",
-        does: "Gives two of three nodes new disks, and accepts the loss on these two first.",
+        does: "Gives two of three nodes new disks, and accepts the loss on these two.",
         holds: "The region continues from the surviving copy.",
         strike: Strike::Procedure(ANY_DECIDER, repairs::accept_loss),
     },

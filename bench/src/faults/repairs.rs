@@ -51,7 +51,7 @@ pub(super) fn move_folders(bank: &mut Bank) -> Result<(), Trouble> {
 }
 
 /// Gives two nodes new disks. The operator accepts the loss on these two, which alone would be a
-/// quorum with empty ledgers, and then on the survivor if the region still stands still.
+/// quorum with empty ledgers. The region must continue from the third node.
 pub(super) fn accept_loss(bank: &mut Bank) -> Result<(), Trouble> {
     bank.payers.start()?;
     bank.await_payments(5)?;
@@ -64,7 +64,7 @@ pub(super) fn accept_loss(bank: &mut Bank) -> Result<(), Trouble> {
         bank.await_payments(2)?;
     }
     let order = bank.dice.order(3);
-    let (survivor, lost) = (order[0], &order[1..]);
+    let lost = &order[1..];
     bank.kill(DE, lost)?;
     if was_under_load {
         // The survivor may lack the newest writes of the other two.
@@ -85,13 +85,8 @@ pub(super) fn accept_loss(bank: &mut Bank) -> Result<(), Trouble> {
     for &node in lost {
         bank.start(DE, node, &["--accept-loss"])?;
     }
-    bank.tempt(TEMPTATION_NS)?;
-    if bank.clusters[DE].ports.status()["healthy"] != true {
-        bank.kill(DE, &[survivor])?;
-        bank.start(DE, survivor, &["--accept-loss"])?;
-    }
     bank.payers.start()?;
-    bank.await_payments(3)
+    recover(bank)
 }
 
 /// Starts old copies of one or all nodes at other addresses, and sends them a trial write.
