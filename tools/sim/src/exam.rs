@@ -119,10 +119,7 @@ pub fn candidates() -> Vec<Candidate> {
 #[must_use]
 pub fn question(seed: u64, planted: Planted) -> Asked {
     if seed >= stack::FIRST_SEED {
-        return Asked {
-            planted,
-            ..stack::worlds::of(seed)
-        };
+        return stack::worlds::of_exam(seed, planted);
     }
     let settled = settled(seed, planted);
     if seed < MOVING {

@@ -18,7 +18,7 @@ use crate::damage::Disk;
 use crate::faults::Undo;
 use crate::node::Ending;
 use crate::stack::bank::Bank;
-use crate::stack::{Actor, MILLISECOND, SECOND, Stack};
+use crate::stack::{Actor, MILLISECOND, SECOND, Stack, worlds};
 use crate::trace::{What, Who};
 use crate::verdict::Broken;
 use crate::world::World;
@@ -27,7 +27,7 @@ use crate::world::World;
 const LOOK_NS: u64 = 100 * MILLISECOND;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Action {
+pub(super) enum Action {
     /// Copies a cluster, or restores one that has a copy.
     Restore,
     FoundAgain,
@@ -73,7 +73,8 @@ impl Operator {
             let fits = clusters > 1 || matches!(action, Action::Restore | Action::FoundAgain);
             chance.permille(400) && fits && !asked.faults.is_empty()
         };
-        let actions: Vec<Action> = all.into_iter().filter(is_on).collect();
+        let drawn: Vec<Action> = all.into_iter().filter(is_on).collect();
+        let actions = worlds::focus(&asked.planted).map_or(drawn, |(_, actions)| actions.to_vec());
         let outdated = world.nodes.iter().filter(|node| node.cluster + 1 < keepers);
         let outdated = outdated.filter(|_| actions.contains(&Action::ChangeMap));
         Self {

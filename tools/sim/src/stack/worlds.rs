@@ -3,6 +3,7 @@
 use crate::faults::Kind;
 use crate::machine::Workload;
 use crate::plan::{Asked, Planted};
+use crate::stack::operator::Action;
 use crate::stack::{MILLISECOND, SECOND};
 use crate::topology::{Cluster, SITE_ROUND_TRIP_NS, Topology};
 
@@ -11,9 +12,11 @@ pub(super) const DECIDER_SITE: &str = "decider";
 
 /// The faults of a world.
 #[derive(Clone, Copy)]
-enum Faults {
+pub(super) enum Faults {
     /// None, so that every expiry is a bug.
     None,
+    /// Leaders hand over, and nothing else keeps the operator from acting.
+    Mild,
     /// The seed draws them from all that fixed members must survive.
     Drawn,
     /// The same, with nodes that come and go.
@@ -23,7 +26,9 @@ enum Faults {
 }
 
 /// Regions with ledgers, groups of each, decision clusters, and faults.
-const WORLDS: [(usize, u64, usize, Faults); 11] = [
+type World = (usize, u64, usize, Faults);
+
+const WORLDS: [World; 11] = [
     (2, 1, 0, Faults::Drawn),
     (1, 4, 0, Faults::Drawn),
     (2, 2, 1, Faults::Drawn),
@@ -31,7 +36,7 @@ const WORLDS: [(usize, u64, usize, Faults); 11] = [
     (2, 1, 2, Faults::Drawn),
     (2, 2, 0, Faults::Storm),
     (1, 2, 0, Faults::None),
-    (3, 1, 0, Faults::Drawn),
+    (3, 1, 0, Faults::Mild),
     (2, 1, 1, Faults::Storm),
     (1, 2, 0, Faults::Moving),
     (2, 1, 2, Faults::None),
@@ -42,18 +47,50 @@ pub(crate) fn all() -> Vec<Asked> {
     WORLDS.into_iter().map(world).collect()
 }
 
-/// Returns the world of a seed.
-pub(crate) fn of(seed: u64) -> Asked {
-    world(WORLDS[(seed % WORLDS.len() as u64) as usize])
+/// Returns the world in which the exam runs a seed: one in which the planted fault is likely to show.
+pub(crate) fn of_exam(seed: u64, planted: Planted) -> Asked {
+    let drawn = WORLDS[(seed % WORLDS.len() as u64) as usize];
+    Asked {
+        planted,
+        ..world(focus(&planted).map_or(drawn, |(world, _)| world))
+    }
 }
 
-fn world((regions, groups, deciders, faults): (usize, u64, usize, Faults)) -> Asked {
+/// Returns the world and the operator's actions that a planted fault needs.
+#[cfg(feature = "mutants")]
+pub(super) fn focus(planted: &Planted) -> Option<(World, &'static [Action])> {
+    use ledger::mutants::Mutant as B;
+    use transaction::mutants::Mutant as X;
+
+    use crate::plan::Mutant::{Books, Chains, Turn};
+    Some(match planted.mutant? {
+        Chains(X::NumberFromCounter) => ((2, 1, 0, Faults::Mild), &[Action::FoundAgain]),
+        Books(B::MissingPaymentIgnored) => ((2, 1, 0, Faults::Mild), &[Action::FoundAgain]),
+        Chains(X::UnroutedGoesHome | X::UnknownLedgerRefused) => {
+            ((2, 1, 1, Faults::Mild), &[Action::ChangeMap])
+        }
+        Books(B::WithdrawsAfterDelegation) => ((2, 1, 1, Faults::Mild), &[Action::CutRegion]),
+        Chains(X::SilentDeciderKept) => ((2, 1, 2, Faults::None), &[]),
+        Chains(X::HolderNotAwaited) => ((1, 2, 0, Faults::None), &[]),
+        Turn(shard::mutants::Mutant::AnyReplicaRefuses) => ((1, 3, 0, Faults::Storm), &[]),
+        _ => return None,
+    })
+}
+
+/// Without the feature nothing can be planted.
+#[cfg(not(feature = "mutants"))]
+pub(super) const fn focus(_planted: &Planted) -> Option<(World, &'static [Action])> {
+    None
+}
+
+fn world((regions, groups, deciders, faults): World) -> Asked {
     let is_storm = matches!(faults, Faults::Storm);
     Asked {
         topology: topology(regions, groups, deciders),
         faulty_ns: if is_storm { 6 } else { 12 } * SECOND,
         faults: match faults {
             Faults::None => Vec::new(),
+            Faults::Mild => vec![Kind::Transfer],
             Faults::Drawn => Kind::of_settled_clusters(),
             Faults::Moving => Kind::ALL.to_vec(),
             Faults::Storm => vec![
