@@ -342,8 +342,10 @@ where
         shard.set_addresses(addresses);
         shard.set_aside_with(setting_aside(self.path.clone(), self.notices.clone()));
         let listen = self.addresses.listen(&self.layout, self.node).ok();
-        if self.layout.address_of(self.node, 0) != listen
-            && let Some(address) = self.layout.address_of(self.node, core)
+        // The peers look for a moved node at the address that `--nodes` gives it.
+        let placed = self.addresses.apply(&self.layout)?;
+        if placed.address_of(self.node, 0) != listen
+            && let Some(address) = placed.address_of(self.node, core)
         {
             let mut places = self.addresses.places();
             let is_named = places.any(|(node, place)| node == self.node && place.fixed().is_none());
