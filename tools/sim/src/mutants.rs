@@ -253,7 +253,7 @@ mod list {
             &[1],
         ),
         ("log-overwrites-its-tail", Log(L::TailOverwritten), &[0]),
-        ("log-ends-at-damage", Log(L::CutsAtDamage), &[0]),
+        ("log-ends-at-damage", Log(L::CutsAtDamage), &[2_000_026]),
         ("chains-post-on-one-yes", Chains(X::PostsOnOneYes), &[0]),
         (
             "chains-post-before-the-decision",
@@ -287,17 +287,17 @@ mod list {
         (
             "stack-numbers-from-the-counter",
             Chains(X::NumberFromCounter),
-            &[10_000_000],
+            &[10_000_004],
         ),
         (
             "stack-sends-unrouted-voids-home",
             Chains(X::UnroutedGoesHome),
-            &[10_000_000],
+            &[10_000_002],
         ),
         (
             "stack-refuses-unmapped-ledgers",
             Chains(X::UnknownLedgerRefused),
-            &[10_000_000],
+            &[10_000_001],
         ),
         (
             "stack-lets-any-replica-refuse",
@@ -317,12 +317,12 @@ mod list {
         (
             "stack-withdraws-after-delegating",
             Books(B::WithdrawsAfterDelegation),
-            &[10_000_000],
+            &[10_000_006],
         ),
         (
             "stack-ignores-a-partner-that-went-back",
             Books(B::MissingPaymentIgnored),
-            &[10_000_000],
+            &[10_000_002],
         ),
         (
             "stack-closes-despite-a-reservation",

@@ -81,7 +81,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             };
             let has_work =
                 replica.raft.last_index() > replica.applied || !replica.waiting.is_empty();
-            (replica.stall).check(replica.applied, has_work || !can_write, now);
+            (replica.stall).check(replica.applied, has_work, can_write, now);
         }
     }
 
