@@ -489,7 +489,8 @@ mod tests {
             Refusal::NotExpected(2),
         );
         check(Hello { node: 3, ..hello() }, Refusal::NotExpected(2));
-        check(Hello { node: 2, ..hello() }, Refusal::SelfConnection);
+        check(Hello::from_peer(&own(), 2), Refusal::SelfConnection);
+        check(Hello { node: 2, ..hello() }, Refusal::duplicate(2));
     }
 
     #[test]

@@ -11,11 +11,15 @@ impl State {
     pub(super) fn transact(&mut self, group: usize, operation: u8, mut body: &[u8]) -> Vec<u8> {
         let mut answers = Vec::new();
         while !body.is_empty() {
+            let mut answer = Answer {
+                timestamp: 1.into(),
+                ..Answer::default()
+            };
             let state = if operation == RESERVE {
                 let (head, rest) = Reserve::read_from_prefix(body).expect("a reservation");
                 let (event, rest) = Transfer::read_from_prefix(rest).expect("one event a group");
                 assert_eq!(head.events.get(), 1);
-                body = rest;
+                (body, answer.first_group) = (rest, head.first_group);
                 self.reserve(group, head.number.get(), event)
             } else {
                 let (asked, rest) = Resolve::read_from_prefix(body).expect("an end");
@@ -23,11 +27,7 @@ impl State {
                 body = rest;
                 self.post(group, asked.number.get())
             };
-            let answer = Answer {
-                state: (state as u32).into(),
-                timestamp: 1.into(),
-                ..Answer::default()
-            };
+            answer.state = (state as u32).into();
             answers.extend_from_slice(answer.as_bytes());
         }
         for replica in &mut self.replicas {

@@ -9,8 +9,8 @@
 //! ```
 //!
 //! The coordinator, the sessions and all rules are those of production. The event loops and threads
-//! around them are replaced by [`process`] and [`services`], and the TigerBeetle and peering
-//! connections by [`mail`]. These worlds run the workload `chains` from seed [`FIRST_SEED`] on.
+//! around them are replaced by `process` and `services`, and the TigerBeetle and peering
+//! connections by `mail`. These worlds run the workload `chains` from seed [`FIRST_SEED`] on.
 
 mod bank;
 mod judge;
