@@ -199,6 +199,10 @@ impl Raft {
             // It has lost more since.
             progress.damaged = false;
         }
+        if reply.damaged && !progress.damaged {
+            // The entry that was proposed for another member came too early for this one.
+            leader_state.proof_at = self.now;
+        }
         if reply.damaged || progress.damaged {
             progress.reported(reply.damaged, last);
         }

@@ -110,6 +110,8 @@ impl Raft {
             ..Recovery::default()
         };
         self.persist_hard_state_again();
+        // The survivor has lost every poll so far, which must not delay the one that it can win.
+        self.election.closed(false);
         self.follow(term.max(self.term), None);
     }
 
@@ -347,4 +349,17 @@ fn lost_entries_do_not_continue_what_a_later_leader_may_have_sent() {
         }
         assert_eq!(raft.refill(id(2, 3), None, Index(0), true), continues);
     }
+}
+
+#[test]
+fn a_survivor_campaigns_soon_after_a_loss_is_accepted() {
+    use crate::config::{Config, Restored};
+
+    let membership = Membership::of_voters(&[1, 2, 3].map(NodeId)).expect("three voters");
+    let restored = Restored::initial(membership);
+    let mut raft = Raft::new(Config::of(NodeId(1)), restored, 0, Time(0)).expect("valid");
+    (0..10).for_each(|_| raft.election.closed(true));
+    raft.accept_loss(Term(5), EntryId::default(), Time(0));
+    let soon = Time(2 * raft.config.election_timeout);
+    assert!(raft.alarms.campaign_at.is_due(soon));
 }

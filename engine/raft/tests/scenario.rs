@@ -30,6 +30,7 @@ scenarios! {
     damage_lost_votes_are_forgiven_to_a_learner
     damage_lost_votes_matter_until_a_later_entry_is_committed
     damage_old_disk_catches_up_and_counts_again
+    damage_second_disk_soon_after_the_first_counts_in_an_idle_group
     durability_a_weak_entry_inherits_what_it_touched
     durability_class_delays_the_answer
     durability_class_never_weakens_commit
