@@ -84,6 +84,8 @@ pub struct Replica<M> {
     pub(crate) stall: Stall,
     /// The replica may follow the leader of this term, although that term is of a later era.
     pub(crate) compared_term: Term,
+    /// The group may be a new one, which rises to its level as soon as all its nodes have met.
+    pub(crate) may_be_new: bool,
     pub(crate) refetched: Refetched,
     /// Older chapters that are still to be read.
     pub(crate) warm: Vec<u64>,
@@ -252,6 +254,7 @@ impl<M> Replica<M> {
             filling: Filling::default(),
             stall: Stall::default(),
             compared_term: Term(0),
+            may_be_new: false,
             warm: Vec::new(),
             level: 0,
             packs: false,

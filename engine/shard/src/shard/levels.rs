@@ -19,6 +19,7 @@ use wal::Device;
 use crate::group::entry::{Entry, EntryHead, EntryKind, LEVEL};
 use crate::group::replica::Replica;
 use crate::mutants::{Mutant, is_planted};
+use crate::peers::Peer;
 use crate::shard::Shard;
 use crate::turn::decide;
 
@@ -58,6 +59,10 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         let has_founder = is_founder || peers.iter().any(|peer| peer.is_founder);
         let allowed = peers.iter().map(|peer| peer.level_unasked);
         let allowed = allowed.fold(self.members.level_unasked, u8::min);
+        let is_old = |peer: &Peer| peer.level > 0 && peer.level_unasked == 0;
+        let may_be_new = self.members.level_unasked > 0
+            && !peers.iter().any(is_old)
+            && (has_founder || peers.iter().any(|peer| !peer.is_up()));
         let mut highest = 0;
         for replica in &mut self.groups.replicas {
             if let Some(target) = replica.committed_membership().target() {
@@ -67,6 +72,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             {
                 replica.reach(allowed);
             }
+            replica.may_be_new = may_be_new;
             highest = highest.max(replica.writes);
         }
         if highest > self.members.level_required {

@@ -160,17 +160,22 @@ fn packed(mut request: Request) -> Request {
 
 /// Returns the status of a refusal. The operations that a machine knows depend on its state, and
 /// clients take "unknown operation" as final. So only a leader that has applied everything before
-/// its term may say it, unless the client has asked for this very replica.
+/// its term may say it, unless the client has asked for this very replica. A group that is about to
+/// rise does not say it either, because another copy of the request could succeed a moment later.
 fn refused<M>(replica: &Replica<M>, head: &RequestHead, refusal: Refusal) -> Status {
     let raft = &replica.raft;
     let needs_leader =
         head.consistency != Consistency::Local && !is_planted(Mutant::AnyReplicaRefuses);
     let is_caught_up = raft.term_at(replica.applied) == Some(raft.term());
+    let is_rising =
+        replica.may_be_new && replica.writes == 0 || replica.writes > replica.level.max(1);
     match refusal {
         Refusal::UnknownOperation if needs_leader && raft.role() != Role::Leader => {
             Status::NotLeader
         }
-        Refusal::UnknownOperation if needs_leader && !is_caught_up => Status::Unavailable,
+        Refusal::UnknownOperation if needs_leader && (!is_caught_up || is_rising) => {
+            Status::Unavailable
+        }
         Refusal::UnknownOperation => Status::UnknownOperation,
         Refusal::MalformedBody => Status::Malformed,
         Refusal::Full => Status::StateFull,
