@@ -220,6 +220,11 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         let acceptance = comparison.and_then(|one| one.acceptance.as_ref());
         let answers = comparison.into_iter().flat_map(|one| one.answers.values());
         let is_complete = raft.damage() == Damage::None && !raft.is_unconfirmed();
+        // An entry that is only in memory is lost in a crash, so no floor may depend on it.
+        let last = (raft.term_at(raft.durable())).map_or(raft.last_id(), |term| EntryId {
+            term,
+            index: raft.durable(),
+        });
         let flags = [
             (
                 standing::ACCEPTS_LOSS,
@@ -236,12 +241,12 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         Standing {
             group: replica.group,
             term: raft.term(),
-            last: raft.last_id(),
+            last,
             commit: EntryId {
                 term: raft.term_at(raft.commit()).unwrap_or_default(),
                 index: raft.commit(),
             },
-            best: answers.fold(raft.last_id(), |best, theirs| best.max(theirs.last)),
+            best: answers.fold(last, |best, theirs| best.max(theirs.last)),
             flags: flags
                 .iter()
                 .map(|(flag, is_set)| flag * u64::from(*is_set))

@@ -182,21 +182,26 @@ pub(crate) fn lend<M: StateMachine>(
     has_read: &mut dyn FnMut(u64),
 ) -> Result<(), Fault> {
     let fault = |why| Fault { name, why };
-    if let Some(contents) = archive.open_unchanged(name) {
-        check_length(name, &contents, file)?;
-        let attached = machine.attach_unchanged(name.number, Arc::new(Lent(contents)));
-        if attached.is_err() {
-            archive.judge(name, false);
-        }
-        return attached.map_err(|error| fault(error.into()));
-    }
-    let contents = archive
-        .open_reading(name, has_read)
-        .map_err(|error| fault(error.into()))?;
+    let unchanged = archive.open_unchanged(name);
+    let is_unchanged = unchanged.is_some();
+    let contents = unchanged.map_or_else(|| archive.open_reading(name, has_read), Ok);
+    let contents = contents.map_err(|error| fault(error.into()))?;
     check_length(name, &contents, file)?;
-    let attached = machine.attach_chapter(name.number, Arc::new(Lent(contents)));
-    archive.judge(name, attached.is_ok());
-    attached.map_err(|error| fault(error.into()))
+    let chapter = Arc::new(Lent(contents));
+    let attached = match is_unchanged {
+        true => machine.attach_unchanged(name.number, chapter.clone()),
+        false => machine.attach_chapter(name.number, chapter.clone()),
+    };
+    if !is_unchanged || attached.is_err() {
+        archive.judge(name, attached.is_ok());
+    }
+    attached.map_err(|error| match FaultKind::from(error) {
+        // A wrong bit in the version number must not pass for the file of a newer version.
+        why if why.is_of_another_version() && FileId::of(chapter.0.as_ref().as_ref()) != file => {
+            fault(FaultKind::Hash)
+        }
+        why => fault(why),
+    })
 }
 
 /// After all pieces: checks that the result is the manifest's state.

@@ -140,7 +140,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         }
     }
 
-    /// Continues from the survivor's log. Returns false if no copy could be set aside first.
+    /// Continues from the survivor's log. Returns false if that has to wait, for example
+    /// because no copy could be set aside first.
     fn accept_loss(
         &mut self,
         slot: u32,
@@ -149,6 +150,11 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         now: Time,
         wall: u64,
     ) -> bool {
+        let replica = &self.groups.replicas[slot as usize];
+        // The others have continued already, and the leader's snapshot is being installed here.
+        if replica.files.is_fetching && replica.raft.leader().is_some() {
+            return false;
+        }
         if self.stores_more_than_log(slot) && !self.set_aside(slot, now) {
             return false;
         }
