@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use ledger::instruction::operation;
 use ledger::partners::PartnerPayment;
-use ledger::transaction::{Resolve, State, TELL};
+use ledger::transaction::{Answer, Resolve, State, TELL};
 use zerocopy::IntoBytes;
 
 use crate::regions::Regions;
@@ -21,7 +21,7 @@ pub struct HistoryCheck {
     /// The lower half of the own cluster's number.
     home: u32,
     group: u64,
-    /// By partner: the timestamp of the newest payment that it has confirmed.
+    /// By partner: the timestamp from which on its payments are asked about again.
     confirmed: BTreeMap<u64, u64>,
 }
 
@@ -83,7 +83,10 @@ impl HistoryCheck {
             )
         };
         let Some(at) = answers.iter().position(|answer| !has(answer.state.get())) else {
-            let newest = inquiry.payments.last()?;
+            // A partner that has only reserved may still void, if it was restored to that state.
+            let is_open = |answer: &Answer| answer.state.get() == State::Reserved as u32;
+            let open = answers.iter().position(is_open);
+            let newest = open.map_or(inquiry.payments.last(), |at| inquiry.payments.get(at))?;
             self.confirmed
                 .insert(newest.partner.get(), newest.timestamp.get());
             return None;
@@ -94,5 +97,28 @@ impl HistoryCheck {
             operation: operation::MARK_PARTNER_PAYMENTS,
             body: missing.as_bytes().to_vec(),
         })
+    }
+}
+
+#[test]
+fn a_payment_that_a_partner_has_only_reserved_is_asked_about_again() {
+    let partner = address::of(2, 0);
+    let payments = [10, 20].map(|at: u64| {
+        let mut payment = PartnerPayment::default();
+        (payment.partner, payment.timestamp) = (partner.into(), at.into());
+        payment
+    });
+    let inquiry = Inquiry {
+        ask: Ask::resolving(partner, [].into_iter()),
+        payments: payments.into(),
+    };
+    for (first, since) in [(State::Reserved, 10), (State::Posted, 20)] {
+        let answers = [first, State::Posted].map(|state| Answer {
+            state: (state as u32).into(),
+            ..Answer::default()
+        });
+        let mut check = HistoryCheck::new(1, 0);
+        assert!(check.answered(&inquiry, answers.as_bytes()).is_none());
+        assert_eq!(check.confirmed[&partner], since);
     }
 }
