@@ -213,7 +213,9 @@ impl World {
 
     /// Starts a node's process. Returns false if a full disk or a shortage keeps it from starting.
     pub(crate) fn launch(&mut self, number: usize, incarnation: u64) -> Result<bool, Broken> {
-        self.actions.health.forget(number);
+        self.actions
+            .health
+            .forget(number, self.nodes[number].cluster);
         let node = &mut self.nodes[number];
         let shortage = node.flags.shortage.take();
         if let Some((shortage, opens)) = shortage {

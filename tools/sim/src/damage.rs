@@ -279,7 +279,15 @@ impl World {
     /// Stops suspecting the nodes that have recovered.
     pub(crate) fn clear_suspects(&mut self) {
         for node in self.suspects.clone() {
-            if !self.scarred.contains(&node) && self.is_whole(node) && !self.is_rotting(node) {
+            // A start finds a hole in the log again until a snapshot covers it.
+            let cores = self.nodes[node].cores.iter();
+            let has_hole =
+                (cores.flat_map(|core| core.shard.replicas())).any(|one| one.files.corrupt.0 > 0);
+            if !self.scarred.contains(&node)
+                && self.is_whole(node)
+                && !has_hole
+                && !self.is_rotting(node)
+            {
                 self.suspects.remove(&node);
             }
         }

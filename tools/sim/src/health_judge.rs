@@ -43,9 +43,10 @@ struct Port {
 }
 
 impl HealthJudge {
-    /// Forgets the admin port of a process that has ended.
-    pub(crate) fn forget(&mut self, node: usize) {
+    /// Forgets the admin port of a process that has ended. Its cluster was not healthy meanwhile.
+    pub(crate) fn forget(&mut self, node: usize, cluster: usize) {
         self.ports.remove(&node);
+        self.healthy_since.remove(&cluster);
     }
 }
 

@@ -27,6 +27,9 @@ impl Kept {
             self.has_lost_votes = true;
         } else if is.keeps_vote {
             (self.term, self.vote, self.has_lost_votes) = (is.term, is.vote, false);
+        } else if raft.damage() == Damage::Entries {
+            // The end of a repair writes the vote again, so no turn may end with it durable.
+            self.has_lost_votes = true;
         }
         let term_at = |index| raft.term_at(Index(index)).map(|term| term.0);
         self.last = (is.durable, term_at(is.durable).unwrap_or(0));

@@ -17,8 +17,9 @@ use crate::sealed_judges;
 use crate::verdict::Scope;
 use crate::world::World;
 
-/// The time after which the operator repeats an acceptance that has not helped.
-const REPEAT_NS: u64 = 8 * SECOND;
+/// The number of election timeouts, of a second at least, after which the operator repeats an
+/// acceptance that has not helped. Replicas compare their logs for four of them.
+const REPEAT_TIMEOUTS: u64 = 8;
 
 /// The state of a cluster that has not recovered from an action yet.
 #[derive(Debug)]
@@ -141,7 +142,9 @@ impl World {
                 }
                 // A node that is started with `--lost-disk` again needs another acceptance.
                 Repair::Accepting { node, at }
-                    if self.now - *at >= REPEAT_NS && self.is_acceptance_advised(cluster) =>
+                    if self.now - *at
+                        >= REPEAT_TIMEOUTS * self.nodes[*node].election_ns.max(SECOND)
+                        && self.is_acceptance_advised(cluster) =>
                 {
                     *at = self.now;
                     self.end(*node, Ending::Killed, "is started with an accepted loss");
@@ -202,7 +205,12 @@ impl World {
         let is_well = |node: &Node| {
             let mut replicas = node.cores.iter().flat_map(|core| core.shard.replicas());
             let is_settled = replicas.all(|one| {
-                one.raft.membership_index() <= one.commit && !one.raft.membership().is_joint()
+                let (group, index) = (one.group.0, one.raft.membership_index());
+                let others = self.nodes.iter().filter(|other| other.cluster == cluster);
+                let mut others = others.filter_map(|other| other.replica(Scope { cluster, group }));
+                index <= one.commit
+                    && !one.raft.membership().is_joint()
+                    && others.all(|other| other.raft.membership_index() == index)
             });
             is_settled
                 && node.members.len() == node.founders
