@@ -18,8 +18,8 @@
 //! ```
 //!
 //! - The struct has alignment 1 and no padding, so a body of events is viewed in place.
-//! - Amounts are unsigned; debits and credits are four separate sums that only grow, except that the pending ones shrink
-//!   when a pending transfer resolves.
+//! - Amounts are unsigned; debits and credits are four separate sums that only grow, except that
+//!   the pending ones shrink when a pending transfer resolves.
 
 use core::fmt;
 use core::ops::BitOr;
@@ -43,7 +43,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 )]
 #[repr(C)]
 pub struct Account {
-    /// Chosen by the client; unique among the accounts of a ledger group, for ever.
+    /// The account's id, which the client chooses. It is unique among all accounts of the group.
     pub id: U128,
     /// Sum of the amounts of unresolved pending transfers that debit this account.
     pub debits_pending: U128,
@@ -53,72 +53,76 @@ pub struct Account {
     pub credits_pending: U128,
     /// Sum of the amounts of posted transfers that credit this account.
     pub credits_posted: U128,
-    /// Free for the client, and searchable.
+    /// A 128-bit value for the client's own use. Queries can filter by it.
     pub user_data_128: U128,
-    /// Free for the client, and searchable.
+    /// A 64-bit value for the client's own use. Queries can filter by it.
     pub user_data_64: U64,
-    /// Free for the client, and searchable.
+    /// A 32-bit value for the client's own use. Queries can filter by it.
     pub user_data_32: U32,
-    /// Zero.
+    /// Reserved; must be zero.
     pub reserved: U32,
-    /// Which accounts may deal with each other.
+    /// The account's ledger, such as a currency. Transfers are possible only between accounts of
+    /// the same ledger.
     pub ledger: U32,
-    /// The client's chart of accounts.
+    /// The account's category in the client's chart of accounts; must not be zero.
     pub code: U16,
-    /// [`AccountFlags`], as bits.
+    /// The account's [`AccountFlags`], as bits.
     pub flags: U16,
-    /// When it was created: nanoseconds since the Unix epoch, assigned at apply.
+    /// The creation time in nanoseconds since the Unix epoch. The ledger assigns it, unless the
+    /// account is imported.
     pub timestamp: U64,
 }
 
 const _: () = assert!(size_of::<Account>() == 128 && align_of::<Account>() == 1);
 
 impl Account {
-    /// The flags, typed.
+    /// Returns the `flags` field as `AccountFlags`.
     #[must_use]
     pub fn flags(&self) -> AccountFlags {
         AccountFlags(self.flags.get())
     }
 }
 
-/// The bits of an account.
+/// The flags of an account, as a set of bits.
 #[derive(Clone, Copy, Default, PartialEq, Eq, FromBytes, IntoBytes, Immutable, KnownLayout)]
 #[repr(transparent)]
 pub struct AccountFlags(pub u16);
 
 impl AccountFlags {
-    /// No bit.
+    /// No flag is set.
     pub const NONE: Self = Self(0);
-    /// Succeeds or fails together with the next event of the request.
+    /// Links this event to the next event of the request, so that both succeed or fail together.
     pub const LINKED: Self = Self(1 << 0);
-    /// Pending and posted debits together never exceed posted credits.
+    /// The account's pending and posted debits together may not exceed its posted credits, plus its
+    /// credit limit if it has one.
     pub const DEBITS_MUST_NOT_EXCEED_CREDITS: Self = Self(1 << 1);
-    /// Pending and posted credits together never exceed posted debits.
+    /// The account's pending and posted credits together may not exceed its posted debits, plus its
+    /// credit limit if it has one.
     pub const CREDITS_MUST_NOT_EXCEED_DEBITS: Self = Self(1 << 2);
-    /// Keeps the balances after each transfer, for `get_account_balances`.
+    /// Lets `get_account_balances` return the account's balances after each of its transfers.
     pub const HISTORY: Self = Self(1 << 3);
-    /// Carries its own timestamp, from the past.
+    /// The account is imported from another system, and the request supplies its past timestamp.
     pub const IMPORTED: Self = Self(1 << 4);
-    /// Refuses every transfer but the void of a pending one.
+    /// The account is closed. It refuses every transfer except the void of a pending transfer.
     pub const CLOSED: Self = Self(1 << 5);
-    /// Bits without a meaning; zero.
+    /// The bits that have no meaning and must be zero.
     pub const RESERVED: Self = Self(!0b11_1111);
 
-    /// Is any of `flags` set?
+    /// Returns whether at least one of `flags` is set.
     #[inline]
     #[must_use]
     pub const fn has(self, flags: Self) -> bool {
         self.0 & flags.0 != 0
     }
 
-    /// These flags and those.
+    /// Returns these flags with `flags` added.
     #[inline]
     #[must_use]
     pub const fn with(self, flags: Self) -> Self {
         Self(self.0 | flags.0)
     }
 
-    /// These flags without those.
+    /// Returns these flags with `flags` removed.
     #[inline]
     #[must_use]
     pub const fn without(self, flags: Self) -> Self {
@@ -149,17 +153,17 @@ impl fmt::Debug for AccountFlags {
 )]
 #[repr(C)]
 pub struct AccountBalance {
-    /// As in [`Account`].
+    /// The account's pending debits after the transfer; see [`Account`].
     pub debits_pending: U128,
-    /// As in [`Account`].
+    /// The account's posted debits after the transfer; see [`Account`].
     pub debits_posted: U128,
-    /// As in [`Account`].
+    /// The account's pending credits after the transfer; see [`Account`].
     pub credits_pending: U128,
-    /// As in [`Account`].
+    /// The account's posted credits after the transfer; see [`Account`].
     pub credits_posted: U128,
     /// The timestamp of the transfer that led to these balances.
     pub timestamp: U64,
-    /// Zero.
+    /// Reserved; always zero.
     pub reserved: [u8; 56],
 }
 

@@ -1,13 +1,17 @@
-//! Finds accounts by ledger and code: each block of rows remembers which of them it may have.
+//! A skip index that finds accounts by ledger and code.
 //!
-//! - Blocks are candidates; the caller compares the rows. An account that was taken back stays remembered.
+//! Each block of 256 account rows has a bitmap of the ledgers and codes that may occur in it, so a
+//! query reads only the blocks that can match.
+//!
+//! - False positives are possible, so the caller compares the rows.
+//! - The bits of an account stay set when a failed chain rolls the account back.
 
 use core::ops::Range;
 
-/// Rows of a block.
+/// The number of account rows in a block.
 const ROWS: usize = 256;
 
-/// One bit for each ledger and for each code, by their remainders.
+/// Bitmaps of the ledgers and codes in a block. A value sets the bit of its remainder modulo 127.
 #[derive(Clone, Copy, Debug, Default)]
 struct Values {
     ledgers: u128,
@@ -15,9 +19,10 @@ struct Values {
 }
 
 impl Values {
-    /// 0 is none.
+    /// Returns the bitmaps of one ledger and one code. A value of 0 sets no bit.
     fn of(ledger: u32, code: u16) -> Self {
-        // A prime, because the ledgers of a group have one remainder by the number of groups.
+        // The modulus is a prime because all ledgers of a group are congruent modulo the number of
+        // groups. With a power of two they would share a few bits.
         let bit = |value: u32| u128::from(value != 0) << (value % 127);
         Self {
             ledgers: bit(ledger),
@@ -30,12 +35,12 @@ impl Values {
     }
 }
 
-/// One per table of accounts.
+/// The bitmaps of all blocks of one account table.
 #[derive(Debug, Default)]
 pub(crate) struct AccountBlocks(Vec<Values>);
 
 impl AccountBlocks {
-    /// The last row has these values.
+    /// Records the ledger and code of the newest account row.
     pub(crate) fn add(&mut self, row: usize, ledger: u32, code: u16) {
         if row / ROWS == self.0.len() {
             self.0.push(Values::default());
@@ -45,7 +50,8 @@ impl AccountBlocks {
         block.codes |= new.codes;
     }
 
-    /// Those of these rows that may have the ledger and the code, in order. 0 is any.
+    /// Returns, in order, the rows of `rows` whose block may contain the ledger and the code. A
+    /// ledger or code of 0 matches everything.
     pub(crate) fn candidates(
         &self,
         rows: Range<usize>,

@@ -1,4 +1,4 @@
-//! An account as the rules see it: one row of two cache lines.
+//! The in-memory form of an account: one row of two cache lines, which the validation rules read.
 
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 
@@ -6,7 +6,7 @@ use crate::account::{Account, AccountFlags};
 use crate::freezing::{Freeze, Narrow};
 use crate::limits::TIMESTAMP_MAX;
 
-/// An account in the processor's own integers.
+/// An account with native integers and cache-line alignment, unlike the wire format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, Immutable, KnownLayout)]
 #[repr(C, align(64))]
 pub(crate) struct AccountState {
@@ -22,14 +22,15 @@ pub(crate) struct AccountState {
     pub(crate) timestamp: u64,
     pub(crate) code: u16,
     pub(crate) flags: AccountFlags,
-    /// 1 + the place of its credit limit; 0 if it never had one.
+    /// The index of the account's entry in the table of credit limits, plus 1. It is 0 if the
+    /// account never had a limit.
     pub(crate) credit_limit: u32,
 }
 
 const _: () = assert!(size_of::<AccountState>() == 128);
 
 impl AccountState {
-    /// A new account without balances.
+    /// Returns a new account with the fields of `event` and zero balances.
     pub(crate) fn open(event: &Account, timestamp: u64) -> Self {
         Self {
             id: event.id.get(),
@@ -62,7 +63,7 @@ impl AccountState {
         (state.id != 0 && state.timestamp <= TIMESTAMP_MAX).then_some(state)
     }
 
-    /// The account as it travels.
+    /// Converts the account to its wire format.
     pub(crate) fn to_wire(self) -> Account {
         Account {
             id: self.id.into(),
@@ -81,7 +82,7 @@ impl AccountState {
         }
     }
 
-    /// The four sums, and whether the account is closed: all fields that ever change.
+    /// Returns the fields that a transfer can change: the four balances and the flags.
     pub(crate) fn balances(&self) -> Balances {
         Balances {
             debits_pending: self.debits_pending,
@@ -92,7 +93,7 @@ impl AccountState {
         }
     }
 
-    /// Puts the changeable part back.
+    /// Resets the balances and flags to values that were saved earlier.
     pub(crate) fn restore(&mut self, balances: Balances) {
         self.debits_pending = balances.debits_pending;
         self.debits_posted = balances.debits_posted;
@@ -101,14 +102,16 @@ impl AccountState {
         self.flags = balances.flags;
     }
 
-    /// Would the account need credit for this further debit?
+    /// Returns whether a further debit of `amount` would violate `DEBITS_MUST_NOT_EXCEED_CREDITS`.
+    /// The caller checks the credit limit separately.
     #[inline(always)]
     pub(crate) fn debit_exceeds_credits(&self, amount: u128) -> bool {
         self.flags.has(AccountFlags::DEBITS_MUST_NOT_EXCEED_CREDITS)
             && self.debits_pending + self.debits_posted + amount > self.credits_posted
     }
 
-    /// The same for this further credit.
+    /// Returns whether a further credit of `amount` would violate `CREDITS_MUST_NOT_EXCEED_DEBITS`.
+    /// The caller checks the credit limit separately.
     #[inline(always)]
     pub(crate) fn credit_exceeds_debits(&self, amount: u128) -> bool {
         self.flags.has(AccountFlags::CREDITS_MUST_NOT_EXCEED_DEBITS)
@@ -116,7 +119,7 @@ impl AccountState {
     }
 }
 
-/// What of an account changes.
+/// The fields of an account that a transfer can change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Balances {
     pub(crate) debits_pending: u128,
@@ -126,10 +129,13 @@ pub(crate) struct Balances {
     pub(crate) flags: AccountFlags,
 }
 
-/// In a narrow copy, a side has its posted sum in the lowest 64 bits, then its pending one, then a byte of the flags.
+/// The number of bits for a pending balance in the compact copy that a snapshot keeps of a changed
+/// account. The debit side and the credit side each take 128 bits: the posted balance in the lowest
+/// 64, then the pending balance, then one byte of the flags.
 const PENDING_BITS: u32 = 56;
 
-/// A snapshot has no place of a credit limit: only [`Balances`] change what it takes.
+/// A snapshot does not store the `credit_limit` index, so its copy of a changed account needs only
+/// the [`Balances`].
 impl Freeze for AccountState {
     #[inline]
     fn narrow(&self) -> Option<Narrow> {

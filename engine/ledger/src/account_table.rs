@@ -1,10 +1,12 @@
-//! The accounts: one row of two cache lines each, in order of creation.
+//! The table of accounts, with one row of two cache lines for each account, in order of creation.
 //!
 //! - Rows are never moved or removed, except that a failed chain removes the rows that it added.
-//! - Timestamps rise strictly from row to row.
-//! - For every row, pending plus posted of a side does not overflow (checked before each movement).
-//! - Rows may be in mapped files, of which the system keeps the used parts in memory. Then all rows of a command are
-//!   prefetched together, except those of recently used pages.
+//! - Timestamps increase strictly from row to row.
+//! - The sum of an account's pending and posted debits never overflows, and neither does that of
+//!   its credits. Each transfer checks this first.
+//! - Rows may live in memory-mapped spill files, which the operating system pages in and out. In
+//!   that case a command first prefetches all rows that it needs, except those on recently used
+//!   pages.
 
 use raft::state_machine::RestoreError;
 
@@ -17,7 +19,7 @@ use crate::id_index::{IdHasher, IdIndex};
 use crate::pages::ChunkSource;
 use crate::touched::Touched;
 
-/// Number of an account's row.
+/// The row number of an account in the table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct AccountRow(pub(crate) u32);
 
@@ -28,7 +30,8 @@ pub(crate) struct AccountTable {
     index: IdIndex,
     hasher: IdHasher,
     blocks: AccountBlocks,
-    /// Marks of the pages that are probably in memory; present if rows may be in files.
+    /// The pages that were used recently and are probably resident. It is `Some` only if rows may
+    /// be in spill files.
     touched: Option<Touched>,
 }
 
@@ -44,26 +47,26 @@ impl AccountTable {
         }
     }
 
-    /// Rows are there from now on.
+    /// Allocates all further rows from `source`, which provides memory-mapped spill files.
     pub(crate) fn draw_from(&mut self, source: ChunkSource) {
         self.rows.draw_from(source);
         self.touched = Some(Touched::default());
     }
 
-    /// May rows be elsewhere than in memory?
+    /// Returns whether rows may be in spill files, so that an access may have to wait for the disk.
     #[inline]
     pub(crate) fn is_elsewhere(&self) -> bool {
         self.touched.is_some()
     }
 
-    /// The next command touches rows.
+    /// Counts the start of a command, so that the record of recently used pages ages.
     pub(crate) fn begin_command(&mut self) {
         if let Some(touched) = &mut self.touched {
             touched.next_command();
         }
     }
 
-    /// Prefetches a row, unless it is probably in memory.
+    /// Asks the operating system to page in a row, unless the row is probably resident.
     pub(crate) fn fetch(&mut self, row: AccountRow) {
         let row = row.0 as usize;
         if self.touched.as_mut().is_some_and(|pages| pages.touch(row)) {
@@ -71,20 +74,22 @@ impl AccountTable {
         }
     }
 
-    /// Prefetches the row that an id probably has.
+    /// Asks the operating system to page in the row that probably holds this id.
     pub(crate) fn fetch_id(&mut self, id: u128) {
         if let Some(row) = self.likely(id) {
             self.fetch(row);
         }
     }
 
-    /// The row that an id most likely has: nothing of it is read.
+    /// Returns the row that most likely holds this id. It reads only the index, so it causes no
+    /// page fault on the row.
     fn likely(&self, id: u128) -> Option<AccountRow> {
         let row = self.index.find(self.hasher.hash(id), |_| true);
         row.map(AccountRow)
     }
 
-    /// The same for readers.
+    /// Asks the operating system to page in the row that probably holds this id. This variant is
+    /// for queries, and does not mark the page as used.
     pub(crate) fn fetch_to_read(&self, id: u128) {
         let Some(touched) = &self.touched else {
             return;
@@ -113,12 +118,14 @@ impl AccountTable {
         self.index.expect(self.rows_max);
     }
 
-    /// All rows, in order of creation and of timestamp.
+    /// Returns all accounts in order of creation, which is also the order of their timestamps.
     pub(crate) fn rows(&self) -> impl Iterator<Item = &AccountState> {
         (0..self.rows.len()).map(|row| self.rows.get(row))
     }
 
-    /// Rows created within a period, both ends included, in order; at least those with this ledger and code, of which 0 is any.
+    /// Returns, in order, the accounts created within `period` that may have this ledger and code.
+    /// A ledger or code of 0 matches everything. The result can include other accounts, so the
+    /// caller filters it.
     pub(crate) fn rows_within(
         &self,
         period: Period,
@@ -145,13 +152,13 @@ impl AccountTable {
         self.rows.get_mut(row.0 as usize)
     }
 
-    /// The row of an id.
+    /// Returns the row of the account with this id.
     #[inline]
     pub(crate) fn find(&self, id: u128) -> Option<AccountRow> {
         self.find_hashed(id, self.hasher.hash(id))
     }
 
-    /// The row of an id with a known hash.
+    /// Returns the row of the account with this id, whose hash the caller has already computed.
     #[inline]
     pub(crate) fn find_hashed(&self, id: u128, hash: u64) -> Option<AccountRow> {
         self.index
@@ -159,13 +166,14 @@ impl AccountTable {
             .map(AccountRow)
     }
 
-    /// Hints that an id with this hash will be looked for.
+    /// Prefetches the index bucket of this hash into the CPU cache.
     #[inline(always)]
     pub(crate) fn prefetch_index(&self, hash: u64) {
         self.index.prefetch(hash);
     }
 
-    /// Fetches the row that an id with this hash most likely has, and names it for [`Self::confirm`].
+    /// Returns the row that most likely holds the id with this hash, and prefetches that row into
+    /// the CPU cache. [`Self::confirm`] verifies the guess later.
     #[inline(always)]
     pub(crate) fn guess(&self, hash: u64) -> Option<AccountRow> {
         let row = self.index.find(hash, |row| {
@@ -175,7 +183,8 @@ impl AccountTable {
         row.map(AccountRow)
     }
 
-    /// The row of an id, given the result of [`Self::guess`] for the same table.
+    /// Returns the row of an id. It tries the row that [`Self::guess`] returned, and searches the
+    /// index again if that guess was wrong.
     #[inline(always)]
     pub(crate) fn confirm(
         &self,
@@ -192,7 +201,7 @@ impl AccountTable {
         }
     }
 
-    /// Adds an account that is not there yet.
+    /// Appends an account whose id is not yet in the table.
     pub(crate) fn push(&mut self, account: AccountState) {
         assert!(
             !self.full(),
@@ -205,10 +214,11 @@ impl AccountTable {
         self.rows.push(account);
     }
 
-    /// Takes over the next account of a snapshot.
+    /// Appends the next account of a snapshot that is being restored.
     ///
     /// # Errors
-    /// `malformed` if it cannot follow the last, `Full` if it is one too many.
+    /// Returns `malformed` if the account is invalid, repeats an id or is not newer than the
+    /// previous one. Returns `Full` if the table has reached its limit.
     pub(crate) fn restore(
         &mut self,
         account: &Account,
@@ -225,17 +235,18 @@ impl AccountTable {
         Ok(())
     }
 
-    /// Keeps the accounts as they are for a snapshot.
+    /// Begins a copy-on-write snapshot of the accounts.
     pub(crate) fn freeze(&mut self) {
         self.rows.freeze();
     }
 
-    /// Ends the snapshot.
+    /// Ends the snapshot and frees its copies.
     pub(crate) fn thaw(&mut self) {
         self.rows.thaw();
     }
 
-    /// The next accounts of a snapshot; false if there are no more.
+    /// Passes up to `count` further accounts of the snapshot to `take`. Returns false if none were
+    /// left.
     pub(crate) fn take_frozen(&mut self, count: usize, mut take: impl FnMut(&Account)) -> bool {
         if self.is_elsewhere() {
             self.rows.fetch_frozen(count);
@@ -244,7 +255,7 @@ impl AccountTable {
             .take_frozen(count, |account| take(&account.to_wire()))
     }
 
-    /// Takes back the account that was added last.
+    /// Removes the newest account, to roll back a failed chain.
     pub(crate) fn pop(&mut self) {
         let account = self
             .rows
@@ -254,19 +265,20 @@ impl AccountTable {
         self.index.remove(self.hasher.hash(account.id), row);
     }
 
-    /// The newest account's timestamp; 0 if there is none.
+    /// Returns the newest account's timestamp, or 0 if the table is empty.
     pub(crate) fn last_timestamp(&self) -> u64 {
         self.rows.last().map_or(0, |account| account.timestamp)
     }
 
-    /// Was an account created at this timestamp?
+    /// Returns whether an account was created at this timestamp.
     pub(crate) fn has_timestamp(&self, timestamp: u64) -> bool {
         let (first, last) = (timestamp, timestamp);
         let mut rows = self.rows_within(Period { first, last }, 0, 0);
         rows.next().is_some()
     }
 
-    /// Bytes that the accounts and their index occupy in memory, without rows that may leave it.
+    /// Returns the bytes of memory that the accounts and their indexes use. Rows in spill files are
+    /// not counted.
     pub(crate) fn bytes(&self) -> usize {
         let rows = match &self.touched {
             None => self.rows.bytes(),

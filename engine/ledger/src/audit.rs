@@ -1,7 +1,9 @@
-//! Audits the books: counts rows, sums amounts, and checks that debits equal credits.
+//! The audit of a ledger, which counts rows, sums the balances and checks that debits equal
+//! credits.
 //!
-//! - Sums are taken from the accounts' rows, one by one, and never wrap: they are 192 bits wide.
-//! - Conservation holds if, in every ledger, debits equal credits, posted and pending each for itself.
+//! - The sums are computed from every account. They are 192 bits wide, so they never wrap.
+//! - Money is conserved if, in every ledger, posted debits equal posted credits and pending debits
+//!   equal pending credits.
 
 use std::collections::BTreeMap;
 
@@ -14,9 +16,9 @@ use crate::books::Books;
 /// A sum of 128-bit amounts that does not wrap.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Sum {
-    /// How often the lower part overflowed 2^128 - 1.
+    /// The upper 64 bits of the sum: the number of times that `low` has overflowed.
     pub carry: u64,
-    /// The rest.
+    /// The lower 128 bits of the sum.
     pub low: u128,
 }
 
@@ -29,16 +31,16 @@ impl Sum {
     }
 }
 
-/// The four sums over all accounts of one ledger.
+/// The sums of the four balances over all accounts of one ledger.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LedgerTotals {
-    /// Of all `debits_pending`.
+    /// The sum of the accounts' pending debits.
     pub debits_pending: Sum,
-    /// Of all `debits_posted`.
+    /// The sum of the accounts' posted debits.
     pub debits_posted: Sum,
-    /// Of all `credits_pending`.
+    /// The sum of the accounts' pending credits.
     pub credits_pending: Sum,
-    /// Of all `credits_posted`.
+    /// The sum of the accounts' posted credits.
     pub credits_posted: Sum,
 }
 
@@ -50,17 +52,17 @@ impl LedgerTotals {
         self.credits_posted.add(account.credits_posted);
     }
 
-    /// Does every debit have its credit?
+    /// Returns whether debits equal credits, for both pending and posted amounts.
     #[must_use]
     pub fn balanced(&self) -> bool {
         self.debits_pending == self.credits_pending && self.debits_posted == self.credits_posted
     }
 }
 
-/// The sums of every ledger of a group, by ledger.
+/// The balance totals of every ledger in a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Totals {
-    /// By ledger.
+    /// The totals, keyed by ledger number.
     pub ledgers: BTreeMap<u32, LedgerTotals>,
 }
 
@@ -73,29 +75,29 @@ impl Totals {
         Self { ledgers }
     }
 
-    /// Does every debit have its credit, in every ledger?
+    /// Returns whether debits equal credits in every ledger.
     #[must_use]
     pub fn conservation_holds(&self) -> bool {
         self.ledgers.values().all(LedgerTotals::balanced)
     }
 }
 
-/// The reply to operation 200: 192 bytes with counts, sums and the state hash.
+/// The reply to `audit` (operation 200): 192 bytes with counts, sums and the digest.
 ///
 /// ```text
 /// offset  bytes  field
-///      0      8  accounts               rows
-///      8      8  transfers              rows, posts and voids included
-///     16      8  pendings_open          reservations that are neither posted, voided nor expired
-///     24      8  ids_spent              transfer ids that failed for good, and ids of changes of credit limits
-///     32      8  timestamp              the last one assigned
+///      0      8  accounts               number of accounts
+///      8      8  transfers              number of transfers, including posts and voids
+///     16      8  pendings_open          pending transfers not yet posted, voided or expired
+///     24      8  ids_spent              ids that are used up without being transfers
+///     32      8  timestamp              the last timestamp assigned
 ///     40      4  conservation_holds     1 or 0
 ///     44      4  reserved               0
 ///     48     16  transfer_id_sum        sum over all transfers of `id_hash(id)`, modulo 2^128
-///     64     16  debits_pending         over all ledgers, modulo 2^128, as the following three
-///     80     16  debits_posted
-///     96     16  credits_pending
-///    112     16  credits_posted
+///     64     16  debits_pending         sum over all ledgers, modulo 2^128
+///     80     16  debits_posted          likewise
+///     96     16  credits_pending        likewise
+///    112     16  credits_posted         likewise
 ///    128     16  digest
 ///    144     48  reserved               0
 /// ```
@@ -104,34 +106,36 @@ impl Totals {
 )]
 #[repr(C)]
 pub struct Audit {
-    /// Accounts that exist.
+    /// The number of accounts.
     pub accounts: U64,
-    /// Transfers that exist, posts and voids included.
+    /// The number of transfers, including posts and voids.
     pub transfers: U64,
-    /// Reservations that are neither posted, voided nor expired.
+    /// The number of pending transfers that have not been posted, voided or expired.
     pub pendings_open: U64,
-    /// Transfer ids that failed for good, and ids of changes of credit limits.
+    /// The number of ids that are used up without being transfers: those of permanently failed
+    /// transfers, of credit-limit changes and of transaction records.
     pub ids_spent: U64,
     /// The last timestamp that was assigned.
     pub timestamp: U64,
-    /// 1 if every debit has its credit in every ledger, else 0.
+    /// 1 if debits equal credits in every ledger, otherwise 0.
     pub conservation_holds: U32,
-    /// Zero.
+    /// Reserved; always zero.
     pub reserved: U32,
-    /// Sum over all transfers of [`crate::id_index::id_hash`] of the id, modulo 2^128: a client that knows the
-    /// acknowledged transfers can verify that each is here exactly once.
+    /// The sum of [`crate::id_index::id_hash`] over the ids of all transfers, modulo 2^128. A
+    /// client that knows which transfers were acknowledged can use it to verify that each is stored
+    /// exactly once.
     pub transfer_id_sum: U128,
-    /// Over all ledgers, modulo 2^128.
+    /// The sum of pending debits over all ledgers, modulo 2^128.
     pub debits_pending: U128,
-    /// Over all ledgers, modulo 2^128.
+    /// The sum of posted debits over all ledgers, modulo 2^128.
     pub debits_posted: U128,
-    /// Over all ledgers, modulo 2^128.
+    /// The sum of pending credits over all ledgers, modulo 2^128.
     pub credits_pending: U128,
-    /// Over all ledgers, modulo 2^128.
+    /// The sum of posted credits over all ledgers, modulo 2^128.
     pub credits_posted: U128,
-    /// The state hash.
+    /// The hash of the ledger's state, which is equal on all replicas at the same log index.
     pub digest: U128,
-    /// Zero.
+    /// Reserved; always zero.
     pub reserved_end: [u8; 48],
 }
 
@@ -165,7 +169,7 @@ impl Audit {
         }
     }
 
-    /// Does every debit have its credit in every ledger?
+    /// Returns whether debits equal credits in every ledger.
     #[must_use]
     pub fn conserves(&self) -> bool {
         self.conservation_holds.get() == 1

@@ -1,12 +1,16 @@
-//! The balances after each row of a chapter, in few bytes: mostly zeros and small numbers.
+//! The varint encoding in which a chapter stores the account balances after each of its rows.
+//!
+//! Balances are mostly zeros and small numbers, so they are stored as LEB128 varints. A table of
+//! offsets allows random access.
 //!
 //! ```text
-//! numbers    eight for each row, seven bits a byte, the lowest first; a byte with its high bit set is continued
-//! starts     where the numbers of each 64th row begin (u32)
+//! numbers    eight varints per row: seven bits per byte, lowest first, high bit set if more follow
+//! starts     the offset in `numbers` of every 64th row (u32)
 //! ```
 //!
-//! - The same balances give the same bytes. A row costs 8 bytes if all is zero, some 26 in practice, 152 at most.
-//! - Reading a row skips at most 63 others.
+//! - The encoding is deterministic. A row takes 8 bytes if all balances are zero, about 26 in
+//!   practice, and 152 at most.
+//! - Reading one row requires skipping at most 63 others.
 
 use rows::vector::alone;
 use rows::widest;
@@ -15,19 +19,21 @@ use zerocopy::little_endian::U32;
 
 use crate::balances::Both;
 
-/// Rows between two starts.
+/// The number of rows between two entries of the offset table.
 const STRIDE: usize = 64;
 
-/// Numbers of a row.
+/// The number of balances per row: four for each of the two accounts.
 const NUMBERS: usize = 8;
 
-/// Bytes of a row, at most: 19 times seven bits for 128 of them.
+/// The maximum encoded size of a row. A 128-bit varint takes up to 19 bytes.
 const ROW_BYTES_MAX: usize = NUMBERS * 19;
 
-/// Numbers below this power of two fit a word together with the zero before them.
+/// The fast path handles numbers of up to this many bits. Their varint takes at most seven bytes,
+/// so it fits into one word together with a preceding zero byte.
 const SHORT_BITS: u32 = 49;
 
-/// Appends the balances after rows from `place` on, all of which have 64 bits at most.
+/// Encodes the balances of consecutive rows, starting at row `place` of the chapter. This is the
+/// fast path for balances that fit into 64 bits.
 pub(crate) fn append_lines(
     lines: &[[u64; NUMBERS]],
     place: usize,
@@ -50,7 +56,8 @@ fn note_start(place: usize, numbers: &[u8], starts: &mut Vec<u8>) {
     }
 }
 
-/// Appends the lines between two starts. Each number is stored as a whole word; the next one overwrites what is too much of it.
+/// Encodes the balances of up to 64 rows. Each varint is written as a full 8-byte word, and the
+/// next varint overwrites the unused bytes.
 #[inline(always)]
 fn append_together(lines: &[[u64; NUMBERS]], numbers: &mut Vec<u8>) {
     let mut any = [0; NUMBERS];
@@ -63,10 +70,11 @@ fn append_together(lines: &[[u64; NUMBERS]], numbers: &mut Vec<u8>) {
         let wide = lines.iter().map(|line| Both(line.map(u128::from)));
         return wide.for_each(|both| append_numbers(&both, numbers));
     }
-    // The words first, which vector instructions make several at a time.
+    // All varints are computed before any is stored, so that the compiler can vectorize this step.
     let mut words = [0; STRIDE * NUMBERS];
     let all = lines.as_flattened();
-    // Mostly nothing is pending: then each zero shares a word with the number after it.
+    // Usually all pending balances are zero. Each such zero then shares a word with the posted
+    // balance after it.
     let is_settled = any.iter().step_by(2).all(|pending| *pending == 0);
     let (count, least) = if is_settled {
         for (word, pair) in words.iter_mut().zip(all.as_chunks::<2>().0) {
@@ -81,7 +89,7 @@ fn append_together(lines: &[[u64; NUMBERS]], numbers: &mut Vec<u8>) {
     };
     let (mut bytes, mut end) = ([0; (STRIDE * NUMBERS + 1) * 8], 0);
     for word in &words[..count] {
-        // The remainder changes nothing; it spares a check of bounds.
+        // The modulo never changes the value, but it lets the compiler drop a bounds check.
         let at = end % (STRIDE * NUMBERS * 8);
         bytes[at..at + 8].copy_from_slice(&word.to_le_bytes());
         end += (word | least).ilog2() as usize / 8 + 1;
@@ -89,21 +97,21 @@ fn append_together(lines: &[[u64; NUMBERS]], numbers: &mut Vec<u8>) {
     numbers.extend_from_slice(&bytes[..end]);
 }
 
-/// The bytes of a number below 2^56, the first lowest.
+/// Returns the varint of a number below 2^56 as a little-endian word.
 #[inline(always)]
 const fn spread(number: u64) -> u64 {
     const HIGH_BITS: u64 = 0x8080_8080_8080_8080;
     let halves = (number & 0x00FF_FFFF_F000_0000) << 4 | number & 0x0FFF_FFFF;
     let quarters = (halves & 0x0FFF_C000_0FFF_C000) << 2 | halves & 0x0000_3FFF_0000_3FFF;
     let groups = (quarters & 0x3F80_3F80_3F80_3F80) << 1 | quarters & 0x007F_007F_007F_007F;
-    // A byte is continued if one above it is not zero.
+    // A byte gets its continuation bit if any higher byte is non-zero.
     let mut above = ((groups + !HIGH_BITS) & HIGH_BITS) >> 8;
     above |= above >> 8;
     above |= above >> 16;
     groups | above | above >> 32
 }
 
-/// Appends the balances after row `place`; rows are appended in order.
+/// Encodes the balances after row `place` of the chapter. Rows must be appended in order.
 pub(crate) fn append(both: &Both, place: usize, numbers: &mut Vec<u8>, starts: &mut Vec<u8>) {
     note_start(place, numbers, starts);
     append_numbers(both, numbers);
@@ -121,7 +129,7 @@ fn append_numbers(both: &Both, numbers: &mut Vec<u8>) {
             put(wide as u8 | 0x80);
             wide >>= 7;
         }
-        // Nearly all of them have 64 bits at most, which are much less work.
+        // Nearly all balances fit into 64 bits, and 64-bit arithmetic is much faster.
         let mut rest = wide as u64;
         while rest >= 0x80 {
             put(rest as u8 | 0x80);
@@ -132,12 +140,12 @@ fn append_numbers(both: &Both, numbers: &mut Vec<u8>) {
     numbers.extend_from_slice(&line[..end]);
 }
 
-/// The balances after row `place`; none if the bytes make no sense.
+/// Decodes the balances after row `place`. Returns `None` if the bytes are malformed.
 pub(crate) fn read(place: usize, numbers: &[u8], starts: &[u8]) -> Option<Both> {
     read_from(place, numbers, starts)?.next()
 }
 
-/// The same, and those of the rows behind it.
+/// Returns an iterator that decodes the balances after row `place` and after each later row.
 pub(crate) fn read_from<'a>(
     place: usize,
     numbers: &'a [u8],
@@ -152,7 +160,7 @@ pub(crate) fn read_from<'a>(
     Some(core::iter::from_fn(move || one(&mut bytes)))
 }
 
-/// The next row's balances.
+/// Decodes the eight balances of the next row.
 fn one<'a>(bytes: &mut impl Iterator<Item = &'a u8>) -> Option<Both> {
     let mut both = Both::default();
     for number in &mut both.0 {
@@ -169,7 +177,7 @@ fn one<'a>(bytes: &mut impl Iterator<Item = &'a u8>) -> Option<Both> {
     Some(both)
 }
 
-/// Can the balances of this many rows be read, and is there nothing else?
+/// Returns whether the bytes encode exactly `rows` rows and the offset table matches them.
 pub(crate) fn is_sound(rows: usize, numbers: &[u8], starts: &[u8]) -> bool {
     let Ok(starts) = <[U32]>::ref_from_bytes(starts) else {
         return false;

@@ -1,8 +1,10 @@
-//! The balances of both accounts after each transfer and each expiry.
+//! The in-memory history of both accounts' balances after each transfer and each expiry.
 //!
-//! - One line for each row of the transfer table, of eight 64-bit numbers: one cache line. A row with a balance of 2^64 or
-//!   more stands aside at full width, and its line is not read.
-//! - Lines never change; a broken chain takes back those of the rows it took back.
+//! - Each row of the transfer table has one *line*: eight 64-bit balances, which fill one cache
+//!   line.
+//! - A row with a balance of 2^64 or more is *wide*. Its balances are kept at full width in a
+//!   separate map, and its line is ignored.
+//! - Lines never change, but a failed chain removes the lines of the rows that it rolls back.
 
 use core::ops::Range;
 use std::collections::BTreeMap;
@@ -13,20 +15,20 @@ use crate::pages::{ChunkSource, Pages};
 use crate::prefetch::prefetch;
 use crate::transfer_table::TransferRow;
 
-/// Which account of a transfer.
+/// Selects the debit account or the credit account of a transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Side {
     Debit,
     Credit,
 }
 
-/// Both accounts' balances: pending debits, posted debits, pending credits, posted credits of the debit
-/// account, then of the credit account.
+/// Both accounts' balances: pending debits, posted debits, pending credits, posted credits of the
+/// debit account, then of the credit account.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Both(pub(crate) [u128; 8]);
 
 impl Both {
-    /// As two accounts stand.
+    /// Returns the current balances of the two accounts.
     #[inline(always)]
     pub(crate) fn of(debit: &AccountState, credit: &AccountState) -> Self {
         Self([
@@ -41,13 +43,13 @@ impl Both {
         ])
     }
 
-    /// Does a balance not fit 64 bits?
+    /// Returns whether any balance needs more than 64 bits.
     #[inline(always)]
     pub(crate) fn is_wide(&self) -> bool {
         self.0.iter().fold(0_u128, |high, sum| high | sum) >> 64 != 0
     }
 
-    /// One account's four: pending debits, posted debits, pending credits, posted credits.
+    /// Returns one account's pending debits, posted debits, pending credits and posted credits.
     pub(crate) fn side(&self, side: Side) -> [u128; 4] {
         let start = match side {
             Side::Debit => 0,
@@ -61,7 +63,7 @@ impl Both {
         ]
     }
 
-    /// One account's four as they travel.
+    /// Returns one account's balances in the wire format.
     pub(crate) fn to_wire(self, side: Side, timestamp: u64) -> AccountBalance {
         let [
             debits_pending,
@@ -83,7 +85,7 @@ impl Both {
 /// The balances of the rows that are in memory.
 pub(crate) struct BalanceLines {
     lines: Pages<[u64; 8]>,
-    /// Rows with balances that are too large for a line.
+    /// The full balances of rows in which a balance exceeds 64 bits, keyed by row number.
     wide: BTreeMap<u64, Both>,
 }
 
@@ -95,7 +97,7 @@ impl BalanceLines {
         }
     }
 
-    /// Remembers the balances after the next row; true if they are wide.
+    /// Stores the balances after the next row. Returns true if one of them exceeds 64 bits.
     #[inline(always)]
     pub(crate) fn push(&mut self, both: &Both) -> bool {
         let wide = both.is_wide();
@@ -114,7 +116,8 @@ impl BalanceLines {
         self.wide.insert(row, both);
     }
 
-    /// The balances after a row that is in memory.
+    /// Returns the balances after a row that is in memory. `wide` is the value that `push` returned
+    /// for that row.
     pub(crate) fn get(&self, row: u64, wide: bool) -> Both {
         if wide {
             return self.wide[&row];
@@ -122,14 +125,16 @@ impl BalanceLines {
         Both(self.lines.get(row as usize).map(u128::from))
     }
 
-    /// The lines of these rows, if they lie together and none is wide.
+    /// Returns the balances of these rows as one slice, if they are contiguous in memory and all
+    /// fit into 64 bits.
     pub(crate) fn contiguous(&self, rows: Range<usize>) -> Option<&[[u64; 8]]> {
         let numbers = TransferRow::new(rows.start).0..TransferRow::new(rows.end).0;
         let is_wide = self.wide.range(numbers).next().is_some();
         self.lines.contiguous(rows).filter(|_| !is_wide)
     }
 
-    /// Hints that a row's line will be read soon; none if there is none yet.
+    /// Prefetches the balances of a row into the CPU cache. Does nothing if the row does not exist
+    /// yet.
     #[inline]
     pub(crate) fn prefetch(&self, row: usize) {
         if row < self.lines.len() {
@@ -137,36 +142,37 @@ impl BalanceLines {
         }
     }
 
-    /// Takes back the newest line.
+    /// Removes the balances of the newest row, to roll back a failed chain.
     pub(crate) fn pop(&mut self) {
         self.lines.pop();
         let row = self.lines.len() as u64;
         self.wide.remove(&row);
     }
 
-    /// Begins at a row: those before it are elsewhere.
+    /// Empties the table and makes `row` its next row. The balances of earlier rows are in
+    /// chapters.
     pub(crate) fn start_at(&mut self, row: usize) {
         self.lines.start_at(row);
         self.wide.clear();
     }
 
-    /// Releases the lines before a row.
+    /// Frees the balances of the rows before `row`.
     pub(crate) fn release_before(&mut self, row: u64) {
         self.lines.release_before(row as usize);
         self.wide = self.wide.split_off(&row);
     }
 
-    /// Touches the memory of lines up to a row.
+    /// Prefaults the memory for the balances of the first `rows` rows.
     pub(crate) fn reserve(&mut self, rows: usize) {
         self.lines.reserve(rows);
     }
 
-    /// See [`Pages::draw_on`].
+    /// Allocates from a source of prefaulted memory; see [`Pages::draw_on`].
     pub(crate) fn draw_on(&mut self, prefaulted: ChunkSource) {
         self.lines.draw_on(prefaulted);
     }
 
-    /// Bytes that the lines occupy.
+    /// Returns the bytes of memory that the balances use.
     pub(crate) fn bytes(&self) -> usize {
         self.lines.bytes() + self.wide.len() * size_of::<(u64, Both)>()
     }

@@ -1,11 +1,12 @@
-//! Runs the events of one command in order: chains, imports, timestamps, and a record for each event.
+//! The loop that executes the events of one command in order and writes a result for each.
 //!
-//! Accounts and transfers share this code; a [`Creation`] has what differs.
+//! It handles linked chains, imported events and timestamps. Accounts and transfers share the loop,
+//! and a [`Creation`] supplies the parts that differ.
 //!
-//! - Event i is judged at the i-th timestamp, whether it succeeds or not.
-//! - A chain is a run of linked events and the one after it. It happens as a whole or not at all: the event that breaks it
-//!   has its own status, the others answer `linked_event_failed`.
-//! - The first event decides if the whole command imports.
+//! - Event i uses the command's i-th timestamp, whether it succeeds or not.
+//! - A chain is a sequence of linked events plus the event after them, and it is atomic. The event
+//!   that fails gets its own status, and all other events of the chain get `linked_event_failed`.
+//! - Either all events of a command are imported or none is. The first event decides which.
 
 use zerocopy::IntoBytes;
 
@@ -13,7 +14,7 @@ use crate::lane::Timestamps;
 use crate::limits::TIMESTAMP_MAX;
 use crate::status::{CreateAccountStatus, CreateResult, CreateTransferStatus};
 
-/// The fields of an event that matter for chains.
+/// The fields of an event that the rules for chains and imports need.
 #[derive(Clone, Copy)]
 pub(crate) struct Head {
     pub(crate) linked: bool,
@@ -25,7 +26,8 @@ pub(crate) struct Head {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Outcome<S> {
     pub(crate) status: S,
-    /// The object's timestamp, if the status is created or exists.
+    /// The timestamp for the reply. If the status is `created` or `exists`, it is the timestamp of
+    /// the stored account or transfer.
     pub(crate) timestamp: u64,
 }
 
@@ -67,41 +69,44 @@ macro_rules! status {
 status!(CreateAccountStatus);
 status!(CreateTransferStatus);
 
-/// How one kind of event is created, taken back and refused.
+/// The steps of the event loop that differ between accounts and transfers.
 pub(crate) trait Creation {
     type Event;
     type Status: Status;
 
     fn head(event: &Self::Event) -> Head;
 
-    /// Event `place` is next: a chance to fetch what later ones need.
+    /// Runs before the event at index `place`, so that the implementation can prefetch data for
+    /// later events.
     fn look_ahead(&mut self, place: usize);
 
-    /// Checks the event by all rules except those of chains and imports, and carries it out if none is broken.
+    /// Validates the event against all rules except those for chains and imports, and executes it
+    /// if it is valid.
     fn create(&mut self, place: usize, event: &Self::Event, at: u64) -> Outcome<Self::Status>;
 
-    /// A chain begins: what happens from here on may be taken back.
+    /// Starts a chain. All changes from here on must be reversible until the chain ends.
     fn chain_begins(&mut self);
 
-    /// A chain ends well, or (`broken`) all that happened since it began is taken back.
+    /// Ends a chain. It rolls back the chain's changes if `broken` is true, and commits them
+    /// otherwise.
     fn chain_ends(&mut self, broken: bool);
 
-    /// The event was refused, after its chain was taken back.
+    /// Handles a refused event. It is called after the event's chain has been rolled back.
     fn refused(&mut self, event: &Self::Event, status: Self::Status);
 }
 
-/// Where the frame is in a chain.
+/// The state of the linked chain that the event loop is currently executing.
 #[derive(Clone, Copy)]
 enum Chain {
     None,
-    /// Began with event `first`.
+    /// A chain began at the event with index `first`, and none of its events has failed so far.
     Whole {
         first: usize,
     },
     Broken,
 }
 
-/// Runs all events and appends one record for each to `reply`.
+/// Executes all events and appends one result for each to `reply`.
 #[inline(always)]
 pub(crate) fn run<C: Creation>(
     creation: &mut C,
@@ -153,7 +158,8 @@ pub(crate) fn run<C: Creation>(
     }
 }
 
-/// The rules of chains and imports, in order of precedence.
+/// Checks the rules for chains, imports and timestamps in order of precedence. Returns the status
+/// of the first rule that is violated.
 #[inline(always)]
 fn envelope<S: Status>(head: Head, chain: Chain, last: bool, imports: bool, now: u64) -> Option<S> {
     if head.linked && last {
@@ -179,7 +185,7 @@ fn envelope<S: Status>(head: Head, chain: Chain, last: bool, imports: bool, now:
     (head.timestamp >= now).then_some(S::IMPORTED_EVENT_TIMESTAMP_MUST_NOT_ADVANCE)
 }
 
-/// Rewrites the records of a broken chain's earlier events.
+/// Overwrites the status in the results of a failed chain's earlier events.
 #[cold]
 fn fail_records<S: Status>(records: &mut [u8], status: S) {
     for record in records.chunks_exact_mut(size_of::<CreateResult>()) {

@@ -1,7 +1,8 @@
-//! The books of a group: its accounts, transfers and open reservations.
+//! The books of a group: the tables of its accounts, transfers, pending transfers and credit
+//! limits.
 //!
-//! - These types only store; the rules that change them are in `create_accounts`, `new_transfer`, `resolution` and
-//!   `expiry`.
+//! The books only store data. The rules that change them are in the modules that create accounts,
+//! create and resolve transfers, and expire them.
 
 use core::ops::{ControlFlow, Range};
 
@@ -25,7 +26,7 @@ use crate::transactions::OpenTransactions;
 use crate::transfer::{Transfer, TransferFlags};
 use crate::transfer_table::{Counts, TransferRow, TransferTable};
 
-/// All replicated state but the clock and the digest.
+/// All replicated state of a ledger except its clock and its digest.
 pub(crate) struct Books {
     pub(crate) accounts: AccountTable,
     pub(crate) transfers: TransferTable,
@@ -33,12 +34,12 @@ pub(crate) struct Books {
     pub(crate) credit_limits: CreditLimits,
     /// Hashes ids for the indexes of all tables.
     pub(crate) hasher: IdHasher,
-    /// Derived from the reservations.
+    /// The open cross-group transactions, which are mostly derived from their pending transfers.
     pub(crate) transactions: OpenTransactions,
     pub(crate) partners: Partners,
-    /// Derived from the transfers; no part of the replicated state.
+    /// An index of the in-memory transfers by account and user data. It is not replicated state.
     pub(crate) blocks: FindBlocks,
-    /// The group has reached [`crate::limits::SAFE_RETRIES_LEVEL`].
+    /// True once the group has reached [`crate::limits::SAFE_RETRIES_LEVEL`].
     pub(crate) has_safe_retries: bool,
 }
 
@@ -57,7 +58,8 @@ impl Books {
         }
     }
 
-    /// Has the system read the accounts of all events together, where they may not be in memory.
+    /// Asks the operating system to page in the accounts of all events at once, so that the reads
+    /// from spill files overlap.
     #[cold]
     pub(crate) fn fetch_accounts(&mut self, events: &[Transfer]) {
         for event in events {
@@ -70,7 +72,7 @@ impl Books {
         }
     }
 
-    /// Prefetches the accounts of an open reservation.
+    /// Asks the operating system to page in both accounts of an open pending transfer.
     fn fetch_pending(&mut self, pending_id: u128) {
         let hash = self.hasher.hash(pending_id);
         if let Some(slot) = self.pendings.find(pending_id, hash) {
@@ -78,7 +80,8 @@ impl Books {
         }
     }
 
-    /// Prefetches the accounts of all reservations that one command at this time expires.
+    /// Asks the operating system to page in the accounts of the pending transfers that a command at
+    /// time `now` will expire.
     pub(crate) fn fetch_due(&mut self, now: u64) {
         for slot in self.pendings.all_due(now, EXPIRIES_MAX) {
             self.fetch_slot(slot);
@@ -101,7 +104,8 @@ impl Books {
         self.transfers.forget();
     }
 
-    /// Are the rows of a chapter of tier 0 those that are in memory?
+    /// Checks that the rows of a tier-0 chapter equal the corresponding rows in memory. Chapters of
+    /// higher tiers always pass.
     pub(crate) fn check_rows(&self, chapter: &Chapter) -> Result<(), RestoreError> {
         let rows = chapter.rows();
         if chapter.name().tier > 0 || rows.end > self.transfers.len() {
@@ -124,8 +128,8 @@ impl Books {
         Ok(())
     }
 
-    /// Visits the rows of a range that may have the key, in order or in reverse, until `visit` ends it. A row may be visited
-    /// twice in succession.
+    /// Calls `visit` for each row in `range` that may match the key, forwards or backwards, until
+    /// `visit` breaks. The same row may be visited twice in succession.
     pub(crate) fn visit(
         &self,
         range: Range<usize>,
@@ -146,7 +150,8 @@ impl Books {
         }
     }
 
-    /// Reads the rows of a range that may have all that is wanted, in order or in reverse, until told to stop.
+    /// Passes each row in `range` that may meet the conditions of `wanted` to `take`, forwards or
+    /// backwards, until `take` breaks.
     pub(crate) fn read_wanted(
         &self,
         range: Range<usize>,
@@ -167,24 +172,24 @@ impl Books {
         }
     }
 
-    /// Keeps everything as it is for a snapshot.
+    /// Begins a copy-on-write snapshot of all tables whose rows can change.
     pub(crate) fn freeze(&mut self) {
         self.accounts.freeze();
         self.pendings.freeze();
         self.credit_limits.freeze();
     }
 
-    /// Ends the snapshot.
+    /// Ends the snapshot and frees its copies.
     pub(crate) fn thaw(&mut self) {
         self.accounts.thaw();
         self.pendings.thaw();
         self.credit_limits.thaw();
     }
 
-    /// Begins to take a snapshot over; the books are empty.
+    /// Prepares the empty books for restoring a snapshot.
     ///
     /// # Errors
-    /// `Full` if there are more transfers than these books may hold.
+    /// Returns `Full` if the snapshot has more transfers than the limit allows.
     pub(crate) fn begin_restore(
         &mut self,
         shape: &Shape,
@@ -200,7 +205,7 @@ impl Books {
         Ok(())
     }
 
-    /// Takes over the next row of a snapshot.
+    /// Validates the next transfer-table row of a snapshot and appends it.
     pub(crate) fn restore_row(
         &mut self,
         row: &EventRow,
@@ -217,7 +222,7 @@ impl Books {
         Ok(())
     }
 
-    /// Everything is here: puts it together.
+    /// Completes a restore: attaches the chapters and rebuilds the indexes and other derived state.
     pub(crate) fn end_restore(
         &mut self,
         chapter_set: ChapterSet,
@@ -238,9 +243,11 @@ impl Books {
         Ok(())
     }
 
-    /// Releases what was reserved, and reopens what that closed.
+    /// Subtracts a pending transfer's amount from the pending balances, and reopens any account
+    /// that the transfer closed.
     ///
-    /// A posted transfer cannot have closed an account, for a closed account refuses posts.
+    /// Reopening is also correct for a post. A closed account refuses posts, so a transfer that is
+    /// posted cannot have closed an account.
     pub(crate) fn release(&mut self, reservation: &Reservation) {
         let amount = reservation.transfer.amount.get();
         let flags = reservation.transfer.flags();
@@ -256,7 +263,7 @@ impl Books {
         }
     }
 
-    /// Bytes that all of it occupies.
+    /// Returns the bytes of memory that all tables use.
     pub(crate) fn bytes(&self) -> usize {
         let state = self.accounts.bytes() + self.transfers.bytes() + self.pendings.bytes();
         state + self.credit_limits.bytes() + self.blocks.bytes()

@@ -1,10 +1,12 @@
-//! Buckets of an index, one cache line each, allocated from one range of huge pages.
+//! The buckets of the in-memory hash index, and a buddy allocator that hands them out.
 //!
-//! Parts of an index double one by one; the memory that a part frees serves the next smaller one that doubles.
+//! Each bucket is one cache line, and all buckets come from one range of huge pages. The partitions
+//! of an index double one at a time, so the memory that one partition frees can serve another that
+//! doubles later.
 //!
-//! - An allocated run of buckets is empty; its length is a power of two, and it begins at a multiple of it.
-//! - Runs never overlap. Freed runs join with their other halves, so that parts which double one after another reuse their
-//!   neighbours' memory.
+//! - A newly allocated run of buckets is empty. Its length is a power of two, and it starts at a
+//!   multiple of its length.
+//! - Runs never overlap. A freed run is merged with its buddy if the buddy is free too.
 
 use std::collections::BTreeSet;
 
@@ -12,14 +14,16 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 
 use crate::pages::Pages;
 
-/// Entries in a bucket; 4-byte tags and rows make it a cache line.
+/// The number of entries in a bucket. With 4-byte tags and row numbers, a bucket fills one cache
+/// line.
 pub(crate) const WIDTH: usize = 8;
 
-/// Eight tags and their rows: one cache line.
+/// A hash bucket with eight tags and their row numbers, in one cache line.
 #[derive(Clone, Copy, FromBytes, IntoBytes, Immutable, KnownLayout)]
 #[repr(C, align(64))]
 pub(crate) struct Bucket {
-    /// 0 = free; else 31 bits of the hash and a 1.
+    /// The tag of each entry: 31 bits of the id's hash with the lowest bit set, or 0 for a free
+    /// entry.
     pub(crate) tags: [u32; WIDTH],
     pub(crate) rows: [u32; WIDTH],
 }
@@ -32,7 +36,7 @@ impl Bucket {
         rows: [0; WIDTH],
     };
 
-    /// A bit for each entry that has this tag.
+    /// Returns a bit mask of the entries that have this tag.
     #[inline(always)]
     pub(crate) fn matches(&self, tag: u32) -> u32 {
         rows::vector::equal(&self.tags, tag)
@@ -48,7 +52,7 @@ impl Bucket {
         (self.matches(0) | 1 << WIDTH).trailing_zeros() as usize
     }
 
-    /// Adds an entry to a bucket that has room.
+    /// Adds an entry. The bucket must not be full.
     #[inline]
     pub(crate) fn push(&mut self, tag: u32, row: u32) {
         let free = self.len();
@@ -56,7 +60,8 @@ impl Bucket {
         self.rows[free] = row;
     }
 
-    /// Removes an entry and keeps the rest packed to the left.
+    /// Removes an entry and moves the last entry into the gap, so that the used entries stay at the
+    /// front.
     pub(crate) fn remove(&mut self, place: usize) {
         let last = self.len() - 1;
         self.tags[place] = self.tags[last];
@@ -69,7 +74,7 @@ impl Bucket {
 /// All buckets of an index.
 pub(crate) struct Buckets {
     pages: Pages<Bucket>,
-    /// Runs returned, by the logarithm of their length.
+    /// The free lists: `free[n]` holds the first bucket of each free run of length 2^n.
     free: [BTreeSet<usize>; usize::BITS as usize],
 }
 
@@ -91,7 +96,8 @@ impl Buckets {
         self.pages.get_mut(bucket)
     }
 
-    /// Returns a run of so many empty buckets, a power of two: the number of the first.
+    /// Allocates a run of `count` empty buckets and returns the index of the first. `count` must be
+    /// a power of two.
     pub(crate) fn take(&mut self, count: usize) -> usize {
         debug_assert!(count.is_power_of_two());
         if let Some(first) = self.free[count.trailing_zeros() as usize].pop_first() {
@@ -100,7 +106,8 @@ impl Buckets {
             }
             return first;
         }
-        // A new run at the end, at a multiple of its length; what is skipped is kept for others.
+        // Append a new run that is aligned to its length. The buckets skipped for alignment go to
+        // the free lists.
         while !self.pages.len().is_multiple_of(count) {
             let skipped = 1 << self.pages.len().trailing_zeros();
             let first = self.grow(skipped);
@@ -117,7 +124,7 @@ impl Buckets {
         first
     }
 
-    /// Takes a run back, and joins it with its other half if that is free too.
+    /// Frees a run, and merges it with its buddy as long as the buddy is free too.
     pub(crate) fn give(&mut self, mut first: usize, mut count: usize) {
         while self.free[count.trailing_zeros() as usize].remove(&(first ^ count)) {
             first &= !count;
@@ -126,7 +133,7 @@ impl Buckets {
         self.free[count.trailing_zeros() as usize].insert(first);
     }
 
-    /// Bytes that the buckets occupy.
+    /// Returns the bytes of memory that the buckets use.
     pub(crate) fn bytes(&self) -> usize {
         self.pages.bytes()
     }

@@ -1,6 +1,6 @@
-//! How much a running ledger may hold, how much it does, and the operation that raises its limits.
+//! The usage and limits of a running ledger's tables, and the operation that raises the limits.
 //!
-//! - Limits only rise, so a request may be repeated, and requests may come in any order.
+//! Limits only increase, so requests to raise them are idempotent and may arrive in any order.
 
 use zerocopy::little_endian::U64;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -27,40 +27,42 @@ use crate::transfer::TransferFlags;
 )]
 #[repr(C)]
 pub struct TableRows {
-    /// Accounts.
+    /// The number of accounts.
     pub accounts: U64,
-    /// Transfers, and ids that are spent.
+    /// The number of transfers plus the number of spent ids, such as those of permanently failed
+    /// transfers.
     pub transfers: U64,
-    /// Pending transfers that are open.
+    /// The number of open pending transfers.
     pub pendings: U64,
 }
 
-/// What a group holds, and its limits.
+/// The usage and the limits of a group's tables.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned,
 )]
 #[repr(C)]
 pub struct Capacity {
-    /// What it holds.
+    /// The number of rows that each table holds.
     pub used: TableRows,
-    /// What it may hold.
+    /// The number of rows that each table may hold.
     pub most: TableRows,
 }
 
-/// The reservations of one cluster's chains in a group.
+/// The number of reservations that one cluster's cross-group transactions hold in a group.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned,
 )]
 #[repr(C)]
 pub struct Reserved {
-    /// Those that are open.
+    /// The number of open reservations of transactions that the cluster began.
     pub open: U64,
-    /// How many all clusters together may have.
+    /// The limit on open reservations, which all clusters share.
     pub most: U64,
 }
 
 impl Books {
-    /// Half of the pending transfers that there may be are left to others.
+    /// Returns the limit on reservations of cross-group transactions. It is half the limit on
+    /// pending transfers, so that ordinary pending transfers always have capacity.
     pub(crate) fn reservations_max(&self) -> usize {
         self.pendings.most() / 2
     }
@@ -72,7 +74,8 @@ impl Books {
         }
     }
 
-    /// The limits, with those of `wanted` in place of lower ones that still are as they were at `first`.
+    /// Returns the limits after automatic growth. The limit on accounts or on pending transfers
+    /// rises to `wanted` only if it still has its initial value from `first`.
     pub(crate) fn grown(&self, first: &Limits, wanted: &TableRows) -> TableRows {
         let most = self.capacity().most;
         let grown = |most: U64, first: usize, wanted: U64| match most.get() == first as u64 {
@@ -86,7 +89,7 @@ impl Books {
         }
     }
 
-    /// Is a table half full whose limit is below this one?
+    /// Returns whether a table is at least half full and `grown` would raise its limit.
     pub(crate) fn needs(&self, grown: &TableRows) -> bool {
         let Capacity { used, most } = self.capacity();
         let needs = |used: U64, most: U64, grown: U64| grown > most && used.get() >= most.get() / 2;
@@ -111,7 +114,8 @@ impl Books {
         }
     }
 
-    /// Raises each limit that is lower, as far as rows can be numbered.
+    /// Raises each limit to its value in `most`, capped at the largest supported value. No limit is
+    /// lowered.
     pub(crate) fn raise_limits(&mut self, most: &TableRows) {
         let rows = |rows: U64| usize::try_from(rows.get()).unwrap_or(usize::MAX);
         self.accounts.raise_limit(rows(most.accounts).min(ROWS_MAX));
@@ -119,7 +123,8 @@ impl Books {
         self.transfers.raise_limit(rows(most.transfers));
     }
 
-    /// Is it certain that none of these events finds a table full? Ids that are known need no room.
+    /// Returns whether the tables are certain to have capacity for all of these events. An event
+    /// whose id is already stored needs none.
     pub(crate) fn has_room_for(&self, operation: u8, events: &[u8]) -> bool {
         match operation {
             operation::CREATE_ACCOUNTS => {

@@ -17,34 +17,36 @@
 //! ```
 //!
 //! - The layout is TigerBeetle's `ChangeEvent`; kind 5 and [`Change`] are Quorate's own.
-//! - For an expiry, the transfer is the reservation that ended, and `timestamp` the time when it did.
+//! - For an expiry, the transfer is the reservation that ended, and `timestamp` the time when it
+//!   did.
 
 use zerocopy::little_endian::{U16, U32, U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use crate::filter::Period;
 
-/// What happened.
+/// The kind of a change in the change stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum ChangeKind {
-    /// Money moved at once.
+    /// A single-phase transfer moved its amount immediately.
     SinglePhase = 0,
-    /// Money was reserved.
+    /// A pending transfer reserved its amount.
     Pending = 1,
-    /// A reservation was posted, in full or in part.
+    /// A pending transfer was posted, in full or in part.
     Posted = 2,
-    /// A reservation was voided.
+    /// A pending transfer was voided.
     Voided = 3,
-    /// A reservation ended because its time was over.
+    /// A pending transfer expired because its timeout had passed.
     Expired = 4,
-    /// Quorate's own, in `get_changes` only: no money moved, and the id of a refused transfer is spent. If it names a debit account, that
-    /// account's credit limit became `transfer_amount`.
+    /// An id was used up without moving money, for example by a refused transfer. If the change
+    /// names a debit account, it set that account's credit limit to `transfer_amount`. This kind is
+    /// Quorate's own, and only `get_changes` returns it.
     Spent = 5,
 }
 
 impl ChangeKind {
-    /// The kind of a number on the wire.
+    /// Converts a number from the wire format to a kind. Returns `None` for an unknown number.
     #[must_use]
     pub const fn from_number(number: u8) -> Option<Self> {
         Some(match number {
@@ -75,25 +77,25 @@ impl ChangeKind {
 )]
 #[repr(C)]
 pub struct ChangedAccount {
-    /// As in [`crate::account::Account`], like all that follow.
+    /// The account's id. All fields of this struct mean the same as in [`crate::account::Account`].
     pub id: U128,
-    /// After the change.
+    /// The account's pending debits after the change.
     pub debits_pending: U128,
-    /// After the change.
+    /// The account's posted debits after the change.
     pub debits_posted: U128,
-    /// After the change.
+    /// The account's pending credits after the change.
     pub credits_pending: U128,
-    /// After the change.
+    /// The account's posted credits after the change.
     pub credits_posted: U128,
-    /// As given at birth.
+    /// The 128-bit user data that the account was created with.
     pub user_data_128: U128,
-    /// As given at birth.
+    /// The 64-bit user data that the account was created with.
     pub user_data_64: U64,
-    /// As given at birth.
+    /// The 32-bit user data that the account was created with.
     pub user_data_32: U32,
-    /// As given at birth.
+    /// The code that the account was created with.
     pub code: U16,
-    /// After the change: a transfer may have closed or reopened the account.
+    /// The account's flags after the change, which may have closed or reopened the account.
     pub flags: U16,
 }
 
@@ -103,48 +105,49 @@ pub struct ChangedAccount {
 )]
 #[repr(C)]
 pub struct ChangeEvent {
-    /// Of the transfer; of an expiry, of the reservation that ended, as all `transfer_` fields.
+    /// The transfer's id. For an expiry, this and the other `transfer_` fields describe the pending
+    /// transfer that expired.
     pub transfer_id: U128,
-    /// What moved, was reserved or given back.
+    /// The amount that was moved, reserved or released.
     pub transfer_amount: U128,
-    /// The reservation that a post or a void resolved.
+    /// The id of the pending transfer that a post or a void resolved.
     pub transfer_pending_id: U128,
-    /// As stored.
+    /// The transfer's 128-bit user data.
     pub transfer_user_data_128: U128,
-    /// As stored.
+    /// The transfer's 64-bit user data.
     pub transfer_user_data_64: U64,
-    /// As stored.
+    /// The transfer's 32-bit user data.
     pub transfer_user_data_32: U32,
-    /// Seconds.
+    /// The transfer's timeout in seconds.
     pub transfer_timeout: U32,
-    /// As stored.
+    /// The transfer's code.
     pub transfer_code: U16,
-    /// [`crate::transfer::TransferFlags`], as bits.
+    /// The transfer's [`crate::transfer::TransferFlags`], as bits.
     pub transfer_flags: U16,
-    /// Of the transfer and both accounts.
+    /// The ledger of the transfer and of both accounts.
     pub ledger: U32,
-    /// [`ChangeKind`], as a number.
+    /// The [`ChangeKind`] of this change, as a number.
     pub kind: u8,
-    /// Zero.
+    /// Reserved; always zero.
     pub reserved: [u8; 39],
     /// The account that is debited.
     pub debit_account: ChangedAccount,
     /// The account that is credited.
     pub credit_account: ChangedAccount,
-    /// When it happened: nanoseconds since the Unix epoch.
+    /// The time of the change in nanoseconds since the Unix epoch.
     pub timestamp: U64,
-    /// When the transfer was created; earlier than `timestamp` only in an expiry.
+    /// The creation time of the transfer. It is earlier than `timestamp` only for an expiry.
     pub transfer_timestamp: U64,
-    /// When the account was created.
+    /// The creation time of the debit account.
     pub debit_account_timestamp: U64,
-    /// When the account was created.
+    /// The creation time of the credit account.
     pub credit_account_timestamp: U64,
 }
 
 const _: () = assert!(size_of::<ChangeEvent>() == 384);
 const _: () = assert!(size_of::<ChangedAccount>() == 112);
 
-/// Which changes: the body of `get_change_events`, 64 bytes.
+/// A filter that selects changes by time: the body of `get_change_events`, 64 bytes.
 ///
 /// Offsets: `timestamp_min` 0, `timestamp_max` 8, `limit` 16, `reserved` 20.
 #[derive(
@@ -152,27 +155,28 @@ const _: () = assert!(size_of::<ChangedAccount>() == 112);
 )]
 #[repr(C)]
 pub struct ChangeEventsFilter {
-    /// Not before; 0 is no bound.
+    /// The earliest timestamp to include, or 0 for no lower bound.
     pub timestamp_min: U64,
-    /// Not after; 0 is no bound.
+    /// The latest timestamp to include, or 0 for no upper bound.
     pub timestamp_max: U64,
-    /// At most so many; not zero.
+    /// The maximum number of changes to return; must not be zero.
     pub limit: U32,
-    /// Zero.
+    /// Reserved; must be zero.
     pub reserved: [u8; 44],
 }
 
 const _: () = assert!(size_of::<ChangeEventsFilter>() == 64);
 
 impl ChangeEventsFilter {
-    /// The filter's period, if the filter breaks no rule.
+    /// Returns the filter's time range, or `None` if the filter is invalid.
     pub(crate) fn period(&self) -> Option<Period> {
         let (min, max) = (self.timestamp_min, self.timestamp_max);
         Period::of_filter(min, max, self.limit, &self.reserved)
     }
 }
 
-/// The position of a reader in the stream of changes: the body of `get_changes` (Quorate's own), 64 bytes.
+/// The position of a reader in the stream of changes: the body of `get_changes` (Quorate's own), 64
+/// bytes.
 ///
 /// Offsets: `number_min` 0, `timestamp_min` 8, `limit` 16, `reserved` 20.
 #[derive(
@@ -182,18 +186,19 @@ impl ChangeEventsFilter {
 pub struct ChangesFilter {
     /// The number of the first change to send; changes are numbered from 0 without a gap.
     pub number_min: U64,
-    /// Not before this moment; 0 is no bound. The later of both bounds counts.
+    /// The earliest timestamp to include, or 0 for no lower bound. A change must satisfy both this
+    /// bound and `number_min`.
     pub timestamp_min: U64,
-    /// At most so many; not zero.
+    /// The maximum number of changes to return; must not be zero.
     pub limit: U32,
-    /// Zero.
+    /// Reserved; must be zero.
     pub reserved: [u8; 44],
 }
 
 const _: () = assert!(size_of::<ChangesFilter>() == 64);
 
 impl ChangesFilter {
-    /// Does the filter break no rule?
+    /// Returns whether the filter is valid.
     pub(crate) fn is_sound(&self) -> bool {
         let none = 0.into();
         Period::of_filter(self.timestamp_min, none, self.limit, &self.reserved).is_some()
@@ -206,11 +211,14 @@ impl ChangesFilter {
 )]
 #[repr(C)]
 pub struct Change {
-    /// Its place among all changes of the group, the same on every replica and for ever.
+    /// The sequence number of the change within its group. It is the same on every replica and
+    /// never changes.
     pub number: U64,
-    /// Zero.
+    /// Reserved; always zero.
     pub reserved: U64,
-    /// What happened. Of [`ChangeKind::Spent`] only `transfer_id` and `kind` are set.
+    /// The change itself. For [`ChangeKind::Spent`] only `transfer_id` and `kind` are set, except
+    /// that a change of a credit limit also sets the amount, ledger, timestamp and debit account
+    /// id.
     pub event: ChangeEvent,
 }
 

@@ -1,7 +1,8 @@
-//! Returns changes in order: those of a period, or all from any change on.
+//! The queries that read the change stream, either by time range or from a sequence number on.
 //!
-//! - Every row of the transfer table is one change; its number is the row's, so it is the same on every replica.
-//! - TigerBeetle's readers are not shown ids that were spent.
+//! - Every row of the transfer table is one change. Its sequence number is the row number, so it is
+//!   the same on every replica.
+//! - TigerBeetle's `get_change_events` omits spent ids, and Quorate's `get_changes` includes them.
 
 use zerocopy::{FromZeros, IntoBytes};
 
@@ -18,7 +19,8 @@ use crate::limits::{CHANGE_EVENTS_MAX, CHANGES_MAX, TIMESTAMP_MAX};
 use crate::transfer::{Transfer, TransferFlags};
 use crate::transfer_table::TransferRow;
 
-/// The changes of a period, in order of time.
+/// Answers `get_change_events`: appends the changes within the filter's time range to `reply`,
+/// oldest first.
 pub(crate) fn of_period(books: &Books, filter: &ChangeEventsFilter, reply: &mut Vec<u8>) {
     let Some(period) = filter.period() else {
         return;
@@ -33,7 +35,8 @@ pub(crate) fn of_period(books: &Books, filter: &ChangeEventsFilter, reply: &mut 
         .for_each(|row| reply.extend_from_slice(change(books, row).as_bytes()));
 }
 
-/// Changes from a number and a moment on, spent ids among them.
+/// Answers `get_changes`: appends the changes from the filter's sequence number and timestamp on,
+/// including spent ids.
 pub(crate) fn from_number(books: &Books, filter: &ChangesFilter, reply: &mut Vec<u8>) {
     if !filter.is_sound() {
         return;
@@ -56,7 +59,7 @@ pub(crate) fn from_number(books: &Books, filter: &ChangesFilter, reply: &mut Vec
     }
 }
 
-/// The change that a row represents.
+/// Builds the change event for a row of the transfer table.
 fn change(books: &Books, row: TransferRow) -> ChangeEvent {
     let event = &*books.transfers.event(row);
     let (kind, transfer) = match event.kind() {
@@ -89,7 +92,7 @@ fn change(books: &Books, row: TransferRow) -> ChangeEvent {
     }
 }
 
-/// The reservation that an expiry ended.
+/// Returns the pending transfer that an expiry row refers to.
 fn ended(books: &Books, event: &EventRow) -> Transfer {
     let row = event.ended();
     if (row.0 as usize) < books.transfers.len() {
@@ -112,7 +115,7 @@ fn kind_of(transfer: &Transfer) -> ChangeKind {
     }
 }
 
-/// One account after a change, and when it was created.
+/// Returns the state of one account after a change, and the account's creation time.
 fn account(books: &Books, event: &EventRow, both: &Both, side: Side) -> (ChangedAccount, u64) {
     let (id, closed) = match side {
         Side::Debit => (event.fields().debit_account_id, TransferFlags::DEBIT_CLOSED),
@@ -121,7 +124,8 @@ fn account(books: &Books, event: &EventRow, both: &Both, side: Side) -> (Changed
             TransferFlags::CREDIT_CLOSED,
         ),
     };
-    // Rows of a chapter that was damaged after it was checked may name accounts that are not.
+    // The account can be missing if the row comes from a chapter that was corrupted after its
+    // verification.
     let row = books.accounts.find(id.get());
     let account = row.map_or_else(AccountState::new_zeroed, |row| *books.accounts.row(row));
     (
@@ -151,7 +155,8 @@ fn changed(account: &AccountState, balances: [u128; 4], closed: bool) -> Changed
     }
 }
 
-/// An id that was spent; it moved nothing. Of a change of a credit limit also whose, how high and when.
+/// Builds the change event for a spent id, which moves no money. For a change of a credit limit,
+/// the event also has the account, the ledger, the new limit and the time.
 fn spent(event: &EventRow) -> ChangeEvent {
     let mut change = ChangeEvent {
         transfer_id: event.fields().id,

@@ -1,20 +1,24 @@
-//! A chapter: a finished range of rows with its indexes, or an index over many of those, read in place.
+//! A chapter is an immutable file of transfer history that is read in place.
+//!
+//! A tier-0 chapter holds a fixed number of finished rows and their indexes. Every 32 chapters of
+//! one tier are followed by a chapter of the next tier, which holds only an index over all their
+//! rows, so that a search has few indexes to consult. There are two such upper tiers.
+//! `docs/formats-ledger.md` specifies the format.
 //!
 //! ```text
-//! rows               as in `event_row`, packed                tier 0 only
-//! balances           `balance_stream`: numbers, starts        tier 0 only
-//! ids                `hash_index` of the ids of transfers and spent ids
-//! fields             `hash_index` of the searchable fields
+//! rows               128-byte rows, packed                          tier 0 only
+//! balances           varints, and a table of their offsets          tier 0 only
+//! ids                hash index of transfer ids and spent ids
+//! fields             hash index of the searchable fields
 //! footer             256 bytes
 //! ```
 //!
-//! Tier 0 holds rows. Each 32 chapters of one tier are followed by one of the next, which indexes all their rows, so that
-//! a search asks few indexes; two such tiers. Format: `docs/formats-ledger.md`.
-//!
-//! - A chapter depends on the log alone: the same bytes on every replica. The log also decides from which row on they are
-//!   packed (`Ledger::raise`); earlier ones take 128 bytes each.
-//! - Its footer has the checksum of the one before it, so the last footer covers all of history.
-//! - No content makes a reader leave the bytes.
+//! - A chapter depends only on the log, so it has the same bytes on every replica. The log also
+//!   determines the row from which chapters are packed (`Ledger::raise`). Earlier rows take 128
+//!   bytes each.
+//! - Each footer contains the checksum of the previous footer, so the last footer covers the entire
+//!   history.
+//! - Corrupt content never causes a read out of bounds.
 
 use std::sync::Arc;
 
@@ -36,21 +40,21 @@ use crate::packed_rows::PackedRows;
 /// The first bytes of a footer.
 pub(crate) const MAGIC: [u8; 8] = *b"QLCHAPTR";
 
-/// The version with packed rows.
+/// The format version of a chapter with packed rows.
 pub const CHAPTER_VERSION: u32 = 2;
 
-/// The version with unpacked rows.
+/// The format version of a chapter with unpacked rows, or of a full index in one file.
 pub(crate) const CHAPTER_VERSION_PLAIN: u32 = 1;
 
-/// The version of a part of an index.
+/// The format version of one part of a top-tier index that is split into several files.
 pub(crate) const CHAPTER_VERSION_PART: u32 = 3;
 
-/// The version of a sparse index, or of a part of one.
+/// The format version of a sparse index, or of one part of a sparse index.
 pub(crate) const CHAPTER_VERSION_SPARSE: u32 = 4;
 
 pub(crate) const FOOTER_BYTES: usize = 256;
 
-/// A range of a file.
+/// The byte range of one section of a chapter file.
 #[derive(
     Clone,
     Copy,
@@ -71,7 +75,7 @@ pub(crate) struct Section {
 }
 
 impl Section {
-    /// The range between two offsets.
+    /// Returns the section from offset `start` up to offset `end`.
     pub(crate) fn between(start: u64, end: u64) -> Self {
         Self {
             offset: start.into(),
@@ -86,7 +90,7 @@ impl Section {
     }
 }
 
-/// The last bytes of a chapter.
+/// The footer at the end of a chapter file, which describes the chapter and locates its sections.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned,
 )]
@@ -95,26 +99,29 @@ pub(crate) struct Footer {
     pub(crate) magic: [u8; 8],
     pub(crate) version: U32,
     pub(crate) tier: U32,
-    /// Its place among the chapters of its tier.
+    /// The chapter's position among the chapters of its tier, counted from 0.
     pub(crate) ordinal: U64,
-    /// Rows of a chapter of tier 0, as a power of two.
+    /// The base-2 logarithm of the number of rows in a tier-0 chapter.
     pub(crate) row_bits: U32,
-    /// 1 if `fields` tells which blocks have a ledger, a code or amounts of a size ([`crate::common_values`]).
+    /// 1 if the `fields` index also records which blocks contain each ledger, code and amount
+    /// magnitude; see [`crate::common_values`].
     pub(crate) common_values: U32,
-    /// Least and largest id; the least is above the largest if there are none.
+    /// The smallest and the largest id in the chapter. If it has no ids, `id_min` is greater than
+    /// `id_max`.
     pub(crate) id_min: U128,
     pub(crate) id_max: U128,
-    /// Of the first row and of the last.
+    /// The timestamps of the first and the last row.
     pub(crate) timestamp_first: U64,
     pub(crate) timestamp_last: U64,
-    /// Rows, numbers and starts of balances, ids, fields.
+    /// The byte ranges of the rows, the balances, the balance offsets, the id index and the field
+    /// index.
     pub(crate) sections: [Section; 5],
     /// XXH3-128 of all bytes before the footer.
     pub(crate) content: U128,
-    /// `checksum` of the chapter before this one; 0 in the first.
+    /// The `checksum` of the previous chapter, or 0 in the first chapter.
     pub(crate) previous: U128,
     pub(crate) padding: [u8; 48],
-    /// XXH3-128 of the 240 bytes before.
+    /// XXH3-128 of the footer's first 240 bytes.
     pub(crate) checksum: U128,
 }
 
@@ -128,13 +135,13 @@ impl Footer {
         }
     }
 
-    /// The checksum that the footer should have.
+    /// Computes the checksum that the footer should have.
     pub(crate) fn sum(&self) -> u128 {
         xxh3_128(&self.as_bytes()[..FOOTER_BYTES - size_of::<U128>()])
     }
 }
 
-/// Which chapter: its tier, and its place in it.
+/// Identifies a chapter by its tier and its position within that tier.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Name {
     pub(crate) tier: usize,
@@ -142,12 +149,13 @@ pub(crate) struct Name {
 }
 
 impl Name {
-    /// Which part of its index, if it is one.
+    /// Returns the part number if this chapter is one part of a split top-tier index.
     pub(crate) fn part(self) -> Option<usize> {
         (self.tier == PART).then_some(self.ordinal as usize % PARTS)
     }
 
-    /// The index that it is a part of, or itself.
+    /// Returns the name of the top-tier index that this part belongs to. Any other chapter's name
+    /// is returned unchanged.
     pub(crate) fn whole(self) -> Self {
         self.part().map_or(self, |_| Self {
             tier: TIERS - 1,
@@ -156,7 +164,7 @@ impl Name {
     }
 }
 
-/// A chapter that was checked; clones share its bytes.
+/// An open chapter whose footer has been validated. Clones share the underlying bytes.
 #[derive(Clone)]
 pub(crate) struct Chapter {
     bytes: Arc<dyn ChapterBytes>,
@@ -166,7 +174,8 @@ pub(crate) struct Chapter {
 }
 
 impl Chapter {
-    /// Reads the footer, and checks that it is sound and fits the bytes. Not the content: [`Self::check_content`].
+    /// Reads the footer and checks that it is valid and consistent with the file's length.
+    /// [`Self::check_content`] verifies the rest of the file.
     pub(crate) fn open(bytes: Arc<dyn ChapterBytes>) -> Result<Self, RestoreError> {
         let all = bytes.bytes();
         let (content, footer) =
@@ -215,7 +224,7 @@ impl Chapter {
         })
     }
 
-    /// Checks every byte, and that all balances can be read.
+    /// Verifies the checksum of the content, and checks that all rows and balances can be decoded.
     pub(crate) fn check_content(&self) -> Result<(), RestoreError> {
         let all = self.bytes.bytes();
         let content = &all[..all.len() - FOOTER_BYTES];
@@ -244,27 +253,29 @@ impl Chapter {
         &self.footer
     }
 
-    /// Does its index tell which blocks have a ledger, a code or amounts of a size?
+    /// Returns whether the field index records which blocks contain each ledger, code and amount
+    /// magnitude.
     pub(crate) const fn has_common_values(&self) -> bool {
         self.footer.common_values.get() != 0
     }
 
-    /// See [`crate::sparse_index`].
+    /// Returns whether this chapter is a sparse index; see [`crate::sparse_index`].
     pub(crate) const fn is_sparse(&self) -> bool {
         self.footer.version.get() == CHAPTER_VERSION_SPARSE
     }
 
-    /// Is it a sparse index of rows whose ids rise?
+    /// Returns whether this is a sparse index that has no id entries, because the ids of its rows
+    /// increase over time.
     pub(crate) fn omits_ids(&self) -> bool {
         self.is_sparse() && self.sections[3].is_empty()
     }
 
-    /// How many rows it is about, as a power of two.
+    /// Returns the base-2 logarithm of the number of rows that the chapter covers.
     pub(crate) fn place_bits(&self) -> u32 {
         place_bits(self.footer.row_bits.get(), self.footer.tier.get() as usize)
     }
 
-    /// The rows that it is about.
+    /// Returns the range of row numbers that the chapter covers.
     pub(crate) fn rows(&self) -> Range<usize> {
         let count = 1_usize << self.place_bits();
         let ordinal = self.name().whole().ordinal as usize;
@@ -286,8 +297,10 @@ impl Chapter {
         }
     }
 
-    /// A row of tier 0. Packed rows were checked when the chapter was attached; a disk that fails since gives zeros, and then
-    /// nothing leaves that was made of them.
+    /// Returns the row at index `place` of a tier-0 chapter.
+    ///
+    /// Packed rows were verified when the chapter was attached. If the disk fails later, this
+    /// returns zeros, and the node sends out nothing that was computed from them.
     pub(crate) fn row(&self, place: usize) -> EventRow {
         if self.is_packed {
             return self
@@ -300,7 +313,8 @@ impl Chapter {
         EventRow::read_from_bytes(bytes).expect("a row is 128 bytes at any address")
     }
 
-    /// Reads the ids of the rows from a place of tier 0 on, which costs less than the rows.
+    /// Fills `ids` with the ids of the rows from index `place` on, in a tier-0 chapter. This is
+    /// cheaper than reading the rows.
     pub(crate) fn read_ids(&self, place: usize, ids: &mut [u128]) {
         if self.is_packed {
             return self.packed().read_ids(place, ids);
@@ -310,7 +324,8 @@ impl Chapter {
         }
     }
 
-    /// Reads the rows at these places of tier 0, which costs less than one by one.
+    /// Passes a range of a tier-0 chapter's rows to `take`. This is cheaper than reading them one
+    /// at a time.
     pub(crate) fn read(&self, places: Range<usize>, mut take: impl FnMut(&EventRow)) {
         if self.is_packed {
             self.packed().read(places, take);
@@ -319,20 +334,22 @@ impl Chapter {
         }
     }
 
-    /// The balances after a row of tier 0. They were checked when the chapter was attached; a disk that fails since gives none,
-    /// and then nothing leaves that was made of them.
+    /// Returns the balances after the row at index `place` of a tier-0 chapter.
+    ///
+    /// The balances were verified when the chapter was attached. If the disk fails later, this
+    /// returns zeros, and the node sends out nothing that was computed from them.
     pub(crate) fn balances(&self, place: usize) -> Both {
         balance_stream::read(place, self.section(1), self.section(2)).unwrap_or_default()
     }
 
-    /// Reads the rows at these places, each with the balances after it.
+    /// Passes a range of the chapter's rows to `take`, each with the balances after it.
     pub(crate) fn read_whole(&self, places: Range<usize>, mut take: impl FnMut(&EventRow, Both)) {
         let balances = balance_stream::read_from(places.start, self.section(1), self.section(2));
         let mut balances = balances.into_iter().flatten();
         self.read(places, |row| take(row, balances.next().unwrap_or_default()));
     }
 
-    /// Could it have this id?
+    /// Returns whether the id lies between the chapter's smallest and largest id.
     #[inline]
     pub(crate) fn spans(&self, id: u128) -> bool {
         id >= self.footer.id_min.get() && id <= self.footer.id_max.get()
@@ -344,7 +361,7 @@ impl Chapter {
         }
     }
 
-    /// Where ids are.
+    /// Returns the index that finds rows by id.
     pub(crate) fn ids(&self) -> HashIndex<'_> {
         HashIndex {
             shape: self.shape(),
@@ -352,7 +369,7 @@ impl Chapter {
         }
     }
 
-    /// Where what rows are found by is.
+    /// Returns the index that finds rows by account, user data and other fields.
     pub(crate) fn fields(&self) -> HashIndex<'_> {
         HashIndex {
             shape: self.shape(),
@@ -360,13 +377,15 @@ impl Chapter {
         }
     }
 
-    /// The row of an id, given a way to read the id of any row.
+    /// Returns the number of the row with this id. `id_of` reads the id of any row, to resolve hash
+    /// collisions.
     pub(crate) fn find_id(&self, id: u128, id_of: impl Fn(usize) -> u128) -> Option<usize> {
         let index = self.ids();
         let first = self.rows().start;
         let row = |entry: &U32| first + index.place(entry.get()) as usize;
         let mut same_hash = index.find(Key::new(Field::Id, id), 0..u32::MAX);
-        // In a part, ids are in order only within each index below.
+        // Entries with equal hashes are sorted by id. In a part of a split index this holds only
+        // within each tier-1 range, so each range needs its own binary search.
         let run_bits = self.place_bits() - self.name().part().map_or(0, |_| FANOUT_BITS);
         while let Some(entry) = same_hash.first() {
             let is_in_run = |other: &U32| row(other) >> run_bits == row(entry) >> run_bits;
@@ -380,7 +399,7 @@ impl Chapter {
     }
 }
 
-/// Rows that a chapter is about, as a power of two.
+/// Returns the base-2 logarithm of the number of rows that a chapter of this tier covers.
 pub(crate) fn place_bits(row_bits: u32, tier: usize) -> u32 {
     row_bits + FANOUT_BITS * tier.min(TIERS - 1) as u32
 }

@@ -1,22 +1,25 @@
-//! The order in which a group's chapters are made, and so their numbers.
+//! The order in which a group writes its chapters, which determines their numbers.
 //!
-//! - Chapters of tier 0 are in order of their rows. After each 32 of a tier comes the one of the next tier that indexes them.
-//! - An index of the highest tier takes seconds, in which no row could leave memory. So the newer ones come in parts, between the
-//!   chapters of later rows.
+//! - Tier-0 chapters follow the order of their rows. Every 32 chapters of one tier are followed by
+//!   the chapter of the next tier that indexes them.
+//! - Writing a top-tier index takes seconds, during which no rows could move from memory to disk.
+//!   From level 2 on, such an index is therefore split into parts that are written between later
+//!   tier-0 chapters.
 
 use crate::chapter::Name;
 use crate::limits::{FANOUT_BITS, PART, PART_EVERY, PARTS};
 
-/// Chapters of tier 0 that an index of the highest tier covers.
+/// The number of tier-0 chapters that one top-tier index covers.
 const COVERED: u64 = 1 << (2 * FANOUT_BITS);
 
 const _: () = assert!(PART_EVERY * PARTS as u64 <= COVERED);
 
-/// How many chapters of each tier there are.
+/// The number of chapters in each tier.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Shape {
     tiers: [u64; PART + 1],
-    /// So many indexes of the highest tier are one chapter each, later ones are in parts; none: all are whole.
+    /// The number of top-tier indexes that are single files. Later ones are split into parts.
+    /// `None` means that no index is split.
     pub(crate) whole: Option<u64>,
 }
 
@@ -28,7 +31,8 @@ impl Shape {
         }
     }
 
-    /// So many chapters of tier 0, and all others that come before the next of them.
+    /// Returns the chapter counts just before the tier-0 chapter with ordinal `chapters`, when all
+    /// indexes that precede it have been written.
     fn after(&self, chapters: u64) -> Self {
         let highest = chapters / COVERED;
         let whole = self.whole.map_or(highest, |whole| whole.min(highest));
@@ -41,18 +45,20 @@ impl Shape {
         }
     }
 
-    /// All that are finished once this many rows exist.
+    /// Returns the counts of all chapters that can be written once `rows` rows exist.
     pub(crate) fn finished(&self, rows: usize, row_bits: Option<u32>) -> Self {
         self.after(row_bits.map_or(0, |row_bits| (rows >> row_bits) as u64))
     }
 
-    /// The first `count` of all that are finished once this many rows exist; none if there are not as many.
+    /// Returns the counts per tier of the first `count` chapters, or `None` if `rows` rows do not
+    /// yield that many chapters.
     pub(crate) fn first(&self, count: u64, rows: usize, row_bits: Option<u32>) -> Option<Self> {
         let mut shape = self.finished(rows, row_bits);
         if count > shape.count() {
             return None;
         }
-        // A chapter of tier 0 is followed by two others at most.
+        // At most two index chapters follow a tier-0 chapter, so each step back removes at most
+        // three chapters.
         while shape.count() > count {
             shape = self.after(shape.tiers[0] - (shape.count() - count).div_ceil(3));
         }
@@ -62,27 +68,28 @@ impl Shape {
         Some(shape)
     }
 
-    /// Chapters of all tiers.
+    /// Returns the number of chapters in all tiers.
     pub(crate) fn count(&self) -> u64 {
         self.tiers.iter().sum()
     }
 
-    /// Chapters of tier 1.
+    /// Returns the number of tier-1 chapters.
     pub(crate) const fn middle(&self) -> u64 {
         self.tiers[1]
     }
 
-    /// Indexes of the highest tier that are complete.
+    /// Returns the number of complete top-tier indexes.
     pub(crate) const fn highest(&self) -> u64 {
         self.tiers[2] + self.tiers[PART] / PARTS as u64
     }
 
-    /// Rows that are in chapters.
+    /// Returns the number of rows that the chapters hold.
     pub(crate) fn rows(&self, row_bits: Option<u32>) -> usize {
         row_bits.map_or(0, |row_bits| (self.tiers[0] as usize) << row_bits)
     }
 
-    /// The ordinal of the first chapter of a tier: parts are counted as if no index were whole.
+    /// Returns the ordinal of the first chapter of a tier. Parts are numbered as if every top-tier
+    /// index had been split, so their ordinals may not start at 0.
     pub(crate) const fn first_ordinal(&self, tier: usize) -> u64 {
         if tier == PART {
             self.tiers[2] * PARTS as u64
@@ -91,7 +98,7 @@ impl Shape {
         }
     }
 
-    /// The chapter that comes next.
+    /// Returns the name of the chapter that is written next.
     pub(crate) fn next(&self) -> Name {
         let due = self.after(self.tiers[0]);
         let tier = (1..=PART)
@@ -107,13 +114,14 @@ impl Shape {
         self.tiers[name.tier] += 1;
     }
 
-    /// Are all chapters here that this one is made of?
+    /// Returns whether all lower-tier chapters exist from which the named chapter is built.
     pub(crate) fn has_all_below(&self, name: Name) -> bool {
         let Name { tier, ordinal } = name.whole();
         tier == 0 || self.tiers[tier - 1] >> FANOUT_BITS > ordinal
     }
 
-    /// The number of a chapter: how many there are before it.
+    /// Returns the number of a chapter, which is the count of chapters of all tiers that precede
+    /// it.
     pub(crate) fn number(&self, name: Name) -> u64 {
         match name.tier {
             0 => self.after(name.ordinal).count(),
@@ -127,14 +135,15 @@ impl Shape {
         }
     }
 
-    /// Is this the number of a chapter of the middle tier that the highest one is still to index?
+    /// Returns whether `number` names a tier-1 chapter that no complete top-tier index covers yet.
     pub(crate) fn joins_later(&self, number: u64) -> bool {
         let mut waiting = self.highest() << FANOUT_BITS..self.tiers[1];
         waiting.any(|ordinal| self.number(Name { tier: 1, ordinal }) == number)
     }
 }
 
-/// Can a chapter have this number, while it is not known which indexes are whole?
+/// Returns whether the named chapter can have this number. A restore uses this check before it
+/// knows which top-tier indexes are split.
 pub(crate) fn may_have_number(name: Name, number: u64) -> bool {
     let [least, most] = [None, Some(0)].map(|whole| Shape::empty(whole).number(name));
     (least..=most).contains(&number)

@@ -1,6 +1,7 @@
-//! The chapters of a group that are attached, and searches in them.
+//! The set of a group's attached chapters, and the searches over them.
 //!
-//! - Searches use the highest tier that covers a row, and skip the tiers below, unless a sparse index sends them there.
+//! A search uses the highest-tier index that covers a row. It consults a lower tier only if a
+//! sparse index refers it there.
 
 use core::ops::{ControlFlow, Range};
 
@@ -16,12 +17,12 @@ use crate::limits::{FANOUT_BITS, PART, PARTS};
 use crate::mutants::{Mutant, is_planted};
 use crate::sparse_index::{RisingIds, is_for_chapter};
 
-/// What of an index is fetched.
+/// The two steps in which a lookup in a chapter's hash index is prefetched.
 #[derive(Clone, Copy)]
 pub(crate) enum Fetch {
-    /// Where a group begins.
+    /// The first step prefetches the offset at which the key's hash group starts.
     Group,
-    /// The group.
+    /// The second step prefetches the entries of that hash group.
     Entries,
 }
 
@@ -30,7 +31,7 @@ pub(crate) struct ChapterSet {
     tiers: [Vec<Chapter>; PART + 1],
     shape: Shape,
     row_bits: Option<u32>,
-    /// The last footer's checksum.
+    /// The checksum of the newest chapter's footer.
     chain: u128,
     id_max: u128,
     rising: RisingIds,
@@ -56,17 +57,18 @@ impl ChapterSet {
         &self.shape
     }
 
-    /// See [`Shape::whole`].
+    /// Sets how many top-tier indexes are single files; see [`Shape::whole`].
     pub(crate) const fn split_after(&mut self, whole: Option<u64>) {
         self.shape.whole = whole;
     }
 
-    /// The last footer's checksum, which covers all chapters.
+    /// Returns the checksum of the newest footer. Footers form a hash chain, so it covers all
+    /// chapters.
     pub(crate) const fn chain(&self) -> u128 {
         self.chain
     }
 
-    /// No attached id is above it.
+    /// Returns the largest id in any attached chapter.
     pub(crate) const fn id_max(&self) -> u128 {
         self.id_max
     }
@@ -75,15 +77,16 @@ impl ChapterSet {
         &self.rising
     }
 
-    /// Rows that are in chapters: all before this number.
+    /// Returns the number of rows in chapters. Every row with a lower number is in a chapter.
     pub(crate) fn rows(&self) -> usize {
         self.shape.rows(self.row_bits)
     }
 
-    /// Takes over the next chapter.
+    /// Attaches the next chapter.
     ///
     /// # Errors
-    /// If it is another one, or does not follow the last.
+    /// Fails if the chapter is not the expected one, or does not continue the chain of footer
+    /// checksums.
     pub(crate) fn add(&mut self, chapter: Chapter) -> Result<(), RestoreError> {
         let footer = chapter.footer();
         let fits = chapter.name() == self.shape.next()
@@ -103,10 +106,10 @@ impl ChapterSet {
         Ok(())
     }
 
-    /// Takes over a chapter that is here already.
+    /// Replaces an attached chapter with another copy of the same chapter.
     ///
     /// # Errors
-    /// If it is another one.
+    /// Fails if no attached chapter has the same footer.
     pub(crate) fn replace(&mut self, chapter: Chapter) -> Result<(), RestoreError> {
         let name = chapter.name();
         let place = name
@@ -118,33 +121,34 @@ impl ChapterSet {
         Ok(())
     }
 
-    /// A chapter of a tier.
+    /// Returns the attached chapter with this name.
     pub(crate) fn chapter(&self, name: Name) -> &Chapter {
         &self.tiers[name.tier][(name.ordinal - self.shape.first_ordinal(name.tier)) as usize]
     }
 
-    /// The chapter of tier 0 that has a row, and the row's place in it.
+    /// Returns the tier-0 chapter that holds a row, and the row's index within that chapter.
     #[inline]
     pub(crate) fn home(&self, row: usize) -> (&Chapter, usize) {
         let row_bits = self.row_bits.unwrap_or(0);
         (&self.tiers[0][row >> row_bits], row & ((1 << row_bits) - 1))
     }
 
-    /// A row that is in a chapter.
+    /// Reads a row from its chapter.
     #[inline]
     pub(crate) fn row(&self, row: usize) -> EventRow {
         let (chapter, place) = self.home(row);
         chapter.row(place)
     }
 
-    /// The id of a row that is in a chapter.
+    /// Reads the id of a row from its chapter.
     pub(crate) fn id(&self, row: usize) -> u128 {
         let mut id = [0];
         self.read_ids(row, &mut id);
         id[0]
     }
 
-    /// Reads the ids of the rows from this one on, which are in chapters.
+    /// Fills `ids` with the ids of consecutive rows, starting at `row`. All of these rows must be
+    /// in chapters.
     pub(crate) fn read_ids(&self, mut row: usize, mut ids: &mut [u128]) {
         while !ids.is_empty() {
             let (chapter, place) = self.home(row);
@@ -154,7 +158,7 @@ impl ChapterSet {
         }
     }
 
-    /// Reads rows that are in chapters.
+    /// Passes each row of the range to `take`. All of these rows must be in chapters.
     pub(crate) fn read(&self, rows: Range<usize>, mut take: impl FnMut(&EventRow)) {
         let mut next = rows.start;
         while next < rows.end {
@@ -165,13 +169,14 @@ impl ChapterSet {
         }
     }
 
-    /// The balances after a row that is in a chapter.
+    /// Reads the balances after a row from its chapter.
     pub(crate) fn balances(&self, row: usize) -> Both {
         let (chapter, place) = self.home(row);
         chapter.balances(place)
     }
 
-    /// The first attached row whose timestamp is not before `moment`.
+    /// Returns the number of the first row in chapters whose timestamp is at least `moment`, or the
+    /// number of such rows if all are older.
     pub(crate) fn first_since(&self, moment: u64) -> usize {
         let chapters = &self.tiers[0];
         let chapter =
@@ -192,14 +197,15 @@ impl ChapterSet {
         low
     }
 
-    /// Which part of an index has a key.
+    /// Returns which part of a split top-tier index holds the entries for a key.
     pub(crate) fn part_of(&self, key: Key) -> usize {
         let place_bits = place_bits(self.row_bits.unwrap_or(0), PART);
         let shape = hash_index::Shape { place_bits };
         shape.part_of(shape.slice_of(key.hash()))
     }
 
-    /// The chapter of the same index that has a key.
+    /// Returns the chapter that holds the key's entries. This is `chapter` itself, unless `chapter`
+    /// is a part of a split index, in which case it may be another part.
     pub(crate) fn having<'a>(&'a self, chapter: &'a Chapter, key: Key) -> &'a Chapter {
         let name = chapter.name();
         name.part().map_or(chapter, |part| {
@@ -208,7 +214,8 @@ impl ChapterSet {
         })
     }
 
-    /// The chapters to search for a key, in order of their rows. Without a key, an index in parts counts once it is complete.
+    /// Returns the chapters that a search for the key must consult, in the order of their rows. If
+    /// no key is given, a split index is used only once all its parts exist.
     fn asked(&self, key: Option<Key>) -> impl DoubleEndedIterator<Item = &Chapter> {
         let [lowest, middle, whole, parts] = &self.tiers;
         let part = key.map_or(PARTS - 1, |key| self.part_of(key));
@@ -218,7 +225,8 @@ impl ChapterSet {
         whole.iter().chain(parts).chain(middle).chain(lowest)
     }
 
-    /// The row of an id, if a chapter has it among the rows before `end`, and perhaps some after.
+    /// Searches the chapters for an id and returns its row. It searches all rows before `end`, and
+    /// may also search some later ones.
     pub(crate) fn find_id(&self, id: u128, end: usize) -> Option<usize> {
         if id > self.id_max || end == 0 || is_planted(Mutant::IdsOfChaptersForgotten) {
             return None;
@@ -227,21 +235,24 @@ impl ChapterSet {
             .find_map(|chapter| chapter.find_id(id, |row| self.id(row)))
     }
 
-    /// The chapters to search for an id: those with rising ids, then the newest first.
+    /// Returns the chapters that may contain an id. The tier-0 chapters with increasing ids come
+    /// first, and the other indexes follow, newest first.
     fn may_have(&self, id: u128, end: usize) -> impl Iterator<Item = &Chapter> {
         let others = self.indexing(Key::new(Field::Id, id), end).rev();
         let others = others.filter(move |chapter| chapter.spans(id));
         self.rising_around(id, end).chain(others)
     }
 
-    /// The chapters that no upper index has the ids of, as far as they begin before row `end` and may have this id.
+    /// Returns the tier-0 chapters that may contain this id, among those that start before row
+    /// `end` and whose ids the upper indexes omit.
     pub(crate) fn rising_around(&self, id: u128, end: usize) -> impl Iterator<Item = &Chapter> {
         let rising = self.rising.candidates(id);
         let rising = rising.map(|ordinal| &self.tiers[0][ordinal as usize]);
         rising.filter(move |chapter| chapter.spans(id) && chapter.rows().start < end)
     }
 
-    /// The chapters that index all other ids before row `end`, for keys of the same part as this one.
+    /// Returns the chapters that start before row `end` and have an id index. Of a split index, it
+    /// returns only the part that is responsible for `key`.
     pub(crate) fn indexing(
         &self,
         key: Key,
@@ -251,7 +262,8 @@ impl ChapterSet {
         asked.filter(move |chapter| chapter.rows().start < end && !chapter.omits_ids())
     }
 
-    /// Hints that an id will be looked for, in two steps: what the first one fetches, the second one reads.
+    /// Performs one of the two prefetch steps for an id lookup. The second step reads the memory
+    /// that the first one prefetched.
     #[inline]
     pub(crate) fn prefetch_id(&self, id: u128, end: usize, step: Fetch) {
         if id > self.id_max || end == 0 {
@@ -266,13 +278,15 @@ impl ChapterSet {
         }
     }
 
-    /// Rows that a chapter above tier 0 indexes: all before this number.
+    /// Returns the number of rows that chapters above tier 0 index. Every row with a lower number
+    /// is covered.
     pub(crate) fn merged_rows(&self) -> usize {
         self.tiers[1].last().map_or(0, |chapter| chapter.rows().end)
     }
 
-    /// Visits the chapters to search that have rows of a range, each with the places of these rows, in order or in reverse,
-    /// until told to stop.
+    /// Calls `visit` for each chapter that a search of `range` must consult, forwards or backwards,
+    /// until `visit` breaks. The second argument is the overlap with `range`, relative to the
+    /// chapter's first row.
     pub(crate) fn each_within(
         &self,
         range: Range<usize>,
@@ -295,8 +309,8 @@ impl ChapterSet {
         }
     }
 
-    /// Visits the rows of a range that may have the key, in order or in reverse, until `visit` ends it. A row may be visited
-    /// twice in succession.
+    /// Calls `visit` for each row in `range` that may match the key, forwards or backwards, until
+    /// `visit` breaks. The same row may be visited twice in succession.
     pub(crate) fn visit(
         &self,
         range: Range<usize>,
@@ -326,14 +340,15 @@ impl ChapterSet {
         })
     }
 
-    /// Bytes in memory for all of it; the chapters' own bytes are in files.
+    /// Returns the bytes of memory that the set uses, without the contents of the chapter files.
     pub(crate) fn bytes(&self) -> usize {
         let chapters: usize = self.tiers.iter().map(Vec::capacity).sum();
         chapters * size_of::<Chapter>() + self.rising.bytes()
     }
 }
 
-/// The rows that a chapter's index names for a key, within some of its places.
+/// Returns the row numbers that a chapter's field index lists for a key. `places` limits the
+/// search, and is relative to the chapter's first row.
 fn rows_of(
     chapter: &Chapter,
     key: Key,

@@ -1,7 +1,9 @@
-//! Writes a chapter from what was gathered for it, a piece at a time, on any thread.
+//! The incremental writer that turns collected rows or lower-tier indexes into a chapter file.
 //!
-//! - A step handles a block of rows or one slice of an index.
-//! - What is written depends on rows that never change again, not on when the steps are taken.
+//! The writer does not access the ledger, so it can run on any thread.
+//!
+//! - Each step handles one block of rows or one slice of an index.
+//! - The output depends only on immutable rows, and not on the timing of the steps.
 
 pub(crate) mod room;
 
@@ -24,26 +26,27 @@ use crate::gathering::{Buffers, Gathered, Pool};
 use crate::hash_index::{Shape, write_directory};
 use crate::packed_rows::PackedRows;
 
-/// Bytes of rows or balances that a step hands on.
+/// The number of bytes of rows or balances that one step outputs.
 const STEP_BYTES: usize = 64 << 10;
 
-/// Which of the two indexes of a chapter.
+/// Selects one of a chapter's two indexes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Index {
     Ids,
     Fields,
 }
 
-/// What is written next.
+/// The next step of a chapter writer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ChapterStage {
-    /// The entries of the index are being gathered, from this place on.
+    /// Collect the index entries of the block that starts at this row of the chapter.
     Keys(usize),
-    /// Above tier 0: old ids that must be compared are read, where there are many.
+    /// For a top-tier index, read ahead the ids that are needed to sort hash collisions. The value
+    /// counts the steps taken.
     Collisions(usize),
-    /// The rows from this byte on.
+    /// Write the rows, starting at this byte offset.
     Rows(usize),
-    /// The balances from this byte on, and where they start.
+    /// Write the balances, starting at this byte offset, and then their offset table.
     Balances(usize),
     Slice(Index, usize),
     Directory(Index),
@@ -51,23 +54,23 @@ enum ChapterStage {
     Done,
 }
 
-/// A chapter in the making.
+/// The state of a chapter that is being written.
 pub(crate) struct ChapterWriter {
     from: Gathered,
     shape: Shape,
     stage: ChapterStage,
     footer: Footer,
-    /// The footer, once all is written.
+    /// Receives the finished footer, which the ledger and the next chapter's writer need.
     told: Arc<OnceLock<Footer>>,
-    /// Bytes so far.
+    /// The number of bytes produced so far.
     written: u64,
     hasher: Xxh3,
-    /// Bytes of what was made that were handed on.
+    /// The number of bytes in the output buffer that the caller has already received.
     handed: usize,
-    /// Where the section begins that is being written.
+    /// The file offset at which the current section starts.
     section: u64,
     pool: Pool,
-    /// Above tier 0.
+    /// The ids that were read ahead to sort hash collisions. Only chapters above tier 0 use them.
     collisions: Collisions,
 }
 
@@ -80,7 +83,8 @@ impl Drop for ChapterWriter {
 
 impl ChapterWork for ChapterWriter {
     fn next_piece(&mut self, budget: usize, piece: &mut Vec<u8>) -> bool {
-        // Even a step that writes few bytes has a cost.
+        // Each step is charged against the budget even if it writes few bytes, because it still
+        // takes time.
         let mut left = budget.max(1);
         loop {
             let room = &mut self.from.buffers.writing;
@@ -113,12 +117,13 @@ impl ChapterWork for ChapterWriter {
 }
 
 impl ChapterWriter {
-    /// Which chapter it writes.
+    /// Returns the name of the chapter that is being written.
     pub(crate) const fn name(&self) -> Name {
         self.from.name
     }
 
-    /// Writes the gathered rows; `told` gets the footer, and `pool` the memory.
+    /// Creates a writer for the collected input. The writer stores the finished footer in `told`,
+    /// and returns its buffers to `pool` when it is dropped.
     pub(crate) fn new(mut from: Gathered, told: Arc<OnceLock<Footer>>, pool: Pool) -> Self {
         let (name, row_bits) = (from.name, from.row_bits);
         let shape = Shape {
@@ -143,7 +148,8 @@ impl ChapterWriter {
         footer.id_min = U128::new(u128::MAX);
         let slices = if name.tier == 0 { shape.slices() } else { 0 };
         from.buffers.writing.clear(slices);
-        // Above tier 0 the sections of rows and balances are empty. Rows that tier 1 is about are new enough to be in memory.
+        // Chapters above tier 0 have no rows or balances, so they start with an index. Tier 1 needs
+        // no read-ahead of ids, because its rows are recent enough to be cached.
         let stage = match name.tier {
             0 => ChapterStage::Keys(0),
             _ if from.omits_ids => ChapterStage::Slice(Index::Fields, 0),
@@ -178,14 +184,15 @@ impl ChapterWriter {
         };
     }
 
-    /// Ends section `section` here; the next one begins here.
+    /// Records in the footer that this section ends at the current offset, where the next section
+    /// starts.
     fn end_section(&mut self, section: usize) {
         let end = self.written + self.from.buffers.writing.out.len() as u64;
         self.footer.sections[section] = Section::between(self.section, end);
         self.section = end;
     }
 
-    /// The rows of tier 0 that were gathered, packed.
+    /// Returns a view of the packed rows that were collected for a tier-0 chapter.
     fn packed(&self) -> PackedRows<'_> {
         let bytes = &self.from.buffers.rows;
         PackedRows {
@@ -195,7 +202,7 @@ impl ChapterWriter {
         }
     }
 
-    /// A row of tier 0.
+    /// Returns the collected row at index `place` of a tier-0 chapter.
     fn row(&self, place: usize) -> EventRow {
         let gathered = if self.from.is_packed {
             self.packed().row(place)
@@ -322,7 +329,8 @@ impl ChapterWriter {
         room.slice = entries;
     }
 
-    /// Takes the next step towards the ids that are compared later: looks for them slice by slice, then reads them chapter by chapter.
+    /// Takes one step of reading ahead the ids of colliding entries. The first steps find the
+    /// collisions, one index slice each. The later steps read the ids, one tier-0 chapter each.
     fn read_ids(&mut self, step: usize) -> ChapterStage {
         let (shape, from) = (self.shape, &mut self.from);
         let homes = Homes::new(&from.homes, from.row_bits, shape);
@@ -358,7 +366,7 @@ impl ChapterWriter {
     }
 
     fn write_footer(&mut self) -> ChapterStage {
-        // The ids of an index's chapter reach from the least of its lower chapters to their largest.
+        // The id range of an index chapter spans the id ranges of all chapters that it covers.
         for lower in &self.from.lower {
             let (footer, lower) = (&mut self.footer, lower.footer());
             footer.id_min = footer.id_min.get().min(lower.id_min.get()).into();

@@ -1,32 +1,37 @@
-//! Puts ids with one hash in order while the indexes of chapters are joined, and reads as few old rows for it as it can.
+//! Sorts index entries with equal hashes by id when chapter indexes are merged.
 //!
-//! - The ids of one chapter are in order already, and footers tell the order of most others: where ids rise with time, hardly a row
-//!   is read.
-//! - Where they do not, one row of sixteen is needed below the highest tier, and all of them may have left memory. They are
-//!   read beforehand, from the first to the last, for the disk gives a stretch faster than as many single rows.
+//! An entry holds only a hash, so sorting by id can require reading old rows. This module reads as
+//! few as possible.
+//!
+//! - Colliding entries from one lower index are already sorted, and the id ranges in the footers
+//!   give the order of most others. If ids increase over time, hardly any row is read.
+//! - With random ids, a top-tier index needs about one row in sixteen, and those rows may no longer
+//!   be cached. They are read ahead in file order, because sequential reads are faster than random
+//!   ones.
 
 use crate::chapter::Chapter;
 use crate::event_row::EventRow;
 use crate::hash_index::Shape;
 use crate::limits::FANOUT_BITS;
 
-/// Ids that were read beforehand.
+/// The ids of colliding index entries, which are read ahead of the merge.
 #[derive(Default)]
 pub(crate) struct Collisions {
-    /// By chapter with rows: the places to be read, each above the number of its collision's id.
+    /// The pending reads for each tier-0 chapter. A value has the row's index within the chapter in
+    /// its upper 32 bits, and the destination in `ids` in its lower 32 bits.
     wanted: Vec<Vec<u64>>,
-    /// In the order in which they are asked for.
+    /// The ids, in the order in which `sort` needs them.
     ids: Vec<u128>,
-    /// As many were asked for.
+    /// The number of ids that `sort` has consumed.
     asked: usize,
 }
 
-/// The chapters that have the rows, and what numbers their places.
+/// The tier-0 chapters that hold the rows of an index that is being merged.
 #[derive(Clone, Copy)]
 pub(crate) struct Homes<'a> {
     pub(crate) chapters: &'a [Chapter],
     row_bits: u32,
-    /// Of the index that they are joined in.
+    /// The layout of the merged index.
     shape: Shape,
 }
 
@@ -51,13 +56,15 @@ impl<'a> Homes<'a> {
         self.row(place).fields().id.get()
     }
 
-    /// Do ids rise with time, but for those of neighbours?
+    /// Returns whether ids increase from chapter to chapter. The id ranges of adjacent chapters may
+    /// overlap.
     pub(crate) fn rise(&self) -> bool {
         let follows = |of: &[Chapter]| of[0].footer().id_max.get() < of[2].footer().id_min.get();
         self.chapters.windows(3).all(follows)
     }
 
-    /// Are the ids of these entries surely in order?
+    /// Returns whether these colliding entries are known to be sorted by id, without reading any
+    /// row.
     fn are_in_order(&self, same: &[u64]) -> bool {
         let lower_bits = self.shape.place_bits - FANOUT_BITS;
         same.windows(2).all(|entries| {
@@ -70,7 +77,7 @@ impl<'a> Homes<'a> {
 }
 
 impl Collisions {
-    /// The ids of these entries will be asked for, if their order is not known.
+    /// Schedules reads for the ids of these colliding entries, unless their order is already known.
     pub(crate) fn want(&mut self, homes: Homes<'_>, same: &[u64]) {
         if homes.are_in_order(same) {
             return;
@@ -83,7 +90,7 @@ impl Collisions {
         }
     }
 
-    /// Reads those that lie in one chapter.
+    /// Performs the scheduled reads of one tier-0 chapter, in row order.
     pub(crate) fn read(&mut self, homes: Homes<'_>, home: usize) {
         let mut wanted = self
             .wanted
@@ -136,13 +143,13 @@ mod tests {
     use crate::limits::Limits;
     use crate::transfer::Transfer;
 
-    /// Different ids for different numbers, in no order.
+    /// Maps distinct numbers to distinct pseudo-random ids.
     const fn id(number: u128) -> u128 {
         let mixed = number.wrapping_mul(0x9E37_79B9_7F4A_7C15_F39C_C060_5CED_C835);
         (mixed ^ mixed >> 61).wrapping_mul(0xD6E8_FEB8_6659_FD93_C2B2_AE3D_27D4_EB4F)
     }
 
-    /// Ids that share their hash with another one.
+    /// Returns ids that each share their hash with another returned id.
     fn colliding() -> Vec<u128> {
         let mut by_hash: BTreeMap<u32, u128> = BTreeMap::new();
         let mut found = Vec::new();
@@ -154,7 +161,8 @@ mod tests {
         found
     }
 
-    /// Has transfers with these ids in chapters up to the highest tier, and looks for each.
+    /// Creates transfers with these ids, writes chapters up to the top tier, and checks that every
+    /// id is found.
     fn check(ids: &[u128]) {
         let limits = Limits {
             chapter_rows: 16,
@@ -203,7 +211,8 @@ mod tests {
             }
         }
         assert_eq!(ledger.chapters(), 1024 + 32 + 1);
-        // With the next commands the indexes in memory forget what that one finds.
+        // Two more commands evict the ids from the in-memory indexes, so that lookups must use the
+        // top-tier index.
         (0..2).for_each(|_| apply(&mut ledger, operation::PULSE, &[]));
         for id in ids {
             assert_eq!(ledger.transfer(*id).map(|found| found.id.get()), Some(*id));
@@ -218,7 +227,7 @@ mod tests {
         let mut ids: Vec<u128> = colliding.iter().copied().chain(others).collect();
         ids.sort_unstable();
         check(&ids);
-        // Every order that is not theirs.
+        // Repeat the check with the ids in scrambled order and in descending order.
         ids.sort_by_key(|id| id.reverse_bits());
         check(&ids);
         ids.sort_unstable();

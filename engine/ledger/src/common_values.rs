@@ -1,10 +1,12 @@
-//! Finds transfers by what many have in common: ledger, code and the size of the amount.
+//! A block-level index that finds transfers by ledger, code and the magnitude of the amount.
 //!
-//! Half of all transfers may have one code, so an entry for each would cost more than it saves. The index of a chapter has one for
-//! each block of rows instead, at the place of the block's first row, and a search reads the blocks that have all it looks for.
+//! These fields have few distinct values. Half of all transfers may share one code, so an index
+//! entry per transfer would cost more than it saves. A chapter's index therefore has one entry per
+//! value and block, which points to the block's first row. A search reads the blocks that have an
+//! entry for each of its conditions.
 //!
-//! - Entries are candidates; the caller compares the rows.
-//! - Chapters from before have no such entries and are read whole.
+//! - A matching block only contains candidates, so the caller compares the rows.
+//! - Older chapters have no such entries and are scanned completely.
 
 use core::ops::{ControlFlow, Range, RangeInclusive};
 
@@ -15,16 +17,18 @@ use crate::find_blocks::{Field, Key, each};
 use crate::gathering::Gathered;
 use crate::packed_rows::block_rows;
 
-/// Blocks that are looked for together.
+/// The number of blocks that a search evaluates with one bitmap.
 const WINDOW: usize = 4_096;
 
-/// One bit for each block of a window.
+/// A bitmap with one bit for each block of a search window.
 type Blocks = [u64; WINDOW / 64];
 
-/// Values of each field that are remembered: the others are entered again when they come back.
+/// The size of the cache that suppresses duplicate ledgers and codes within a block. A value that
+/// was evicted gets another index entry when it occurs again.
 const RECENT: usize = 64;
 
-/// Does the index of this chapter tell which blocks have them? Only packed rows are in blocks.
+/// Returns whether the chapter that is being written gets block-level entries. Only packed rows are
+/// divided into blocks, so all rows that it covers must be packed.
 pub(crate) fn are_told(chapter: &Gathered) -> bool {
     match chapter.name.tier {
         0 => chapter.is_packed,
@@ -32,7 +36,8 @@ pub(crate) fn are_told(chapter: &Gathered) -> bool {
     }
 }
 
-/// The keys of a block's transfers, if it is packed. Some may come again.
+/// Passes the keys for the ledgers, codes and amount magnitudes in a packed block to `add`. A key
+/// may be passed more than once.
 #[inline(always)]
 pub(crate) fn keys(is_packed: bool, block: &[EventRow], mut add: impl FnMut(Key)) {
     if !is_packed {
@@ -42,7 +47,7 @@ pub(crate) fn keys(is_packed: bool, block: &[EventRow], mut add: impl FnMut(Key)
     for event in block.iter().filter(|row| row.kind() == RowKind::Transfer) {
         let fields = event.fields();
         let (ledger, code) = (fields.ledger.get(), fields.code.get());
-        // Neither is ever 0.
+        // A stored transfer never has ledger 0 or code 0, so 0 can mark an empty cache slot.
         let known = &mut ledgers[ledger as usize % RECENT];
         if *known != ledger {
             *known = ledger;
@@ -61,17 +66,19 @@ pub(crate) fn keys(is_packed: bool, block: &[EventRow], mut add: impl FnMut(Key)
     }
 }
 
-/// The bits of an amount, at most 127.
+/// Returns the magnitude of an amount: its number of significant bits, capped at 127.
 const fn size_of_amount(amount: u128) -> u32 {
     let bits = u128::BITS - amount.leading_zeros();
     if bits < 127 { bits } else { 127 }
 }
 
-/// What is looked for; for each condition the keys of which a block must have one.
+/// The conditions of a search. Each condition is a list of keys, and a block must contain at least
+/// one key of every list.
 pub(crate) struct Wanted(Vec<Vec<Key>>);
 
 impl Wanted {
-    /// A ledger or a code of 0 is any, and so are all amounts.
+    /// Builds the conditions for a query. A ledger or code of 0 adds no condition, and neither does
+    /// the full range of amounts.
     pub(crate) fn new(ledger: u32, code: u16, amounts: &RangeInclusive<u128>) -> Self {
         let mut conditions = Vec::new();
         if ledger != 0 {
@@ -88,8 +95,9 @@ impl Wanted {
         Self(conditions)
     }
 
-    /// Visits the places of a chapter whose rows may have all of it, in stretches of neighbours, in order or in reverse, until
-    /// told to stop. A stretch is a block; of a sparse index, a chapter of rows.
+    /// Calls `visit` for each range of a chapter's rows that may meet all conditions, forwards or
+    /// backwards, until `visit` breaks. Each range lies within one block or, for a sparse index,
+    /// within one tier-0 chapter.
     pub(crate) fn visit(
         &self,
         set: &ChapterSet,
@@ -119,7 +127,7 @@ impl Wanted {
         })
     }
 
-    /// The blocks of a window that have a key of each condition.
+    /// Returns a bitmap of the blocks in one search window that contain a key of every condition.
     fn blocks(&self, set: &ChapterSet, chapter: &Chapter, start: usize, rows: usize) -> Blocks {
         let mut all = [u64::MAX; WINDOW / 64];
         if !chapter.has_common_values() {
@@ -131,7 +139,7 @@ impl Wanted {
             for key in keys {
                 let index = set.having(chapter, *key).fields();
                 for entry in index.find(*key, places.clone()) {
-                    // Damaged bytes may name any place.
+                    // A corrupt entry may point outside the window, so it is bounds-checked.
                     let place = (index.place(entry.get()) as usize).checked_sub(start);
                     let block = place.map_or(WINDOW, |place| place / rows);
                     if let Some(having) = having.get_mut(block / 64) {
@@ -148,7 +156,8 @@ impl Wanted {
 }
 
 impl ChapterSet {
-    /// Reads the rows of a range whose block may have all that is wanted, in order or in reverse, until told to stop.
+    /// Passes the rows in `range` whose block may meet all conditions to `take`, forwards or
+    /// backwards, until `take` breaks.
     pub(crate) fn read_wanted(
         &self,
         range: Range<usize>,
@@ -197,7 +206,8 @@ mod tests {
 
     const ROW_BITS: u32 = 12;
 
-    /// One transfer, in the third of eight blocks, has a ledger, a code and an amount of its own.
+    /// Builds a chapter of eight blocks. One transfer in the third block has a unique ledger, code
+    /// and amount.
     fn chapter() -> Chapter {
         let limits = Limits {
             chapter_rows: 1 << ROW_BITS,

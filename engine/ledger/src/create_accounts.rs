@@ -1,4 +1,4 @@
-//! Opens accounts: the rules of `create_accounts`, in their order of precedence.
+//! The validation and execution of `create_accounts`, with the rules in their order of precedence.
 
 use crate::account::{Account, AccountFlags};
 use crate::account_state::AccountState;
@@ -12,7 +12,7 @@ use crate::status::CreateAccountStatus;
 pub(crate) struct AccountCreation<'a> {
     pub(crate) books: &'a mut Books,
     pub(crate) digest: &'a mut Digest,
-    /// Accounts that the open chain has created.
+    /// The number of accounts that the current chain has created, or `None` outside a chain.
     pub(crate) chain: Option<usize>,
 }
 
@@ -64,7 +64,8 @@ impl Creation for AccountCreation<'_> {
     fn refused(&mut self, _event: &Account, _status: CreateAccountStatus) {}
 }
 
-/// The timestamp of the account to open, or the first broken rule and the timestamp to report with it.
+/// Validates a new account and returns its timestamp. If a rule is violated, it returns that rule's
+/// status and the timestamp for the reply.
 fn judge(books: &Books, event: &Account, at: u64) -> Result<u64, (CreateAccountStatus, u64)> {
     use CreateAccountStatus as S;
     let flags = event.flags();
@@ -111,7 +112,7 @@ fn judge(books: &Books, event: &Account, at: u64) -> Result<u64, (CreateAccountS
     Ok(timestamp)
 }
 
-/// The first rule that the event breaks by itself.
+/// Checks the rules that depend only on the event's own fields, and returns the first violation.
 fn malformed(event: &Account) -> Option<CreateAccountStatus> {
     use CreateAccountStatus as S;
     let flags = event.flags();
@@ -133,8 +134,11 @@ fn malformed(event: &Account) -> Option<CreateAccountStatus> {
     .find_map(|(broken, status)| broken.then_some(status))
 }
 
-/// How an event differs from the account that has its id already. The flags are compared as they are
-/// stored: an account that a transfer has closed differs from the event that opened it.
+/// Compares an event with the existing account of the same id, and returns `Exists` or the first
+/// difference.
+///
+/// The comparison uses the account's current flags. An account that a transfer has closed therefore
+/// differs from the event that created it.
 fn compare(books: &Books, event: &Account, existing: &AccountState) -> CreateAccountStatus {
     use CreateAccountStatus as S;
     if imported::account_flags_as_stored(books, event.flags(), existing.flags) != existing.flags {

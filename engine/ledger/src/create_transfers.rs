@@ -1,13 +1,20 @@
-//! Moves money: the rules of `create_transfers` and what follows from them. The hot loop of the product.
+//! The execution of `create_transfers`, which is the hot loop of the product.
 //!
-//! A transfer touches an index bucket for its id and one for each account, and the accounts' rows. None
-//! of it is near the other in memory, so the loop works in three steps, [`AHEAD`] events apart: hash
-//! the ids and fetch the buckets; guess the accounts' rows and fetch them; judge and carry out. An id that is
-//! not above all others is looked for in history as well, unless the [`Sieve`] spares that: the first step fetches where its group begins in each
-//! index, the second one the group. No allocation, no logging, no locks.
+//! A transfer accesses one index bucket for its id, one for each account, and both account rows.
+//! These are scattered in memory, so the loop is a software pipeline whose three stages run
+//! [`AHEAD`] events apart:
 //!
-//! - Guessing reads only indexes that this command does not change (accounts), or hints (transfers).
-//! - A judgement that passes cannot fail to be carried out.
+//! 1. Hash the ids and prefetch their buckets.
+//! 2. Guess the accounts' rows from the buckets and prefetch the rows.
+//! 3. Validate the transfer and execute it.
+//!
+//! An id that is not greater than all earlier ids must also be looked up in the chapters, unless
+//! the [`Sieve`] has ruled that out. Stages 1 and 2 prefetch for that lookup too. The loop does not
+//! allocate, log or lock.
+//!
+//! - Guesses stay valid because this command does not change the account index. Reads from the
+//!   transfer indexes in stages 1 and 2 are only hints.
+//! - A transfer that passes validation cannot fail during execution.
 
 mod ahead;
 mod promises;
@@ -34,7 +41,8 @@ use crate::transfer::{Transfer, TransferFlags};
 use crate::transfer_table::{Known, TransferRow};
 use crate::undo_log::{UndoLog, UndoStep};
 
-/// Places for events on their way; a power of two, for three steps.
+/// The size of the ring buffer that holds the pipeline's state for each event. It is a power of two
+/// and covers all three stages.
 const PLACES: usize = 64;
 
 const _: () = assert!(PLACES.is_power_of_two() && PLACES >= 3 * AHEAD);
@@ -51,7 +59,7 @@ pub(crate) struct TransferCreation<'a> {
     events: &'a [Transfer],
     ahead: [Ahead; PLACES],
     sieve: Sieve,
-    /// The events are reservations of a transaction.
+    /// True if the events are the reservations of a cross-group transaction.
     promises: bool,
 }
 
@@ -81,7 +89,8 @@ impl<'a> TransferCreation<'a> {
         creation
     }
 
-    /// Hashes the ids of [`AHEAD`] events and fetches their buckets.
+    /// Runs the first pipeline stage: hashes the ids of [`AHEAD`] events and prefetches their index
+    /// buckets.
     fn hash(&mut self, first: usize) {
         let books = &*self.books;
         for event in step(self.events, first + AHEAD) {
@@ -95,7 +104,8 @@ impl<'a> TransferCreation<'a> {
         });
     }
 
-    /// Guesses the rows that [`AHEAD`] events name and fetches them.
+    /// Runs the second pipeline stage: guesses the rows that [`AHEAD`] events refer to and
+    /// prefetches them.
     fn guess(&mut self, first: usize) {
         let books = &*self.books;
         widest!({
@@ -109,7 +119,7 @@ impl<'a> TransferCreation<'a> {
     }
 }
 
-/// The events of the step that begins at this place.
+/// Returns the up to `AHEAD` events that start at index `first`.
 #[inline(always)]
 fn step(events: &[Transfer], first: usize) -> &[Transfer] {
     &events[first.min(events.len())..(first + AHEAD).min(events.len())]
@@ -174,7 +184,8 @@ impl Creation for TransferCreation<'_> {
 }
 
 impl TransferCreation<'_> {
-    /// Judges an event and carries it out; its timestamp, or the first broken rule.
+    /// Validates an event and executes it. Returns its timestamp, or the status of the first rule
+    /// that it violates.
     #[inline(always)]
     fn settle(
         &mut self,
@@ -275,7 +286,8 @@ impl TransferCreation<'_> {
         self.record(&stored, debit, credit);
     }
 
-    /// Stores a post or a void, releases the reservation and moves what is posted.
+    /// Stores a post or a void, releases the pending amount, and adds the posted amount to both
+    /// accounts.
     fn resolve(&mut self, event: &Transfer, resolution: &Resolution, ahead: &Ahead) {
         let Resolution {
             slot,
@@ -301,7 +313,8 @@ impl TransferCreation<'_> {
         self.record(&stored, debit, credit);
     }
 
-    /// Notes the balances from before, if a chain may have to take them back.
+    /// Saves both accounts' balances in the undo log, if a chain is open and may have to be rolled
+    /// back.
     #[inline(always)]
     fn note(
         &mut self,
@@ -321,7 +334,8 @@ impl TransferCreation<'_> {
         }
     }
 
-    /// Takes the new balances into the newest row and the digest.
+    /// Records both accounts' new balances with the newest transfer row, and adds the transfer to
+    /// the digest.
     #[inline(always)]
     fn record(&mut self, stored: &Transfer, debit: AccountRow, credit: AccountRow) {
         let accounts = &self.books.accounts;
@@ -330,12 +344,14 @@ impl TransferCreation<'_> {
         self.digest.moved(stored, debit, credit);
     }
 
-    /// How an event differs from the transfer that has its id already.
+    /// Compares an event with the existing transfer of the same id, and returns `Exists` or the
+    /// first difference.
     #[cold]
     fn compare(&self, event: &Transfer, row: TransferRow) -> CreateTransferStatus {
         use CreateTransferStatus as S;
         let existing = &self.books.transfers.row(row);
-        // A node with another map may send a chain as a plain one that has happened as a transaction.
+        // The chain may have been executed as a cross-group transaction, and then retried as an
+        // ordinary chain by a node with a different region map.
         let is_plain = !event.flags().has(TransferFlags(!TransferFlags::LINKED.0))
             && event.pending_id.get() == 0
             && event.timeout.get() == 0;
@@ -343,7 +359,8 @@ impl TransferCreation<'_> {
             return new_transfer::compare(event, existing);
         }
         let event = &imported::transfer_as_stored(self.books, event, existing);
-        // What the other fields mean depends on these three.
+        // The flags, the pending id and the timeout are compared first, because they determine the
+        // meaning of the other fields.
         if event.flags != existing.flags {
             return S::ExistsWithDifferentFlags;
         }
@@ -367,7 +384,8 @@ impl TransferCreation<'_> {
         resolution::compare(event, existing, &pending)
     }
 
-    /// The timestamp to report with a refusal: that of the transfer which exists, else the moment.
+    /// Returns the timestamp for the result of a refused event. It is the existing transfer's
+    /// timestamp if the status is `Exists`, and `at` otherwise.
     #[cold]
     fn reported(&self, event: &Transfer, status: CreateTransferStatus, at: u64) -> u64 {
         if status != CreateTransferStatus::Exists {

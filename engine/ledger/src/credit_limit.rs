@@ -1,12 +1,13 @@
-//! How far an account may go beyond its own money: a change of its credit limit, as it travels.
+//! The wire format of a change to a credit limit, which is the amount by which an account may be
+//! overdrawn.
 //!
 //! ```text
 //! offset  bytes  field
-//!      0     16  id            as a transfer's: not 0, not 2^128 - 1, taken by nothing else
-//!     16     16  account_id    with one of the flags that limit an account
-//!     32     16  amount        the new limit; 0 is none
-//!     48      8  timestamp     0 in a request: when it was changed
-//!     56      4  ledger        the account's
+//!      0     16  id            not 0, not 2^128 - 1, not used by a transfer or another change
+//!     16     16  account_id    an account that has one of the two balance-limit flags
+//!     32     16  amount        the new limit; 0 allows no overdraft
+//!     48      8  timestamp     the time of the change; 0 in a request
+//!     56      4  ledger        the account's ledger
 //!     60      4  reserved      0
 //! ```
 
@@ -15,7 +16,8 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use crate::filter::Period;
 
-/// A change of an account's credit limit: an event of `set_credit_limits`, a result of `get_credit_limits`.
+/// A change of an account's credit limit: an event of `set_credit_limits`, a result of
+/// `get_credit_limits`.
 #[derive(
     Clone,
     Copy,
@@ -31,24 +33,25 @@ use crate::filter::Period;
 )]
 #[repr(C)]
 pub struct CreditLimit {
-    /// Chosen by the client; unique among changes of limits and transfers.
+    /// The idempotency key of this change, which the client chooses. Changes of limits and
+    /// transfers share one id space.
     pub id: U128,
-    /// Whose limit.
+    /// The id of the account whose limit changes.
     pub account_id: U128,
-    /// By how much the account may exceed what is its own.
+    /// The new limit: the amount by which the account may be overdrawn.
     pub amount: U128,
-    /// When it was changed: nanoseconds since the Unix epoch.
+    /// The time of the change in nanoseconds since the Unix epoch; must be zero in a request.
     pub timestamp: U64,
     /// The account's ledger.
     pub ledger: U32,
-    /// Zero.
+    /// Reserved; must be zero.
     pub reserved: U32,
 }
 
 const _: () = assert!(size_of::<CreditLimit>() == 64);
 
-/// Which changes of an account's limit: the body of `get_credit_limits`, 32 bytes. The newest come first, so a limit of 1 finds the
-/// one in force.
+/// A filter that selects changes of an account's credit limit: the body of `get_credit_limits`, 32
+/// bytes. Results are returned newest first, so a `limit` of 1 returns the credit limit in force.
 ///
 /// Offsets: `account_id` 0, `timestamp_max` 16, `limit` 24, `reserved` 28.
 #[derive(
@@ -66,20 +69,20 @@ const _: () = assert!(size_of::<CreditLimit>() == 64);
 )]
 #[repr(C)]
 pub struct CreditLimitFilter {
-    /// Whose limit.
+    /// The id of the account whose changes are returned.
     pub account_id: U128,
-    /// Not after; 0 is no bound.
+    /// The latest timestamp to include, or 0 for no upper bound.
     pub timestamp_max: U64,
-    /// At most so many; not zero.
+    /// The maximum number of changes to return; must not be zero.
     pub limit: U32,
-    /// Zero.
+    /// Reserved; must be zero.
     pub reserved: U32,
 }
 
 const _: () = assert!(size_of::<CreditLimitFilter>() == 32);
 
 impl CreditLimitFilter {
-    /// The filter's period, if the filter breaks no rule.
+    /// Returns the filter's time range, or `None` if the filter is invalid.
     pub(crate) fn period(&self) -> Option<Period> {
         let reserved = self.reserved.as_bytes();
         Period::of_filter(U64::ZERO, self.timestamp_max, self.limit, reserved)

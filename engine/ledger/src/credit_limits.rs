@@ -1,8 +1,11 @@
-//! Credit limits: the table, and the rules by which they are set.
+//! The table of credit limits, and the rules for setting them.
 //!
-//! - A limit is asked for only when a transfer would be refused without one, so accounts within their own money cost nothing.
-//! - Each change is a row of history under its own id, and names the one before it.
-//! - Lowering a limit below what an account owes refuses nothing that has happened; it only refuses more.
+//! - A limit is looked up only when a transfer would otherwise be refused, so accounts that are not
+//!   overdrawn pay nothing for the feature.
+//! - Each change is a row in the transfer table under its own id. It links to the previous change
+//!   of the same account.
+//! - Lowering a limit below an account's current overdraft undoes nothing. It only refuses further
+//!   overdrafts.
 
 use raft::state_machine::RestoreError;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
@@ -18,7 +21,8 @@ use crate::limits::{LIMIT_VISITS_MAX, RESULTS_MAX};
 use crate::status::{CreateResult, CreditLimitStatus};
 use crate::transfer_table::TransferRow;
 
-/// Flags of accounts that are limited at all.
+/// The flags that restrict an account's balance. Only an account with one of them can have a credit
+/// limit.
 const LIMITED: AccountFlags =
     AccountFlags::DEBITS_MUST_NOT_EXCEED_CREDITS.with(AccountFlags::CREDITS_MUST_NOT_EXCEED_DEBITS);
 
@@ -27,22 +31,23 @@ const LIMITED: AccountFlags =
 #[repr(C)]
 pub(crate) struct LimitState {
     amount: u128,
-    /// Row of the newest change.
+    /// The transfer-table row of the newest change to this limit.
     change: u64,
-    /// Row of the account.
+    /// The account's row in the account table.
     account: u32,
-    /// Fills the row.
+    /// Padding that brings the struct to 32 bytes.
     reserved: u32,
 }
 
 impl Freeze for LimitState {}
 
-/// Bytes of an element in a snapshot.
+/// The size of one credit limit in a snapshot, in bytes.
 pub(crate) const LIMIT_BYTES: usize = size_of::<LimitState>();
 
 const _: () = assert!(LIMIT_BYTES == 32);
 
-/// The limits of all accounts that ever had one. An account names its place here, counted from 1.
+/// The credit limits of all accounts that ever had one. An account stores the index of its entry,
+/// plus 1.
 pub(crate) struct CreditLimits {
     rows: Freezing<LimitState>,
 }
@@ -54,7 +59,7 @@ impl CreditLimits {
         }
     }
 
-    /// Accounts that ever had one.
+    /// Returns the number of accounts that ever had a credit limit.
     pub(crate) fn len(&self) -> usize {
         self.rows.len()
     }
@@ -64,14 +69,16 @@ impl CreditLimits {
         Some(self.rows.get(place))
     }
 
-    /// May the account be debited by so much, which is more than it has?
+    /// Returns whether the credit limit covers a debit of `amount`. Call it only if the debit would
+    /// exceed the account's credits.
     #[inline(never)]
     pub(crate) fn covers_debit(&self, account: &AccountState, amount: u128) -> bool {
         let debits = account.debits_pending + account.debits_posted + amount;
         self.covers(account, debits - account.credits_posted)
     }
 
-    /// May the account be credited by so much, which is more than it has?
+    /// Returns whether the credit limit covers a credit of `amount`. Call it only if the credit
+    /// would exceed the account's debits.
     #[inline(never)]
     pub(crate) fn covers_credit(&self, account: &AccountState, amount: u128) -> bool {
         let credits = account.credits_pending + account.credits_posted + amount;
@@ -82,17 +89,18 @@ impl CreditLimits {
         self.of(account).is_some_and(|limit| excess <= limit.amount)
     }
 
-    /// Keeps the limits as they are for a snapshot.
+    /// Begins a copy-on-write snapshot of the limits.
     pub(crate) fn freeze(&mut self) {
         self.rows.freeze();
     }
 
-    /// The snapshot is not wanted any more.
+    /// Ends the snapshot and frees its copies.
     pub(crate) fn thaw(&mut self) {
         self.rows.thaw();
     }
 
-    /// The next limits of a snapshot; false if there are no more.
+    /// Appends up to `count` further limits of the snapshot to `out`. Returns false if none were
+    /// left.
     pub(crate) fn take_frozen(&mut self, count: usize, out: &mut Vec<u8>) -> bool {
         let each = |limit: &LimitState| {
             out.extend_from_slice(&limit.amount.to_le_bytes());
@@ -103,14 +111,15 @@ impl CreditLimits {
         self.rows.take_frozen(count, each)
     }
 
-    /// Bytes that they occupy.
+    /// Returns the bytes of memory that the limits use.
     pub(crate) fn bytes(&self) -> usize {
         self.rows.bytes()
     }
 }
 
 impl Books {
-    /// Takes over the next limit of a snapshot with so many rows; its account is here already.
+    /// Restores the next credit limit of a snapshot whose transfer table has `rows` rows. The
+    /// accounts must have been restored already.
     pub(crate) fn restore_limit(
         &mut self,
         element: &[u8],
@@ -138,7 +147,7 @@ impl Books {
         Ok(())
     }
 
-    /// Sets a limit at the moment `at`, unless a rule is broken.
+    /// Validates a change of a credit limit, and applies it with timestamp `at` if it is valid.
     pub(crate) fn set_limit(
         &mut self,
         digest: &mut Digest,
@@ -157,7 +166,8 @@ impl Books {
         CreateResult::new(at, status.number())
     }
 
-    /// The account whose limit may be set, or the first broken rule, and when the same change happened.
+    /// Validates a change of a credit limit and returns the account's row. An error has the status
+    /// of the first violated rule and, for `Exists`, the timestamp of the original change.
     fn judge_limit(&self, event: &CreditLimit) -> Result<AccountRow, (CreditLimitStatus, u64)> {
         use CreditLimitStatus as S;
         let fail = |status| Err((status, 0));
@@ -229,7 +239,8 @@ impl Books {
         digest.limited(&stored);
     }
 
-    /// The changes of an account's limit that a filter selects, the newest first.
+    /// Appends the changes of an account's credit limit that the filter selects to `reply`, newest
+    /// first.
     pub(crate) fn limits_of(&self, filter: &CreditLimitFilter, reply: &mut Vec<u8>) {
         let Some(period) = filter.period() else {
             return;
@@ -240,7 +251,8 @@ impl Books {
         let changes = std::iter::from_fn(|| {
             let row = next?;
             let event = self.transfers.event(row);
-            // Changes only lead back, unless a chapter was damaged after it was checked.
+            // Links always point to earlier rows. Checking this prevents a cycle if a chapter was
+            // corrupted after its verification.
             next = event.limit_before().filter(|before| *before < row);
             Some(event.as_limit())
         });

@@ -1,17 +1,20 @@
-//! The state hash: 128 bits that are equal on two replicas if their states are.
+//! The digest is a running 128-bit hash of the ledger's state, which detects replicas that have
+//! diverged.
 //!
-//! It covers, in the order of the log:
-//! - each created account and transfer, all 128 bytes as stored, timestamp and moved amount included;
-//! - the balances and flags of every touched account, read back from its row after the movement, so
-//!   that a row that differed before shows at its next use;
+//! It covers the following, in the order of the log:
+//! - all 128 stored bytes of each new account and transfer, including the timestamp and the amount
+//!   moved;
+//! - the balances and flags of every affected account, read back from its row after the transfer,
+//!   so that a corrupt row shows at its next use;
 //! - each change of a credit limit;
-//! - each expiry, and each account that a broken chain restored;
-//! - the reply records of every command, so that refusals count too;
-//! - the clock and the numbers of rows, when the digest is read.
+//! - each expiry, and each account that a failed chain rolled back;
+//! - the reply to every command, so that refusals count too;
+//! - the clock and the row counts, which are added when the digest is read.
 //!
-//! Each fold is a bijection of the former value, so that two replicas that once differ never agree again by folding the
-//! same inputs. The order of folding makes the value depend on the log's commands, which are the same on all replicas; it
-//! does not depend on the build, the machine's byte order or the layout of any index.
+//! Each update is a bijection of the previous value, so two replicas that differ once keep
+//! differing under the same inputs. The value depends on how the log divides events into commands,
+//! which is the same on all replicas. It does not depend on the build, the machine's byte order or
+//! the layout of any index.
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 use zerocopy::IntoBytes;
@@ -20,10 +23,10 @@ use crate::account_state::AccountState;
 use crate::credit_limit::CreditLimit;
 use crate::transfer::Transfer;
 
-/// Odd, hence invertible modulo 2^128.
+/// The multiplier of the hash. It is odd, and therefore invertible modulo 2^128.
 const STRIDE: u128 = 0x9E37_79B9_7F4A_7C15_F39C_C060_5CED_C835;
 
-/// One secret for each 64-bit lane of a row.
+/// The mixing constants, one for each 64-bit word of a row.
 const LANES: [u64; 16] = [
     0x243F_6A88_85A3_08D3,
     0x1319_8A2E_0370_7344,
@@ -43,7 +46,8 @@ const LANES: [u64; 16] = [
     0x6369_20D8_7157_4E69,
 ];
 
-/// A 128-bit product folded to 64 bits: one pair of lanes.
+/// Hashes 128 bits to 64. It XORs each half with a constant, multiplies the halves, and XORs the
+/// two halves of the product.
 #[inline(always)]
 fn pair(value: u128, lane: usize) -> u64 {
     #[expect(clippy::cast_possible_truncation, reason = "the two halves")]
@@ -61,12 +65,12 @@ pub(crate) struct Digest {
 }
 
 impl Digest {
-    /// The running value, for a snapshot.
+    /// Returns the running value, which a snapshot stores.
     pub(crate) const fn state(self) -> u128 {
         self.state
     }
 
-    /// Continues from an earlier value.
+    /// Resumes the digest from a running value that a snapshot stored.
     pub(crate) const fn of(state: u128) -> Self {
         Self { state }
     }
@@ -78,7 +82,7 @@ impl Digest {
             .rotate_left(64);
     }
 
-    /// A transfer was stored and moved the balances of two accounts.
+    /// Adds a new transfer and the resulting balances of both accounts to the digest.
     #[inline(always)]
     pub(crate) fn moved(
         &mut self,
@@ -93,7 +97,7 @@ impl Digest {
         );
     }
 
-    /// A reservation expired.
+    /// Adds the expiry of a pending transfer and the state of both accounts to the digest.
     pub(crate) fn expired(
         &mut self,
         transfer: &Transfer,
@@ -105,23 +109,24 @@ impl Digest {
         self.touched(credit);
     }
 
-    /// An account was created, or a broken chain restored it.
+    /// Adds an account to the digest after it was created or rolled back.
     pub(crate) fn touched(&mut self, account: &AccountState) {
         self.fold(balances(account));
         self.fold(xxh3_64(account.to_wire().as_bytes()));
     }
 
-    /// An account has another credit limit.
+    /// Adds a change of a credit limit to the digest.
     pub(crate) fn limited(&mut self, change: &CreditLimit) {
         self.fold(xxh3_64(change.as_bytes()));
     }
 
-    /// A command was answered.
+    /// Adds the reply to a command to the digest.
     pub(crate) fn answered(&mut self, records: &[u8]) {
         self.fold(xxh3_64(records));
     }
 
-    /// The value to compare, together with the state's numbers.
+    /// Returns the value that replicas compare: a hash of the running value and of `numbers`, which
+    /// are the clock and the row counts.
     pub(crate) fn value(self, numbers: &[u64]) -> u128 {
         let mut bytes = [0; 128];
         bytes[..16].copy_from_slice(&self.state.to_le_bytes());

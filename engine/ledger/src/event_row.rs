@@ -1,13 +1,17 @@
-//! A row of the transfer table: a transfer, the expiry of one, or an id that was spent.
+//! A row of the transfer table, which holds a transfer, an expiry or a spent id.
 //!
-//! The 128 bytes are those of a [`Transfer`]; flag bits that no transfer has hold the rest.
+//! A *spent id* is an id that is used up without being a transfer. It belongs to a permanently
+//! failed transfer, to the record of a cross-group transaction, or to a change of a credit limit.
+//!
+//! Every row has the 128-byte layout of a [`Transfer`]. Flag bits that no transfer uses give the
+//! kind of the row.
 //!
 //! | row | fields |
 //! |---|---|
-//! | transfer | the transfer as stored |
-//! | expiry | the moment, both accounts, amount, ledger and code of the reservation, `pending_id` names it, `timeout` and `user_data_32` are the halves of its row |
-//! | spent id | the id, and the timestamp of the row before; of a transaction what is known of it ([`Record`]) |
-//! | change of a credit limit | as a spent id; the account on the debit side, the limit as amount, its moment as `user_data_64`, `pending_id` is 1 + the row of the change before |
+//! | transfer | The transfer as stored. |
+//! | expiry | The time of the expiry, and the pending transfer's accounts, amount, ledger and code. `pending_id` is its id. `timeout` and `user_data_32` are the halves of its row number. |
+//! | spent id | The id, and the timestamp of the previous row. A transaction's row also holds its [`Record`]. |
+//! | change of a credit limit | Like a spent id. The account is on the debit side, `amount` is the limit, `user_data_64` is the time, and `pending_id` is 1 + the row of the previous change. |
 
 use zerocopy::little_endian::U32;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -16,7 +20,7 @@ use crate::credit_limit::CreditLimit;
 use crate::transfer::{Transfer, TransferFlags};
 use crate::transfer_table::{Record, TransferRow};
 
-/// What a row is.
+/// The kind of a row in the transfer table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RowKind {
     Transfer,
@@ -24,7 +28,7 @@ pub(crate) enum RowKind {
     Spent,
 }
 
-/// A row, where it is or as it was read from a chapter.
+/// A row that is either borrowed from memory or copied out of a chapter.
 pub(crate) enum RowRef<'a> {
     InMemory(&'a EventRow),
     Read(EventRow),
@@ -42,7 +46,7 @@ impl core::ops::Deref for RowRef<'_> {
     }
 }
 
-/// A row as it is kept, in memory and in chapters.
+/// A row of the transfer table as it is stored, both in memory and in chapters.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned,
 )]
@@ -52,13 +56,13 @@ pub(crate) struct EventRow(Transfer);
 const _: () = assert!(size_of::<EventRow>() == 128);
 
 impl EventRow {
-    /// The row of a transfer.
+    /// Builds the row for a transfer.
     #[inline]
     pub(crate) const fn of(transfer: &Transfer) -> Self {
         Self(*transfer)
     }
 
-    /// The row of an id that is spent.
+    /// Builds the row for an id that is used up without being a transfer.
     pub(crate) fn spent(id: u128, timestamp: u64) -> Self {
         Self(Transfer {
             id: id.into(),
@@ -68,7 +72,7 @@ impl EventRow {
         })
     }
 
-    /// The row of what is known of a transaction.
+    /// Builds the row that stores this group's record of a cross-group transaction.
     pub(crate) fn record(id: u128, timestamp: u64, record: &Record) -> Self {
         let (event, status) = record.refusal.unwrap_or_default();
         let mut row = Self::spent(id, timestamp);
@@ -81,7 +85,8 @@ impl EventRow {
         row
     }
 
-    /// The row of a change of a credit limit, and of the change before it.
+    /// Builds the row for a change of a credit limit. `before` is the row of the account's previous
+    /// change.
     pub(crate) fn credit_limit(
         change: &CreditLimit,
         before: Option<TransferRow>,
@@ -96,7 +101,7 @@ impl EventRow {
         row
     }
 
-    /// The change of a credit limit, if it is one.
+    /// Returns the change of a credit limit that this row stores, or `None` for any other row.
     pub(crate) fn as_limit(&self) -> Option<CreditLimit> {
         let is_limit = self.kind() == RowKind::Spent && self.0.debit_account_id.get() != 0;
         is_limit.then_some(CreditLimit {
@@ -109,13 +114,13 @@ impl EventRow {
         })
     }
 
-    /// The change of the same account's limit before this one.
+    /// Returns the row of the previous change to the same account's credit limit.
     pub(crate) fn limit_before(&self) -> Option<TransferRow> {
         let before = self.0.pending_id.get().checked_sub(1)?;
         u64::try_from(before).ok().map(TransferRow)
     }
 
-    /// The record of a transaction, if the row is one.
+    /// Returns the transaction record that this row stores, or `None` for any other row.
     pub(crate) fn as_record(&self) -> Option<Record> {
         let (status, events) = (self.0.user_data_32.get(), self.0.timeout.get());
         let is_record = self.kind() == RowKind::Spent && (status != 0 || events != 0);
@@ -129,7 +134,7 @@ impl EventRow {
         })
     }
 
-    /// The row of an expiry at a moment.
+    /// Builds the row for the expiry of the pending transfer that is stored at `row`.
     pub(crate) fn expiry(pending: &Transfer, row: TransferRow, timestamp: u64) -> Self {
         Self(Transfer {
             debit_account_id: pending.debit_account_id,
@@ -158,7 +163,8 @@ impl EventRow {
         }
     }
 
-    /// The transfer that the row is, if it is one; else its fields, as far as they are set.
+    /// Returns the row as a transfer, without the internal flags. For other kinds of rows, only
+    /// some fields are meaningful.
     #[inline]
     pub(crate) fn transfer(&self) -> Transfer {
         let mut transfer = self.0;
@@ -166,37 +172,37 @@ impl EventRow {
         transfer
     }
 
-    /// The row of these bytes.
+    /// Reinterprets 128 stored bytes as a row.
     #[inline]
     pub(crate) fn of_bytes(bytes: [u8; 128]) -> Self {
         zerocopy::transmute!(bytes)
     }
 
-    /// Its bytes, as they are kept.
+    /// Returns the row's bytes as they are stored.
     #[inline]
     pub(crate) fn to_bytes(self) -> [u8; 128] {
         zerocopy::transmute!(self)
     }
 
-    /// The fields as they stand, with the flags of the row.
+    /// Returns the row's raw fields, including the internal flags.
     #[inline]
     pub(crate) const fn fields(&self) -> &Transfer {
         &self.0
     }
 
-    /// Which of the row's own flags are set.
+    /// Returns whether the row has any of `flags`, which may be internal flags.
     #[inline]
     pub(crate) fn has(&self, flags: TransferFlags) -> bool {
         self.0.flags().has(flags)
     }
 
-    /// Sets flags of the row.
+    /// Sets internal flags on the row.
     #[inline]
     pub(crate) fn mark(&mut self, flags: TransferFlags) {
         self.0.flags = (self.0.flags.get() | flags.0).into();
     }
 
-    /// The row of the reservation that an expiry ended.
+    /// Returns the row of the pending transfer that this expiry row refers to.
     pub(crate) fn ended(&self) -> TransferRow {
         TransferRow::of_halves(self.0.timeout.get(), self.0.user_data_32.get())
     }

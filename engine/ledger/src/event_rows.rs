@@ -1,9 +1,13 @@
-//! The rows of transfers, expiries and spent ids in order of time, with the balances after each.
+//! The history of a group: its transfers, expiries and spent ids in time order, each with the
+//! balances after it.
 //!
-//! Older rows are in chapters, newer ones in memory; where the border is shows in no answer.
+//! Older rows are in chapters and newer rows are in memory. No reply depends on where that boundary
+//! is.
 //!
-//! - A row never changes once its command is over; a broken chain takes back the rows it added.
-//! - Timestamps rise from row to row; that of a spent id is the one before.
+//! - A row never changes after its command has finished. A failed chain removes the rows that it
+//!   added.
+//! - Timestamps increase from row to row, except that a spent id repeats the timestamp of the
+//!   previous row.
 
 use core::ops::Range;
 use std::sync::Arc;
@@ -24,7 +28,7 @@ use crate::prefetch::prefetch;
 use crate::transfer::TransferFlags;
 use crate::transfer_table::TransferRow;
 
-/// A row on two whole cache lines.
+/// A row that is aligned so that it occupies exactly two cache lines.
 #[derive(Clone, Copy, FromBytes, IntoBytes, Immutable, KnownLayout)]
 #[repr(C, align(64))]
 struct Aligned(EventRow);
@@ -32,7 +36,8 @@ struct Aligned(EventRow);
 /// All rows of a group.
 pub(crate) struct EventRows {
     chapter_set: ChapterSet,
-    /// Rows that are in chapters: all before this one.
+    /// The number of rows in attached chapters, which is also the number of the first row in
+    /// memory.
     attached: usize,
     /// Chapters that begin at this row or later have packed rows.
     packed_from: Option<usize>,
@@ -54,56 +59,60 @@ impl EventRows {
         }
     }
 
-    /// Begins with row `attached`. Earlier rows are in chapters that [`Self::fill`] adds, and are not accessed until then.
+    /// Makes `attached` the number of the first row in memory, during a restore. Earlier rows must
+    /// not be accessed until [`Self::fill`] has supplied their chapters.
     pub(crate) fn start_at(&mut self, attached: usize) {
         self.attached = attached;
         self.rows.start_at(attached);
         self.balances.start_at(attached);
     }
 
-    /// Brings the chapters of the rows before the first.
+    /// Supplies the chapters that hold the rows before the first row in memory, at the end of a
+    /// restore.
     pub(crate) fn fill(&mut self, chapter_set: ChapterSet) {
         assert_eq!(chapter_set.rows(), self.attached, "the snapshot said so");
         self.chapter_set = chapter_set;
     }
 
-    /// Rows, whatever they are; the number of the next one.
+    /// Returns the number of rows of all kinds, which is also the number of the next row.
     #[inline]
     pub(crate) fn len(&self) -> usize {
         self.rows.len()
     }
 
-    /// See [`Self::is_packed`].
+    /// Returns the row number from which new chapters are packed; see [`Self::is_packed`].
     pub(crate) const fn packed_from(&self) -> Option<usize> {
         self.packed_from
     }
 
-    /// Chapters that begin at `row` or later have packed rows.
+    /// Makes chapters that start at `row` or later store their rows packed.
     pub(crate) const fn pack_from(&mut self, row: Option<usize>) {
         self.packed_from = row;
     }
 
-    /// The ordinal of the first sparse chapter of tier 1.
+    /// Returns the ordinal of the first sparse tier-1 chapter.
     pub(crate) const fn sparse_from(&self) -> Option<u64> {
         self.sparse_from
     }
 
-    /// Sets [`Self::sparse_from`].
+    /// Makes tier-1 chapters sparse from this ordinal on; see [`Self::sparse_from`].
     pub(crate) const fn thin_out_from(&mut self, ordinal: u64) {
         self.sparse_from = Some(ordinal);
     }
 
-    /// See [`crate::chapter_order::Shape::whole`].
+    /// Splits every top-tier index after the first `whole` into parts; see
+    /// [`crate::chapter_order::Shape::whole`].
     pub(crate) const fn split_after(&mut self, whole: u64) {
         self.chapter_set.split_after(Some(whole));
     }
 
-    /// Are the rows packed in a chapter that begins at this one?
+    /// Returns whether a chapter that starts at this row stores its rows packed.
     pub(crate) fn is_packed(&self, row: usize) -> bool {
         self.packed_from.is_some_and(|first| row >= first)
     }
 
-    /// Rows that are in chapters: all before this number.
+    /// Returns the number of rows in attached chapters. Every row with a lower number is in a
+    /// chapter.
     pub(crate) const fn attached(&self) -> usize {
         self.attached
     }
@@ -122,7 +131,7 @@ impl EventRows {
         Ok(())
     }
 
-    /// Takes over a chapter that is here already, in another place of memory.
+    /// Replaces an attached chapter with another copy of the same chapter.
     pub(crate) fn replace_chapter(&mut self, chapter: Chapter) -> Result<(), RestoreError> {
         self.chapter_set.replace(chapter)
     }
@@ -136,7 +145,7 @@ impl EventRows {
         RowRef::InMemory(&self.rows.get(row).0)
     }
 
-    /// The id in a row.
+    /// Returns the id that a row holds.
     #[inline]
     pub(crate) fn id(&self, row: TransferRow) -> u128 {
         let row = row.0 as usize;
@@ -146,7 +155,7 @@ impl EventRows {
         self.rows.get(row).0.fields().id.get()
     }
 
-    /// Hints that a row and its balances will be read soon, if they are in memory.
+    /// Prefetches a row and its balances into the CPU cache, unless the row is in a chapter.
     #[inline]
     pub(crate) fn prefetch(&self, row: TransferRow) {
         let number = row.0 as usize;
@@ -156,7 +165,7 @@ impl EventRows {
         }
     }
 
-    /// Hints that a row's id will be read soon, if it is in memory.
+    /// Prefetches a row's id into the CPU cache, unless the row is in a chapter.
     #[inline]
     pub(crate) fn prefetch_id(&self, row: TransferRow) {
         let number = row.0 as usize;
@@ -165,14 +174,15 @@ impl EventRows {
         }
     }
 
-    /// These rows and the balances after them, if all are in memory, lie together and have balances below 2^64.
+    /// Returns these in-memory rows and their balances as slices, if they are contiguous and all
+    /// balances are below 2^64.
     pub(crate) fn contiguous(&self, rows: Range<usize>) -> Option<(&[Row], &[[u64; 8]])> {
         let lines = self.balances.contiguous(rows.clone())?;
         let rows = self.rows.contiguous(rows)?.as_bytes();
         Some((rows.as_chunks().0, lines))
     }
 
-    /// The balances after a row.
+    /// Returns the balances of both accounts after a row.
     pub(crate) fn balances(&self, row: TransferRow) -> Both {
         if (row.0 as usize) < self.attached {
             return self.chapter_set.balances(row.0 as usize);
@@ -181,7 +191,7 @@ impl EventRows {
             .get(row.0, self.get(row).has(TransferFlags::WIDE))
     }
 
-    /// Reads rows in their order, each with the balances after it.
+    /// Passes each row of the range to `take` in order, together with the balances after it.
     pub(crate) fn read_whole(&self, rows: Range<usize>, mut take: impl FnMut(&EventRow, Both)) {
         let (mut next, border) = (rows.start, self.attached.min(rows.end));
         while next < border {
@@ -195,7 +205,7 @@ impl EventRows {
         }
     }
 
-    /// Adds a row. Its balances follow with [`Self::settle`].
+    /// Appends a row. The caller must then record its balances with [`Self::settle`].
     #[inline(always)]
     pub(crate) fn push(&mut self, row: EventRow) -> TransferRow {
         let number = TransferRow::new(self.rows.len());
@@ -203,7 +213,7 @@ impl EventRows {
         number
     }
 
-    /// The accounts of the newest row, as they are after it.
+    /// Records both accounts' balances after the newest row, and whether each account is closed.
     #[inline(always)]
     pub(crate) fn settle(&mut self, debit: &AccountState, credit: &AccountState) {
         let mut flags = TransferFlags::NONE;
@@ -221,19 +231,19 @@ impl EventRows {
         }
     }
 
-    /// The newest row moved nothing.
+    /// Records zero balances for the newest row, which affects no account.
     pub(crate) fn settle_nothing(&mut self) {
         self.balances.push(&Both::default());
     }
 
-    /// Adds a row with its balances, as a snapshot has them.
+    /// Appends a row and its balances from a snapshot.
     pub(crate) fn restore(&mut self, row: &EventRow, both: &Both) -> TransferRow {
         let number = self.push(*row);
         self.balances.push(both);
         number
     }
 
-    /// Takes back the newest row and its balances.
+    /// Removes the newest row and its balances, to roll back a failed chain.
     pub(crate) fn pop(&mut self) -> EventRow {
         let Aligned(row) = self
             .rows
@@ -243,12 +253,12 @@ impl EventRows {
         row
     }
 
-    /// The numbers of the rows within a period, both ends included.
+    /// Returns the numbers of the rows whose timestamps lie within `period`, including both ends.
     pub(crate) fn range_within(&self, period: Period) -> Range<usize> {
         self.first_since(period.first)..self.first_since(period.last + 1)
     }
 
-    /// The first row whose timestamp is not before `moment`.
+    /// Returns the number of the first row whose timestamp is at least `moment`.
     fn first_since(&self, moment: u64) -> usize {
         let in_chapters = self.chapter_set.first_since(moment);
         if in_chapters < self.attached {
@@ -258,19 +268,19 @@ impl EventRows {
         self.rows.partition_point(self.attached, before)
     }
 
-    /// Touches the memory of the first `rows` rows.
+    /// Prefaults the memory for the first `rows` rows and their balances.
     pub(crate) fn reserve(&mut self, rows: usize) {
         self.rows.reserve(rows);
         self.balances.reserve(rows);
     }
 
-    /// See [`Pages::draw_on`].
+    /// Allocates from a source of prefaulted memory; see [`Pages::draw_on`].
     pub(crate) fn draw_on(&mut self, prefaulted: ChunkSource) {
         self.rows.draw_on(Arc::clone(&prefaulted));
         self.balances.draw_on(prefaulted);
     }
 
-    /// Bytes in memory for rows and balances.
+    /// Returns the bytes of memory that the rows, their balances and the list of chapters use.
     pub(crate) fn bytes(&self) -> usize {
         self.rows.bytes() + self.balances.bytes() + self.chapter_set.bytes()
     }

@@ -1,9 +1,11 @@
-//! Expires reservations at the start of a command.
+//! The expiry of pending transfers, which runs at the start of a command.
 //!
-//! - Depends on the command's time alone, so that every replica expires the same transfers at the same index.
-//! - In order of expiry, then of age; at most [`EXPIRIES_MAX`] per command.
-//! - Each expiry takes a timestamp of its own and a row of its own, with the balances after it. It is no transfer: it is
-//!   in the stream of changes, but in no account's history.
+//! - Expiry depends only on the command's time, so every replica expires the same transfers at the
+//!   same log index.
+//! - Transfers expire in order of their deadlines, and the older transfer goes first in a tie. One
+//!   command expires at most [`EXPIRIES_MAX`].
+//! - Each expiry gets its own timestamp and its own row, with the balances after it. It appears in
+//!   the change stream, but not among an account's transfers.
 
 use crate::books::Books;
 use crate::digest::Digest;
@@ -12,7 +14,8 @@ use crate::limits::EXPIRIES_MAX;
 use crate::mutants::{Mutant, is_planted};
 use crate::outcomes::Ended;
 
-/// Expires what is due by the first of these timestamps; how many of them were used up.
+/// Expires the pending transfers that are due at the first of `times`. Returns how many expired,
+/// each of which used one timestamp.
 pub(crate) fn expire(books: &mut Books, digest: &mut Digest, times: Timestamps) -> usize {
     let mut expired = 0;
     if is_planted(Mutant::ExpiryForgotten) {

@@ -1,7 +1,7 @@
-//! What a query selects: the filters of `get_account_*` (128 bytes) and `query_*` (64 bytes).
+//! The filters of the `get_account_*` queries (128 bytes) and of the `query_*` queries (64 bytes).
 //!
-//! - A field of zero selects everything; fields that are set must all match.
-//! - A filter that breaks a rule selects nothing.
+//! - A field that is zero matches everything. A result must match all fields that are not zero.
+//! - An invalid filter selects nothing.
 
 use core::ops::RangeInclusive;
 
@@ -13,7 +13,7 @@ use crate::find_blocks::{Field, Key};
 use crate::limits::TIMESTAMP_MAX;
 use crate::transfer::Transfer;
 
-/// Transfers of one account.
+/// A filter that selects the transfers of one account.
 ///
 /// Offsets: `account_id` 0, `user_data_128` 16, `user_data_64` 32, `user_data_32` 40, `code` 44,
 /// `reserved` 46, `timestamp_min` 104, `timestamp_max` 112, `limit` 120, `flags` 124.
@@ -22,39 +22,40 @@ use crate::transfer::Transfer;
 )]
 #[repr(C)]
 pub struct AccountFilter {
-    /// The account.
+    /// The id of the account whose transfers are selected.
     pub account_id: U128,
-    /// Only with this value.
+    /// Selects only transfers with this `user_data_128`; 0 matches all.
     pub user_data_128: U128,
-    /// Only with this value.
+    /// Selects only transfers with this `user_data_64`; 0 matches all.
     pub user_data_64: U64,
-    /// Only with this value.
+    /// Selects only transfers with this `user_data_32`; 0 matches all.
     pub user_data_32: U32,
-    /// Only with this code.
+    /// Selects only transfers with this code; 0 matches all.
     pub code: U16,
-    /// Zero.
+    /// Reserved; must be zero.
     pub reserved: [u8; 58],
-    /// Not before; 0 is no bound.
+    /// The earliest timestamp to include, or 0 for no lower bound.
     pub timestamp_min: U64,
-    /// Not after; 0 is no bound.
+    /// The latest timestamp to include, or 0 for no upper bound.
     pub timestamp_max: U64,
-    /// At most so many; not zero.
+    /// The maximum number of results; must not be zero.
     pub limit: U32,
-    /// Bits of [`AccountFilter::DEBITS`] and its neighbours.
+    /// A combination of [`AccountFilter::DEBITS`], `CREDITS` and `REVERSED`. At least one of the
+    /// first two must be set.
     pub flags: U32,
 }
 
 const _: () = assert!(size_of::<AccountFilter>() == 128);
 
 impl AccountFilter {
-    /// Flag: transfers that debit the account.
+    /// The flag that includes transfers which debit the account.
     pub const DEBITS: u32 = 1 << 0;
-    /// Flag: transfers that credit the account.
+    /// The flag that includes transfers which credit the account.
     pub const CREDITS: u32 = 1 << 1;
-    /// Flag: the newest first.
+    /// The flag that returns the newest results first.
     pub const REVERSED: u32 = 1 << 2;
 
-    /// The filter's period, if the filter breaks no rule.
+    /// Returns the filter's time range, or `None` if the filter is invalid.
     pub(crate) fn period(&self) -> Option<Period> {
         let id = self.account_id.get();
         let flags = self.flags.get();
@@ -66,12 +67,12 @@ impl AccountFilter {
         sound.then(|| Period::of_filter(min, max, self.limit, &self.reserved))?
     }
 
-    /// The newest first?
+    /// Returns whether the newest results come first.
     pub(crate) fn reversed(&self) -> bool {
         self.flags.get() & Self::REVERSED != 0
     }
 
-    /// Does the transfer match, the period aside?
+    /// Returns whether the transfer matches every condition other than the time range.
     pub(crate) fn selects(&self, transfer: &Transfer) -> bool {
         let flags = self.flags.get();
         let debits = flags & Self::DEBITS != 0 && transfer.debit_account_id == self.account_id;
@@ -84,56 +85,56 @@ impl AccountFilter {
     }
 }
 
-/// Accounts or transfers by their fields.
+/// A filter that selects accounts or transfers by their fields.
 ///
-/// Offsets: `user_data_128` 0, `user_data_64` 16, `user_data_32` 24, `ledger` 28, `code` 32, `reserved`
-/// 34, `timestamp_min` 40, `timestamp_max` 48, `limit` 56, `flags` 60.
+/// Offsets: `user_data_128` 0, `user_data_64` 16, `user_data_32` 24, `ledger` 28, `code` 32,
+/// `reserved` 34, `timestamp_min` 40, `timestamp_max` 48, `limit` 56, `flags` 60.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned,
 )]
 #[repr(C)]
 pub struct QueryFilter {
-    /// Only with this value.
+    /// Selects only results with this `user_data_128`; 0 matches all.
     pub user_data_128: U128,
-    /// Only with this value.
+    /// Selects only results with this `user_data_64`; 0 matches all.
     pub user_data_64: U64,
-    /// Only with this value.
+    /// Selects only results with this `user_data_32`; 0 matches all.
     pub user_data_32: U32,
-    /// Only of this ledger.
+    /// Selects only results of this ledger; 0 matches all.
     pub ledger: U32,
-    /// Only with this code.
+    /// Selects only results with this code; 0 matches all.
     pub code: U16,
-    /// Zero.
+    /// Reserved; must be zero.
     pub reserved: [u8; 6],
-    /// Not before; 0 is no bound.
+    /// The earliest timestamp to include, or 0 for no lower bound.
     pub timestamp_min: U64,
-    /// Not after; 0 is no bound.
+    /// The latest timestamp to include, or 0 for no upper bound.
     pub timestamp_max: U64,
-    /// At most so many; not zero.
+    /// The maximum number of results; must not be zero.
     pub limit: U32,
-    /// [`QueryFilter::REVERSED`] or nothing.
+    /// The filter's flags: either [`QueryFilter::REVERSED`] or 0.
     pub flags: U32,
 }
 
 const _: () = assert!(size_of::<QueryFilter>() == 64);
 
 impl QueryFilter {
-    /// Flag: the newest first.
+    /// The flag that returns the newest results first.
     pub const REVERSED: u32 = 1 << 0;
 
-    /// The filter's period, if the filter breaks no rule.
+    /// Returns the filter's time range, or `None` if the filter is invalid.
     pub(crate) fn period(&self) -> Option<Period> {
         let sound = self.flags.get() & !Self::REVERSED == 0;
         let (min, max) = (self.timestamp_min, self.timestamp_max);
         sound.then(|| Period::of_filter(min, max, self.limit, &self.reserved))?
     }
 
-    /// The newest first?
+    /// Returns whether the newest results come first.
     pub(crate) fn reversed(&self) -> bool {
         self.flags.get() & Self::REVERSED != 0
     }
 
-    /// Does the transfer match, the period aside?
+    /// Returns whether the transfer matches every condition other than the time range.
     pub(crate) fn selects_transfer(&self, transfer: &Transfer) -> bool {
         (self.user_data_128.get() == 0 || self.user_data_128 == transfer.user_data_128)
             && (self.user_data_64.get() == 0 || self.user_data_64 == transfer.user_data_64)
@@ -142,7 +143,8 @@ impl QueryFilter {
             && (self.code.get() == 0 || self.code == transfer.code)
     }
 
-    /// What transfers that match can be found by; none if the filter names no user data.
+    /// Returns the index key for the first user-data field that the filter sets, or `None` if it
+    /// sets none.
     pub(crate) fn key(&self) -> Option<Key> {
         let user_data = [
             (Field::UserData128, self.user_data_128.get()),
@@ -153,7 +155,7 @@ impl QueryFilter {
         Some(Key::new(field, value))
     }
 
-    /// Does the account match, the period aside?
+    /// Returns whether the account matches every condition other than the time range.
     pub(crate) fn selects_account(&self, account: &AccountState) -> bool {
         (self.user_data_128.get() == 0 || self.user_data_128.get() == account.user_data_128)
             && (self.user_data_64.get() == 0 || self.user_data_64.get() == account.user_data_64)
@@ -163,7 +165,8 @@ impl QueryFilter {
     }
 }
 
-/// Transfers by their fields and their amount: the body of `find_transfers`, 96 bytes.
+/// A filter that selects transfers by their fields and their amount: the body of `find_transfers`,
+/// 96 bytes.
 ///
 /// Offsets: `query` 0, `amount_min` 64, `amount_max` 80.
 #[derive(
@@ -171,18 +174,18 @@ impl QueryFilter {
 )]
 #[repr(C)]
 pub struct TransferFilter {
-    /// As for `query_transfers`.
+    /// The conditions on all other fields, which mean the same as in `query_transfers`.
     pub query: QueryFilter,
-    /// Not less.
+    /// The smallest amount to include.
     pub amount_min: U128,
-    /// Not more; 0 is no bound.
+    /// The largest amount to include, or 0 for no upper bound.
     pub amount_max: U128,
 }
 
 const _: () = assert!(size_of::<TransferFilter>() == 96);
 
 impl TransferFilter {
-    /// The amounts, unless they make no sense.
+    /// Returns the range of amounts, or `None` if the minimum exceeds the maximum.
     pub(crate) fn amounts(&self) -> Option<RangeInclusive<u128>> {
         let (min, max) = (self.amount_min.get(), self.amount_max.get());
         let max = if max == 0 { u128::MAX } else { max };
@@ -190,7 +193,7 @@ impl TransferFilter {
     }
 }
 
-/// A period of time, both ends included.
+/// A range of timestamps that includes both ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Period {
     pub(crate) first: u64,
@@ -198,13 +201,15 @@ pub(crate) struct Period {
 }
 
 impl Period {
-    /// The period of a filter; its limit must be set and its reserved bytes zero.
+    /// Returns a filter's time range. Returns `None` if the range is invalid, the limit is zero, or
+    /// a reserved byte is not zero.
     pub(crate) fn of_filter(min: U64, max: U64, limit: U32, reserved: &[u8]) -> Option<Self> {
         let sound = limit.get() != 0 && reserved.iter().all(|&byte| byte == 0);
         sound.then(|| Self::new(min.get(), max.get()))?
     }
 
-    /// The period of a filter's two fields, where 0 is no bound; none if they make no sense.
+    /// Returns the time range between two bounds, where 0 means unbounded. Returns `None` if a
+    /// bound exceeds the largest timestamp or the range is empty.
     pub(crate) fn new(min: u64, max: u64) -> Option<Self> {
         let sound = min <= TIMESTAMP_MAX && max <= TIMESTAMP_MAX && (max == 0 || min <= max);
         sound.then_some(Self {

@@ -1,16 +1,20 @@
-//! Finds the transfers of an account, or with some user data, without visiting all of them.
+//! The secondary index that finds in-memory transfers by account or by user data.
 //!
-//! Transfers are numbered in order of time. Every 4,096 of them become a block once they are complete:
-//! a list of 32-bit entries, one for each account and each user data of each transfer or expiry. An entry is 20
-//! bits of a hash of field and value, and the transfer's place in the block; entries are dealt into
-//! 1,024 groups by the first half of the hash, in order of place. A search goes through the blocks of
-//! its period; each costs two or three cache lines if it has nothing. The newest transfers, not yet a
-//! block, are visited one by one.
+//! Rows are numbered in time order, and every 4,096 rows form a block with its own index. That
+//! index has a 32-bit entry for each account and each user-data value of each transfer or expiry.
+//! An entry consists of 20 bits of a hash of the field and its value, and the row's 12-bit position
+//! in the block. The first 10 bits of the hash divide the entries into 1,024 groups, each of which
+//! is in row order.
 //!
-//! - A block never changes. It is complete after a command, so that a broken chain meets no block.
-//! - It is built when it is first searched: under load most rows are in a chapter before that.
-//! - Entries name candidates: the caller compares the row.
-//! - About 20 bytes for each transfer that has all three user data.
+//! A search checks every block in its time range, and reads two or three cache lines for a block
+//! without a match. The newest rows, which do not fill a block yet, are scanned.
+//!
+//! - A block's index never changes. Blocks are added only after a command, so a rollback never
+//!   affects one.
+//! - The index is built lazily at the first search, because under load most rows move to a chapter
+//!   before anybody searches them.
+//! - Hashes can collide, so the caller compares the row.
+//! - The index takes about 20 bytes for a transfer that has all three user-data fields.
 
 use core::cell::OnceCell;
 use core::ops::{ControlFlow, Range};
@@ -19,38 +23,41 @@ use crate::event_row::{EventRow, RowKind, RowRef};
 use crate::hash_index::HASH_BITS;
 use crate::id_index;
 
-/// Transfers of a block.
+/// The number of rows in a block.
 const BLOCK: usize = 1 << PLACE_BITS;
 
-/// Bits of an entry for the place in the block; the others are from the hash.
+/// The number of bits in an entry that hold the row's position in the block. The other bits come
+/// from the hash.
 const PLACE_BITS: u32 = 12;
 
-/// Groups of a block, chosen by the first bits of the hash.
+/// The number of leading hash bits that select an entry's group within a block.
 const GROUP_BITS: u32 = 10;
 const GROUPS: usize = 1 << GROUP_BITS;
 
-/// What transfers can be found by.
+/// The fields by which transfers are indexed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Field {
-    /// On either side.
+    /// The id of the debit account or of the credit account.
     Account,
     UserData128,
     UserData64,
     UserData32,
-    /// Of a transfer or a spent id; in chapters only.
+    /// The id of a transfer, or a spent id. Only chapters index this field.
     Id,
-    /// Of some transfer of a block; in chapters only, as the next two ([`crate::common_values`]).
+    /// The ledger. Like `Code` and `AmountSize`, it is indexed only in chapters and only per block;
+    /// see [`crate::common_values`].
     Ledger,
     Code,
-    /// How many bits its amount has.
+    /// The number of significant bits in the amount.
     AmountSize,
 }
 
-/// The hash of a field's value, 30 bits: what a search looks for. Part of the format of chapters.
+/// A search key: the 30-bit hash of a field and its value. The hash function is part of the chapter
+/// format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Key(u32);
 
-/// Bits of a key that do not fit an entry of a block.
+/// The number of low bits of a key that do not fit into a block's entry.
 const REST_BITS: u32 = HASH_BITS - (u32::BITS - PLACE_BITS);
 
 impl Key {
@@ -74,13 +81,13 @@ impl Key {
         Self(hash)
     }
 
-    /// The hash as a number.
+    /// Returns the 30-bit hash.
     #[inline]
     pub(crate) const fn hash(self) -> u32 {
         self.0
     }
 
-    /// As much of the hash as an entry of a block has.
+    /// Returns the upper 20 bits of the hash, which a block's entry stores.
     #[inline]
     const fn short(self) -> u32 {
         self.0 >> REST_BITS
@@ -92,20 +99,21 @@ impl Key {
     }
 }
 
-/// The group of an entry.
+/// Returns the group of an entry, which its leading hash bits select.
 #[inline]
 fn group(entry: u32) -> usize {
     (entry >> (32 - GROUP_BITS)) as usize
 }
 
-/// A block's entries by group, and where each group begins.
+/// The index of one block: its entries sorted by group, and the offset at which each group starts.
 struct Block {
     entries: Box<[u32]>,
     starts: Box<[u16]>,
 }
 
 impl Block {
-    /// Deals entries into groups, each in the order given; `counts` is how many go to each group.
+    /// Sorts entries into their groups with a stable counting sort. `counts` has the number of
+    /// entries in each group.
     fn deal(entries: &[u32], counts: &[u16; GROUPS]) -> Self {
         let mut next = [0_u16; GROUPS];
         let mut sum = 0;
@@ -126,7 +134,7 @@ impl Block {
         }
     }
 
-    /// The places of transfers that may have this key, in order.
+    /// Returns, in order, the positions of the block's rows that may match this key.
     fn places(&self, key: Key) -> impl DoubleEndedIterator<Item = usize> {
         let group = group(key.entry(0));
         let end = self
@@ -141,16 +149,17 @@ impl Block {
     }
 }
 
-/// The blocks of a transfer table.
+/// The block indexes for the in-memory rows of a transfer table.
 #[derive(Default)]
 pub(crate) struct FindBlocks {
     blocks: Vec<OnceCell<Block>>,
-    /// Released blocks at the front.
+    /// The number of blocks that have been freed at the front.
     given_up: usize,
 }
 
 impl FindBlocks {
-    /// Notes the blocks that have become complete, and builds them if their rows stay in memory.
+    /// Adds the blocks that have become full. If `stay` is true, the rows never move to chapters,
+    /// and the blocks' indexes are built immediately.
     pub(crate) fn extend<'a>(
         &mut self,
         transfers: usize,
@@ -180,21 +189,22 @@ impl FindBlocks {
         })
     }
 
-    /// Begins with the block that has this row.
+    /// Discards all blocks and restarts at the block that contains `row`.
     pub(crate) fn start_at(&mut self, row: usize) {
         self.blocks.clear();
         self.given_up = row / BLOCK;
     }
 
-    /// Releases the blocks whose rows are all before this one.
+    /// Frees the blocks that lie entirely before `row`.
     pub(crate) fn release_before(&mut self, row: usize) {
         let blocks = (row / BLOCK).saturating_sub(self.given_up);
         self.blocks.drain(..blocks.min(self.blocks.len()));
         self.given_up += blocks;
     }
 
-    /// Visits the rows of a range that may have the key, in order or in reverse, until `visit` ends it. A row may be visited
-    /// twice in succession. The range begins at or after the first kept block.
+    /// Calls `visit` for each row in `range` that may match the key, forwards or backwards, until
+    /// `visit` breaks. The same row may be visited twice in succession. The range must not start in
+    /// a block that was freed.
     pub(crate) fn visit<'a>(
         &self,
         range: Range<usize>,
@@ -220,7 +230,7 @@ impl FindBlocks {
         each(in_blocks.chain(newest), reversed, visit)
     }
 
-    /// Bytes that the blocks occupy.
+    /// Returns the bytes of memory that the block indexes use.
     pub(crate) fn bytes(&self) -> usize {
         self.blocks
             .iter()
@@ -230,7 +240,7 @@ impl FindBlocks {
     }
 }
 
-/// Visits rows in order or in reverse until `visit` ends it.
+/// Calls `visit` for each row number, forwards or backwards, until `visit` breaks.
 pub(crate) fn each(
     mut rows: impl DoubleEndedIterator<Item = usize>,
     reversed: bool,
@@ -243,7 +253,8 @@ pub(crate) fn each(
     }
 }
 
-/// What a row can be found by.
+/// Passes a row's search keys to `add`: both accounts and each non-zero user-data field. A spent id
+/// has no keys.
 #[inline(always)]
 pub(crate) fn keys(row: &EventRow, mut add: impl FnMut(Key)) {
     if row.kind() == RowKind::Spent {
@@ -263,7 +274,7 @@ pub(crate) fn keys(row: &EventRow, mut add: impl FnMut(Key)) {
     }
 }
 
-/// Appends the entries of one row.
+/// Appends the index entries of one row, and counts them per group.
 #[inline]
 fn gather(row: &EventRow, place: usize, entries: &mut Vec<u32>, counts: &mut [u16; GROUPS]) {
     let place = u32::try_from(place).expect("a place has 12 bits");

@@ -1,42 +1,49 @@
-//! Copy-on-write snapshots of rows: commands continue to change rows while a snapshot reads their earlier state.
+//! Copy-on-write snapshots of a table, which let commands change rows while a snapshot reads their
+//! earlier state.
 //!
-//! - Freezing copies nothing. A row is copied before its first change after that moment, unless the snapshot has read it
-//!   already. Its neighbours are not: a few commands touch every page of a million accounts, and would wait for all of them.
-//! - Where what can change of a row is small, only that is copied: memory that is new costs more than the copy.
-//! - Rows that were added after the moment are not part of it.
+//! - Beginning a snapshot copies nothing. A row is copied before its first change, unless the
+//!   snapshot has already read it.
+//! - Single rows are copied, and not pages. A few commands touch every page of a million accounts,
+//!   and would have to wait for all those copies.
+//! - If the mutable fields of a row are small, only they are copied, because faulting in fresh
+//!   memory costs more than copying.
+//! - Rows that are added after the snapshot began are not part of it.
 
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 
 use crate::pages::{ChunkSource, Pages};
 use crate::prefetch::prefetch;
 
-/// In `copies`: the row has not changed since the moment. The system gives zeros without touching them.
+/// The value in `copies` for a row that has not changed since the snapshot began. It is zero
+/// because the operating system supplies zeroed memory lazily.
 const AS_IT_WAS: u32 = 0;
 
-/// All that can change of a row, in half a cache line.
+/// A compact copy of a row's mutable fields, in half a cache line.
 pub(crate) type Narrow = [u128; 2];
 
-/// A row that a snapshot takes.
+/// A row type that supports copy-on-write snapshots.
 pub(crate) trait Freeze: FromBytes + IntoBytes + Immutable + KnownLayout + Copy {
-    /// What can change of it, if that fits.
+    /// Returns a compact copy of the row's mutable fields, or `None` if the complete row must be
+    /// copied.
     fn narrow(&self) -> Option<Narrow> {
         None
     }
 
-    /// The row as it was when it gave `narrow`.
+    /// Returns the row with its mutable fields restored from a compact copy.
     fn as_it_was(self, _narrow: &Narrow) -> Self {
         self
     }
 }
 
-/// Rows of type `T`.
+/// A table of rows of type `T` that supports one copy-on-write snapshot at a time.
 pub(crate) struct Freezing<T> {
     rows: Pages<T>,
-    /// Rows of the moment; 0 if there is none.
+    /// The number of rows in the snapshot, or 0 if no snapshot is in progress.
     frozen: usize,
-    /// Rows of the moment before this one were taken.
+    /// The number of rows that the snapshot has already read.
     taken: usize,
-    /// By row: 1 + twice the place of its narrow copy, or 2 + twice that of its whole one.
+    /// The location of each row's copy: 0 for no copy, `2 * i + 1` for `narrow[i]`, and `2 * i + 2`
+    /// for `whole[i]`.
     copies: Vec<u32>,
     narrow: Pages<Narrow>,
     whole: Pages<T>,
@@ -54,12 +61,13 @@ impl<T: Freeze> Freezing<T> {
         }
     }
 
-    /// See [`Pages::draw_from`]. Copies stay in memory.
+    /// Allocates further rows from spill files; see [`Pages::draw_from`]. Snapshot copies always
+    /// stay in memory.
     pub(crate) fn draw_from(&mut self, source: ChunkSource) {
         self.rows.draw_from(source);
     }
 
-    /// See [`Pages::fetch`].
+    /// Asks the operating system to page in these rows; see [`Pages::fetch`].
     pub(crate) fn fetch(&self, rows: core::ops::Range<usize>) {
         self.rows.fetch(rows);
     }
@@ -74,7 +82,7 @@ impl<T: Freeze> Freezing<T> {
         self.rows.get(row)
     }
 
-    /// Hints that a row will be changed soon.
+    /// Prefetches a row and its entry in `copies` into the CPU cache, ahead of a change.
     #[inline(always)]
     pub(crate) fn prefetch(&self, row: usize) {
         prefetch(self.rows.get(row));
@@ -96,7 +104,7 @@ impl<T: Freeze> Freezing<T> {
         self.rows.push(row);
     }
 
-    /// Takes back the newest row, which was added by the command that is in progress.
+    /// Removes the newest row, which the current command must have added.
     pub(crate) fn pop(&mut self) -> Option<T> {
         debug_assert!(
             self.rows.len() > self.frozen,
@@ -109,19 +117,19 @@ impl<T: Freeze> Freezing<T> {
         self.rows.last()
     }
 
-    /// See [`Pages::partition_point`].
+    /// Returns the first row for which `before` is false; see [`Pages::partition_point`].
     pub(crate) fn partition_point(&self, before: impl Fn(&T) -> bool) -> usize {
         self.rows.partition_point(0, before)
     }
 
-    /// Keeps the rows as they are, until all were taken.
+    /// Begins a snapshot of the current rows, and ends any earlier snapshot.
     pub(crate) fn freeze(&mut self) {
         self.thaw();
         self.frozen = self.rows.len();
         self.copies = vec![AS_IT_WAS; self.frozen];
     }
 
-    /// Ends the snapshot.
+    /// Ends the snapshot and frees its copies.
     pub(crate) fn thaw(&mut self) {
         self.frozen = 0;
         self.taken = 0;
@@ -130,13 +138,15 @@ impl<T: Freeze> Freezing<T> {
         self.whole = Pages::new();
     }
 
-    /// Prefetches the `count` rows behind those that [`Self::take_frozen`] takes next.
+    /// Asks the operating system to page in the `count` rows that follow the next batch of
+    /// [`Self::take_frozen`].
     pub(crate) fn fetch_frozen(&self, count: usize) {
         let next = self.taken + count;
         self.rows.fetch(next..self.frozen.min(next + count));
     }
 
-    /// The next rows of the moment, at most `count`, each handed to `take`; false if there were none.
+    /// Passes up to `count` further rows to `take`, as they were when the snapshot began. Returns
+    /// false if none were left.
     pub(crate) fn take_frozen(&mut self, count: usize, mut take: impl FnMut(&T)) -> bool {
         let end = self.frozen.min(self.taken + count);
         let copies = &self.copies[self.taken..end];
@@ -172,12 +182,12 @@ impl<T: Freeze> Freezing<T> {
         self.copies[row] = u32::try_from(copy).expect("row numbers have 31 bits");
     }
 
-    /// Bytes that the rows occupy, copies included.
+    /// Returns the bytes of memory that the rows and the snapshot's copies use.
     pub(crate) fn bytes(&self) -> usize {
         self.rows.bytes() + self.copied_bytes()
     }
 
-    /// Bytes that copies occupy.
+    /// Returns the bytes of memory that the snapshot's copies use.
     pub(crate) fn copied_bytes(&self) -> usize {
         self.narrow.bytes() + self.whole.bytes() + self.copies.len() * size_of::<u32>()
     }
@@ -187,7 +197,7 @@ impl<T: Freeze> Freezing<T> {
 mod tests {
     use super::{Freeze, Freezing, Narrow};
 
-    /// Odd numbers are copied whole.
+    /// Even numbers get a compact copy and odd numbers a full copy, so that the tests cover both.
     impl Freeze for u64 {
         fn narrow(&self) -> Option<Narrow> {
             self.is_multiple_of(2).then_some([u128::from(*self), 0])

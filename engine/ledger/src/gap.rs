@@ -1,18 +1,18 @@
-//! Two neighbours in a list of rising ids: a hint for the next search.
+//! A cursor into a sorted list of ids, from which the next search can start.
 //!
-//! - No id of the list is between theirs.
+//! It holds two adjacent ids of the list, so no id of the list lies between them.
 
-/// Where a search ended.
+/// The two adjacent ids between which the last search ended.
 #[derive(Clone, Copy)]
 pub(crate) struct Gap {
-    /// The place of the first.
+    /// The list index of the smaller id, `after`.
     pub(crate) place: usize,
     pub(crate) after: u128,
     pub(crate) before: u128,
 }
 
 impl Gap {
-    /// No id is in it.
+    /// An empty cursor that matches no id.
     pub(crate) const NONE: Self = Self {
         place: 0,
         after: u128::MAX,

@@ -1,7 +1,7 @@
-//! Takes what a chapter is made of out of the ledger, so that another thread can make it.
+//! Copies the input of a chapter out of the ledger, so that another thread can write the chapter.
 //!
-//! - A step takes one block of rows, so that the pause between two commands is small.
-//! - What is taken never changes again: when the steps are taken shows nowhere.
+//! - Each step copies one block of rows, so that it delays the next command only briefly.
+//! - The copied rows are immutable, so the timing of the steps does not affect the result.
 
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
@@ -15,21 +15,22 @@ use crate::event_rows::EventRows;
 use crate::limits::FANOUT_BITS;
 use crate::transfer_table::TransferRow;
 
-/// Rows that are fetched before their turn.
+/// The prefetch distance, in rows.
 const AHEAD: usize = 8;
 
-/// Buffers that serve one chapter after another: some megabytes, which would cost more to allocate than to fill.
+/// Buffers that are reused from one chapter to the next. They hold several megabytes, which would
+/// take longer to allocate than to fill.
 #[derive(Default)]
 pub(crate) struct Buffers {
-    /// Rows as the chapter has them, then [`SLACK`].
+    /// The rows in the chapter's format, followed by [`SLACK`] bytes of padding.
     pub(crate) rows: Vec<u8>,
-    /// Numbers and starts of their balances.
+    /// The varint-encoded balances, and the table of their offsets.
     pub(crate) balances: Vec<u8>,
     pub(crate) starts: Vec<u8>,
-    /// Rows of the block that is being packed, and where the blocks begin.
+    /// The rows of the block that is being packed, and the offsets of the packed blocks.
     block: Vec<Row>,
     blocks: Vec<u8>,
-    /// What [`crate::chapter_writer`] needs.
+    /// The scratch buffers for [`crate::chapter_writer`].
     pub(crate) writing: Room,
 }
 
@@ -42,7 +43,7 @@ impl Buffers {
         self.blocks.clear();
     }
 
-    /// Appends a block of rows.
+    /// Packs a block of rows, appends it and records its offset.
     fn pack(&mut self, block: &[Row]) {
         let start = self.rows.len() as u32;
         self.blocks.extend_from_slice(&start.to_le_bytes());
@@ -71,18 +72,19 @@ impl Pool {
         waiting.push(buffers);
     }
 
-    /// Bytes that wait.
+    /// Returns the bytes of memory that the free buffers use.
     pub(crate) fn bytes(&self) -> usize {
         let waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         waiting.iter().map(Buffers::bytes).sum()
     }
 }
 
-/// The chapter before the one that is made.
+/// The source of the previous chapter's checksum, which the new chapter's footer must contain.
 pub(crate) enum Previous {
-    /// Its checksum; 0 if there is none.
+    /// The checksum is already known. It is 0 if there is no previous chapter.
     Known(u128),
-    /// It is being made by the same thread, before this one.
+    /// The previous chapter is still being written. The same thread finishes it first, and stores
+    /// its footer here.
     Coming(Arc<OnceLock<Footer>>),
 }
 
@@ -99,24 +101,27 @@ impl Previous {
     }
 }
 
-/// What a chapter is made of.
+/// The input from which one chapter is written.
 pub(crate) struct Gathered {
     pub(crate) name: Name,
-    /// Rows of a chapter of tier 0, as a power of two.
+    /// The base-2 logarithm of the number of rows in a tier-0 chapter.
     pub(crate) row_bits: u32,
     pub(crate) is_packed: bool,
-    /// See [`Chapter::is_sparse`] and [`Chapter::omits_ids`].
+    /// True if the chapter is a sparse index, and if it omits ids; see [`Chapter::is_sparse`] and
+    /// [`Chapter::omits_ids`].
     pub(crate) is_sparse: bool,
     pub(crate) omits_ids: bool,
     pub(crate) previous: Previous,
     pub(crate) buffers: Buffers,
-    /// Above tier 0: the chapters that it indexes, and those that have the rows; a part reads no rows.
+    /// For a chapter above tier 0, `lower` has the chapters whose indexes it merges, and `homes`
+    /// the tier-0 chapters that hold the rows. A part of a split index reads no rows, so its
+    /// `homes` is empty.
     pub(crate) lower: Vec<Chapter>,
     pub(crate) homes: Vec<Chapter>,
 }
 
 impl Gathered {
-    /// Begins with this chapter.
+    /// Starts collecting the input of the named chapter, with buffers from `pool`.
     pub(crate) fn begin(rows: &EventRows, name: Name, previous: Previous, pool: &Pool) -> Self {
         let row_bits = rows.chapter_set().row_bits().unwrap_or(0);
         let mut buffers = pool.take();
@@ -134,7 +139,8 @@ impl Gathered {
         }
     }
 
-    /// Takes the next rows, from place `first` on; the place after them, or nothing if that was all.
+    /// Copies the block of rows that starts at index `first` of the chapter. Returns the index at
+    /// which to continue, or `None` when the input is complete.
     pub(crate) fn take(&mut self, rows: &EventRows, first: usize) -> Option<usize> {
         if self.name.tier > 0 {
             self.take_indexes(rows);
@@ -176,7 +182,8 @@ impl Gathered {
         self.has_taken(end)
     }
 
-    /// Takes what a chapter above tier 0 is made of.
+    /// Collects the lower-tier chapters for a chapter above tier 0, and decides whether its index
+    /// is sparse.
     fn take_indexes(&mut self, rows: &EventRows) {
         self.lower = self.covered(rows, self.name.whole().tier - 1);
         if self.name.part().is_none() {
@@ -192,7 +199,8 @@ impl Gathered {
         }
     }
 
-    /// Rows up to this place were taken: the place after them, or nothing if those were all.
+    /// Returns `end` if the chapter has more rows to copy. Otherwise it appends the block offsets
+    /// and the padding, and returns `None`.
     fn has_taken(&mut self, end: usize) -> Option<usize> {
         if end < 1 << self.row_bits {
             return Some(end);
@@ -203,7 +211,7 @@ impl Gathered {
         None
     }
 
-    /// The chapters of a lower tier that this one is about.
+    /// Returns the chapters of a lower tier that this chapter covers.
     fn covered(&self, rows: &EventRows, tier: usize) -> Vec<Chapter> {
         let name = self.name.whole();
         let bits = FANOUT_BITS * (name.tier - tier) as u32;

@@ -1,17 +1,20 @@
-//! An index within a chapter: from a 30-bit hash to places, sorted, and read in place.
+//! The immutable hash index inside a chapter, which maps a 30-bit hash to row positions and is read
+//! in place.
 //!
-//! An entry is 32 bits: the place, with as many bits as the range of rows needs, and the end of the hash. The beginning of
-//! the hash is the group: entries of one group are together, sorted, and a slice of groups has a table of their
-//! beginnings.
+//! The leading bits of a hash select a *group*, which is a hash bucket. An entry has 32 bits: the
+//! rest of the hash, followed by the row's position within the rows that the chapter covers
+//! (`place` in the code). The entries of a group are adjacent and sorted. Up to 1,024 groups form a
+//! *slice*, which starts with a table of their offsets.
 //!
 //! ```text
-//! slice 0 | slice 1 | ...      each: where its groups begin (u32 for each, and the end), then its entries (u32)
-//! directory                    where each slice begins (u64 for each, and the end)
+//! slice 0 | slice 1 | ...      each: the start of each group and the end (u32), then the entries (u32)
+//! directory                    the start of each slice and the end (u64)
 //! ```
 //!
-//! - The same entries give the same bytes. Slices are written one by one, in small steps.
-//! - An unsuccessful lookup reads the directory, two numbers and mostly no entry.
-//! - No content makes a lookup leave the bytes: invalid content means "not found".
+//! - The same entries always produce the same bytes. Slices are written one at a time, in small
+//!   steps.
+//! - A lookup of an absent key reads the directory and two offsets, and usually no entry.
+//! - Corrupt content never causes a read out of bounds. The lookup then finds nothing.
 
 use core::ops::Range;
 
@@ -24,16 +27,16 @@ use crate::prefetch::prefetch;
 
 pub(crate) const HASH_BITS: u32 = 30;
 
-/// Groups of a slice, at most.
+/// The maximum number of hash groups in a slice.
 const SLICE_GROUPS: usize = 1 << 10;
 
-/// Entries of a group that are compared one by one.
+/// The largest hash group that is scanned linearly. Larger groups use binary search.
 const SCANNED_MAX: usize = 16;
 
-/// The shape of an index: how many bits tell the place.
+/// The layout of an index, which follows from the number of bits that a row position needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Shape {
-    /// The range has two to this power rows; from 2 to 28.
+    /// The base-2 logarithm of the number of rows that the index covers, from 2 to 28.
     pub(crate) place_bits: u32,
 }
 
@@ -54,7 +57,7 @@ impl Shape {
         }
     }
 
-    /// Slices of an index.
+    /// Returns the number of slices in the index.
     pub(crate) const fn slices(self) -> usize {
         self.groups() / self.slice_groups()
     }
@@ -63,52 +66,53 @@ impl Shape {
         (hash >> self.rest_bits()) as usize
     }
 
-    /// The slice that a hash belongs to.
+    /// Returns the slice that a hash belongs to.
     #[inline]
     pub(crate) const fn slice_of(self, hash: u32) -> usize {
-        // With fewer groups than a slice may have, there is one slice.
+        // An index with fewer than `SLICE_GROUPS` groups has a single slice, so the quotient is 0.
         self.group(hash) / SLICE_GROUPS
     }
 
-    /// The part that has a slice, where the index is in parts.
+    /// Returns which part of a split index holds this slice.
     pub(crate) const fn part_of(self, slice: usize) -> usize {
         slice / self.slices().div_ceil(PARTS)
     }
 
-    /// The place that an entry tells, whatever stands above it.
+    /// Extracts the row position from the low bits of an entry.
     pub(crate) const fn place(self, entry: u64) -> usize {
         entry as usize & ((1 << self.place_bits) - 1)
     }
 
     const fn entry(self, hash: u32, place: u32) -> u32 {
-        // The group has the bits of the hash that do not fit beside the place.
+        // The shift drops the leading bits of the hash, which the entry's group already implies.
         hash << self.place_bits | place
     }
 }
 
-/// A hash above a place, in one number that sorts by both.
+/// Combines a hash and a row position into one number that sorts by hash first and by position
+/// second.
 #[inline]
 pub(crate) const fn joined(hash: u32, place: u32) -> u64 {
     (hash as u64) << 32 | place as u64
 }
 
-/// Writes the directory of slices that begin at these offsets.
+/// Writes the directory of an index, which lists the offsets of its slices.
 pub(crate) fn write_directory(starts: &[u64], out: &mut Vec<u8>) {
     for start in starts {
         out.extend_from_slice(&start.to_le_bytes());
     }
 }
 
-/// An index, read in place.
+/// A view of a hash index in a chapter's bytes.
 #[derive(Clone, Copy)]
 pub(crate) struct HashIndex<'a> {
     pub(crate) shape: Shape,
-    /// Slices and directory.
+    /// The bytes of the index: its slices, followed by the directory.
     pub(crate) bytes: &'a [u8],
 }
 
 impl<'a> HashIndex<'a> {
-    /// The slice of a group: where its groups begin, and its entries.
+    /// Returns the slice that contains a hash group, as its offset table followed by its entries.
     fn slice(&self, group: usize) -> Option<&'a [U32]> {
         let shape = self.shape;
         let directory_bytes = (shape.slices() + 1) * size_of::<u64>();
@@ -121,7 +125,7 @@ impl<'a> HashIndex<'a> {
         <[U32]>::ref_from_bytes(slice_bytes).ok()
     }
 
-    /// The entries of a group.
+    /// Returns the entries of a hash group, or `None` if the index is corrupt.
     fn entries(&self, group: usize) -> Option<&'a [U32]> {
         let shape = self.shape;
         let numbers = self.slice(group)?;
@@ -131,7 +135,7 @@ impl<'a> HashIndex<'a> {
         numbers.get(shape.slice_groups() + 1..)?.get(start..end)
     }
 
-    /// Hints that a key will be looked for: fetches where its group begins.
+    /// Prefetches the offset of the key's hash group, as the first step of a lookup.
     #[inline]
     pub(crate) fn prefetch_group(&self, key: Key) {
         let group = self.shape.group(key.hash());
@@ -141,7 +145,8 @@ impl<'a> HashIndex<'a> {
         }
     }
 
-    /// Hints the same once that is here: fetches the group.
+    /// Prefetches the entries of the key's hash group. Call it after `prefetch_group` has had time
+    /// to complete.
     #[inline]
     pub(crate) fn prefetch_entries(&self, key: Key) {
         let entries = self.entries(self.shape.group(key.hash()));
@@ -150,21 +155,22 @@ impl<'a> HashIndex<'a> {
         }
     }
 
-    /// Whether a key has an entry.
+    /// Returns whether the index has an entry with the key's hash.
     #[inline]
     pub(crate) fn has(&self, key: Key) -> bool {
         let (hash, shape) = (key.hash(), self.shape);
         let entries = self.entries(shape.group(hash)).unwrap_or(&[]);
         let is_it = |entry: &U32| (entry.get() ^ shape.entry(hash, 0)) >> shape.place_bits == 0;
-        // A client can fill a group.
+        // A client can choose ids that all fall into one group, so a large group needs binary
+        // search.
         match entries.len() {
             0..=SCANNED_MAX => entries.iter().any(is_it),
             _ => !self.find(key, 0..u32::MAX).is_empty(),
         }
     }
 
-    /// The entries of a key within a range of places, in their order. Entries of `Field::Id` are in another order and need
-    /// all places.
+    /// Returns the key's entries whose row positions lie in `places`, in row order. Entries for
+    /// `Field::Id` are sorted by id instead, so a search for an id must pass the full range.
     pub(crate) fn find(&self, key: Key, places: Range<u32>) -> &'a [U32] {
         let hash = key.hash();
         let Some(entries) = self.entries(self.shape.group(hash)) else {
@@ -179,13 +185,13 @@ impl<'a> HashIndex<'a> {
         entries.get(start..end).unwrap_or(&[])
     }
 
-    /// The place in an entry.
+    /// Extracts the row position from an entry.
     #[inline]
     pub(crate) const fn place(&self, entry: u32) -> u32 {
         entry & ((1 << self.shape.place_bits) - 1)
     }
 
-    /// The entries of some groups of one slice, group by group.
+    /// Returns the entries of each hash group in the range. The groups must belong to one slice.
     pub(crate) fn groups(&self, groups: Range<usize>) -> impl Iterator<Item = &'a [U32]> {
         let in_slice = self.shape.slice_groups();
         let numbers = self.slice(groups.start).unwrap_or(&[]);
@@ -199,7 +205,7 @@ impl<'a> HashIndex<'a> {
     }
 }
 
-/// All of an index in one stroke, for tests.
+/// Builds a complete index in one call, for tests.
 #[cfg(test)]
 pub(crate) fn write_all(shape: Shape, entries: &[u64]) -> Vec<u8> {
     let (mut out, mut starts) = (Vec::new(), vec![0_u64]);

@@ -1,28 +1,31 @@
-//! Finds the row of a 128-bit id among hundreds of millions, with one cache line of work and no pauses.
+//! The in-memory hash index from a 128-bit id to its row, which grows without long pauses.
 //!
-//! The index keeps 8 bytes for each row: a 31-bit tag of the id's hash, and the row's number. The id itself is in the row;
-//! the caller supplies the comparison. Eight entries share a bucket of one cache line; a full bucket overflows into its
-//! neighbour.
+//! A lookup usually reads one cache line, even among hundreds of millions of rows. An entry takes 8
+//! bytes: a 31-bit tag from the id's hash, and the row number. The id itself is only in the row, so
+//! the caller supplies the comparison. Eight entries form a bucket of one cache line, and a full
+//! bucket overflows into the next one (linear probing).
 //!
-//! A single table of that size could only grow in one long step. So the index is divided into parts by the top of the
-//! hash; each part is small and doubles by itself, in tens of microseconds, and the parts' thresholds are spread over 50
-//! to 80 % load, so that they double one after another.
+//! A single table of that size would have to rehash everything at once. The index is therefore
+//! partitioned by the upper bits of the hash. Each part is small and doubles independently, in tens
+//! of microseconds. The parts' thresholds range from 50 to 80 % load, so that they double at
+//! different times.
 //!
-//! - Entries of a bucket are packed to the left: a bucket has room if and only if its last tag is 0.
-//! - An entry that belongs to bucket h is in bucket b >= h only if h to b - 1 are full.
+//! - The entries of a bucket are kept at its front, so a bucket is full exactly when its last tag
+//!   is not 0.
+//! - An entry that hashes to bucket h is in a later bucket b only if buckets h to b - 1 are full.
 //! - The layout depends on the order of insertion, but no result does.
-//! - Memory follows the number of entries, at 10 to 20 bytes each.
+//! - Memory use is proportional to the number of entries, at 10 to 20 bytes each.
 
 use crate::buckets::{Buckets, WIDTH};
 use crate::prefetch::prefetch;
 
-/// Rows that one part is meant to hold when the table is at its limit.
+/// The intended number of entries per partition when the table is at its limit.
 const PART_ROWS: usize = 16_384;
 
-/// The most parts: beyond it parts grow larger instead.
+/// The maximum number of partitions. A larger table gets larger partitions instead.
 const PARTS_MAX: usize = 1 << 14;
 
-/// Sixty-four mixed bits of an id: a fixed function, equal on every machine, for ever.
+/// Hashes an id to 64 bits. The function is the same on every machine and will never change.
 #[inline]
 #[must_use]
 pub fn id_hash(id: u128) -> u64 {
@@ -35,7 +38,7 @@ pub fn id_hash(id: u128) -> u64 {
     fold(folded ^ low.rotate_left(32), K2)
 }
 
-/// The 128-bit product of two words, its halves laid over each other.
+/// Multiplies two words and returns the XOR of the two halves of the 128-bit product.
 #[inline]
 pub(crate) fn fold(a: u64, b: u64) -> u64 {
     let product = u128::from(a) * u128::from(b);
@@ -46,8 +49,8 @@ pub(crate) fn fold(a: u64, b: u64) -> u64 {
 
 /// Hashes ids for one ledger's indexes.
 ///
-/// A client that knows the hash function could choose ids that collide. A secret seed prevents that; since no result
-/// depends on the layout of an index, every replica may have its own.
+/// A client that knows the hash function could choose ids that collide. A secret seed prevents
+/// that; since no result depends on the layout of an index, every replica may have its own.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct IdHasher {
     seed: u128,
@@ -64,15 +67,16 @@ impl IdHasher {
     }
 }
 
-/// A small hash table that doubles by itself: a run of buckets.
+/// One partition of the index: a small hash table in a contiguous run of buckets, which doubles
+/// independently.
 struct Part {
     first: usize,
-    /// Buckets less one; their number is a power of two.
+    /// The number of buckets minus one. The number of buckets is a power of two.
     mask: usize,
     entries: usize,
-    /// Doubles before it holds more than this.
+    /// The number of entries at which the next insertion doubles the partition.
     entries_max: usize,
-    /// Load at which it doubles, in 1/1024.
+    /// The load factor at which the partition doubles, in units of 1/1024.
     load: usize,
 }
 
@@ -88,19 +92,20 @@ impl Part {
         }
     }
 
-    /// Where the search for a tag begins. The tag's lowest bit is always set, so it chooses nothing.
+    /// Returns the bucket at which probing for a tag starts. The tag's lowest bit is always set, so
+    /// it is ignored.
     #[inline]
     fn home(&self, tag: u32) -> usize {
         self.first + ((tag >> 1) as usize & self.mask)
     }
 
-    /// The bucket that takes what does not fit this one.
+    /// Returns the next bucket in the probe sequence, wrapping around within the partition.
     #[inline]
     fn next(&self, bucket: usize) -> usize {
         self.first + ((bucket - self.first + 1) & self.mask)
     }
 
-    /// Steps from one bucket to another.
+    /// Returns the number of probe steps from one bucket to another.
     fn distance(&self, from: usize, to: usize) -> usize {
         to.wrapping_sub(from) & self.mask
     }
@@ -131,7 +136,8 @@ impl Part {
         buckets.give(old, count);
     }
 
-    /// Takes entry `place` out of bucket `hole` and pulls an overflowed entry back where that is due.
+    /// Removes entry `place` from bucket `hole`. It then moves overflowed entries back
+    /// (backward-shift deletion), so that probing still finds them.
     fn take(&self, mut hole: usize, place: usize, buckets: &mut Buckets) {
         let mut was_full = buckets.get(hole).full();
         buckets.get_mut(hole).remove(place);
@@ -141,7 +147,8 @@ impl Part {
             let bucket = *buckets.get(at);
             was_full = bucket.full();
             let strayed = (0..bucket.len()).find(|place| {
-                // It may move back if its home is not after the hole.
+                // An entry may move into the hole only if its probe sequence starts at or before
+                // the hole.
                 let home = self.home(bucket.tags[*place]);
                 self.distance(home, at) >= self.distance(hole, at)
             });
@@ -156,18 +163,19 @@ impl Part {
     }
 }
 
-/// From the hash of an id to the number of its row.
+/// A hash index from the hash of an id to the number of its row.
 pub(crate) struct IdIndex {
-    /// Empty until the first row, so that an unused index costs nothing.
+    /// The partitions. They are created at the first insertion, so that an unused index costs
+    /// nothing.
     parts: Vec<Part>,
     buckets: Buckets,
     rows_max: usize,
-    /// Entries of all parts.
+    /// The number of entries in all partitions.
     len: usize,
 }
 
 impl IdIndex {
-    /// An index meant for up to `rows_max` rows.
+    /// Creates an empty index that is sized for up to `rows_max` rows.
     pub(crate) fn new(rows_max: usize) -> Self {
         Self {
             parts: Vec::new(),
@@ -177,7 +185,8 @@ impl IdIndex {
         }
     }
 
-    /// It is meant for more rows. An index that is in use keeps its parts, which grow larger.
+    /// Changes the expected number of rows. An index that is already in use keeps its number of
+    /// partitions, which then grow larger.
     pub(crate) const fn expect(&mut self, rows_max: usize) {
         self.rows_max = rows_max;
     }
@@ -187,12 +196,14 @@ impl IdIndex {
         let count = (self.rows_max / PART_ROWS)
             .clamp(1, PARTS_MAX)
             .next_power_of_two();
-        // From 512/1024 to 819/1024 in equal steps; a part of one bucket then always keeps room.
+        // The load thresholds are spread evenly from 512/1024 to 819/1024, so even a partition of
+        // one bucket always has a free entry.
         self.parts
             .extend((0..count).map(|part| Part::new(512 + part * 307 / count, &mut self.buckets)));
     }
 
-    /// The top half of the hash, scaled to the number of parts.
+    /// Returns the partition of a hash, by scaling the hash's upper half to the number of
+    /// partitions.
     #[inline]
     fn part(&self, hash: u64) -> usize {
         (((hash >> 32) * self.parts.len() as u64) >> 32) as usize
@@ -205,7 +216,7 @@ impl IdIndex {
         tag
     }
 
-    /// Hints that this hash will be looked for soon.
+    /// Prefetches the bucket of this hash into the CPU cache.
     #[inline(always)]
     pub(crate) fn prefetch(&self, hash: u64) {
         if self.len == 0 {
@@ -216,7 +227,7 @@ impl IdIndex {
         }
     }
 
-    /// The row with this hash for which `is_it` is true.
+    /// Returns the first row whose tag matches the hash and for which `is_it` returns true.
     #[inline(always)]
     pub(crate) fn find(&self, hash: u64, mut is_it: impl FnMut(u32) -> bool) -> Option<u32> {
         if self.len == 0 {
@@ -278,7 +289,7 @@ impl IdIndex {
         }
     }
 
-    /// Bytes that the index occupies.
+    /// Returns the bytes of memory that the index uses.
     pub(crate) fn bytes(&self) -> usize {
         self.buckets.bytes() + self.parts.len() * size_of::<Part>()
     }
@@ -289,7 +300,8 @@ mod tests {
     use super::{IdIndex, id_hash};
     use std::collections::BTreeMap;
 
-    /// Drives an index and a map with the same steps; few hash values, so that buckets overflow.
+    /// Applies the same random insertions and removals to an index and to a `BTreeMap`, and checks
+    /// that they agree.
     fn drive(rows_max: usize, steps: u32, hash_of: impl Fn(u32) -> u64) {
         let mut index = IdIndex::new(rows_max);
         let mut model: BTreeMap<u32, u64> = BTreeMap::new();
@@ -325,7 +337,7 @@ mod tests {
 
     #[test]
     fn agrees_with_a_map_when_hashes_collide() {
-        // 97 homes, and only 13 tags: nearly every bucket overflows.
+        // Only 97 hash prefixes and 13 tags occur, so nearly every bucket overflows.
         drive(1_000, 3_000, |row| {
             u64::from(row % 97) << 57 | u64::from(row % 13) << 1
         });

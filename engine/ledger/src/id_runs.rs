@@ -1,48 +1,57 @@
-//! Finds the rows of ids that rise over time without a hash table, which makes new ones cheap.
+//! An index of sorted runs that finds rows by id without hashing, as long as ids increase over
+//! time.
 //!
-//! Clients are asked to choose ids that rise with time. Then a new id is above all earlier ones, and one comparison proves
-//! that it is new; recording it adds one word to a list. Several clients interleave, so there are a few such lists
-//! ([`RUNS`]). An id that fits no list is a stray in the hash index: random ids cost as much as in a hash table, rising
-//! ids far less.
+//! Clients are advised to choose increasing ids. A new id is then greater than all earlier ones, so
+//! one comparison proves that it is new, and recording it appends one word to a sorted list, called
+//! a *run*. Requests of several clients interleave, so there are a few runs ([`RUNS`]). An id that
+//! fits no run is an out-of-order id (`stray` in the code) and goes into the hash index. Random ids
+//! thus cost as much as in a hash table, and increasing ids cost far less.
 //!
-//! - A run's ids rise strictly; of every sixteenth the id itself is kept, the others are read from their rows.
-//! - An id is appended to the run whose last id is nearest below it, so that one huge id spoils one run only.
-//! - A run that stays short while there are many strays is dissolved into strays, and its place reused. While strays are
-//!   scattered, no run begins: it would span nearly all ids, and be searched for each.
+//! - The ids of a run increase strictly. A run stores row numbers and every sixteenth id, and reads
+//!   the other ids from their rows.
+//! - An id is appended to the run whose last id is the closest below it, so that one huge id blocks
+//!   only one run.
+//! - After many out-of-order ids, a short run is moved into the hash index, so that its slot can be
+//!   reused. No new run starts while the ids look random, because it would span nearly all ids and
+//!   every lookup would search it.
 //! - No result depends on where an id is recorded.
-//! - A search begins where the last one of its run ended, because the ids of a client that lags behind another are mostly
-//!   in the same gap of the other's run, or in the next one.
+//! - A search starts where the previous search in that run ended. When one client lags behind
+//!   another, its next id usually falls into the same gap of the other's run, or into the following
+//!   gap.
 
 use core::cell::Cell;
 
 use crate::gap::Gap;
 use crate::rows::Rows;
 
-/// Runs side by side.
+/// The number of runs that can grow at the same time.
 const RUNS: usize = 4;
 
-/// Of so many ids one is sampled.
+/// The sampling interval: a run stores one id out of this many.
 const SAMPLED: usize = 16;
 
-/// After this many strays in a row a run no longer than this is dissolved.
+/// The number of consecutive out-of-order ids after which short runs are dissolved. It is also the
+/// maximum length of a run that counts as short.
 const PATIENCE: usize = 4_096;
 
-/// Rows of a chunk: 128 KiB.
+/// The number of row numbers in one chunk of a run, which takes 128 KiB.
 const CHUNK: usize = 1 << 14;
 
-/// Samples of a chunk: as many as a chunk of rows has.
+/// The number of sampled ids in one chunk, chosen so that it covers the same rows as a chunk of row
+/// numbers.
 const SAMPLES: usize = CHUNK / SAMPLED;
 
-/// Gaps that a search steps through before it begins anew.
+/// The number of gaps that a search tries from its cursor before it falls back to binary search.
 const STEPS: usize = 4;
 
-/// A list of rows with rising ids.
+/// A list of row numbers whose ids increase strictly.
 struct Run {
     rows: Rows<u64, CHUNK>,
     samples: Rows<u128, SAMPLES>,
     first: u128,
     last: u128,
-    /// Where the last search ended. A hint: its two rows are there.
+    /// The cursor at which the last search ended. Unless it is empty, both of its entries are still
+    /// in the run.
     gap: Cell<Gap>,
 }
 
@@ -73,7 +82,7 @@ impl Run {
         self.rows.len() - self.rows.start()
     }
 
-    /// The row of an id, if this run has it.
+    /// Returns the row of an id, if this run contains the id.
     #[inline]
     fn find(&self, id: u128, id_of: impl Fn(u64) -> u128) -> Option<u64> {
         if self.rows.last().is_none() || id < self.first || id > self.last {
@@ -83,7 +92,8 @@ impl Run {
             .unwrap_or_else(|| self.find_anywhere(id, id_of))
     }
 
-    /// Looks in the gap where the last search ended and the next few; none if the id is in none of them.
+    /// Searches the gap at the cursor and the next few gaps. Returns `None` if the id lies
+    /// elsewhere, and `Some(None)` if the id is certainly absent.
     #[inline]
     fn find_near(&self, id: u128, id_of: impl Fn(u64) -> u128) -> Option<Option<u64>> {
         let mut gap = self.gap.get();
@@ -109,7 +119,8 @@ impl Run {
     }
 
     fn find_anywhere(&self, id: u128, id_of: impl Fn(u64) -> u128) -> Option<u64> {
-        // Most searches are for what is recent: widen a window from the end, then halve it.
+        // Most searches are for recent ids, so gallop backwards from the end and then use binary
+        // search.
         let (start, end) = (self.samples.start(), self.samples.len());
         let mut width = 1;
         while width < end - start && *self.samples.get(end - width) > id {
@@ -145,7 +156,8 @@ impl Run {
         (after == id).then_some(row)
     }
 
-    /// Releases entries for rows before this one, as far as they fill whole chunks.
+    /// Frees the entries for rows before `row`. Only complete chunks are freed, so some entries may
+    /// remain.
     fn release_before(&mut self, row: u64) {
         if self.rows.last().is_some_and(|last| *last < row) {
             *self = Self::new();
@@ -160,7 +172,8 @@ impl Run {
                 high = middle;
             }
         }
-        // A chunk of samples is as long as a chunk of rows, so both go together.
+        // A chunk of samples covers the same entries as a chunk of rows, so both are freed
+        // together.
         self.rows.release_before(low);
         self.samples.release_before(low / SAMPLED);
         debug_assert_eq!(self.rows.start(), self.samples.start() * SAMPLED);
@@ -179,27 +192,29 @@ impl Run {
     }
 }
 
-/// Where an id was recorded, or must be.
+/// The outcome of recording an id in the runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Recorded {
-    /// At the end of a run.
+    /// The id was appended to a run.
     InRun,
-    /// Nowhere: it is for the caller to keep it in the hash index.
+    /// The id fits no run, so the caller must insert it into the hash index.
     Stray,
 }
 
-/// The runs of a table.
+/// The sorted runs of ids of one transfer table.
 pub(crate) struct IdRuns {
     runs: [Run; RUNS],
-    /// No recorded id is above this, strays included.
+    /// The largest id that was ever recorded, including out-of-order ids.
     highest: u128,
-    /// Strays since a run last took an id.
+    /// The number of out-of-order ids since a run last accepted an id.
     strays: usize,
-    /// Of those, the ones below the stray before them.
+    /// The number of those out-of-order ids that were smaller than their predecessor. A high count
+    /// indicates random ids.
     falls: usize,
     last_stray: u128,
     is_scattered: bool,
-    /// The run that took the last id. It is the nearest one for ids up to `nearest_until`.
+    /// The run that accepted the last id. It remains the best run for larger ids up to
+    /// `nearest_until`.
     current: usize,
     nearest_until: u128,
 }
@@ -218,19 +233,20 @@ impl IdRuns {
         }
     }
 
-    /// Is the id above all that were ever recorded, and therefore new?
+    /// Returns whether the id is greater than every id ever recorded, and therefore new.
     #[inline]
     pub(crate) fn surely_new(&self, id: u128) -> bool {
         id > self.highest
     }
 
-    /// The row of an id, if a run has it.
+    /// Returns the row of an id, if a run contains the id.
     #[inline]
     pub(crate) fn find(&self, id: u128, id_of: impl Fn(u64) -> u128) -> Option<u64> {
         self.runs.iter().find_map(|run| run.find(id, &id_of))
     }
 
-    /// Names the rows with which searches for ids like this one will compare, after this many more of them.
+    /// Predicts which rows a search for a similar id will read after `searches` more searches, and
+    /// passes them to `hint` for prefetching.
     #[inline]
     pub(crate) fn coming(&self, id: u128, searches: usize, mut hint: impl FnMut(u64)) {
         for run in &self.runs {
@@ -242,7 +258,7 @@ impl IdRuns {
         }
     }
 
-    /// Records a new id, or returns that it is a stray.
+    /// Appends a new id to a run, or returns `Stray` if it fits none.
     #[inline(always)]
     pub(crate) fn record(&mut self, id: u128, row: u64) -> Recorded {
         self.highest = self.highest.max(id);
@@ -285,8 +301,9 @@ impl IdRuns {
         }
     }
 
-    /// After many strays, dissolves the shortest run if it is short, or all short ones if the strays are scattered. The
-    /// caller makes strays of the rows.
+    /// Frees run slots after many consecutive out-of-order ids. It dissolves the shortest run if
+    /// that run is short, or all short runs if the ids look random. Returns their rows, which the
+    /// caller must insert into the hash index.
     pub(crate) fn dissolve(&mut self) -> Vec<u64> {
         let mut rows = Vec::new();
         if self.strays < PATIENCE {
@@ -305,7 +322,8 @@ impl IdRuns {
         rows
     }
 
-    /// Takes back the id that was recorded last; false if it is a stray.
+    /// Removes the most recently recorded id, for a rollback. Returns false if that id is not in a
+    /// run.
     pub(crate) fn take_back(&mut self, row: u64, id_of: impl Fn(u64) -> u128) -> bool {
         self.nearest_until = 0;
         let run = self
@@ -315,17 +333,19 @@ impl IdRuns {
         run.map(|run| run.pop(id_of)).is_some()
     }
 
-    /// No id that was ever recorded is above it.
+    /// Returns an upper bound on all ids that were ever recorded.
     pub(crate) fn highest(&self) -> u128 {
         self.highest
     }
 
-    /// Ids up to this one were recorded before, elsewhere.
+    /// Raises the upper bound on recorded ids, so that it covers the ids of a restored snapshot and
+    /// its chapters.
     pub(crate) fn raise(&mut self, highest: u128) {
         self.highest = self.highest.max(highest);
     }
 
-    /// Releases entries for rows before this one. Some may remain.
+    /// Frees the entries for rows before `row`. Only complete chunks are freed, so some entries may
+    /// remain.
     pub(crate) fn release_before(&mut self, row: u64) {
         self.nearest_until = 0;
         for run in &mut self.runs {
@@ -333,7 +353,7 @@ impl IdRuns {
         }
     }
 
-    /// Bytes that the runs occupy.
+    /// Returns the bytes of memory that the runs use.
     pub(crate) fn bytes(&self) -> usize {
         self.runs
             .iter()

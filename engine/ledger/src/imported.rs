@@ -65,8 +65,8 @@ pub(crate) fn account_flags_as_stored(
     sent.with(AccountFlags::IMPORTED).without(removed)
 }
 
-/// Returns true if this transfer came from an import, and has no flags that a chain over several
-/// groups cannot have.
+/// Returns true if this transfer came from an import, and has only flags that a cross-group
+/// transaction allows.
 pub(crate) fn is_plain_import(books: &Books, existing: &Transfer) -> bool {
     let flags = TransferFlags(existing.flags().0 & !TransferFlags::LINKED.0);
     books.has_safe_retries && flags == TransferFlags::IMPORTED

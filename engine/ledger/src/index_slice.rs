@@ -1,8 +1,12 @@
-//! One slice of a chapter's index in the making: its entries are gathered, sorted by hash, and written.
+//! Builds one slice of a chapter's hash index: it collects the entries, sorts them by hash and
+//! writes them.
 //!
-//! - An entry is dealt by the first bits of its hash, which leaves one or two of each heap to sort.
-//! - Entries with one hash stay in the order in which they came: that of their places, or of their ids.
-//! - Indexes of the tier below are joined without looking at a row: their entries tell hash and place.
+//! - A counting sort distributes the entries into small bins (`heaps` in the code) by the leading
+//!   bits of their hashes. That leaves only one or two entries per bin to sort.
+//! - The sort is stable, so entries with equal hashes stay in the order of their rows or of their
+//!   ids.
+//! - Indexes of the tier below are merged without reading any row, because their entries contain
+//!   the hash and the row position.
 
 use core::hint::select_unpredictable;
 
@@ -10,23 +14,25 @@ use crate::hash_index::{HashIndex, Shape};
 use crate::limits::FANOUT_BITS;
 use crate::sparse_index::thin_out;
 
-/// Bits after a group's that entries are dealt by.
+/// The number of hash bits, beyond those of the group, that select a bin of the counting sort.
 const DEAL_BITS: u32 = 3;
 
-/// Places that entries may move by for each of them, on the mean, once they were dealt.
+/// The average number of moves per entry after which the insertion sort gives up.
 const MOVES_MAX: usize = 8;
 
-/// Entries of one slice, each its heap above what the index stores; used for one slice after another.
+/// The entries of one index slice. Each value has the bin number in its upper half and the stored
+/// entry in its lower half. The buffers are reused for every slice.
 #[derive(Default)]
 pub(crate) struct IndexSlice {
     gathered: Vec<u64>,
     sorted: Vec<u64>,
-    /// By heap: how many there are, and later where they end.
+    /// The number of entries in each bin. After sorting, it holds the end offset of each bin.
     heaps: Vec<u32>,
 }
 
 impl IndexSlice {
-    /// Takes the entries of rows whose hashes and places are given, in order of their places.
+    /// Loads the entries of a tier-0 slice. Each input combines a hash and a row position, and the
+    /// inputs are in row order.
     #[inline(always)]
     pub(crate) fn gather(&mut self, shape: Shape, slice: usize, entries: &[u64]) {
         self.begin(shape);
@@ -39,8 +45,8 @@ impl IndexSlice {
         }));
     }
 
-    /// Takes the entries of the same hashes in all indexes of the tier below, in the order of their rows. With the
-    /// `row_bits` of a chapter, only those that a sparse index keeps.
+    /// Loads this slice's entries from all indexes of the tier below, in row order. If `row_bits`
+    /// is given, it loads only the entries that a sparse index keeps.
     #[inline(always)]
     pub(crate) fn join<'a>(
         &mut self,
@@ -50,7 +56,7 @@ impl IndexSlice {
         row_bits: Option<u32>,
     ) {
         self.begin(shape);
-        // One group below has the hashes of 32 here.
+        // One hash group of a lower index corresponds to 32 groups of the merged index.
         let count = shape.slice_groups() >> FANOUT_BITS;
         let groups = slice * count..(slice + 1) * count;
         for (nth, index) in lower.enumerate() {
@@ -101,7 +107,8 @@ impl IndexSlice {
         }
     }
 
-    /// Visits the entries that share a hash with others, each hash by itself, so that they can be put in another order.
+    /// Calls `order` for each set of two or more entries with the same hash, so that the caller can
+    /// reorder them.
     #[inline(always)]
     pub(crate) fn each_collision(&mut self, shape: Shape, mut order: impl FnMut(&mut [u64])) {
         let hash = |entry: u64| entry >> shape.place_bits;
@@ -118,7 +125,7 @@ impl IndexSlice {
         }
     }
 
-    /// Appends the slice: where its groups begin, and the entries.
+    /// Appends the slice to `out`: first the offsets of its groups, then the entries.
     #[inline(always)]
     pub(crate) fn write(&self, out: &mut Vec<u8>) {
         let start = out.len();
@@ -138,14 +145,15 @@ impl IndexSlice {
         }
     }
 
-    /// Bytes of it.
+    /// Returns the bytes of memory that the buffers use.
     pub(crate) fn bytes(&self) -> usize {
         let words = self.gathered.capacity() + self.sorted.capacity();
         words * size_of::<u64>() + self.heaps.capacity() * size_of::<u32>()
     }
 }
 
-/// Two passes of a bubble sort at once, without branches. They order most heaps, so that the processor predicts [`insert`].
+/// Runs two branch-free passes of bubble sort in one loop. They sort most bins, which makes the
+/// branches in [`insert`] predictable.
 #[inline(always)]
 fn bubble(entries: &mut [u64], bits: u32) {
     let Some(mut held) = entries.first_chunk::<2>().copied() else {
@@ -166,11 +174,12 @@ fn bubble(entries: &mut [u64], bits: u32) {
     entries[count - 2..].copy_from_slice(&held);
 }
 
-/// Sorts what is nearly sorted by all but the last bits, and leaves the order of what is equal; false if it is not, and then
-/// it may not be sorted yet.
+/// Runs a stable insertion sort that ignores the lowest `bits` bits. If the input needs too many
+/// moves, it gives up and returns false.
 #[inline(always)]
 fn insert(entries: &mut [u64], bits: u32) -> bool {
-    // Of two or three of each heap one has to move by one place.
+    // With two or three entries per bin, an entry rarely moves more than one position, so only
+    // skewed input exhausts this budget.
     let mut left = entries.len() * MOVES_MAX;
     for next in 1..entries.len() {
         let entry = entries[next];
@@ -193,7 +202,7 @@ mod tests {
     use super::{IndexSlice, insert};
     use crate::hash_index::{HashIndex, Shape, joined, write_all};
 
-    /// Entries whose hashes are drawn, some of them often.
+    /// Returns entries with pseudo-random hashes, of which every ninth is the same.
     fn entries(rows: u32) -> Vec<u64> {
         let hash = |place: u32| place.wrapping_mul(0x9E37_79B9) >> 2;
         let hash = |place: u32| hash(if place % 9 == 4 { 4 } else { place });

@@ -1,15 +1,17 @@
-//! The timestamps that a group may assign: every n-th nanosecond, so that no two groups of a cluster assign the same.
+//! A lane is the set of timestamps that one group may assign: every n-th nanosecond.
 //!
-//! - A client that pages by `timestamp + 1` could not tell two changes of one timestamp apart.
-//! - Beyond [`LANES_MAX`] groups share lanes: a busy group's time would otherwise run ahead of the clock.
+//! - Lanes keep timestamps unique across the groups of a cluster. A client that pages with
+//!   `timestamp + 1` would otherwise skip one of two changes with equal timestamps.
+//! - If there are more than [`LANES_MAX`] groups, some share a lane. With a larger step, a busy
+//!   group's timestamps would run ahead of the clock.
 
 use crate::limits::{EVENTS_MAX, LANES_MAX};
 use crate::mutants::{Mutant, is_planted};
 
-/// More full commands than a leader proposes at one reading of its clock.
+/// An upper bound on the full batches that a leader proposes with the same wall-clock time.
 const BURST: u64 = 64;
 
-/// The timestamps with this remainder.
+/// The set of timestamps that leave `remainder` when divided by `step`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Lane {
     remainder: u64,
@@ -24,7 +26,7 @@ pub(crate) struct Timestamps {
 }
 
 impl Lane {
-    /// Every nanosecond.
+    /// The lane that contains every timestamp.
     pub(crate) const ALL: Self = Self {
         remainder: 0,
         step: 1,
@@ -39,15 +41,18 @@ impl Lane {
         Self { remainder, step }
     }
 
-    /// Its timestamps from this moment on.
+    /// Returns the lane's timestamps from `earliest` on.
     pub(crate) const fn starting(self, earliest: u64) -> Timestamps {
         let Self { remainder, step } = self;
         let first = earliest + (remainder + step - earliest % step) % step;
         Timestamps { first, step }
     }
 
-    /// How far skipped nanoseconds take a burst of commands ahead. A leader that took that for the group's time would add
-    /// it again with every burst.
+    /// Returns how many nanoseconds a burst of commands can run ahead of the clock because the lane
+    /// skips timestamps.
+    ///
+    /// The ledger subtracts this lead from the time that it reports. Otherwise the leader would
+    /// adopt the advanced time, and the lead would grow with every burst.
     pub(crate) const fn lead(self) -> u64 {
         (self.step - 1) * BURST * EVENTS_MAX as u64
     }
@@ -59,7 +64,7 @@ impl Timestamps {
         self.first + place as u64 * self.step
     }
 
-    /// Those that follow the first `count`.
+    /// Returns the timestamps that follow the first `count`.
     pub(crate) const fn after(self, count: usize) -> Self {
         let first = self.at(count);
         Self { first, ..self }

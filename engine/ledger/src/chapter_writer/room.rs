@@ -1,4 +1,4 @@
-//! Memory for the making of chapters.
+//! The scratch buffers of a chapter writer.
 
 use crate::common_values;
 use crate::event_row::{EventRow, RowKind};
@@ -6,24 +6,24 @@ use crate::find_blocks::{Field, Key, keys};
 use crate::hash_index::{Shape, joined};
 use crate::index_slice::IndexSlice;
 
-/// Room for the work, used for one chapter after another.
+/// Scratch buffers that are reused from one chapter to the next.
 #[derive(Default)]
 pub(crate) struct Room {
-    /// Made and not handed on yet.
+    /// Output bytes that the caller has not yet received.
     pub(super) out: Vec<u8>,
-    /// Rows of a block, unpacked.
+    /// The unpacked rows of the current block.
     pub(super) block: Vec<u8>,
-    /// Tier 0: entries of each slice.
+    /// For a tier-0 chapter, the entries of the id index and of the field index, grouped by slice.
     pub(super) ids: Vec<Vec<u64>>,
     pub(super) fields: Vec<Vec<u64>>,
-    /// The slice that is being written.
+    /// The index slice that is being written.
     pub(super) slice: IndexSlice,
-    /// Where the slices of the index that is being written begin.
+    /// The start offset of each slice of the index that is being written.
     pub(super) slices: Vec<u64>,
 }
 
 impl Room {
-    /// Empty, with room for so many slices of tier 0.
+    /// Empties the buffers and prepares entry lists for `slices` index slices.
     pub(super) fn clear(&mut self, slices: usize) {
         self.out.clear();
         for entries in [&mut self.ids, &mut self.fields] {
@@ -32,7 +32,8 @@ impl Room {
         }
     }
 
-    /// Deals the keys of a block, which begins at a place, to their slices; its least id and its largest.
+    /// Distributes the index entries of one block of rows to their slices, and returns the block's
+    /// smallest and largest id. `first` is the index of the block's first row in the chapter.
     #[inline(always)]
     pub(super) fn enter(
         &mut self,
@@ -58,7 +59,7 @@ impl Room {
         (least, largest)
     }
 
-    /// Bytes of it.
+    /// Returns the bytes of memory that the buffers use.
     pub(crate) fn bytes(&self) -> usize {
         let entries = [&self.ids, &self.fields].into_iter().flatten();
         let words: usize = entries.chain([&self.slices]).map(Vec::capacity).sum();

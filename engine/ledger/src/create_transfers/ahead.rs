@@ -1,11 +1,13 @@
-//! What is found out about a transfer before its turn, while memory answers.
+//! The prefetch stages of the transfer pipeline, which hide memory latency by working ahead of
+//! execution.
 
 use crate::account_table::AccountRow;
 use crate::books::Books;
 use crate::sieve::Sifted;
 use crate::transfer::{Transfer, TransferFlags};
 
-/// Events of one step: enough for memory to answer until the next, few enough for the first cache to keep what came.
+/// The number of events between two pipeline stages. It is large enough for a prefetch to complete,
+/// and small enough for the prefetched data to stay in the L1 cache.
 pub(super) const AHEAD: usize = 16;
 
 /// The hashes of an event's ids, and the likely rows of its accounts.
@@ -31,7 +33,7 @@ impl Ahead {
         sifted: Sifted::Maybe,
     };
 
-    /// Hashes the ids and fetches their buckets.
+    /// Hashes the event's ids and prefetches their index buckets.
     #[inline(always)]
     pub(super) fn hash(&mut self, books: &Books, event: &Transfer, sifted: Sifted) {
         self.sifted = sifted;
@@ -54,7 +56,8 @@ impl Ahead {
         books.accounts.prefetch_index(self.credit_hash);
     }
 
-    /// Guesses the rows and fetches them.
+    /// Guesses the rows of the event's accounts, or the slot of its pending transfer, and
+    /// prefetches them.
     #[inline(always)]
     pub(super) fn guess(&mut self, books: &Books, event: &Transfer) {
         books

@@ -1,5 +1,7 @@
-//! Reservations of chains over several groups: created and resolved like others, except that their ids are derived from
-//! the chain.
+//! The reservations of cross-group transactions (two-phase commit).
+//!
+//! They are created and resolved like other pending transfers, but their ids are derived from the
+//! transaction's number.
 
 use crate::batch::Creation;
 use crate::create_transfers::{PLACES, TransferCreation};
@@ -10,13 +12,14 @@ use crate::transfer::Transfer;
 use crate::transfer_table::Known;
 
 impl TransferCreation<'_> {
-    /// The events are reservations of a transaction.
+    /// Marks the events as the reservations of a cross-group transaction.
     pub(crate) fn promising(mut self) -> Self {
         self.promises = true;
         self
     }
 
-    /// Posts or voids reservations of a transaction, each at the next of `times`. None can fail.
+    /// Posts or voids the reservations of a transaction, using consecutive timestamps from `times`.
+    /// This cannot fail.
     pub(crate) fn resolve_all(&mut self, times: Timestamps) {
         let events = self.events;
         for (place, event) in events.iter().enumerate() {
@@ -38,7 +41,8 @@ impl TransferCreation<'_> {
         }
     }
 
-    /// The id that the client gave the transfer.
+    /// Returns the id that the client gave the transfer. A reservation of a transaction carries
+    /// that id in `pending_id`.
     pub(super) fn own_id(&self, event: &Transfer) -> u128 {
         if self.promises {
             event.pending_id
@@ -48,7 +52,9 @@ impl TransferCreation<'_> {
         .get()
     }
 
-    /// Only a reservation of a transaction has a reserved flag. May the transfer exist that it is to become?
+    /// Validates an event that has a reserved flag bit, which only a transaction's reservation may
+    /// have. It also checks the client's id, which the transfer will get when the reservation is
+    /// posted.
     #[cold]
     pub(super) fn may_promise(&self, event: &Transfer) -> Result<(), CreateTransferStatus> {
         use CreateTransferStatus as S;

@@ -1,9 +1,10 @@
-//! Runs beside a map of strays.
+//! Tests of the sorted id runs, with a map standing in for the hash index of out-of-order ids.
 
 use super::{IdRuns, PATIENCE, Recorded};
 use std::collections::BTreeMap;
 
-/// Records ids, strays in a map beside; then finds each, and none of its neighbours.
+/// Records the ids, checks lookups of each id and of its two neighbours, and then rolls all ids
+/// back. Returns the number of entries left in the map of out-of-order ids.
 fn check(ids: &[u128]) -> usize {
     let mut runs = IdRuns::new();
     let mut strays: BTreeMap<u128, u64> = BTreeMap::new();
@@ -94,7 +95,7 @@ fn what_was_given_up_is_gone_and_the_rest_is_found() {
         assert_eq!(runs.find(id_of(row) + 1, id_of), None);
     }
     assert_eq!(runs.find(id_of(100), id_of), None);
-    // Three chunks of the seven.
+    // Only three of the seven chunks remain allocated.
     assert!(runs.bytes() < 450_000, "{} bytes", runs.bytes());
     runs.release_before(u64::MAX);
     assert_eq!(runs.record(id_of(100_000), 100_000), Recorded::InRun);
@@ -102,7 +103,8 @@ fn what_was_given_up_is_gone_and_the_rest_is_found() {
     assert_eq!(runs.highest(), id_of(100_000));
 }
 
-/// Records ids from a row on as the table does; how many were strays.
+/// Records ids for the rows from `first` on, as the transfer table does. Returns how many ids
+/// fitted no run.
 fn live(runs: &mut IdRuns, ids: impl IntoIterator<Item = u128>, first: u64) -> usize {
     let is_stray = |(id, row): &(u128, u64)| {
         let is_stray = runs.record(*id, *row) == Recorded::Stray;
