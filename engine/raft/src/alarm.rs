@@ -1,18 +1,18 @@
-//! When something is due, or never: one word instead of an optional instant.
+//! An optional deadline, stored in one word.
 //!
-//! - The earlier of two alarms is the smaller; "never" is the largest.
+//! "Never" is the largest value, so the earlier of two alarms is their minimum.
 
 use crate::ids::Time;
 
-/// An instant at which something is due, or never.
+/// The time at which a timer expires, or `NEVER` if the timer is not set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Alarm(Time);
 
 impl Alarm {
-    /// Nothing is due.
+    /// An alarm that is not set.
     pub(crate) const NEVER: Self = Self(Time(u64::MAX));
 
-    /// Due at `time`.
+    /// Returns an alarm that expires at `time`.
     #[inline]
     pub(crate) const fn at(time: Time) -> Self {
         Self(time)
@@ -23,37 +23,37 @@ impl Alarm {
         self != Self::NEVER
     }
 
-    /// Due at `now` or before.
+    /// Returns whether the alarm is set and has expired by `now`.
     #[inline]
     pub(crate) fn is_due(self, now: Time) -> bool {
         self.is_set() && self.0 <= now
     }
 
-    /// The instant, if there is one.
+    /// Returns the deadline, or `None` if the alarm is not set.
     #[inline]
     pub(crate) fn time(self) -> Option<Time> {
         self.is_set().then_some(self.0)
     }
 }
 
-/// What a replica that does not lead waits for.
+/// The timers of a follower or candidate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub(crate) struct Alarms {
-    /// When to campaign, if nothing happens before.
+    /// The time at which the replica starts an election, unless it hears from a leader first.
     pub(crate) campaign_at: Alarm,
-    /// When to look after the leader's liveness again.
+    /// The time at which the replica checks again whether its leader is alive.
     pub(crate) check_at: Alarm,
 }
 
 impl Alarms {
-    /// There is a leader: no campaign.
+    /// No timer is set: the replica has a live leader, or may not campaign.
     pub(crate) const REST: Self = Self {
         campaign_at: Alarm::NEVER,
         check_at: Alarm::NEVER,
     };
 
-    /// A campaign at `time`.
+    /// Returns timers that start an election at `time`.
     pub(crate) const fn campaign(time: Time) -> Self {
         Self {
             campaign_at: Alarm::at(time),
@@ -61,7 +61,7 @@ impl Alarms {
         }
     }
 
-    /// The earlier of the two.
+    /// Returns the timer that expires first.
     #[inline]
     pub(crate) fn next(self) -> Alarm {
         self.campaign_at.min(self.check_at)

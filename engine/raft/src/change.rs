@@ -1,36 +1,38 @@
-//! How a configuration follows from the one before: members one at a time, jointly, or quorum sizes alone.
+//! Computes a group's next configuration from a membership change or a change of quorum sizes.
 //!
-//! - One entry may only change to a configuration whose quorums intersect with the old ones: every election with the other
-//!   side's commits and elections. Other changes need a joint configuration.
-//! - A simple change touches at most one voter.
-//! - A joint configuration needs both halves for everything; leaving it drops the outgoing half.
-//! - The id of a removed node is remembered, and cannot be added again.
+//! - A single log entry may switch to a new configuration only if old and new quorums intersect:
+//!   every election quorum of either one must share a voter with every commit quorum and election
+//!   quorum of the other. Any other change needs joint consensus (Raft dissertation, section 4.3).
+//! - A simple change adds or removes at most one voter.
+//! - A joint configuration has an outgoing half (the old voters) and an incoming half (the new
+//!   voters), and every decision needs a quorum of both. Leaving it drops the outgoing half.
+//! - The configuration remembers the ids of removed nodes, and refuses to add them again.
 
 use crate::ids::NodeId;
 use crate::membership::{Kind, Member, Membership, MembershipError, Place, RETIRED_MAX};
 use crate::quorum::{Overlap, Quorum};
 
-/// One member's change.
+/// A change that affects one member of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// The node gets this role: it joins, is promoted or demoted, or moves to another place.
+    /// Adds a node, or changes the role or location of an existing member.
     Add {
-        /// The node.
+        /// The node to add or change.
         node: NodeId,
-        /// As what.
+        /// The node's role after the change.
         kind: Kind,
-        /// Where.
+        /// The node's site and region.
         place: Place,
     },
-    /// The node takes no part.
+    /// Removes a node from the group.
     Remove {
-        /// The node.
+        /// The node to remove.
         node: NodeId,
     },
 }
 
 impl Change {
-    /// A voter in an unknown place.
+    /// Returns a change that makes `node` a voter with an unknown location.
     #[must_use]
     pub fn voter(node: NodeId) -> Self {
         Self::Add {
@@ -40,7 +42,7 @@ impl Change {
         }
     }
 
-    /// A learner in an unknown place.
+    /// Returns a change that makes `node` a learner with an unknown location.
     #[must_use]
     pub fn learner(node: NodeId) -> Self {
         Self::Add {
@@ -51,24 +53,26 @@ impl Change {
     }
 }
 
-/// How to get from one configuration to the next.
+/// The method by which a group moves from one configuration to the next.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Transition {
-    /// In one step where that is safe, otherwise jointly, leaving by itself.
+    /// Uses a single step if that is safe, and otherwise acts as `JointImplicit`.
     #[default]
     Auto,
-    /// In one step or not at all.
+    /// Uses a single step, and fails if that is not safe.
     Simple,
-    /// Jointly; the leader leaves the joint configuration by itself when it is committed.
+    /// Uses joint consensus. The leader leaves the joint configuration automatically once it is
+    /// committed.
     JointImplicit,
-    /// Jointly, until `Raft::leave_joint`.
+    /// Uses joint consensus. The group stays in the joint configuration until the caller invokes
+    /// `Raft::leave_joint`.
     JointExplicit,
 }
 
-/// Why there is no such next configuration.
+/// The reason why a change cannot be applied to a configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeError {
-    /// The group is in a joint configuration: leave it first.
+    /// The group is in a joint configuration, which it must leave before the next change.
     #[error("the configuration is joint")]
     Joint,
     /// There is no joint configuration to leave.
@@ -80,19 +84,21 @@ pub enum ChangeError {
     /// More than one voter would change in a simple step.
     #[error("more than one voter would change in one step")]
     TooManyVoters,
-    /// Old and new quorums need not meet: go through an intermediate configuration or a joint one.
+    /// An old and a new quorum could be disjoint. Go through an intermediate configuration, or use
+    /// joint consensus.
     #[error("some old and new quorums do not intersect")]
     Incompatible,
-    /// The node was a member before and was removed: its id is spent.
+    /// The node was removed earlier, and its id cannot be used again.
     #[error("node {0} was removed before")]
     Retired(NodeId),
-    /// The result would not be a configuration.
+    /// The resulting configuration would be invalid.
     #[error(transparent)]
     Membership(#[from] MembershipError),
 }
 
 impl Membership {
-    /// The next configuration in one step.
+    /// Returns the configuration that results from applying `changes` in a single step. Fails if
+    /// more than one voter changes, or if old and new quorums could be disjoint.
     pub fn simple(&self, changes: &[Change], quorum: Option<Quorum>) -> Result<Self, ChangeError> {
         if self.is_joint() {
             return Err(ChangeError::Joint);
@@ -108,7 +114,8 @@ impl Membership {
         Ok(next)
     }
 
-    /// The joint configuration of this one and the changed one.
+    /// Returns the joint configuration whose outgoing half is this configuration and whose incoming
+    /// half has `changes` applied.
     pub fn enter_joint(
         &self,
         changes: &[Change],
@@ -123,7 +130,7 @@ impl Membership {
         Ok(next)
     }
 
-    /// The incoming half alone.
+    /// Returns the configuration that ends joint consensus: only the incoming half remains.
     pub fn leave_joint(&self) -> Result<Self, ChangeError> {
         if !self.is_joint() {
             return Err(ChangeError::NotJoint);
@@ -145,13 +152,16 @@ impl Membership {
         Ok(next)
     }
 
-    /// The same members under other quorum sizes, in one step (rules Q3 and Q4 of the quorum design: to
-    /// lower `commit` raise `election` first, and the other way round).
+    /// Returns a configuration with the same members and new quorum sizes, reached in a single
+    /// step.
+    ///
+    /// Old and new quorums must intersect. To lower the commit size, therefore, raise the election
+    /// size in an earlier step, and vice versa.
     pub fn with_quorum(&self, quorum: Quorum) -> Result<Self, ChangeError> {
         self.simple(&[], Some(quorum))
     }
 
-    /// The next configuration by the requested transition.
+    /// Returns the next configuration, which is simple or joint as `transition` requests.
     pub fn next(
         &self,
         changes: &[Change],
@@ -257,7 +267,8 @@ impl Membership {
         self.retired.push(node);
     }
 
-    /// How the (incoming) voters of two configurations overlap.
+    /// Counts the incoming voters that two configurations share, and those that only one of them
+    /// has.
     fn overlap(&self, other: &Self) -> Overlap {
         let votes =
             |membership: &Self, node| membership.member(node).is_some_and(Member::votes_incoming);

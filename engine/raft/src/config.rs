@@ -1,48 +1,54 @@
-//! A replica's configuration at start: limits, timing, and the state restored from storage.
+//! The inputs for starting a replica: its limits, its timing, and the state restored from storage.
 //!
-//! - All limits are positive; one proposal of one entry always fits.
-//! - Leases need pre-votes and check-quorum: without them a voter may elect another leader while one is alive.
+//! - All limits are positive. A proposal of one entry always fits when nothing else is uncommitted.
+//! - Leader leases need pre-vote and check-quorum. Without them, a voter could help elect a new
+//!   leader while the old leader's lease still runs.
 
 use crate::effects::HardState;
 use crate::ids::{EntryId, Index, NodeId};
 use crate::membership::Membership;
 use crate::term_log::LogError;
 
-/// Timing and limits of one replica. The fields that a leader needs for every entry come last and fit a cache line.
+/// The timing and limits of one replica.
+///
+/// The fields that a leader reads for every entry come last and fit in one cache line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(C)]
 pub struct Config {
-    /// This node.
+    /// The id of this node.
     pub id: NodeId,
-    /// The order of campaigns: rank 0 before 1 before 2. It affects timers, never votes.
+    /// This replica's position in the order of campaigns: rank 0 times out first, then rank 1, and
+    /// so on. The rank affects timers only, never votes.
     pub rank: u32,
-    /// Whether a pre-vote comes before a campaign (thesis, 9.6).
+    /// True if the replica runs a pre-vote before it starts an election (Raft dissertation, section
+    /// 9.6).
     pub pre_vote: bool,
-    /// Whether a leader that hears no election quorum steps down, and voters refuse votes while their leader is alive.
+    /// True if a leader steps down when it does not hear from an election quorum, and voters ignore
+    /// candidates while their leader is alive.
     pub check_quorum: bool,
-    /// A fault planted for the tests of the tests.
+    /// A deliberate bug, which mutation tests inject to show that the checks detect it.
     #[cfg(feature = "mutants")]
     pub mutant: Option<crate::mutants::Mutant>,
-    /// Leases: how far, in nanoseconds per election timeout, two nodes' clocks may drift apart.
-    /// `None`: every read is confirmed by a round of messages.
+    /// Enables leader leases, and bounds how far two nodes' clocks may drift apart, in nanoseconds
+    /// per election timeout. With `None`, a round of messages confirms every read.
     pub lease_drift: Option<u64>,
-    /// Reads waiting for their confirmation.
+    /// The maximum number of reads that may wait for confirmation.
     pub max_reads: usize,
     /// How long a leader may be silent before others campaign, in nanoseconds.
     pub election_timeout: u64,
-    /// Appends on their way to one follower.
+    /// The maximum number of unacknowledged `Append` messages per follower.
     pub max_inflight_messages: usize,
-    /// Bytes of entries on their way to one follower.
+    /// The maximum size of the unacknowledged entries per follower, in bytes.
     pub max_inflight_bytes: u64,
-    /// Proposed and not yet committed: entries. More is answered "busy".
+    /// The maximum number of uncommitted entries. Further proposals fail with `ProposeError::Busy`.
     pub max_uncommitted_entries: u64,
-    /// Proposed and not yet committed: bytes.
+    /// The maximum size of the uncommitted entries, in bytes.
     pub max_uncommitted_bytes: u64,
-    /// Bytes of entries in one `Append`; one entry always fits.
+    /// The maximum size of the entries in one `Append`, in bytes. A single entry may exceed it.
     pub max_append_bytes: u64,
-    /// Entries in one `Append`.
+    /// The maximum number of entries in one `Append`.
     pub max_append_entries: u32,
-    /// Entries on their way to one follower.
+    /// The maximum number of unacknowledged entries per follower.
     pub max_inflight_entries: u32,
 }
 
@@ -70,7 +76,7 @@ impl Default for Config {
 }
 
 impl Config {
-    /// The defaults, for this node.
+    /// Returns the default settings for the node `id`.
     #[must_use]
     pub fn of(id: NodeId) -> Self {
         Self {
@@ -79,7 +85,8 @@ impl Config {
         }
     }
 
-    /// The invariants of this file.
+    /// Checks that all limits are positive and that the other settings make leases safe, if leases
+    /// are enabled.
     pub fn check(&self) -> Result<(), ConfigError> {
         let limits = [
             self.election_timeout,
@@ -107,14 +114,15 @@ impl Config {
     }
 }
 
-/// What storage returns at start.
+/// The state that a replica reads back from its storage when it starts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Restored {
-    /// Term and vote.
+    /// The stored term and vote.
     pub hard_state: HardState,
     /// The configuration as of `snapshot`.
     pub membership: Membership,
-    /// The log starts after it; term and index 0 when there is none.
+    /// The last entry that the snapshot covers; the log starts after it. Term and index are 0 if
+    /// there is no snapshot.
     pub snapshot: EntryId,
     /// The term and the first index of each run of equal terms after the snapshot.
     pub runs: Vec<EntryId>,
@@ -122,31 +130,36 @@ pub struct Restored {
     pub last: Index,
     /// The configuration entries in the log.
     pub configurations: Vec<(Index, Membership)>,
-    /// Known to be committed.
+    /// The highest index that is known to be committed.
     pub commit: Index,
-    /// Applied to the state machine.
+    /// The highest index that the state machine has applied.
     pub applied: Index,
-    /// Losses known to the storage.
+    /// The data loss that the storage has detected, if any.
     pub damage: Damage,
 }
 
-/// What the storage has lost of what the replica had promised.
+/// The kind of durable state that a replica's storage has lost.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Damage {
-    /// Nothing.
+    /// Nothing is lost.
     #[default]
     None,
-    /// Acknowledged entries are missing or unreadable (and cut off); term and vote are intact. The replica neither votes
-    /// nor counts until a leader has sent everything again. The storage keeps this state over restarts until
-    /// `Raft::damage` returns `None`, and the transport delivers nothing from earlier sessions.
+    /// Acknowledged entries were missing or unreadable, and the log was truncated before them. Term
+    /// and vote are intact.
+    ///
+    /// The replica counts in no quorum until it has the entries again, and votes only if it knows
+    /// where its log ended (`Raft::set_lost_end`). The storage must keep this state across restarts
+    /// until `Raft::damage` returns `None`, and the transport must deliver no message from earlier
+    /// connections.
     Entries,
-    /// Term or vote may be older than what was promised: an old copy of the disk, or an empty one. The replica takes part
-    /// as a learner until a configuration has made it one and promoted it again.
+    /// The stored term or vote may be outdated, because the disk is empty or an old copy. The
+    /// replica acts as a learner until a leader has restored its log and its forgotten votes can no
+    /// longer decide an election.
     Votes,
 }
 
 impl Restored {
-    /// A replica that begins with the group: an empty log.
+    /// Returns the state of a replica of a new group, whose log is empty.
     #[must_use]
     pub fn initial(membership: Membership) -> Self {
         Self {
@@ -169,16 +182,16 @@ pub enum ConfigError {
     /// A limit or the election timeout is zero.
     #[error("a limit is zero")]
     ZeroLimit,
-    /// Leases without pre-vote or check-quorum.
+    /// Leases are enabled, but pre-vote or check-quorum is not.
     #[error("leases need pre-vote and check-quorum")]
     LeaseUnprotected,
-    /// The clocks may drift by a whole election timeout.
+    /// The allowed clock drift is at least one election timeout, so a lease would have no duration.
     #[error("the clock drift leaves no lease")]
     LeaseTooShort,
-    /// The log's terms.
+    /// The restored term runs do not describe a valid log.
     #[error(transparent)]
     Log(#[from] LogError),
-    /// Configuration entries outside the log or out of order.
+    /// The restored configuration entries lie outside the log or are out of order.
     #[error("configuration entries do not fit the log")]
     Configurations,
     /// The commit or applied index is outside the log.

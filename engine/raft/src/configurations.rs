@@ -1,8 +1,10 @@
-//! The configurations that a replica's log holds: the newest rules, committed or not.
+//! The membership configurations in a replica's log, of which the newest is in effect.
 //!
-//! - A configuration takes effect when it enters the log (thesis, 4.1) and goes when it is overwritten.
-//! - Indexes rise strictly and are after the snapshot; generations rise by one.
-//! - At most the newest is uncommitted: a leader proposes one at a time.
+//! - A configuration takes effect when it is appended, before it is committed (Raft dissertation,
+//!   section 4.1). If its entry is overwritten, the previous configuration applies again.
+//! - The indexes of the configurations increase strictly and lie after the snapshot. Their
+//!   generations increase by one.
+//! - Only the newest configuration can be uncommitted, because a leader proposes one at a time.
 
 use crate::ids::Index;
 use crate::membership::Membership;
@@ -12,7 +14,7 @@ use crate::rare::Rare;
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[repr(C)]
 pub(crate) struct Configurations {
-    /// Where the newest stands, at hand without following a pointer.
+    /// The log index of the newest configuration, cached here to avoid following a pointer.
     latest_index: Index,
     base: Membership,
     base_index: Index,
@@ -40,14 +42,15 @@ impl Configurations {
         })
     }
 
-    /// The configuration in effect.
+    /// Returns the configuration in effect.
     pub(crate) fn latest(&self) -> &Membership {
         self.newer
             .last()
             .map_or(&self.base, |(_, membership)| membership)
     }
 
-    /// Where the configuration in effect is in the log (or the snapshot's index).
+    /// Returns the log index of the configuration in effect, or the snapshot's index if the log
+    /// contains no configuration.
     pub(crate) fn latest_index(&self) -> Index {
         self.latest_index
     }
@@ -59,7 +62,7 @@ impl Configurations {
             .map_or(self.base_index, |(index, _)| *index);
     }
 
-    /// The configuration that was in effect at `index`.
+    /// Returns the configuration that was in effect at `index`.
     pub(crate) fn at(&self, index: Index) -> &Membership {
         let upto = self.newer.partition_point(|(at, _)| *at <= index);
         if upto == 0 {
@@ -78,7 +81,7 @@ impl Configurations {
         self.latest_index = index;
     }
 
-    /// Forgets those at and after `from`. True when one was forgotten.
+    /// Drops the configurations at index `from` and later. Returns true if there were any.
     pub(crate) fn truncate(&mut self, from: Index) -> bool {
         let keep = self.newer.partition_point(|(at, _)| *at < from);
         let cut = keep < self.newer.len();
@@ -87,7 +90,8 @@ impl Configurations {
         cut
     }
 
-    /// The log starts after `upto`.
+    /// Records that the log was compacted up to `upto`. The last configuration up to that index
+    /// becomes the base.
     pub(crate) fn compact(&mut self, upto: Index) {
         let covered = self.newer.partition_point(|(at, _)| *at <= upto);
         if let Some((_, membership)) = self.newer.drain(..covered).next_back() {
@@ -97,7 +101,8 @@ impl Configurations {
         self.note_latest();
     }
 
-    /// The log was replaced by a snapshot.
+    /// Drops all configurations, because a snapshot with the configuration `base` has replaced the
+    /// log.
     pub(crate) fn reset(&mut self, base: Membership, index: Index) {
         self.base = base;
         self.base_index = index;
@@ -105,7 +110,7 @@ impl Configurations {
         self.note_latest();
     }
 
-    /// Those among the entries `first..=last`.
+    /// Returns the configurations among the entries `first..=last`.
     #[inline]
     pub(crate) fn within(&self, first: Index, last: Index) -> Rare<(Index, Membership)> {
         if self.latest_index() < first {

@@ -1,6 +1,7 @@
-//! Chooses the entries of the next append: once per drain, for all members that lack the same ones.
+//! Chooses the range of entries that a leader sends in its next `Append`.
 //!
-//! - The chosen range begins at the requested index, is not empty, and stays within the limits of one append.
+//! Followers usually need the same entries, so the range is computed once per drain and reused. It
+//! begins at the requested index, is not empty, and stays within the limits of one `Append`.
 
 use crate::config::Config;
 use crate::configurations::Configurations;
@@ -9,7 +10,7 @@ use crate::message::Runs;
 use crate::tail::Tail;
 use crate::term_log::TermLog;
 
-/// What sending needs of the leader, lent for one drain.
+/// The parts of the leader's state that building an `Append` needs, borrowed for one drain.
 pub(crate) struct View<'a> {
     pub(crate) term: Term,
     pub(crate) commit: Index,
@@ -20,10 +21,11 @@ pub(crate) struct View<'a> {
     pub(crate) config: &'a Config,
 }
 
-/// The entries of the last append that was made in a drain: members mostly lack the same ones.
+/// The range of entries in the latest `Append` of this drain, kept for other followers that need
+/// the same range.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Cut {
-    /// 0: nothing was cut yet.
+    /// The first index of the range, or 0 if no range has been chosen yet.
     pub(crate) first: Index,
     pub(crate) last: Index,
     pub(crate) bytes: u64,
@@ -32,7 +34,7 @@ pub(crate) struct Cut {
 }
 
 impl Cut {
-    /// As many entries from `first` on as one append may carry.
+    /// Chooses as many entries from `first` on as one `Append` may carry.
     pub(crate) fn fill(&mut self, view: &View<'_>, first: Index) {
         let prev = first.prev();
         let most = Index(prev.0 + u64::from(view.config.max_append_entries));

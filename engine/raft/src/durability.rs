@@ -1,41 +1,45 @@
-//! Durability classes: how widely an entry must be stored before its reply may leave.
+//! Durability classes, which define how widely an entry must be replicated before its reply is
+//! sent.
 //!
-//! - A class delays a reply; it never changes what is committed (commit is class 0).
+//! - A class only delays replies and never changes what is committed. Class 0 is the commit quorum.
 //! - The durable index of a class never exceeds the commit index.
-//! - A class requires at most what the membership has: with only one site, "two sites" requires that one. If a member's
-//!   place is unknown, it might be anywhere, so every voter is required.
-//! - A reply inherits the waits of the entries that it depends on (`Waits`): a weak entry never reveals the effect of a
-//!   strong one that is not stored widely enough yet.
+//! - A class never requires more voters, sites or regions than the group has. If all voters share
+//!   one site, that site satisfies "two sites". If too few sites are known and some voter's site is
+//!   unknown, any voter might be the one at another site, so all voters are required.
+//! - A reply also waits for the entries that it depends on (`Waits`). An entry of a weak class thus
+//!   never reveals the effect of an entry of a stronger class that is not durable enough yet.
 
 use crate::ids::{Index, NodeId};
 use crate::membership::{Member, Membership, Place};
 
-/// The most classes of a configuration.
+/// The maximum number of durability classes in a configuration, not counting class 0.
 pub const CLASSES_MAX: usize = 7;
 
-/// The requirements of one class, all at once, in addition to the commit quorum.
+/// The requirements of one durability class. All of them must hold, in addition to the commit
+/// quorum.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Class {
-    /// Durable copies among the voters.
+    /// The number of voters that must store the entry durably.
     pub count: u8,
-    /// Different sites among the voters that hold it.
+    /// The number of different sites whose voters must store the entry.
     pub sites: u8,
-    /// Different regions among the voters that hold it.
+    /// The number of different regions whose voters must store the entry.
     pub regions: u8,
-    /// Copies at members that never lead (witnesses, learners) outside the leader's region.
+    /// The number of witnesses or learners outside the leader's region that must store the entry.
     pub witnesses: u8,
 }
 
-/// What a member holds.
+/// The length of one member's durable log, and the member's zone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Held {
-    /// Durable up to here.
+    /// The highest index that is durable on the member.
     pub index: Index,
     /// The zone (site or region), 0 when unknown.
     pub zone: u16,
 }
 
-/// The highest index, not above `committed`, that voters of `zones` different zones hold.
+/// Returns the highest index, up to `committed`, that is stored by voters in `zones` different
+/// zones.
 #[must_use]
 pub fn zoned_index(committed: Index, held: &[Held], zones: usize) -> Index {
     let mut known: Vec<u16> = held
@@ -50,7 +54,7 @@ pub fn zoned_index(committed: Index, held: &[Held], zones: usize) -> Index {
         let all = held.iter().map(|held| held.index).min();
         return all.unwrap_or(committed).min(committed);
     }
-    // The best index of each zone, highest first: the n-th is held by n zones.
+    // Sort the zones by their highest index, descending. The n-th index is then stored in n zones.
     let mut best: Vec<Index> = known
         .iter()
         .map(|&zone| {
@@ -71,7 +75,8 @@ pub fn zoned_index(committed: Index, held: &[Held], zones: usize) -> Index {
 }
 
 impl Class {
-    /// The highest index stored as widely as this class requires, not above `committed`.
+    /// Returns the highest index, up to `committed`, that is stored as widely as this class
+    /// requires.
     #[must_use]
     pub fn durable_index(
         &self,
@@ -115,7 +120,8 @@ impl Class {
                 .map(|member| held(member.node))
                 .collect();
             outside.sort_unstable_by(|a, b| b.cmp(a));
-            // Unlike sites, witnesses are an explicit promise: too few of them hold the reply back.
+            // Unlike the number of sites, the number of witnesses is not lowered to what the group
+            // has. With too few witnesses, the reply waits.
             let at = usize::from(self.witnesses) - 1;
             durable = durable.min(outside.get(at).copied().unwrap_or_default());
         }
@@ -123,15 +129,16 @@ impl Class {
     }
 }
 
-/// What one reply waits for: an index for each class, gathered from the entry itself and from everything
-/// its effects build on.
+/// The index that each durability class must reach before a reply may be sent. It covers the
+/// reply's own entry and every entry on which the result depends.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Waits {
     upto: [Index; CLASSES_MAX + 1],
 }
 
 impl Waits {
-    /// The entry itself, in its class.
+    /// Returns the conditions for the entry at `index` alone: it must be committed, and durable in
+    /// `class`.
     #[must_use]
     pub fn of(index: Index, class: u8) -> Self {
         let mut waits = Self::default();
@@ -140,14 +147,14 @@ impl Waits {
         waits
     }
 
-    /// Takes over what something it touched waits for.
+    /// Adds the conditions of an entry on which this reply depends.
     pub fn inherit(&mut self, touched: &Self) {
         for (mine, theirs) in self.upto.iter_mut().zip(touched.upto) {
             *mine = (*mine).max(theirs);
         }
     }
 
-    /// May the reply leave, given the durable index of each class (class 0 first)?
+    /// Returns whether the reply may be sent. `durable` gives the durable index of each class.
     #[must_use]
     pub fn released(&self, durable: impl Fn(u8) -> Index) -> bool {
         self.upto

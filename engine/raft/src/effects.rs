@@ -1,115 +1,124 @@
-//! The effects that the core requests after a mutation: persist, send, commit, answer reads, set a timer.
+//! The actions that a replica requests from its caller: persist, send, apply, answer reads, and set
+//! a timer.
 
 use crate::ids::{EntryId, Index, NodeId, PersistSeq, ReadId, Term, Time};
 use crate::membership::Membership;
 use crate::message::Message;
 use crate::rare::Rare;
 
-/// All effects of the mutations since the last drain. Reused: `clear` keeps the allocations. The fields may be carried out
-/// in any order: the core withholds whatever depends on durability until `Raft::persisted`.
+/// The actions that a replica has requested since the last drain.
+///
+/// The caller may carry them out in any order, because the replica withholds everything that
+/// depends on durability until `Raft::persisted`. Reuse the value: `clear` keeps its allocations.
 #[derive(Debug, Default)]
 pub struct Effects {
-    /// Make this durable, then call `Raft::persisted(persist.seq)`.
+    /// State that the caller must make durable before it calls `Raft::persisted(persist.seq)`.
     pub persist: Option<Persist>,
-    /// Messages that may leave at once.
+    /// Messages that may be sent at once, each with its recipient.
     pub send: Vec<(NodeId, Message)>,
-    /// The new commit index, when it moved: entries up to it may be applied.
+    /// The new commit index, if it has advanced. The entries up to it may be applied.
     pub commit: Option<Index>,
-    /// The role after the mutation, when role, term or known leader changed.
+    /// The current role, term and leader, if any of them has changed.
     pub role: Option<RoleChange>,
-    /// Reads that may be answered once the replica has applied up to the index.
+    /// Reads that have completed or failed. A completed read may be served once the state machine
+    /// has applied its read index.
     pub reads: Vec<(ReadId, Result<Index, ReadAborted>)>,
-    /// The configuration in effect changed: it is at this index, see `Raft::membership`.
+    /// The log index of the configuration in effect, if that configuration has changed.
+    /// `Raft::membership` returns it.
     pub configuration: Option<Index>,
-    /// A snapshot is needed. Fetch and install it, then call `Raft::snapshot_installed` or `Raft::snapshot_failed`. A
-    /// later one supersedes it.
+    /// A snapshot that the caller must fetch and install, before it calls
+    /// `Raft::snapshot_installed` or `Raft::snapshot_failed`. A later request supersedes an earlier
+    /// one.
     pub install: Option<Install>,
-    /// When `Raft::tick` must be called at the latest, if nothing else happens.
-    /// `None`: only when the liveness of a node changes.
+    /// The latest time at which the caller must call `Raft::tick`. With `None`, a tick is needed
+    /// only when a node falls silent or comes back.
     pub wake: Option<Time>,
 }
 
-/// A request to make state durable, in one piece.
+/// A request to make the term, the vote and new entries durable together.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Persist {
-    /// To be returned to `Raft::persisted`.
+    /// The number of this request, which the caller passes to `Raft::persisted`.
     pub seq: PersistSeq,
-    /// Term and vote, when they changed.
+    /// The term and the vote, if either has changed.
     pub hard_state: Option<HardState>,
-    /// Entries to append. What the log holds at and after `first` is superseded.
+    /// The entries to append. They replace whatever the log holds from their first index on.
     pub append: Option<Append>,
 }
 
 /// A snapshot to fetch and install in place of the log up to `last`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Install {
-    /// The node that offers it.
+    /// The node that offers the snapshot.
     pub from: NodeId,
-    /// The last entry it covers.
+    /// The last entry that the snapshot covers.
     pub last: EntryId,
 }
 
-/// Entries `first..=last` to append; their terms are in `Raft::term_at`.
+/// The entries `first..=last`, which must be appended to the log. `Raft::term_at` returns their
+/// terms.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Append {
-    /// First new index.
+    /// The index of the first new entry.
     pub first: Index,
-    /// Last new index.
+    /// The index of the last new entry.
     pub last: Index,
-    /// Entries among them that the core itself made (leader only) and that have no payload from
-    /// outside: the empty entry of a new term, and configuration changes.
+    /// The entries in this range that the leader created itself, and for which the caller has no
+    /// payload: no-op entries and configuration changes. A follower has none.
     pub made: Rare<(Index, Made)>,
 }
 
-/// An entry made by the core itself.
+/// An entry that the leader creates itself, without a proposal from the caller.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Made {
-    /// The empty entry that lets a new leader commit its predecessors' entries (Raft paper, 5.4.2).
+    /// A no-op entry. Committing it lets a new leader commit the entries of earlier terms (Raft
+    /// paper, section 5.4.2).
     Empty,
     /// A change of members or quorums.
     Configuration(Membership),
 }
 
-/// What must survive a crash besides the log (Raft paper, figure 2).
+/// The state besides the log that must survive a crash (Raft paper, figure 2).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct HardState {
-    /// Latest term seen.
+    /// The latest term that the replica has seen.
     pub term: Term,
-    /// Candidate voted for in that term.
+    /// The candidate for which the replica voted in that term.
     pub vote: Option<NodeId>,
 }
 
-/// A replica's part in its group.
+/// A replica's current Raft role.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Role {
     /// Follows a leader, or waits for one.
     #[default]
     Follower,
-    /// Asks whether it could win before it starts an election (thesis, 9.6).
+    /// Runs a pre-vote, to learn whether it could win an election (Raft dissertation, section 9.6).
     PreCandidate,
-    /// Requests votes.
+    /// Has started an election and requests votes.
     Candidate,
-    /// Leads.
+    /// Accepts proposals and replicates them.
     Leader,
 }
 
-/// A change worth telling clients, routers and status pages.
+/// A replica's role, term and leader, reported whenever one of them changes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct RoleChange {
-    /// The role now.
+    /// The current role.
     pub role: Role,
-    /// The term now.
+    /// The current term.
     pub term: Term,
-    /// The leader now, when known.
+    /// The current leader, if it is known.
     pub leader: Option<NodeId>,
 }
 
-/// A read that will not be answered here: leadership was lost before it was confirmed.
+/// The error of a read that could not be confirmed, because the leader changed, refused the read or
+/// did not answer in time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ReadAborted;
 
 impl Effects {
-    /// Whether there are no effects.
+    /// Returns whether there is nothing to do. The `wake` deadline is not considered.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.persist.is_none()
@@ -121,7 +130,7 @@ impl Effects {
             && self.install.is_none()
     }
 
-    /// Forgets everything, keeps the allocations.
+    /// Removes all effects, but keeps the allocations.
     pub fn clear(&mut self) {
         self.persist = None;
         self.send.clear();

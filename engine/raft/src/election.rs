@@ -1,11 +1,11 @@
-//! Elections from a replica's view: waiting, campaigning, voting, winning or giving way.
+//! Leader election: how a replica detects a failed leader, campaigns, and votes.
 //!
-//! - A voter gives one vote per term, durably before it replies, and only to a log at least as up to date as its own (Raft
-//!   paper, 5.2 and 5.4.1).
-//! - A voter with a live leader ignores campaigns, except one that the leader requested.
-//! - A pre-vote changes nobody's term.
-//! - A replica that does not vote in its newest configuration, is a witness, or has lost promises (`recovery`) never
-//!   campaigns.
+//! - A voter grants one vote per term, and makes it durable before it replies. It votes only for a
+//!   candidate whose log is at least as up to date as its own (Raft paper, sections 5.2 and 5.4.1).
+//! - A voter whose leader is alive ignores candidates, unless the leader is transferring leadership
+//!   to the candidate.
+//! - A pre-vote request never changes the term of its sender or its receiver.
+//! - Learners, witnesses and replicas that have lost durable state never campaign.
 
 use crate::alarm::{Alarm, Alarms};
 use crate::effects::{ReadAborted, Role};
@@ -17,21 +17,25 @@ use crate::quorum::VoteResult;
 use crate::raft::Raft;
 
 impl Raft {
-    /// Campaigns at once, for tests and operators; begins with a pre-vote if those are on. Does nothing if the replica
-    /// leads or may not lead.
+    /// Starts an election at once, with a pre-vote if that is enabled. Intended for tests and
+    /// operators. Does nothing if the replica already leads or is not allowed to lead.
     pub fn campaign(&mut self, now: Time) {
         self.now = self.now.max(now);
         self.election.transfer = false;
         self.begin_campaign();
     }
 
-    /// Reorders the campaign delays. A hint about timers.
+    /// Sets this replica's position in the order of campaigns, as `Config::rank` does. It affects
+    /// timers only.
     pub fn set_rank(&mut self, rank: u32) {
         self.election.rank = rank;
     }
 
-    /// Whether this replica may campaign. Its newest configuration decides; while that is not known to be committed, the
-    /// one before it is enough: the configuration may be in this log alone, and then no other replica can win (thesis,
+    /// Returns whether this replica may campaign.
+    ///
+    /// Normally the newest configuration decides. While that configuration is not known to be
+    /// committed, being a voter in the previous one is enough: the new configuration may exist only
+    /// in this log, and then no other replica may be able to win (Raft dissertation, section
     /// 4.2.2).
     pub(crate) fn may_lead(&self) -> bool {
         let id = self.config.id;
@@ -42,8 +46,8 @@ impl Raft {
         allowed && self.counts() && !self.is_below_floor()
     }
 
-    /// Becomes or stays a follower of `term`, of `leader` if known. Everything that belonged to the role or
-    /// term before is dropped.
+    /// Becomes or stays a follower in `term`, of `leader` if that is known. Drops all state of the
+    /// previous role or term.
     pub(crate) fn follow(&mut self, term: Term, leader: Option<NodeId>) {
         if term > self.term {
             self.term = term;
@@ -65,7 +69,7 @@ impl Raft {
         }
     }
 
-    /// No leader is known.
+    /// Sets the election timer of a replica that knows no leader.
     pub(crate) fn wait_for_leader(&mut self) {
         if self.may_lead() {
             self.alarms = self
@@ -104,7 +108,8 @@ impl Raft {
         self.mail.expire(Time(u64::MAX));
     }
 
-    /// Follower and candidates: look after the leader, campaign when it is time.
+    /// Handles a tick on a follower or candidate: checks whether the leader is alive, and campaigns
+    /// if the election timer has expired.
     pub(crate) fn tick_follower(&mut self, liveness: &Liveness) {
         if !self.may_lead() {
             self.alarms = Alarms::REST;
@@ -133,7 +138,8 @@ impl Raft {
         }
     }
 
-    /// When the leader was last heard: itself, or its node as long as the connection is unbroken.
+    /// Returns when the leader was last heard from. Heartbeats of the leader's node count too,
+    /// unless the connection has broken since the leader's last message in this group.
     fn leader_heard(&self, liveness: &Liveness) -> Time {
         let spoke = self.follower_state.heard;
         match self.leader.and_then(|leader| liveness.last_heard(leader)) {
@@ -142,7 +148,8 @@ impl Raft {
         }
     }
 
-    /// Does this replica stand by a live leader, perhaps itself?
+    /// Returns whether this replica must ignore candidates (leader stickiness): it leads, its
+    /// leader is alive, or a lease from before its restart may still run.
     fn stands_by_leader(&self, liveness: &Liveness) -> bool {
         if self.now < self.silent_until {
             return true;
@@ -219,7 +226,8 @@ impl Raft {
         }
     }
 
-    /// A campaign is in progress and `node` may not have received its request.
+    /// Sends the vote or pre-vote request to `node` again, if a campaign is running and `node` has
+    /// not answered.
     pub(crate) fn ask_again(&mut self, node: NodeId) {
         if !self.membership().is_voter(node) || self.election.answer(node).is_some() {
             return;
@@ -235,7 +243,7 @@ impl Raft {
         }
     }
 
-    /// The candidate's own vote counts when it is durable.
+    /// Counts the candidate's own vote, once that vote is durable.
     pub(crate) fn vote_for_self(&mut self) {
         if self.storage.holds_hard_state() {
             self.on_vote_reply(self.config.id, true);
@@ -258,7 +266,7 @@ impl Raft {
             && let Some(leader_state) = self.leader_state.as_deref_mut()
             && let Some(progress) = leader_state.peer(from)
         {
-            // The sender does not know yet that it has a leader.
+            // The sender does not know that this replica leads, so send it an `Append` at once.
             progress.live = true;
             progress.urge();
             leader_state.dirty = true;
@@ -275,7 +283,8 @@ impl Raft {
         self.mail.post(from, message);
     }
 
-    /// A node that campaigns does not lead.
+    /// Forgets the current leader if it is the node that campaigns, because a candidate no longer
+    /// leads.
     fn notice_campaign(&mut self, from: NodeId, term: Term) {
         if self.leader == Some(from) && term >= self.term && self.role != Role::Leader {
             self.follow(self.term, None);
@@ -303,7 +312,8 @@ impl Raft {
         }
     }
 
-    /// The poll is lost: wait, longer each time.
+    /// Returns to the follower role after a lost vote or pre-vote. Repeated losses lengthen the
+    /// wait for the next campaign.
     fn give_way(&mut self) {
         self.notable = true;
         self.role = Role::Follower;
@@ -351,7 +361,7 @@ impl Raft {
                 self.vote = Some(from);
                 self.storage.hard_state_changed();
             }
-            // The candidate gets the time that a leader would get.
+            // Wait a full election timeout, so that the candidate has time to win.
             if self.may_lead() {
                 self.alarms = self
                     .election
@@ -381,7 +391,8 @@ impl Raft {
         }
     }
 
-    /// A message of an earlier term. Its sender does not know the present one; a leader must learn it.
+    /// Handles a message from an earlier term. If a deposed leader sent it, a rejection informs
+    /// that leader of the current term.
     pub(crate) fn on_stale(&mut self, from: NodeId, body: &Body) {
         if let Body::Append(_) | Body::Snapshot { .. } = body {
             let outcome = AppendOutcome::Rejected {
@@ -393,7 +404,8 @@ impl Raft {
         }
     }
 
-    /// The leader hands over to this replica.
+    /// Starts an election without a pre-vote, because the leader is transferring leadership to this
+    /// replica.
     pub(crate) fn on_timeout_now(&mut self) {
         if self.role != Role::Leader && self.may_lead() {
             self.election.transfer = true;
@@ -401,7 +413,8 @@ impl Raft {
         }
     }
 
-    /// The sender has resigned in this term, and no other node leads it.
+    /// Handles a leader's resignation. The term then has no leader, so the replica need not wait
+    /// for the election timeout.
     pub(crate) fn on_resign(&mut self, from: NodeId) {
         if self.role == Role::Leader || self.leader.is_some_and(|leader| leader != from) {
             return;

@@ -1,9 +1,11 @@
-//! When to campaign, and the votes received.
+//! A replica's election timeouts, and the votes that it has received.
 //!
-//! - Ranks order the campaigns; they never decide a vote.
-//! - Delays rise with the rank by a quarter of the election timeout, plus up to a tenth at random.
-//! - Each consecutive lost pre-vote doubles the delay, up to ten election timeouts.
-//! - A voter's first answer in a poll counts.
+//! - Ranks stagger the campaigns of the replicas, to avoid split votes. They never decide a vote.
+//! - Each rank adds a quarter of the election timeout to the delay. Random jitter adds up to a
+//!   tenth.
+//! - From the third consecutive lost vote or pre-vote on, the delay backs off exponentially, by up
+//!   to ten election timeouts.
+//! - Only a voter's first answer in a vote or pre-vote counts.
 
 use core::hash::{Hash, Hasher};
 
@@ -12,26 +14,27 @@ use crate::ids::{NodeId, Term, Time};
 use crate::membership::Membership;
 use crate::quorum::VoteResult;
 
-/// Ranks beyond this wait no longer than it.
+/// The highest rank that lengthens the election delay. Higher ranks wait as long as this one.
 const RANK_MAX: u32 = 8;
 
-/// How one replica's campaigns are timed, and the poll it holds.
+/// The timing of one replica's campaigns, and the answers to its current vote or pre-vote.
 #[derive(Clone, Debug)]
 pub(crate) struct ElectionState {
-    /// The order in which to campaign.
+    /// This replica's position in the order of campaigns; rank 0 campaigns first.
     pub(crate) rank: u32,
-    /// The leader requested the present campaign.
+    /// True if the leader requested the current campaign, to transfer leadership.
     pub(crate) transfer: bool,
-    /// The leader of this term has resigned; 0 before the first.
+    /// The latest term whose leader is known to have resigned, or 0.
     pub(crate) resigned: Term,
-    /// Lost pre-votes in a row.
+    /// The number of consecutive votes and pre-votes that this replica has lost.
     lost: u32,
     random: u64,
     votes: Vec<(NodeId, bool)>,
 }
 
 impl Hash for ElectionState {
-    /// The poll alone: clocks and dice do not make two states different.
+    /// Hashes only the state of the vote. For the model checker, states that differ only in timing
+    /// or random numbers are equal.
     fn hash<H: Hasher>(&self, state: &mut H) {
         (self.transfer, self.resigned, &self.votes).hash(state);
     }
@@ -49,7 +52,7 @@ impl ElectionState {
         }
     }
 
-    /// A number below `bound` (splitmix64).
+    /// Returns a pseudo-random number below `bound`, using splitmix64.
     fn random(&mut self, bound: u64) -> u64 {
         self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.random;
@@ -62,25 +65,28 @@ impl ElectionState {
         timeout / 4 * u64::from(self.rank.min(RANK_MAX)) + self.random(timeout / 10)
     }
 
-    /// No leader is known: campaign soon, the first rank at once.
+    /// Returns the election timer for a replica that knows no leader. Rank 0 campaigns almost at
+    /// once.
     pub(crate) fn wait_for_anyone(&mut self, now: Time, timeout: u64) -> Alarms {
         let delay = self.ranked(timeout);
         Alarms::campaign(now.plus(self.backed_off(delay, timeout)))
     }
 
-    /// The leader was last heard at `heard`: campaign after an election timeout.
+    /// Returns the election timer for a leader last heard at `heard`: one election timeout later,
+    /// plus the delay of the rank.
     pub(crate) fn wait_for_silence(&mut self, heard: Time, timeout: u64) -> Alarms {
         let delay = timeout + self.ranked(timeout);
         Alarms::campaign(heard.plus(self.backed_off(delay, timeout)))
     }
 
-    /// The connection to the leader has ended: campaign unless it is opened again soon.
+    /// Returns a short election timer for a closed connection to the leader. It leaves just enough
+    /// time to reconnect.
     pub(crate) fn wait_for_reconnect(&mut self, now: Time, timeout: u64) -> Alarms {
         let delay = timeout / 8 + self.ranked(timeout / 4);
         Alarms::campaign(now.plus(self.backed_off(delay, timeout)))
     }
 
-    /// A campaign began: repeat it when it brings no result.
+    /// Returns the timer that starts a new campaign if the current one has no result.
     pub(crate) fn wait_for_votes(&mut self, now: Time, timeout: u64) -> Alarms {
         let delay = timeout / 2 + self.ranked(timeout) + self.random(timeout / 2);
         Alarms::campaign(now.plus(self.backed_off(delay, timeout)))
@@ -95,12 +101,12 @@ impl ElectionState {
         }
     }
 
-    /// Opens a poll.
+    /// Forgets all answers, to begin a new vote or pre-vote.
     pub(crate) fn open(&mut self) {
         self.votes.clear();
     }
 
-    /// A poll was lost, or ended well.
+    /// Ends a vote or pre-vote. A loss increases the backoff, and a win resets it.
     pub(crate) fn closed(&mut self, lost: bool) {
         self.lost = if lost { self.lost + 1 } else { 0 };
         self.votes.clear();

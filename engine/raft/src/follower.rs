@@ -1,9 +1,11 @@
-//! A follower's work: take entries where the logs agree, cut what conflicts, install snapshots.
+//! The follower's side of replication: it appends entries, truncates conflicting ones, and installs
+//! snapshots.
 //!
-//! - Committed entries are never cut.
-//! - Entries are taken only behind an entry that both logs hold (Raft paper, 5.3).
-//! - What is held already is not written again.
-//! - A snapshot is taken only when it reaches beyond the commit index; a log that continues it is kept.
+//! - Committed entries are never truncated.
+//! - Entries are appended only after an entry that both logs contain (Raft paper, section 5.3).
+//! - Entries that the log already contains are not written again.
+//! - A snapshot is installed only if it reaches beyond the commit index. If the log contains the
+//!   snapshot's last entry, the later entries are kept.
 
 use crate::alarm::Alarms;
 use crate::config::Damage;
@@ -21,7 +23,7 @@ impl Raft {
         self.follower_state.round = self.follower_state.round.max(append.round);
         self.follower_state.leader_commit = self.follower_state.leader_commit.max(append.commit);
         let prev = append.prev;
-        // What is committed here is the same in every leader's log: there is nothing to compare.
+        // Committed entries are the same in every leader's log, so their terms need no comparison.
         let held = prev.index < self.commit || self.log.term_at(prev.index) == Some(prev.term);
         #[cfg(feature = "mutants")]
         let held = held
@@ -60,8 +62,11 @@ impl Raft {
         }
     }
 
-    /// The connection to `node` has ended, as it does when a process dies: its follower does not wait out the election
-    /// timeout. If only this link broke, the others refuse the pre-vote. Does nothing with leases, which rely on the timeout.
+    /// Reports that the connection to `node` has closed, as it does when a process dies.
+    ///
+    /// If `node` is the leader, this replica campaigns without waiting for the full election
+    /// timeout. If only this connection broke, the other voters refuse the pre-vote. The call does
+    /// nothing without pre-vote, or with leases, which rely on the full timeout.
     pub fn peer_closed(&mut self, node: NodeId, now: Time) {
         self.now = self.now.max(now);
         let is_harmless = self.config.pre_vote && self.config.lease_drift.is_none();
@@ -76,14 +81,16 @@ impl Raft {
         }
     }
 
-    /// Whether this replica follows `leader` in `term`, and has heard that over the present connection.
+    /// Returns whether this replica follows `leader` in `term`, and has heard from it over the
+    /// current connection.
     #[must_use]
     pub fn follows(&self, leader: NodeId, term: Term) -> bool {
         let is_confirmed = self.role == Role::Follower && !self.follower_state.unconfirmed;
         is_confirmed && self.leader == Some(leader) && self.term == term
     }
 
-    /// The sender leads this term. False if this replica knows better.
+    /// Accepts the sender as the leader of the current term. Returns false if the message must be
+    /// ignored, because this replica leads or the sender has resigned.
     fn heed_leader(&mut self, from: NodeId) -> bool {
         if self.role == Role::Leader {
             // A term cannot have two leaders; ignore the second.
@@ -91,7 +98,8 @@ impl Raft {
         }
         if self.role != Role::Follower || self.leader != Some(from) {
             if self.election.resigned == self.term {
-                // Sent before it resigned. Following it again would mean to wait for it as long as its node lives.
+                // The message was sent before the leader resigned. If this replica followed it
+                // again, the heartbeats of its node would suppress elections indefinitely.
                 return false;
             }
             self.follow(self.term, Some(from));
@@ -101,15 +109,16 @@ impl Raft {
         true
     }
 
-    /// Appends what is missing of the entries, behind `prev` which is held. False when they contradict what
-    /// is committed here, which no leader's entries do.
+    /// Appends the entries of `append` that the log lacks. The caller has checked that the log
+    /// contains `append.prev`. Returns false if the entries contradict committed ones, which a
+    /// correct leader's entries never do.
     fn take_entries(&mut self, append: &Append) -> bool {
         let runs = append.runs.as_slice();
         if append.prev.index == self.log.last_index()
             && runs.len() == 1
             && append.configurations.is_empty()
         {
-            // The usual case: the log's end grows.
+            // Fast path: entries of one term extend the end of the log.
             let entries = u32::try_from(append.count()).expect("bounded by the message");
             let taken = self.log.append(runs[0].term, entries);
             self.storage.appended(*taken.start());
@@ -153,7 +162,8 @@ impl Raft {
         true
     }
 
-    /// Forgets an uncommitted conflicting suffix.
+    /// Truncates the log from `from` on, to remove uncommitted entries that conflict with the
+    /// leader's.
     fn cut(&mut self, from: Index) {
         assert!(from > self.commit, "committed entries are never cut");
         self.log.truncate(from);
@@ -171,7 +181,8 @@ impl Raft {
             return;
         }
         if last.index <= self.commit || self.log.term_at(last.index) == Some(last.term) {
-            // Nothing to install: the log holds what the snapshot covers.
+            // The log already contains everything that the snapshot covers, so nothing is
+            // installed.
             self.follower_state.verified = self
                 .follower_state
                 .verified
@@ -192,8 +203,9 @@ impl Raft {
         self.installing = Some(Box::new((from, last, membership.clone())));
     }
 
-    /// The snapshot up to `last`, which `Effects::install` requested, is durable and applied. Returns false if the log has
-    /// overtaken it: then nothing has changed.
+    /// Reports that the snapshot up to `last`, which `Effects::install` requested, is durable and
+    /// applied. Returns false, and leaves the log unchanged, if the request was superseded or the
+    /// commit index has reached `last` meanwhile.
     pub fn snapshot_installed(&mut self, last: EntryId, now: Time) -> bool {
         self.now = self.now.max(now);
         let Some(offer) = self.installing.take_if(|offer| offer.1 == last) else {
@@ -202,9 +214,12 @@ impl Raft {
         self.install(last, offer.2)
     }
 
-    /// State up to `last`, which some member had committed and applied, is durable and applied here, with the
-    /// configuration as of that entry: a snapshot newer than the one that was offered, or from another member.
-    /// Returns false when the log has overtaken it: then nothing has changed.
+    /// Reports that a snapshot other than the offered one is durable and applied: a newer one, or
+    /// one from another member.
+    ///
+    /// The snapshot must contain committed state up to `last`, and `membership` is the
+    /// configuration at that entry. Returns false, and leaves the log unchanged, if the commit
+    /// index has reached `last` meanwhile.
     pub fn state_installed(&mut self, last: EntryId, membership: Membership, now: Time) -> bool {
         self.now = self.now.max(now);
         self.installing = None;
@@ -229,7 +244,7 @@ impl Raft {
         }
         self.storage.installed(last.index);
         self.commit = last.index;
-        // The state holds it already: there is nothing to apply.
+        // The snapshot already contains the effect of these entries, so they must not be applied.
         self.told_commit = self.told_commit.max(last.index);
         self.applied = self.applied.max(last.index);
         self.follower_state.verified = self.follower_state.verified.max(last.index);
@@ -237,7 +252,8 @@ impl Raft {
         true
     }
 
-    /// The snapshot could not be fetched or installed; its sender will offer one again.
+    /// Reports that the snapshot could not be fetched or installed. The leader will offer one
+    /// again.
     pub fn snapshot_failed(&mut self, last: EntryId) {
         if let Some(offer) = self.installing.take_if(|offer| offer.1 == last)
             && self.leader == Some(offer.0)
@@ -246,8 +262,8 @@ impl Raft {
         }
     }
 
-    /// The log up to `upto` is covered by a durable snapshot and truncated. False if `upto` is not applied or not in the
-    /// log: then nothing has changed.
+    /// Reports that the log up to `upto` was discarded, because a durable snapshot covers it.
+    /// Returns false, and changes nothing, if `upto` is not applied or not in the log.
     pub fn compacted(&mut self, upto: EntryId) -> bool {
         let held = self.log.term_at(upto.index) == Some(upto.term);
         if !held || upto.index > self.applied || upto.index > self.commit {

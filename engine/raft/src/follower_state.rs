@@ -1,12 +1,14 @@
-//! A follower's view of its leader's log, and the answer that is due.
+//! A follower's knowledge of its leader's log, and the acknowledgement that it owes.
 //!
-//! - `verified` is the end of the prefix known to equal the leader's log; it belongs to one term.
-//! - An acknowledgement never exceeds what is both verified and durable.
-//! - The leader's commit index is remembered even while the entries are still missing.
+//! - `verified` is the end of the log prefix that is known to match the leader's. It is valid for
+//!   one term.
+//! - The follower acknowledges only entries that are both verified and durable.
+//! - The follower remembers the leader's commit index even if its own log does not reach that far
+//!   yet.
 
 use crate::ids::{Index, Time};
 
-/// One term's dealings with one leader.
+/// A follower's replication state for one leader in one term.
 #[derive(Clone, Debug, Default)]
 #[repr(C)]
 pub(crate) struct FollowerState {
@@ -14,17 +16,20 @@ pub(crate) struct FollowerState {
     pub(crate) leader_commit: Index,
     acknowledged: Index,
     pub(crate) round: u64,
-    /// When the leader itself last sent a message.
+    /// The time of the leader's last message in this group, not counting the heartbeats of its
+    /// node.
     pub(crate) heard: Time,
-    /// An answer is owed even without news.
+    /// True if the follower must reply even if it has no new entries to acknowledge.
     pub(crate) owes: bool,
-    /// The connection to the leader has ended and it has sent nothing since: it may have restarted, so its node's
-    /// heartbeats do not count for it.
+    /// True if the connection to the leader has closed and the leader has sent nothing in this
+    /// group since. The leader may have restarted, so its node's heartbeats do not prove that it
+    /// still leads.
     pub(crate) unconfirmed: bool,
 }
 
 impl FollowerState {
-    /// A new leader: its log surely holds what is committed (leader completeness, Raft paper 5.4).
+    /// Resets the state for a new leader. Every committed entry is known to be in that leader's log
+    /// (leader completeness, Raft paper, section 5.4).
     pub(crate) fn begin(&mut self, commit: Index, now: Time) {
         *self = Self {
             verified: commit,
@@ -34,13 +39,13 @@ impl FollowerState {
         };
     }
 
-    /// The leader has sent a message.
+    /// Records that the leader has sent a message.
     pub(crate) fn hear(&mut self, now: Time) {
         self.heard = now;
         self.unconfirmed = false;
     }
 
-    /// What to acknowledge, if an answer is due.
+    /// Returns the index to acknowledge, or `None` if no reply is due.
     pub(crate) fn due(&self, durable: Index) -> Option<Index> {
         let matched = self.verified.min(durable);
         (self.owes || matched > self.acknowledged).then_some(matched)

@@ -1,27 +1,36 @@
-//! Bounded staleness: how old a replica's state may be, without synchronised clocks.
+//! Bounded-staleness reads: a replica learns how old its state may be, without synchronised clocks.
 //!
-//! - A leader's statement "closed at `at`, index `index`": everything reported as committed before the leader's clock
-//!   showed `at` is at or below `index`. It stays true for ever.
-//! - A statement comes from a confirmed round, as of the moment when the round was sent, or from a lease in force.
-//! - A node converts the leader's time into an earlier or equal one of its own clock, by the readings in their heartbeats
-//!   and the bound on their drift.
-//! - `reflects` never falls while a process runs. It has no value before the state machine has applied an entry.
+//! The technique is known as closed timestamps. The leader publishes a pair of a time and an index
+//! (`Closed`). It promises that every entry reported as committed before that time, on the leader's
+//! clock, is at or below the index. A replica that has applied the index is up to date as of that
+//! time.
+//!
+//! - A closed timestamp stays true permanently.
+//! - Its time is the moment at which a confirmed read-index round was sent, or any moment during a
+//!   valid lease.
+//! - A node converts the leader's time to its own clock and rounds towards the past. It uses the
+//!   clock readings in the heartbeats and the bound on clock drift.
+//! - The result of `reflects` never decreases while a process runs. It is `None` until the state
+//!   machine has applied an entry.
 
 use crate::ids::{Index, NodeId, Time};
 use crate::liveness::Liveness;
 use crate::raft::Raft;
 
-/// Whatever was known to be committed before `at` is at or before `index`.
+/// A closed timestamp: every entry that was known to be committed before `at` has an index of at
+/// most `index`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Closed {
     /// A time on the sender's clock.
     pub at: Time,
-    /// An index of the log.
+    /// An upper bound on the commit index at that time.
     pub index: Index,
 }
 
-/// The statements that one replica received, on its own clock. Three are enough: one that is applied, one that is waited
-/// for, and the newest, which is waited for next.
+/// The closed timestamps that one replica has received, converted to its own clock.
+///
+/// Three are enough: the latest whose index is applied, the one whose index is awaited, and the
+/// newest, which will be awaited next.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Freshness {
     reached: Option<Time>,
@@ -30,7 +39,7 @@ pub(crate) struct Freshness {
 }
 
 impl Freshness {
-    /// Adds a statement. One that is weaker than an earlier one changes nothing.
+    /// Records a closed timestamp. One that promises less than an earlier one changes nothing.
     fn told(&mut self, closed: Closed, applied: Index) {
         self.reached = self.reflects(applied);
         for place in [&mut self.awaited, &mut self.newest] {
@@ -53,7 +62,7 @@ impl Freshness {
         }
     }
 
-    /// The latest time of the statements that hold for the state applied up to `applied`.
+    /// Returns the latest closed timestamp whose index is at most `applied`.
     fn reflects(&self, applied: Index) -> Option<Time> {
         let waiting = [self.awaited, self.newest].into_iter().flatten();
         waiting
@@ -65,9 +74,12 @@ impl Freshness {
 }
 
 impl Raft {
-    /// Starts a round of confirmations although no read waits: it renews the lease and the statement of `closed`. For
-    /// leaders whose followers serve reads of bounded staleness, at the interval that these should be fresh to. Has no
-    /// effect at others, or before an entry of the leader's own term is committed.
+    /// Starts a read-index round although no read waits, to renew the lease and the result of
+    /// `closed`.
+    ///
+    /// A leader whose followers serve bounded-staleness reads should call this as often as their
+    /// freshness requires. The call does nothing on other replicas, or before an entry of the
+    /// leader's own term is committed.
     pub fn renew(&mut self, now: Time) {
         self.now = self.now.max(now);
         let commit = self.commit;
@@ -78,9 +90,12 @@ impl Raft {
         }
     }
 
-    /// The statement that a leader may send with its heartbeats: see `closed_at`. Its time is `now` while a lease is in
-    /// force, otherwise the time at which the latest confirmed round was sent. `None` if this replica does not lead, or
-    /// has no statement yet.
+    /// Returns the closed timestamp that a leader may send with its heartbeats, for followers to
+    /// pass to `closed_at`.
+    ///
+    /// Its time is `now` while a lease is valid, and otherwise the time at which the latest
+    /// confirmed round was sent. Returns `None` if this replica does not lead or has confirmed no
+    /// round yet.
     #[must_use]
     pub fn closed(&self, now: Time) -> Option<Closed> {
         let leader_state = self.leader_state.as_deref()?;
@@ -101,8 +116,9 @@ impl Raft {
         leader_state.reads.closed()
     }
 
-    /// The leader's node `from` made this statement, in its process `incarnation`. It is ignored if no drift is bounded
-    /// (`Config::lease_drift`), or while `liveness` has no reading of that process's clock.
+    /// Records a closed timestamp that the leader's node `from` sent in its process `incarnation`.
+    /// It is ignored if `Config::lease_drift` sets no bound on clock drift, or if `liveness` has no
+    /// reading of that process's clock.
     pub fn closed_at(
         &mut self,
         from: NodeId,
@@ -130,8 +146,11 @@ impl Raft {
         }
     }
 
-    /// A time on this node's clock such that the state applied here includes everything reported as committed before it: a
-    /// read may be served here if it tolerates the age of that time. `None`: unknown.
+    /// Returns the time, on this node's clock, as of which the applied state is known to be up to
+    /// date, or `None` if no such time is known.
+    ///
+    /// The state includes every entry that was reported as committed before that time. This replica
+    /// may serve a read that tolerates the resulting staleness.
     #[must_use]
     pub fn reflects(&self, now: Time) -> Option<Time> {
         let own = self.closed(now);
@@ -165,7 +184,8 @@ mod tests {
 
     #[test]
     fn a_state_machine_that_lags_all_the_time_is_not_starved() {
-        // A statement every step; the state machine is three steps behind what is closed.
+        // A closed timestamp arrives at every step, and the state machine is always three entries
+        // behind its index.
         let mut freshness = Freshness::default();
         for step in 4..100 {
             freshness.told(closed(step, step), Index(step - 3));
@@ -177,7 +197,8 @@ mod tests {
         }
     }
 
-    /// Compared with a plain list of all statements: never more, and never less than three statements allow.
+    /// Compares `reflects` with a plain list of all closed timestamps. It must never claim a later
+    /// time than the list, never decrease, and keep advancing.
     #[test]
     fn no_more_is_claimed_than_was_told() {
         let mut freshness = Freshness::default();

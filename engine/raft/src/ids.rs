@@ -1,4 +1,4 @@
-//! The numbers that consensus is about: nodes, groups, terms, indexes and instants.
+//! The numeric types of consensus: node ids, group ids, terms, log indexes and times.
 
 use core::fmt;
 
@@ -17,55 +17,62 @@ macro_rules! number {
 }
 
 number! {
-    /// A process on a machine. Never reused: a node that lost its disk comes back under a new id.
+    /// The id of a node, which is one process on one machine. The id of a removed node is never
+    /// used again.
     NodeId(u32)
 }
 number! {
-    /// A Raft group.
+    /// The id of a Raft group.
     GroupId(u64)
 }
 number! {
-    /// A leadership period; at most one leader each (Raft paper, section 5.1).
+    /// A Raft term, which has at most one leader (Raft paper, section 5.1).
     Term(u64)
 }
 number! {
-    /// A position in a group's log. The first entry is 1; 0 is "before the log".
+    /// A position in a group's log. The first entry has index 1, and 0 means "before the log".
     Index(u64)
 }
 number! {
-    /// Nanoseconds on this node's monotonic clock. Two nodes' instants are never compared.
+    /// A time in nanoseconds on this node's monotonic clock. Times of two nodes are never compared
+    /// directly.
     Time(u64)
 }
 number! {
-    /// Which request to make something durable: strictly increasing within one group of one process.
-    /// Acknowledgements are tied to it, not to an index, so that a late completion for an entry that
-    /// was overwritten meanwhile acknowledges nothing (the append-ABA problem).
+    /// The sequence number of a request to persist state. It increases strictly within one group of
+    /// one process.
+    ///
+    /// Completions are reported by this number, not by log index. A late completion for an entry
+    /// that was overwritten meanwhile therefore cannot acknowledge its replacement (an ABA
+    /// problem).
     PersistSeq(u64)
 }
 number! {
-    /// A linearizable read in flight at this replica.
+    /// The id of a linearizable read that is in progress at this replica.
     ReadId(u64)
 }
 
-/// An entry's identity: two logs that hold the same identity agree on everything up to it
-/// (Log Matching, Raft paper section 5.3). The order is the election's: a log is at least as up to date as
-/// another when its last identity is not smaller (section 5.4.1).
+/// The term and index that identify a log entry.
+///
+/// Two logs that contain the same `EntryId` are identical up to it (log matching, Raft paper,
+/// section 5.3). The ordering is the one that elections use: a log is at least as up to date as
+/// another if its last `EntryId` is not smaller (section 5.4.1).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct EntryId {
     /// The term in which the entry was proposed.
     pub term: Term,
-    /// Its position.
+    /// The entry's position in the log.
     pub index: Index,
 }
 
 impl Time {
-    /// This instant plus `nanos` nanoseconds, saturating.
+    /// Returns this time plus `nanos` nanoseconds, saturating on overflow.
     #[must_use]
     pub fn plus(self, nanos: u64) -> Self {
         Self(self.0.saturating_add(nanos))
     }
 
-    /// Nanoseconds from `earlier` to this instant; 0 when `earlier` is later.
+    /// Returns the nanoseconds from `earlier` to this time, or 0 if `earlier` is later.
     #[must_use]
     pub fn since(self, earlier: Self) -> u64 {
         self.0.saturating_sub(earlier.0)
@@ -73,13 +80,13 @@ impl Time {
 }
 
 impl Index {
-    /// The following position.
+    /// Returns the following index.
     #[must_use]
     pub fn next(self) -> Self {
         Self(self.0 + 1)
     }
 
-    /// The preceding position; 0 stays 0.
+    /// Returns the preceding index, or 0 for index 0.
     #[must_use]
     pub fn prev(self) -> Self {
         Self(self.0.saturating_sub(1))

@@ -1,13 +1,17 @@
-//! All invariants of a group's replicas, checked after every step of every test.
+//! A checker for Raft's safety properties, which tests run over all replicas of a group after every
+//! step.
 //!
-//! - Election safety: a term has at most one leader, ever.
+//! - Election safety: a term has at most one leader.
 //! - Leader append-only: a leader's log only grows while it leads.
-//! - Log matching: two logs with one entry in common agree on everything before it, configurations included.
-//! - Leader completeness: a leader holds everything that was known to be committed when it was elected.
-//! - State machine safety: no two replicas ever commit different entries at one index.
-//! - Terms and, while a process lives, commit indexes never fall; a vote of a term never changes.
-//! - A leader never assumes more of a follower's log than the follower has made durable.
-//! - Durable, committed and applied indexes are within the log.
+//! - Log matching: two logs that share an entry agree on everything before it, including
+//!   configurations.
+//! - Leader completeness: a leader has every entry that was known to be committed when it was
+//!   elected.
+//! - State machine safety: no two replicas commit different entries at the same index.
+//! - While a process runs, its term and commit index never decrease, and its vote in a term never
+//!   changes.
+//! - A leader's match index for a follower never exceeds what that follower has made durable.
+//! - The durable index and the commit index lie within the log.
 
 use std::collections::BTreeMap;
 
@@ -15,11 +19,11 @@ use crate::effects::Role;
 use crate::ids::{EntryId, Index, NodeId, Term};
 use crate::raft::Raft;
 
-/// What was seen so far of one group, to be checked against what is.
+/// The observed history of one group, against which the current state of its replicas is checked.
 #[derive(Clone, Debug, Default, Hash)]
 pub struct RaftInvariants {
     leaders: BTreeMap<Term, NodeId>,
-    /// Terms of all entries ever seen committed, from index 1 on.
+    /// The terms of all entries that were ever seen committed, from index 1 on.
     committed: Vec<Term>,
     nodes: BTreeMap<NodeId, Seen>,
 }
@@ -29,14 +33,14 @@ struct Seen {
     term: Term,
     vote: Option<NodeId>,
     commit: Index,
-    /// While leading: the term and the log's end.
+    /// The replica's term and last index, if it was the leader at the previous check.
     led: Option<(Term, Index)>,
 }
 
-/// What was found to be wrong, and where.
+/// A violated safety property, with the nodes and the index or term involved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Violation {
-    /// Two leaders of one term.
+    /// Two nodes led the same term.
     #[error("nodes {1} and {2} both led term {0}")]
     TwoLeaders(Term, NodeId, NodeId),
     /// A leader's log shrank or changed.
@@ -54,10 +58,10 @@ pub enum Violation {
     /// Different entries were committed at one index.
     #[error("node {0} committed another entry at {1}")]
     Diverged(NodeId, Index),
-    /// A term, vote or commit index went back.
+    /// A replica's term or commit index decreased, or its vote changed within a term.
     #[error("node {0} took back its term, vote or commit index")]
     WentBack(NodeId),
-    /// A leader counts on more than a follower holds.
+    /// A leader's match index for a follower exceeds that follower's durable log.
     #[error("leader {0} assumes that node {1} has entry {2}, which is not durable there")]
     Overestimated(NodeId, NodeId, Index),
     /// Indexes of one replica contradict each other.
@@ -66,13 +70,14 @@ pub enum Violation {
 }
 
 impl RaftInvariants {
-    /// Nothing was seen.
+    /// Returns a checker with an empty history.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// The node's process ended: what was not durable may be forgotten.
+    /// Records that the node's process has restarted, so it may have forgotten state that was not
+    /// durable.
     pub fn restarted(&mut self, node: NodeId) {
         if let Some(seen) = self.nodes.get_mut(&node) {
             *seen = Seen {
@@ -84,13 +89,14 @@ impl RaftInvariants {
         }
     }
 
-    /// The highest index ever seen committed.
+    /// Returns the highest index that was ever seen committed.
     #[must_use]
     pub fn committed(&self) -> Index {
         Index(self.committed.len() as u64)
     }
 
-    /// Checks all replicas that are alive. The entries before the lowest snapshot must have been seen.
+    /// Checks all live replicas of the group. Entries that every replica has compacted are compared
+    /// only if an earlier check saw them.
     pub fn check<'a>(
         &mut self,
         replicas: impl Iterator<Item = &'a Raft> + Clone,
@@ -148,7 +154,8 @@ impl RaftInvariants {
         Ok(())
     }
 
-    /// The replica's committed entries equal everybody's.
+    /// Checks that the replica's committed entries match those seen committed on any replica
+    /// before.
     fn check_committed(&mut self, raft: &Raft) -> Result<(), Violation> {
         let from = raft.first_index().0;
         for index in from..=raft.commit().0 {
@@ -158,11 +165,13 @@ impl RaftInvariants {
             let at = index as usize - 1;
             match self.committed.get(at) {
                 Some(known) if *known == term => {}
-                // Compacted in one log before it was seen there, and held by another still.
+                // Term 0 marks an entry that was compacted before a check saw it. This replica
+                // still has the entry, so record its term.
                 Some(Term(0)) => self.committed[at] = term,
                 Some(_) => return Err(Violation::Diverged(raft.id(), Index(index))),
                 None => {
-                    // A group that began from a snapshot: what is before is not known, and not compared.
+                    // The log begins after a snapshot. Mark the earlier entries with term 0, as
+                    // unknown.
                     self.committed.resize(at, Term(0));
                     self.committed.push(term);
                 }
@@ -213,7 +222,8 @@ impl RaftInvariants {
     }
 }
 
-/// The last entry that both hold with one term, and everything before it, are the same.
+/// Checks log matching: the two logs must agree on everything before the last entry that they
+/// share.
 fn check_logs(one: &Raft, other: &Raft) -> Result<(), Violation> {
     let from = one
         .term_log()
@@ -225,7 +235,7 @@ fn check_logs(one: &Raft, other: &Raft) -> Result<(), Violation> {
     let mut next = Some(upto).filter(|upto| *upto >= from);
     while let Some(index) = next {
         let (term, others) = (one.term_at(index), other.term_at(index));
-        // Down to where the later of the two runs begins every entry compares as this one does.
+        // Both terms stay the same back to the start of the later term run, so skip to there.
         let begins = |raft: &Raft| raft.term_log().run_begins(index);
         let first = begins(one).max(begins(other)).max(from);
         next = (first > from).then(|| Index(first.0 - 1));

@@ -1,9 +1,12 @@
-//! A leader's work: count acknowledgements, commit, replicate to followers, transfer leadership, step down.
+//! The leader's side of replication: it counts acknowledgements, advances the commit index,
+//! retries, and steps down.
 //!
-//! - Only entries of the leader's own term are committed by counting (Raft paper, 5.4.2).
-//! - Acknowledgements of another term, or beyond the log, count nothing.
-//! - A leader that does not hear an election quorum steps down.
-//! - A leader that may not lead by the committed configuration transfers leadership and steps down.
+//! - Only entries of the leader's own term are committed by counting replicas (Raft paper, section
+//!   5.4.2).
+//! - Acknowledgements from another term, or beyond the end of the log, are ignored.
+//! - A leader that does not hear from an election quorum steps down (check-quorum).
+//! - A leader that the committed configuration does not allow to lead transfers leadership and
+//!   steps down.
 
 use crate::alarm::{Alarm, Alarms};
 use crate::effects::{Made, Role};
@@ -29,7 +32,7 @@ impl Raft {
         self.on_own_log_durable();
     }
 
-    /// Appends an entry of the core's own.
+    /// Appends an entry that the leader creates itself: a no-op or a configuration.
     pub(crate) fn append_made(&mut self, made: Made) -> Index {
         let index = *self.log.append(self.term, 1).start();
         self.storage.appended(index);
@@ -48,7 +51,7 @@ impl Raft {
         index
     }
 
-    /// More of the leader's own log is durable.
+    /// Counts the leader's own durable entries towards the commit quorum.
     pub(crate) fn on_own_log_durable(&mut self) {
         let durable = self.durable();
         let Some(leader_state) = self.leader_state.as_deref_mut() else {
@@ -63,7 +66,8 @@ impl Raft {
         }
     }
 
-    /// A member holds the log up to `matched`: perhaps a quorum does.
+    /// Advances the commit index if possible, after one member's match index has risen to
+    /// `matched`.
     fn count_commit(&mut self, matched: Index) {
         if matched <= self.commit {
             return;
@@ -115,7 +119,8 @@ impl Raft {
         true
     }
 
-    /// The configuration in effect is committed, and so is an entry of this term.
+    /// Leaves an automatic joint configuration, or prepares to step down if this node may no longer
+    /// lead. Called when both the newest configuration and an entry of this term are committed.
     fn on_configuration_committed(&mut self) {
         let membership = self.membership();
         if membership.is_joint() && membership.auto_leave() {
@@ -131,7 +136,8 @@ impl Raft {
         }
     }
 
-    /// Leadership ends because of the configuration: the voter that lacks the least campaigns at once.
+    /// Steps down because the configuration no longer lets this node lead. Sends `TimeoutNow` to
+    /// the eligible voter with the longest log.
     pub(crate) fn hand_over(&mut self) {
         let Some(leader_state) = self.leader_state.as_deref() else {
             return;
@@ -196,7 +202,8 @@ impl Raft {
             && reply.damaged
             && prev <= progress.matched
         {
-            // It has lost more since.
+            // The member has lost entries again. Clear the flag, so that `reported` restarts the
+            // repair.
             progress.damaged = false;
         }
         if reply.damaged || progress.damaged {
@@ -218,7 +225,8 @@ impl Raft {
             AppendOutcome::Accepted { .. } => {}
             AppendOutcome::Rejected { prev, hint } => {
                 let common = self.log.last_not_after(hint.index, hint.term);
-                // Below the snapshot nothing can be compared: it is the snapshot that is needed.
+                // Terms before the snapshot are unknown. Keep the follower's hint, so that it gets
+                // a snapshot.
                 let below = hint.index < self.log.snapshot().index;
                 let common = if below { hint.index } else { common.index };
                 if retracts {
@@ -252,8 +260,11 @@ impl Raft {
         }
     }
 
-    /// The connection to `node` was reopened, or its process restarted: messages in flight are lost. A leader at once
-    /// probes where the logs agree; a follower no longer counts the node's heartbeats for its leader.
+    /// Reports that the connection to `node` was reopened or its process restarted, so messages in
+    /// flight are lost.
+    ///
+    /// A leader probes the node's log at once. A follower of `node` stops counting the node's
+    /// heartbeats as proof that it leads. A candidate repeats its vote request.
     pub fn peer_reset(&mut self, node: NodeId, now: Time) {
         self.now = self.now.max(now);
         if let Some(leader_state) = self.leader_state.as_deref_mut() {
@@ -267,7 +278,8 @@ impl Raft {
             }
         } else if self.leader == Some(node) {
             self.follower_state.owes = true;
-            // A connection that opens again and again is no sign of a leader.
+            // Only the first reset restarts the election timer. A flapping connection must not
+            // postpone an election.
             if core::mem::replace(&mut self.follower_state.unconfirmed, true) {
                 return;
             }
@@ -281,9 +293,11 @@ impl Raft {
         }
     }
 
-    /// The shard could not send the entries from `first` on to `to`, because their bytes are not in memory. They count as
-    /// not sent; call `payload_ready` when they are, or after `compacted`. If `to` has them already, a probe at the log's
-    /// end finds out.
+    /// Reports that the caller could not send the entries from `first` on to `to`, because their
+    /// payloads are not in memory.
+    ///
+    /// The entries count as not sent. Call `payload_ready` once they are loaded, or after
+    /// `compacted`. The leader then probes at the end of its log, in case `to` already has them.
     pub fn payload_missing(&mut self, to: NodeId, first: Index) {
         let end = self.log.last_index().next().max(first);
         if let Some(progress) = self
@@ -295,7 +309,8 @@ impl Raft {
         }
     }
 
-    /// The bytes that were missing for `to` are at hand, or compacted away.
+    /// Resumes replication to `to` after `payload_missing`, because the payloads were loaded or
+    /// compacted away.
     pub fn payload_ready(&mut self, to: NodeId) {
         if let Some(leader_state) = self.leader_state.as_deref_mut() {
             leader_state.dirty = true;
@@ -305,7 +320,8 @@ impl Raft {
         }
     }
 
-    /// Tells the members the order of campaigns after this leader fails. Leader only.
+    /// Sends the members the order in which they should campaign if this leader fails. Does nothing
+    /// on other replicas.
     pub fn publish_successors(&mut self, ranked: &[NodeId]) {
         let Some(leader_state) = self.leader_state.as_deref() else {
             return;
@@ -322,7 +338,8 @@ impl Raft {
         }
     }
 
-    /// Leader: look after the members' liveness, resend what seems lost, abort a stuck transfer.
+    /// Handles a tick on the leader: updates the members' liveness, aborts an overdue leadership
+    /// transfer, resends messages that seem lost, and performs check-quorum.
     pub(crate) fn tick_leader(&mut self, liveness: &Liveness) {
         let (now, timeout, commit) = (self.now, self.config.election_timeout, self.commit);
         let id = self.config.id;
@@ -357,7 +374,8 @@ impl Raft {
         }
         leader_state.check_at = Alarm::NEVER;
         if !quorum_within(timeout / 2) {
-            // Some voter that the quorum needs has been silent for a while: look again when it may be lost.
+            // A voter that the quorum needs has been silent for half a timeout. Check again when
+            // its timeout expires.
             let needed = membership.members().iter().map(|member| member.node);
             let oldest = needed
                 .filter(|&node| node != id)
@@ -368,8 +386,8 @@ impl Raft {
         }
     }
 
-    /// The membership at the newest configuration entry is committed, and so is an own entry: the next may
-    /// be proposed (rule Q2).
+    /// Returns whether the leader may propose a configuration. The previous configuration and an
+    /// entry of the leader's own term must both be committed.
     pub(crate) fn may_change_configuration(&self) -> bool {
         #[cfg(feature = "mutants")]
         if self.config.mutant == Some(crate::mutants::Mutant::OverlappingChanges) {
@@ -394,7 +412,8 @@ impl LeaderState {
         }
     }
 
-    /// Repeats probes to members that have not been heard for an election timeout.
+    /// Probes again, or repeats the snapshot offer, where a live member has not answered for an
+    /// election timeout.
     fn retry(&mut self, now: Time, timeout: u64, commit: Index) {
         if !self.retry_at.is_due(now) {
             return;

@@ -1,9 +1,11 @@
-//! A leader's state: the members' progress, the uncommitted tail, reads, and a transfer in progress.
+//! The state that only a leader has: the members' progress, the sizes of uncommitted entries,
+//! pending reads, and a leadership transfer.
 //!
-//! - It exists exactly while the replica leads.
-//! - There is a `Progress` for every member of the newest configuration, this node included. After them come removed
-//!   members that do not know it yet.
-//! - Only entries of the leader's own term are committed by counting (Raft paper, 5.4.2).
+//! - The state exists exactly while the replica leads.
+//! - There is a `Progress` for every member of the newest configuration, including this node. They
+//!   are followed by removed members that have not learned of their removal yet.
+//! - Only entries of the leader's own term are committed by counting replicas (Raft paper, section
+//!   5.4.2).
 
 use crate::alarm::Alarm;
 use crate::ids::{Index, NodeId, Time};
@@ -17,28 +19,31 @@ use crate::tail::Tail;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Transfer {
     pub(crate) to: NodeId,
-    /// Proposals resume then.
+    /// The time at which the transfer is abandoned and proposals resume.
     pub(crate) deadline: Time,
-    /// The target was asked to campaign.
+    /// True once `TimeoutNow` has been sent to the target.
     pub(crate) told: bool,
 }
 
-/// One leadership. The fields are in the order of their heat: an entry touches the first three cache lines.
+/// A leader's state for one term. The most frequently used fields come first, so that handling an
+/// entry touches only three cache lines.
 #[derive(Clone, Debug)]
 #[repr(C, align(64))]
 pub(crate) struct LeaderState {
-    /// Something may have to be sent.
+    /// True if the next drain may have messages to send.
     pub(crate) dirty: bool,
-    /// The node may not lead in the committed configuration: leadership ends when the log is committed.
+    /// True if the committed configuration does not let this node lead. The leader steps down once
+    /// its entire log is committed.
     pub(crate) leaving: bool,
-    /// The retry clock was started by a call that brought no time.
+    /// True if a drain set the retry timer. A drain may know only an outdated time, so the first
+    /// expiry restarts the timer and resends nothing.
     pub(crate) retry_fresh: bool,
-    /// Where this node is among the members; past the end when it is none.
+    /// This node's index in `peers`, or an index past the end if the node is not a member.
     pub(crate) me: u8,
     pub(crate) commit_incoming: u8,
-    /// 0 when the configuration is not joint.
+    /// The commit quorum size of the outgoing half, or 0 if the configuration is not joint.
     commit_outgoing: u8,
-    /// The empty entry at the beginning of this leadership.
+    /// The index of the no-op entry with which this leader began its term.
     pub(crate) first_own: Index,
     pub(crate) retry_at: Alarm,
     pub(crate) check_at: Alarm,
@@ -47,12 +52,13 @@ pub(crate) struct LeaderState {
     pub(crate) tail: Tail,
     pub(crate) reads: Reads,
     pub(crate) since: Time,
-    /// When a damaged voter may be shown an entry again that it waits for.
+    /// The earliest time at which the leader may append another no-op entry to complete the
+    /// recovery of a damaged voter.
     pub(crate) proof_at: Time,
 }
 
 impl LeaderState {
-    /// A leadership that begins after a log which ends at `last`.
+    /// Creates the state of a new leader whose log ends at `last`.
     pub(crate) fn new(me: NodeId, membership: &Membership, last: Index, now: Time) -> Self {
         let mut leader_state = Self {
             peers: Vec::new(),
@@ -75,7 +81,8 @@ impl LeaderState {
         leader_state
     }
 
-    /// Follows a new configuration: newcomers are probed, the others keep their progress.
+    /// Adapts the state to a new configuration. New members are probed, and existing members keep
+    /// their progress.
     pub(crate) fn reconfigure(&mut self, me: NodeId, membership: &Membership, last: Index) {
         let mut old = core::mem::take(&mut self.peers);
         self.peers = membership
@@ -115,14 +122,17 @@ impl LeaderState {
         self.peers.iter_mut().find(|progress| progress.node == node)
     }
 
-    /// This node's own progress, when it is a member.
+    /// Returns this node's own progress, if it is a member.
     #[inline]
     pub(crate) fn own(&mut self) -> Option<&mut Progress> {
         self.peers.get_mut(usize::from(self.me))
     }
 
-    /// The highest index that a commit quorum holds, if it is above `commit`; otherwise any value not above `commit`. One
-    /// member's `matched` rose to `matched`; the others' have not changed since the last call.
+    /// Returns the highest index that a commit quorum stores, or any value up to `commit` if that
+    /// index is not above `commit`.
+    ///
+    /// The fast path assumes that only one member's match index has changed since the last call,
+    /// and that it rose to `matched`.
     #[inline]
     pub(crate) fn committed(&self, matched: Index, commit: Index) -> Index {
         if self.commit_outgoing == 0 {
@@ -143,7 +153,8 @@ impl LeaderState {
         self.quorum_of(|_, progress| progress.held())
     }
 
-    /// The value that a commit quorum (of each half) has reached.
+    /// Returns the highest `value` that a commit quorum has reached, in both halves of a joint
+    /// configuration.
     pub(crate) fn quorum_of(&self, value: impl Fn(usize, &Progress) -> Index) -> Index {
         let mut held = [Index(0); VOTERS_MAX];
         let mut count = 0;
@@ -170,7 +181,7 @@ impl LeaderState {
         ))
     }
 
-    /// The highest round of read confirmations that a commit quorum has answered.
+    /// Returns the highest read-index round that a commit quorum has answered.
     pub(crate) fn confirmed_round(&self) -> u64 {
         let round = self.reads.round();
         self.quorum_of(|at, progress| {

@@ -1,21 +1,29 @@
-//! Raft consensus of one group: events in, effects out.
+//! Raft consensus for one group, as a deterministic state machine that performs no I/O.
 //!
-//! The core handles terms, indexes and node ids, never payloads. It has no clock, disk, socket or random numbers of its
-//! own. A shard reports events (`step`, `tick`, `persisted`, `applied`, `propose`), then drains the effects (`Effects`):
-//! entries to persist, messages to send, the commit index, the next deadline.
+//! The crate handles terms, indexes and node ids, but never the payloads of entries. It has no
+//! clock, disk, socket or source of randomness. Its caller, the shard, reports events to a `Raft`
+//! replica (`step`, `tick`, `persisted`, `applied`, `propose`). The shard then calls `drain` to
+//! collect the `Effects`: entries to persist, messages to send, the commit index, and the next
+//! deadline.
 //!
-//! | part | contains |
+//! Comments cite the Raft paper (Ongaro and Ousterhout, "In Search of an Understandable Consensus
+//! Algorithm", extended version) and the Raft dissertation (Ongaro, "Consensus: Bridging Theory and
+//! Practice").
+//!
+//! | modules | subject |
 //! |---|---|
 //! | [`quorum`], [`membership`], [`change`], [`durability`] | voters, quorum sizes, and their changes |
-//! | [`term_log`], `configurations`, `storage` | terms and configurations in the log, and what is durable |
-//! | `election`, `election_state` | when to campaign, whom to vote for |
-//! | `follower`, `follower_state` | a follower's duties |
-//! | `leader`, `leader_state`, `progress`, `cut`, `tail` | a leader's duties |
-//! | `recovery` | how a replica that lost something recovers |
-//! | `reads`, [`quorum_read`], [`freshness`], [`requests`] | reads, transfers, changes |
-//! | [`message`], [`wire`] | messages, and their encoding |
-//! | [`liveness`] | which nodes are alive: one table for all groups |
-//! | [`raft`], `mail`, `alarm`, `prefetch` | the replica: calls, effects, prefetching of its memory |
+//! | `target`, `steering` | a desired membership, and the steps that reach it |
+//! | [`term_log`], `configurations`, `storage` | the log's terms and configurations, and durability |
+//! | `election`, `election_state` | election timeouts, pre-vote and voting |
+//! | `follower`, `follower_state` | replication on a follower |
+//! | `leader`, `leader_state`, `progress`, `cut`, `tail` | replication and flow control on a leader |
+//! | `recovery` | recovery of a replica that lost durable state |
+//! | `reads`, [`quorum_read`], [`freshness`] | read index, leases, quorum reads, bounded staleness |
+//! | [`requests`] | calls that start reads, leadership transfers and configuration changes |
+//! | [`message`], [`wire`] | messages and their encoding |
+//! | [`liveness`] | failure detection, with one table for all groups |
+//! | [`raft`], `mail`, `alarm`, `prefetch` | the replica, its outbox and timers, and cache prefetching |
 
 pub mod change;
 pub mod config;

@@ -1,37 +1,42 @@
-//! When each other node was last heard: one table per shard, shared by the groups.
+//! The failure detector's table, which records when each other node was last heard from.
 //!
-//! - Liveness belongs to pairs of nodes, not to groups: an idle group sends nothing and sets no timer.
-//! - Times are of this node's clock; a node that was never heard has none.
-//! - Nodes are sorted; an entry is never removed while the process lives.
+//! Each shard has one table, and all of its groups share it.
+//!
+//! - Liveness is tracked per node, not per group, so an idle group sends no heartbeats and sets no
+//!   timer.
+//! - Times are on this node's clock. A node that was never heard from has no entry.
+//! - The entries are sorted by node id and are never removed.
 
 use crate::ids::{NodeId, Time};
 
-/// What is known about one node.
+/// The liveness and clock information about one other node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Heard {
     node: NodeId,
     at: Time,
     incarnation: u64,
     acknowledged: Option<Time>,
-    /// What both clocks showed: its own not later than the other's.
+    /// A reading of our clock and a reading of the other node's clock. Ours was not taken later
+    /// than theirs.
     clocks: Option<(Time, Time)>,
 }
 
-/// Last heartbeats of the other nodes.
+/// The latest heartbeat of every other node. Each shard has one table for all of its groups.
 #[derive(Clone, Debug, Default)]
 pub struct Liveness {
     nodes: Vec<Heard>,
 }
 
 impl Liveness {
-    /// An empty table.
+    /// Returns an empty table.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Something arrived from the node. `incarnation` numbers the starts of its process. Returns true if it differs from
-    /// the last one: the shard then calls `Raft::peer_reset` for its groups.
+    /// Records that a message arrived from `node`. `incarnation` identifies one start of the node's
+    /// process. Returns true if the node has restarted, in which case the shard must call
+    /// `Raft::peer_reset` on its groups.
     pub fn heard(&mut self, node: NodeId, incarnation: u64, now: Time) -> bool {
         match self.find(node) {
             Ok(at) => {
@@ -59,8 +64,8 @@ impl Liveness {
         }
     }
 
-    /// The node received our heartbeat of time `sent` (our clock). Leader leases depend on it: since then the node has not
-    /// followed another leader.
+    /// Records that `node` has received the heartbeat that this node sent at time `sent` on its own
+    /// clock.
     pub fn acknowledged(&mut self, node: NodeId, sent: Time) {
         if let Ok(at) = self.find(node) {
             let known = &mut self.nodes[at].acknowledged;
@@ -68,8 +73,11 @@ impl Liveness {
         }
     }
 
-    /// The node's clock showed `theirs` when it reported that it had received our heartbeat of time `sent` (our clock):
-    /// that was not before `sent`. Reads of bounded staleness depend on it. It belongs to the last known incarnation.
+    /// Records a clock reading for bounded-staleness reads.
+    ///
+    /// The clock of `node` showed `theirs` when it acknowledged the heartbeat that this node sent
+    /// at `sent`, so the reading was not taken before `sent`. The reading belongs to the node's
+    /// last known incarnation.
     pub fn clock(&mut self, node: NodeId, sent: Time, theirs: Time) {
         if let Ok(at) = self.find(node) {
             let known = &mut self.nodes[at].clocks;
@@ -79,8 +87,11 @@ impl Liveness {
         }
     }
 
-    /// An instant on our clock that is not later than the moment when the node's clock showed `theirs`, if the
-    /// two clocks drift apart by at most `drift` in every `per` nanoseconds of either.
+    /// Converts the time `theirs` on the clock of `node` to this node's clock, rounding towards the
+    /// past.
+    ///
+    /// The two clocks are assumed to drift apart by at most `drift` nanoseconds in every `per`
+    /// nanoseconds. Returns `None` if there is no reading of that node's clock.
     #[must_use]
     pub fn own_clock_at(&self, node: NodeId, theirs: Time, drift: u64, per: u64) -> Option<Time> {
         let (sent, known) = self.nodes[self.find(node).ok()?].clocks?;
@@ -95,13 +106,14 @@ impl Liveness {
         Some(Time(at))
     }
 
-    /// When the node was last heard.
+    /// Returns when the node was last heard from.
     #[must_use]
     pub fn last_heard(&self, node: NodeId) -> Option<Time> {
         self.find(node).ok().map(|at| self.nodes[at].at)
     }
 
-    /// When the heartbeat was sent (our clock) that the node acknowledged last.
+    /// Returns when, on this node's clock, the latest heartbeat that `node` has acknowledged was
+    /// sent.
     #[must_use]
     pub fn last_acknowledged(&self, node: NodeId) -> Option<Time> {
         self.find(node)
@@ -109,13 +121,13 @@ impl Liveness {
             .and_then(|at| self.nodes[at].acknowledged)
     }
 
-    /// The node's last known incarnation.
+    /// Returns the node's last known incarnation.
     #[must_use]
     pub fn incarnation(&self, node: NodeId) -> Option<u64> {
         self.find(node).ok().map(|at| self.nodes[at].incarnation)
     }
 
-    /// Whether the node was not heard within the last `timeout` nanoseconds.
+    /// Returns whether the node has not been heard from in the last `timeout` nanoseconds.
     #[must_use]
     pub fn is_silent(&self, node: NodeId, now: Time, timeout: u64) -> bool {
         self.last_heard(node)

@@ -1,8 +1,9 @@
-//! Messages that wait for the next drain, and forwarded reads that wait for the leader's answer: usually none, so one
-//! comparison is enough.
+//! A replica's outbox, and the reads that it has forwarded to the leader.
 //!
-//! - Whatever may add a message or an answer goes through `open`, which records that something may wait.
-//! - A read that was forwarded to the leader is answered once, or fails at its deadline.
+//! Both are usually empty, so a flag for each lets a drain skip them without touching their memory.
+//!
+//! - Code that adds a message or a read result goes through `open`, which sets the outbox's flag.
+//! - A forwarded read is answered once, or fails at its deadline.
 
 use crate::alarm::Alarm;
 use crate::effects::{Effects, ReadAborted};
@@ -10,40 +11,41 @@ use crate::ids::{Index, NodeId, ReadId, Time};
 use crate::message::Message;
 use crate::reads::Forwarded;
 
-/// A replica's waiting messages. The flags are next to the fields that every call uses, the messages elsewhere.
+/// A replica's outbox and forwarded reads. The flags are stored inline with the replica's hot
+/// fields, and the lists are on the heap.
 #[derive(Clone, Debug, Default)]
 #[repr(C)]
 pub(crate) struct Mail {
-    /// A message or an answer may wait for the next drain.
+    /// True if a message or a read result may be waiting for the next drain.
     waits: bool,
-    /// A forwarded read waits for the leader's answer.
+    /// True if a forwarded read is waiting for the leader's answer.
     forwards: bool,
     items: Box<MailItems>,
 }
 
-/// The messages themselves.
+/// The heap-allocated lists of a `Mail`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct MailItems {
-    /// Messages that wait for nothing but the next drain.
+    /// The messages that the next drain sends.
     pub(crate) outbox: Vec<(NodeId, Message)>,
-    /// Reads that are answered.
+    /// The read results that the next drain reports.
     pub(crate) answers: Vec<(ReadId, Result<Index, ReadAborted>)>,
     forwarded: Forwarded,
 }
 
 impl Mail {
-    /// To add messages.
+    /// Returns the lists for adding to them, and marks them for the next drain.
     pub(crate) fn open(&mut self) -> &mut MailItems {
         self.waits = true;
         &mut self.items
     }
 
-    /// Adds a message.
+    /// Queues a message for the next drain.
     pub(crate) fn post(&mut self, to: NodeId, message: Message) {
         self.open().outbox.push((to, message));
     }
 
-    /// Hands everything out.
+    /// Moves all queued messages and read results into `effects`.
     #[inline]
     pub(crate) fn hand_out(&mut self, effects: &mut Effects) {
         if self.waits {
@@ -53,18 +55,19 @@ impl Mail {
         }
     }
 
-    /// Reads on their way to the leader.
+    /// Returns the number of forwarded reads that wait for the leader's answer.
     pub(crate) fn forwarded(&self) -> usize {
         self.items.forwarded.len()
     }
 
-    /// A read was forwarded to the leader, whose answer is awaited until `deadline`.
+    /// Records that a read was forwarded to the leader. It fails unless the answer arrives before
+    /// `deadline`.
     pub(crate) fn forward(&mut self, id: ReadId, deadline: Time) {
         self.items.forwarded.push(id, deadline);
         self.forwards = true;
     }
 
-    /// The leader answered a forwarded read. Unknown ones are ignored.
+    /// Completes a forwarded read with the leader's answer. An unknown id is ignored.
     pub(crate) fn answered(&mut self, id: ReadId, answer: Result<Index, ReadAborted>) {
         if self.items.forwarded.take(id) {
             self.forwards = self.items.forwarded.len() > 0;
@@ -82,7 +85,7 @@ impl Mail {
         }
     }
 
-    /// The deadline of the next forwarded read.
+    /// Returns the earliest deadline of the forwarded reads.
     #[inline]
     pub(crate) fn alarm(&self) -> Alarm {
         if self.forwards {

@@ -1,11 +1,13 @@
-//! A configuration of a group: its members with their roles and places, and its quorums.
+//! A group's configuration: its members with their roles and locations, and its quorum sizes.
 //!
-//! - Members are sorted by node; a node appears once.
-//! - Each half (incoming, and outgoing while joint) has a voter, and its quorum was made for their number.
-//! - A member is in the incoming half, or votes in the outgoing half, or both.
-//! - Configurations of one group are numbered without gaps by `generation`.
-//! - Every value of `Membership` satisfies this: it is checked when it is built or decoded, and changed only by
-//!   `change.rs`.
+//! During joint consensus a configuration has two halves: the outgoing half has the old voters, and
+//! the incoming half has the new members. At other times only the incoming half exists.
+//!
+//! - The members are sorted by node id, and each node appears once.
+//! - Each half has at least one voter, and its quorum sizes were chosen for its number of voters.
+//! - Every member belongs to the incoming half, votes in the outgoing half, or both.
+//! - `generation` numbers the configurations of a group without gaps.
+//! - Every `Membership` is checked against these rules when it is built, changed or decoded.
 
 use crate::durability::{CLASSES_MAX, Class};
 use crate::ids::{Index, NodeId};
@@ -14,64 +16,65 @@ use crate::target::Target;
 
 /// The most members a configuration may list.
 pub const MEMBERS_MAX: usize = 32;
-/// How many removed nodes a configuration remembers, so that their ids are not given to newcomers.
+/// The number of removed nodes that a configuration remembers, so that their ids are not reused.
 pub const RETIRED_MAX: usize = 256;
 
-/// A member's capacity.
+/// The role of a member in a configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Kind {
-    /// Votes, stores, may lead.
+    /// Votes, stores the log, and may lead.
     Voter,
-    /// Votes and stores the log, never leads.
+    /// Votes and stores the log, but never leads.
     Witness,
-    /// Stores; counts in no quorum.
+    /// Stores the log, but counts in no quorum.
     Learner,
 }
 
 impl Kind {
-    /// Counts in quorums.
+    /// Returns whether members of this kind count in quorums.
     #[must_use]
     pub fn votes(self) -> bool {
         self != Self::Learner
     }
 }
 
-/// Where a member stands; 0 means unknown. The numbers are the operator's.
+/// The location of a member. The operator chooses the numbers, and 0 means unknown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Place {
-    /// Data centre.
+    /// The number of the member's data centre.
     pub site: u16,
-    /// Regulatory jurisdiction.
+    /// The number of the member's regulatory jurisdiction.
     pub region: u16,
 }
 
-/// One node's part in a configuration.
+/// One node's role and location in a configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Member {
-    /// The node.
+    /// The node's id.
     pub node: NodeId,
-    /// Where it stands.
+    /// The node's site and region.
     pub place: Place,
-    /// Its capacity in the configuration that is being entered; `None`: it leaves with the joint phase.
+    /// The node's role in the incoming half. `None` means that the node is removed when joint
+    /// consensus ends.
     pub incoming: Option<Kind>,
-    /// While joint: its capacity in the configuration that is being left, when it voted there.
+    /// The node's role in the outgoing half of a joint configuration, if it votes there.
     pub outgoing: Option<Kind>,
 }
 
 impl Member {
-    /// Counts in some quorum.
+    /// Returns whether the member votes in either half of the configuration.
     #[must_use]
     pub fn votes(&self) -> bool {
         self.votes_incoming() || self.outgoing.is_some()
     }
 
-    /// Counts in the quorums of the incoming half.
+    /// Returns whether the member votes in the incoming half.
     #[must_use]
     pub fn votes_incoming(&self) -> bool {
         self.incoming.is_some_and(Kind::votes)
     }
 
-    /// May campaign: votes, and is a witness in neither half.
+    /// Returns whether the member may campaign: it votes, and is a witness in neither half.
     #[must_use]
     pub fn may_lead(&self) -> bool {
         let witness = Some(Kind::Witness);
@@ -79,7 +82,7 @@ impl Member {
     }
 }
 
-/// A configuration: members, quorums, durability classes.
+/// A group's configuration: its members, quorum sizes, durability classes and target.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Membership {
     pub(crate) generation: u64,
@@ -92,34 +95,35 @@ pub struct Membership {
     pub(crate) target: Option<Box<Target>>,
 }
 
-/// Why a configuration is not one.
+/// The reason why a configuration is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MembershipError {
-    /// More than `MEMBERS_MAX` members.
+    /// There are more than `MEMBERS_MAX` members.
     #[error("too many members")]
     TooManyMembers,
     /// A node is listed twice, or the list is not sorted.
     #[error("members are not sorted and distinct")]
     Unordered,
-    /// A member has no part in either half, or an outgoing part outside a joint configuration.
+    /// A member belongs to neither half, is a learner in the outgoing half, or has an outgoing role
+    /// although the configuration is not joint.
     #[error("a member has no part in the configuration")]
     NoPart,
-    /// Quorum sizes made for another number of voters.
+    /// The quorum sizes were chosen for a different number of voters.
     #[error("quorum sizes do not fit the number of voters")]
     QuorumMismatch,
-    /// Too many classes, or one weaker than the commit quorum.
+    /// There are too many durability classes, or one requires more than `MEMBERS_MAX` copies.
     #[error("a durability class is malformed")]
     Class,
-    /// More than `RETIRED_MAX` removed nodes, or one of them is a member.
+    /// More than `RETIRED_MAX` nodes are listed as removed, or one of them is still a member.
     #[error("the list of removed nodes is malformed")]
     Retired,
-    /// The sizes themselves.
+    /// The quorum sizes are invalid.
     #[error(transparent)]
     Quorum(#[from] QuorumError),
 }
 
 impl Membership {
-    /// The first configuration of a group: these voters, majorities.
+    /// Returns a group's first configuration, with these voters and majority quorums.
     pub fn of_voters(nodes: &[NodeId]) -> Result<Self, MembershipError> {
         let members = nodes
             .iter()
@@ -127,7 +131,8 @@ impl Membership {
         Self::new(members, None)
     }
 
-    /// A first configuration with capacities, places and quorum sizes (`None`: majorities).
+    /// Returns a group's first configuration, with the given roles and locations. If `quorum` is
+    /// `None`, all quorums are majorities.
     pub fn new(
         members: impl IntoIterator<Item = (NodeId, Kind, Place)>,
         quorum: Option<Quorum>,
@@ -164,14 +169,15 @@ impl Membership {
         Ok(membership)
     }
 
-    /// The same configuration with durability classes 1, 2, .. (class 0 is the commit quorum).
+    /// Returns this configuration with the given durability classes, which are numbered from 1.
+    /// Class 0 is always the commit quorum.
     pub fn with_classes(mut self, classes: Vec<Class>) -> Result<Self, MembershipError> {
         self.classes = classes;
         self.check()?;
         Ok(self)
     }
 
-    /// All the invariants of this file.
+    /// Checks the invariants that the module's documentation lists.
     pub(crate) fn check(&self) -> Result<(), MembershipError> {
         if self.members.len() > MEMBERS_MAX {
             return Err(MembershipError::TooManyMembers);
@@ -222,19 +228,19 @@ impl Membership {
         Ok(())
     }
 
-    /// Its number: each configuration follows its predecessor's.
+    /// Returns the configuration's sequence number, which is one higher than its predecessor's.
     #[must_use]
     pub fn generation(&self) -> u64 {
         self.generation
     }
 
-    /// All members, by node.
+    /// Returns all members, sorted by node id.
     #[must_use]
     pub fn members(&self) -> &[Member] {
         &self.members
     }
 
-    /// A node's part, if it has one.
+    /// Returns the member with this id, if there is one.
     #[must_use]
     pub fn member(&self, node: NodeId) -> Option<&Member> {
         let at = self
@@ -244,62 +250,63 @@ impl Membership {
         Some(&self.members[at])
     }
 
-    /// The node counts in some quorum.
+    /// Returns whether the node votes in either half of the configuration.
     #[must_use]
     pub fn is_voter(&self, node: NodeId) -> bool {
         self.member(node).is_some_and(Member::votes)
     }
 
-    /// The quorums of the (incoming) voters.
+    /// Returns the quorum sizes; in a joint configuration, those of the incoming half.
     #[must_use]
     pub fn quorum(&self) -> Quorum {
         self.quorum
     }
 
-    /// While joint: the quorums of the voters that are being left.
+    /// Returns the quorum sizes of the outgoing half, or `None` if the configuration is not joint.
     #[must_use]
     pub fn outgoing_quorum(&self) -> Option<Quorum> {
         self.outgoing
     }
 
-    /// Both halves must agree to everything (thesis, 4.3).
+    /// Returns whether this is a joint configuration, in which every decision needs a quorum of
+    /// both halves (Raft dissertation, section 4.3).
     #[must_use]
     pub fn is_joint(&self) -> bool {
         self.outgoing.is_some()
     }
 
-    /// The leader leaves the joint phase by itself once it is committed.
+    /// Returns whether the leader leaves this joint configuration automatically once it is
+    /// committed.
     #[must_use]
     pub fn auto_leave(&self) -> bool {
         self.auto_leave
     }
 
-    /// Durability classes 1, 2, ..
+    /// Returns the durability classes, beginning with class 1.
     #[must_use]
     pub fn classes(&self) -> &[Class] {
         &self.classes
     }
 
-    /// Nodes removed lately; they do not come back.
+    /// Returns the most recently removed nodes, which cannot be added again.
     #[must_use]
     pub fn retired(&self) -> &[NodeId] {
         &self.retired
     }
 
-    /// The number of answers that a quorum read needs: the larger half's; in a joint configuration both halves count
-    /// separately.
+    /// Returns whether the nodes for which `answered` is true contain a read quorum of each half.
     #[must_use]
     pub fn is_read_quorum(&self, answered: impl Fn(NodeId) -> bool) -> bool {
         self.holds(Quorum::read, answered)
     }
 
-    /// Whether the nodes for which `heard` is true contain an election quorum (of each half).
+    /// Returns whether the nodes for which `heard` is true contain an election quorum of each half.
     #[must_use]
     pub fn is_election_quorum(&self, heard: impl Fn(NodeId) -> bool) -> bool {
         self.holds(Quorum::election, heard)
     }
 
-    /// Whether the nodes for which `heard` is true contain a commit quorum (of each half).
+    /// Returns whether the nodes for which `heard` is true contain a commit quorum of each half.
     #[must_use]
     pub fn is_commit_quorum(&self, heard: impl Fn(NodeId) -> bool) -> bool {
         self.holds(Quorum::commit, heard)
@@ -318,7 +325,7 @@ impl Membership {
                 .is_none_or(|quorum| count(|member| member.outgoing.is_some()) >= size(quorum))
     }
 
-    /// The state of an election, given each voter's answer so far.
+    /// Returns whether an election is won, lost or undecided, given each voter's answer so far.
     #[must_use]
     pub fn election(&self, vote: impl Fn(NodeId) -> Option<bool>) -> VoteResult {
         let poll = |half: fn(&Member) -> bool, quorum: Quorum| {
@@ -337,7 +344,8 @@ impl Membership {
         }
     }
 
-    /// The highest index that a commit quorum (of each half) holds.
+    /// Returns the highest index that a commit quorum of each half stores. `held` gives each
+    /// voter's match index.
     #[must_use]
     pub fn committed(&self, held: impl Fn(NodeId) -> Index) -> Index {
         let half = |half: fn(&Member) -> bool, quorum: Quorum| {

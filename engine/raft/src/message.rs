@@ -1,8 +1,12 @@
-//! The messages between replicas of a group: numbers only; the shard adds the entries' bytes.
+//! The messages that the replicas of a group exchange.
 //!
-//! - `Message::term` is the sender's term, except in `Vote`, where it is the term of the requested vote.
-//! - A pre-vote asks for the term after the sender's and never raises anybody's term.
-//! - An `Append` is about the entries `prev.index + 1 ..= last`; without entries `last == prev.index`.
+//! They describe entries by term and index only. The shard adds the payloads.
+//!
+//! - `Message::term` is the sender's term. In `Vote`, that is the term for which the vote is
+//!   requested.
+//! - A `PreVote` concerns the term after the sender's, and never raises the receiver's term.
+//! - An `Append` covers the entries `prev.index + 1 ..= last`. Without entries,
+//!   `last == prev.index`.
 
 use core::ops::RangeInclusive;
 
@@ -10,11 +14,13 @@ use crate::ids::{EntryId, Index, NodeId, ReadId, Term};
 use crate::membership::Membership;
 use crate::rare::Rare;
 
-/// How many term runs one `Append` may describe; more go into the next one.
+/// The maximum number of term runs (consecutive entries of one term) in an `Append`. Further
+/// entries go into the next message.
 pub const RUNS_MAX: usize = 2;
-/// Terms and indexes beyond this are not reached in a thousand years; messages with them are ignored.
+/// The largest plausible term or index. No group reaches it in a thousand years, so messages with
+/// larger numbers are ignored.
 pub const NUMBER_MAX: u64 = (1 << 62) - 1;
-/// How many successors a leader names.
+/// The maximum number of nodes in a leader's list of preferred successors.
 pub const SUCCESSORS_MAX: usize = 7;
 
 /// A message of one group.
@@ -22,11 +28,12 @@ pub const SUCCESSORS_MAX: usize = 7;
 pub struct Message {
     /// The sender's term.
     pub term: Term,
-    /// The rest.
+    /// The type and content of the message.
     pub body: Body,
 }
 
-/// Adds a message that is built in place: writing it piece by piece and then moving it would make the processor wait.
+/// Pushes a message by constructing it directly in the vector. Building it on the stack and then
+/// copying it would stall the processor.
 #[inline(always)]
 pub(crate) fn push(send: &mut Vec<(NodeId, Message)>, make: impl FnOnce() -> (NodeId, Message)) {
     send.extend(core::iter::once_with(make));
@@ -39,11 +46,11 @@ impl Message {
         Self { term, body }
     }
 
-    /// The numbers in it are ones that a group can reach.
+    /// Returns whether the message's terms and indexes are ones that a real group can reach.
     #[must_use]
     #[inline]
     pub fn is_plausible(&self) -> bool {
-        // The bound is a mask: numbers are all within it exactly when their union is.
+        // `NUMBER_MAX` is a bit mask, so all numbers are within it exactly if their bitwise OR is.
         const { assert!((NUMBER_MAX + 1).is_power_of_two()) };
         let entry = |id: &EntryId| id.term.0 | id.index.0;
         let numbers = match &self.body {
@@ -66,143 +73,153 @@ impl Message {
 /// A message's content.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Body {
-    /// Could I win the term after mine? (thesis, 9.6)
+    /// Asks whether the receiver would vote for the sender in the next term (Raft dissertation,
+    /// section 9.6).
     PreVote {
         /// The last entry of the sender's log.
         last: EntryId,
     },
     /// The answer to a pre-vote.
     PreVoteReply {
-        /// The term of the pre-vote's sender at that time.
+        /// The term of the `PreVote` that this message answers.
         asked: Term,
-        /// Yes.
+        /// True if the voter would grant its vote.
         granted: bool,
-        /// The voter's live leader, if any.
+        /// The leader that the voter knows, if any.
         leader: Option<NodeId>,
     },
-    /// Vote for me in this term.
+    /// Requests the receiver's vote in the message's term (`RequestVote` in the Raft paper).
     Vote {
         /// The last entry of the sender's log.
         last: EntryId,
-        /// The leader itself requested this campaign: live leaders do not prevent it.
+        /// True if the leader is transferring leadership to the sender. Voters then answer even
+        /// though their leader is alive.
         transfer: bool,
     },
     /// The answer to a vote request of this term.
     VoteReply {
-        /// Yes.
+        /// True if the vote is granted.
         granted: bool,
     },
-    /// Entries, and everything else that a leader sends to its followers.
+    /// Replicates entries, the commit index and read-index rounds (`AppendEntries` in the Raft
+    /// paper).
     Append(Append),
     /// The answer to an `Append` or to a snapshot.
     AppendReply(AppendReply),
-    /// The follower needs entries that the leader has compacted: install this state.
+    /// Offers a snapshot to a follower that needs entries which the leader has compacted.
     Snapshot {
         /// The last entry that the snapshot covers.
         last: EntryId,
         /// The configuration as of that entry.
         membership: Box<Membership>,
     },
-    /// The snapshot could not be installed.
+    /// Reports that the follower could not install the offered snapshot.
     SnapshotRefused {
-        /// The last entry that it covered.
+        /// The last entry that the snapshot covers.
         last: EntryId,
     },
-    /// Campaign at once (thesis, 3.10).
+    /// Makes the receiver start an election at once, to transfer leadership to it (Raft
+    /// dissertation, section 3.10).
     TimeoutNow,
-    /// The sender leads this term no more.
+    /// Announces that the sender has stepped down as the leader of this term.
     Resign,
-    /// A follower's read: up to where must it apply?
+    /// Requests a read index from the leader, so that a follower can serve a linearizable read.
     Read {
-        /// The follower's name for it.
+        /// The id that the follower gave the read.
         id: ReadId,
     },
     /// The answer to a follower's read.
     ReadReply {
-        /// The follower's name for it.
+        /// The id that the follower gave the read.
         id: ReadId,
-        /// Apply up to here; `None`: try again.
+        /// The read index, which the follower must apply before it serves the read. `None` means
+        /// that the read was refused and may be retried.
         index: Option<Index>,
     },
     /// The order of campaigns after this leader fails. It affects timers only.
     Successors {
-        /// In order of preference.
+        /// The nodes that should campaign, the preferred one first.
         ranked: Successors,
     },
 }
 
-/// Entries `prev.index + 1 ..= last`.
+/// A leader's request to append the entries `prev.index + 1 ..= last`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Append {
-    /// The entry before the first.
+    /// The entry that precedes the new ones, which the follower's log must contain.
     pub prev: EntryId,
-    /// The last entry.
+    /// The index of the last entry, or `prev.index` if there are no entries.
     pub last: Index,
     /// The terms of the entries.
     pub runs: Runs,
     /// The leader's commit index.
     pub commit: Index,
-    /// The number of the leader's latest round of read confirmations in this term.
+    /// The number of the leader's latest read-index round in this term.
     pub round: u64,
-    /// Answer even if there is nothing to make durable.
+    /// True if the follower must reply even if it has nothing to make durable.
     pub reply: bool,
-    /// To a follower that had lost acknowledged entries: it holds all of them again.
+    /// True if the follower had lost acknowledged entries, and the leader has seen that it stores
+    /// all of them again.
     pub repaired: bool,
     /// The configurations among the entries.
     pub configurations: Rare<(Index, Membership)>,
 }
 
-/// A follower's answer.
+/// A follower's answer to an `Append` or a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct AppendReply {
-    /// Does the log fit?
+    /// The result of the log consistency check.
     pub outcome: AppendOutcome,
     /// The follower's commit index.
     pub commit: Index,
-    /// The latest round of read confirmations seen in this term.
+    /// The latest read-index round that the follower has seen in this term.
     pub round: u64,
-    /// The follower has lost entries that it had acknowledged: do not count it.
+    /// True if the follower has lost, or may have lost, durable state. The leader must not count it
+    /// in quorums.
     pub damaged: bool,
 }
 
-/// Whether the follower's log contained `prev`.
+/// The result of a follower's check that its log contains the entry `prev` of an `Append`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum AppendOutcome {
-    /// The follower durably holds the leader's log up to here.
+    /// The follower's durable log matches the leader's up to `matched`.
     Accepted {
         /// The last index of the common, durable prefix.
         matched: Index,
     },
     /// The follower does not hold `prev`.
     Rejected {
-        /// The refused append's `prev.index`.
+        /// The `prev.index` of the rejected `Append`.
         prev: Index,
-        /// Where the logs may begin to agree.
+        /// The follower's last entry that could still match the leader's log. The leader probes
+        /// there next.
         hint: EntryId,
     },
 }
 
 impl Append {
-    /// The first entry's index, when there are entries.
+    /// Returns the index of the first entry. It is meaningful only if there are entries.
     #[must_use]
     pub fn first(&self) -> Index {
         self.prev.index.next()
     }
 
-    /// The entries' indexes; `None` when there are none.
+    /// Returns the indexes of the entries, or `None` if there are none.
     #[must_use]
     pub fn entries(&self) -> Option<RangeInclusive<Index>> {
         (self.last > self.prev.index).then(|| self.first()..=self.last)
     }
 
-    /// How many entries.
+    /// Returns the number of entries.
     #[must_use]
     pub fn count(&self) -> u64 {
         self.last.0.saturating_sub(self.prev.index.0)
     }
 
-    /// A leader of `term` may have sent this: the runs describe exactly the entries, their terms rise from
-    /// the one before and do not exceed the leader's, the configurations are among them.
+    /// Returns whether a correct leader of `term` could have sent this message.
+    ///
+    /// The runs must describe exactly the entries, with terms that increase from `prev.term` and do
+    /// not exceed `term`. The configurations must lie among the entries.
     #[must_use]
     pub fn makes_sense(&self, term: Term) -> bool {
         let runs = self.runs.as_slice();
@@ -234,7 +251,8 @@ impl Append {
     }
 }
 
-/// A few term runs, in place: the first index and the term of each.
+/// Up to `RUNS_MAX` term runs, stored inline. A run is a range of consecutive entries of one term,
+/// given by that term and its first index.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Runs {
     len: u8,
@@ -242,31 +260,31 @@ pub struct Runs {
 }
 
 impl Runs {
-    /// The runs.
+    /// Returns the runs in log order.
     #[must_use]
     pub fn as_slice(&self) -> &[EntryId] {
         &self.runs[..usize::from(self.len)]
     }
 
-    /// No room for another run.
+    /// Returns whether the list has `RUNS_MAX` runs, so that no more can be added.
     #[must_use]
     pub fn is_full(&self) -> bool {
         usize::from(self.len) == RUNS_MAX
     }
 
-    /// No runs.
+    /// Removes all runs.
     pub(crate) fn clear(&mut self) {
         *self = Self::default();
     }
 
-    /// Adds a run. Callers check `is_full` first.
+    /// Adds a run. Panics if the list is full, so check `is_full` first.
     pub fn push(&mut self, run: EntryId) {
         assert!(!self.is_full(), "callers ask is_full first");
         self.runs[usize::from(self.len)] = run;
         self.len += 1;
     }
 
-    /// The runs' index ranges and terms within `first..=last`.
+    /// Returns the index range and the term of each run, clipped to `first..=last`.
     pub fn spans(
         &self,
         first: Index,
@@ -283,14 +301,14 @@ impl Runs {
         })
     }
 
-    /// The term of the last run.
+    /// Returns the term of the last run.
     #[must_use]
     pub fn last_term(&self) -> Option<Term> {
         self.as_slice().last().map(|run| run.term)
     }
 }
 
-/// A short ranked list of nodes, in place.
+/// The nodes that should succeed a leader, in order of preference and stored inline.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Successors {
     len: u8,
@@ -298,7 +316,7 @@ pub struct Successors {
 }
 
 impl Successors {
-    /// The first `SUCCESSORS_MAX` of `nodes`.
+    /// Returns a list of the first `SUCCESSORS_MAX` of `nodes`.
     #[must_use]
     pub fn new(nodes: &[NodeId]) -> Self {
         let mut list = Self::default();
@@ -309,13 +327,13 @@ impl Successors {
         list
     }
 
-    /// In order of preference.
+    /// Returns the nodes in order of preference.
     #[must_use]
     pub fn as_slice(&self) -> &[NodeId] {
         &self.nodes[..usize::from(self.len)]
     }
 
-    /// The node's rank, 0 first.
+    /// Returns the node's position in the list, where 0 is the preferred successor.
     #[must_use]
     pub fn rank(&self, node: NodeId) -> Option<u32> {
         self.as_slice()

@@ -1,23 +1,27 @@
-//! Bugs that tests plant into the core, to show that the checks find them.
+//! Deliberate bugs for mutation testing, which shows that the tests would detect a broken Raft.
 //!
-//! - Compiled in under the feature `mutants` alone; a production build has no such branch.
-//! - Every fault here is caught by a test of this crate: by an exhaustive search of `tests/model.rs`, except for
-//!   `StaleAcknowledgement` and `CommitUnverified`, whose schedules are longer than a search goes and are written down
-//!   there, and the two faults of bounded staleness, which need clocks: `tests/freshness.rs`.
-//!   `MatchedNeverFalls` needs two processes with one number, and a test of the shard has them.
+//! The bugs are compiled only with the feature `mutants`, so a production build contains none of
+//! them. A test catches every one:
+//!
+//! - The model checker in `tests/model.rs` finds most of them by exhaustive search.
+//! - `StaleAcknowledgement` and `CommitUnverified` need longer schedules than the search reaches,
+//!   so that file spells their schedules out.
+//! - The two bugs in bounded staleness need clocks, and `tests/freshness.rs` catches them.
+//! - `MatchedNeverFalls` needs two processes with the same node id, which a test of the shard
+//!   provides.
 
 use crate::quorum_read::QuorumRead;
 use crate::raft::Raft;
 
 impl Raft {
-    /// Plants this bug into the replica.
+    /// Injects a bug into this replica.
     pub fn plant(&mut self, mutant: Mutant) {
         self.config.mutant = Some(mutant);
     }
 }
 
 impl QuorumRead {
-    /// Plants this bug into the read.
+    /// Injects a bug into this quorum read.
     pub fn plant(&mut self, mutant: Mutant) {
         self.mutant = Some(mutant);
     }
@@ -29,53 +33,66 @@ impl Raft {
     }
 }
 
-/// A bug that tests plant into the core: what the replica does, and what that breaks.
+/// A deliberate bug for mutation tests. Each variant names the faulty behaviour and its
+/// consequence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Mutant {
-    /// The leader lowers the commit quorum to one by itself: what it alone holds is lost with it.
+    /// The leader commits with a quorum of one, so committed entries are lost when it fails.
     CommitQuorumLowered,
-    /// Votes, and the candidate's own, leave before they are durable: after a crash a term has two leaders.
+    /// Votes are sent before they are durable, so a term can have two leaders after a crash.
     VoteBeforeDurable,
-    /// Followers acknowledge entries before they are durable: after a crash a committed entry is nowhere.
+    /// Followers acknowledge entries before they are durable, so a crash can lose a committed
+    /// entry.
     AcknowledgeBeforeDurable,
-    /// A late completion for an overwritten entry acknowledges what replaced it, which may never be written.
+    /// A late disk completion for an overwritten entry acknowledges its replacement, which may
+    /// never be written.
     StaleAcknowledgement,
-    /// Entries of earlier terms are committed by counting: a later leader overwrites them (Raft paper, figure 8).
+    /// Entries of earlier terms are committed by counting replicas, so a later leader can overwrite
+    /// them (Raft paper, figure 8).
     CommitOldTerms,
-    /// Votes are given without comparing logs: a leader lacks what is committed.
+    /// Votes are granted without comparing logs, so a leader can lack committed entries.
     VoteForAnyLog,
-    /// Quorum sizes are changed in one step whether or not they meet the old ones, and in any order: a majority
-    /// of the old configuration elects a leader without the commits of the new one.
+    /// Quorum sizes change in one step even if old and new quorums do not intersect. The old
+    /// configuration can then elect a leader that lacks entries committed under the new one.
     IncompatibleQuorumStep,
-    /// A configuration is proposed while the one before is not committed, or before an own entry is: two
-    /// configurations that need not meet are both in use.
+    /// A configuration is proposed before the previous one, or an entry of the leader's own term,
+    /// is committed. Two configurations with disjoint quorums can then be in use together.
     OverlappingChanges,
-    /// Reads are answered from the commit index without a round: a deposed leader answers with the past.
+    /// The leader serves reads without confirming its leadership, so a deposed leader returns stale
+    /// data.
     ReadWithoutRound,
-    /// A quorum read asks `voters - commit + 1` voters, not as many as an election: it misses writes while the commit size
-    /// is being lowered. Planted into `QuorumRead`.
+    /// A quorum read waits for only `voters - commit + 1` voters, not for an election quorum, so it
+    /// misses writes while the commit size is being lowered. This bug is injected into
+    /// `QuorumRead`.
     ReadQuorumTooSmall,
-    /// Replicas that lost acknowledged entries vote: they help a leader that lacks them.
+    /// Replicas that lost acknowledged entries vote as usual, so they can elect a leader that lacks
+    /// those entries.
     DamagedVotes,
-    /// A replica that forgot its votes votes again as soon as it has all entries: a term gets two leaders.
+    /// A replica that forgot its votes resumes voting as soon as it has all entries, so a term can
+    /// have two leaders.
     ForgivenUnproven,
-    /// A replica that lost entries votes as if its log had always ended where it ends now.
+    /// A replica that lost entries compares candidates with its shortened log, not with the log
+    /// that it had.
     EndForgotten,
-    /// A voter gives its vote of a term to every candidate.
+    /// A voter grants its vote to every candidate of a term.
     SecondVote,
-    /// One vote less than an election quorum wins.
+    /// A candidate wins with one vote fewer than an election quorum.
     ElectedByTooFew,
-    /// A follower takes its leader's commit index for its own, whether or not its log is the leader's so far.
+    /// A follower adopts its leader's commit index without verifying that their logs match up to
+    /// it.
     CommitUnverified,
-    /// Entries are taken behind an entry of another term.
+    /// A follower appends entries although the preceding entry has a different term than the
+    /// leader's.
     LogUnchecked,
-    /// A new leader answers reads from the commit index that it came with.
+    /// A new leader serves reads before it has committed an entry of its own term, so its read
+    /// index can be too low.
     ReadBeforeOwnEntry,
-    /// A leader states how far it has committed without a round or lease: a deposed one states the past.
+    /// A leader publishes closed timestamps without a confirmed round or a lease, so a deposed
+    /// leader declares stale state fresh.
     ClosedWithoutRound,
-    /// Statements of the leader's clock are read as if clocks did not drift.
+    /// A follower converts the leader's closed timestamps as if clocks did not drift.
     DriftForgotten,
-    /// A leader insists on entries that another process with a member's number has acknowledged,
-    /// so the member never catches up.
+    /// A leader never lowers a match index that another process with the same node id has
+    /// acknowledged, so the real member never catches up.
     MatchedNeverFalls,
 }

@@ -1,7 +1,11 @@
-//! Asks the processor to fetch a replica's hot state before its turn comes; the only unsafe file of this crate.
+//! Prefetches a replica's frequently used state into the processor's cache before the shard handles
+//! its group.
 //!
-//! - A hint: it reads nothing, changes nothing and cannot fault.
-//! - Two steps: first a replica's own cache lines, later those that it points to.
+//! This is the only file of the crate with unsafe code.
+//!
+//! - A prefetch is only a hint: it changes nothing and cannot fault.
+//! - Prefetching follows pointers in three stages: the replica, then its leader state, then the
+//!   members' progress. Each stage reads a pointer that the previous stage has fetched.
 
 #![expect(
     unsafe_code,
@@ -14,17 +18,17 @@ use crate::config::Config;
 use crate::leader_state::LeaderState;
 use crate::raft::Raft;
 
-/// Bytes that memory moves at once.
+/// The size of a cache line in bytes.
 const LINE: usize = 64;
 
-/// What every entry touches of a replica, at its beginning.
+/// The number of bytes at the start of a `Raft` that handling an entry touches.
 const REPLICA: usize = 5 * LINE;
-/// What an entry touches of a leadership, at its beginning.
+/// The number of bytes at the start of a `LeaderState` that handling an entry touches.
 const LEADING: usize = 3 * LINE;
-/// What an entry touches of a member's progress, at its beginning.
+/// The number of bytes at the start of a `Progress` that handling an entry touches.
 const PROGRESS: usize = 2 * LINE;
 
-// Checks the layout described at the fields.
+// These assertions check the cache-line layout that the comments on the structs describe.
 const _: () = assert!(offset_of!(Raft, log) == LINE);
 const _: () = assert!(offset_of!(Raft, follower_state) == 2 * LINE);
 const _: () = assert!(offset_of!(Raft, storage) == 3 * LINE);
@@ -35,7 +39,8 @@ const _: () = assert!((offset_of!(Raft, configurations) + 8).is_multiple_of(LINE
 const _: () = assert!(offset_of!(LeaderState, tail) == LINE);
 const _: () = assert!(offset_of!(LeaderState, reads) <= LEADING - 16);
 
-/// Hints that `bytes` bytes from `value` on will be read or written soon; no more than it has.
+/// Hints to the processor that the first `bytes` bytes of `value` will be used soon. It never
+/// prefetches beyond the end of `value`.
 #[inline(always)]
 fn prefetch<T>(value: &T, bytes: usize) {
     #[cfg(target_arch = "x86_64")]
@@ -57,13 +62,15 @@ fn prefetch<T>(value: &T, bytes: usize) {
 }
 
 impl Raft {
-    /// First: the replica itself. Three groups ahead is a good distance.
+    /// Prefetches the replica's own hot fields. This is the first stage; call it about three groups
+    /// before the replica is handled.
     #[inline]
     pub fn prefetch(&self) {
         prefetch(self, REPLICA);
     }
 
-    /// Second, two groups ahead: the replica's own lines are here; a leader has more.
+    /// Prefetches the limits and the state of a leader. This is the second stage; call it two
+    /// groups before the replica is handled.
     #[inline]
     pub fn prefetch_leader_state(&self) {
         if let Some(leader_state) = self.leader_state.as_deref() {
@@ -72,7 +79,8 @@ impl Raft {
         }
     }
 
-    /// Third, for the next group: what a leader knows about its members.
+    /// Prefetches a leader's progress records. This is the third stage; call it one group before
+    /// the replica is handled.
     #[inline]
     pub fn prefetch_peers(&self) {
         if let Some(leader_state) = self.leader_state.as_deref() {

@@ -1,10 +1,14 @@
-//! What a leader knows about one member's log, and what it may send to it.
+//! A leader's record of one member's log, and the flow control for replication to that member.
 //!
-//! - `matched < next`; `matched` never falls within a leadership, unless the member reports a loss or refuses
-//!   a probe at `matched`.
-//! - Probe: one append at a time, until one fits. Replicate: appends follow each other without waiting, up to the window,
-//!   in appends, entries and bytes. Snapshot: entries wait until the state is installed.
-//! - Nothing is sent to a member that is not alive; it is probed when it returns.
+//! Replication is in one of three modes. In probe mode, the leader sends one `Append` at a time
+//! until it finds where the logs match. In replicate mode, it pipelines appends up to the limits on
+//! messages, entries and bytes in flight. In snapshot mode, it sends no entries until the member
+//! has installed a snapshot.
+//!
+//! - `matched < next` always holds.
+//! - `matched` never decreases within a term, unless the member reports data loss or rejects a
+//!   probe at `matched`.
+//! - The leader sends nothing to a silent member, and probes the member when it returns.
 
 use crate::config::Config;
 use crate::cut::{Cut, View};
@@ -14,37 +18,37 @@ use crate::message::{Append, AppendOutcome, Body, Message, Runs, push};
 use crate::rare::Rare;
 use crate::ring::Ring;
 
-/// How entries flow to a member.
+/// The mode in which a leader replicates to a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Flow {
-    /// One append at a time: it is not known where the logs agree.
+    /// The leader sends one `Append` at a time, because it does not know yet where the logs match.
     Probe,
-    /// A stream of appends.
+    /// The leader pipelines appends without waiting for each acknowledgement.
     Replicate,
-    /// The state up to this index is on its way.
+    /// The leader waits for the member to install a snapshot that ends at this index.
     Snapshot(Index),
 }
 
 /// A leader's view of one member, for status pages and schedulers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerStatus {
-    /// The member.
+    /// The member's node id.
     pub node: NodeId,
-    /// How entries flow to it.
+    /// The mode of replication to the member.
     pub flow: Flow,
-    /// It durably holds the leader's log up to here.
+    /// The match index: the member durably stores the leader's log up to here.
     pub matched: Index,
-    /// The next entry to send.
+    /// The index of the next entry to send.
     pub next: Index,
-    /// Its commit index, as last reported.
+    /// The commit index that the member reported last.
     pub commit: Index,
-    /// Appends on their way.
+    /// The number of unacknowledged `Append` messages.
     pub inflight: usize,
-    /// Bytes of entries on their way.
+    /// The size of the unacknowledged entries in bytes.
     pub inflight_bytes: u64,
-    /// Heard within the election timeout.
+    /// True if the member was heard from within the election timeout.
     pub live: bool,
-    /// Has lost acknowledged entries and is not counted.
+    /// True if the member has lost durable state and counts in no quorum.
     pub damaged: bool,
 }
 
@@ -56,32 +60,33 @@ enum Mode {
     Snapshot,
 }
 
-/// A leader's view of one member. The fields are in the order of their heat: an entry touches two cache
-/// lines.
+/// A leader's replication state for one member. The most frequently used fields come first, so that
+/// handling an entry touches only two cache lines.
 #[derive(Clone, Debug)]
 #[repr(C, align(64))]
 pub(crate) struct Progress {
     pub(crate) node: NodeId,
     mode: Mode,
-    /// Counts in the quorums of the incoming half.
+    /// True if the member votes in the incoming half of the configuration.
     pub(crate) incoming: bool,
-    /// Counts in the quorums of the outgoing half.
+    /// True if the member votes in the outgoing half of a joint configuration.
     pub(crate) outgoing: bool,
-    /// Heard within the election timeout.
+    /// True if the member was heard from within the election timeout.
     pub(crate) live: bool,
-    /// Has lost entries that it had acknowledged: not counted.
+    /// True if the member has lost durable state and counts in no quorum.
     pub(crate) damaged: bool,
-    /// Removed, and not informed of it yet.
+    /// True if the member was removed but has not learned of that yet.
     pub(crate) departing: bool,
-    /// Answered since the last retry.
+    /// True if the member has answered since the retry timer last expired.
     pub(crate) active: bool,
-    /// Probe: an append is out.
+    /// True if probing is paused, usually because a probe is still unanswered.
     paused: bool,
-    /// An append is due even without entries, and it requires an answer.
+    /// True if the leader must send an `Append` that demands a reply, even without entries.
     urge: bool,
-    /// The member has everything again that it may have acknowledged before its loss.
+    /// True if a damaged member again stores every entry that it may have acknowledged before its
+    /// loss.
     repaired: bool,
-    /// It has been informed of that.
+    /// True once an `Append` has informed the damaged member that its log is repaired.
     is_told: bool,
     pub(crate) matched: Index,
     pub(crate) next: Index,
@@ -91,14 +96,16 @@ pub(crate) struct Progress {
     pub(crate) commit_acknowledged: Index,
     inflight_bytes: u64,
     inflight: Ring<(Index, u64), 2>,
-    /// When damaged: what it must hold to be whole again.
+    /// The index that a damaged member must reach to be repaired: the end of the leader's log when
+    /// the loss was reported.
     repair: Index,
-    /// Snapshot: its last index.
+    /// The last index of the snapshot that was offered, in snapshot mode.
     offered: Index,
 }
 
 impl Progress {
-    /// A member with an unknown log; `last` is the end of the leader's.
+    /// Creates the record for a member whose log is unknown. Probing begins at `last`, the end of
+    /// the leader's log.
     pub(crate) fn new(member: &Member, last: Index) -> Self {
         Self {
             node: member.node,
@@ -126,7 +133,7 @@ impl Progress {
         }
     }
 
-    /// How entries flow to it.
+    /// Returns the mode of replication to this member.
     pub(crate) fn flow(&self) -> Flow {
         match self.mode {
             Mode::Probe => Flow::Probe,
@@ -135,17 +142,18 @@ impl Progress {
         }
     }
 
-    /// A snapshot is on its way to it.
+    /// Returns whether the leader waits for this member to install a snapshot.
     pub(crate) fn installs(&self) -> bool {
         self.mode == Mode::Snapshot
     }
 
-    /// What counts in a commit.
+    /// Returns the match index that counts towards a commit, which is 0 for a damaged member.
     pub(crate) fn held(&self) -> Index {
         if self.damaged { Index(0) } else { self.matched }
     }
 
-    /// What counts in a round of read confirmations.
+    /// Returns the latest read-index round that this member has confirmed, or 0 for a damaged
+    /// member.
     pub(crate) fn confirmed(&self) -> u64 {
         if self.damaged {
             0
@@ -154,7 +162,7 @@ impl Progress {
         }
     }
 
-    /// The index at which `probe` begins.
+    /// Returns the index from which the leader would send entries after a call of `probe`.
     pub(crate) fn asked_from(&self) -> Index {
         match self.mode {
             Mode::Probe | Mode::Snapshot => self.next,
@@ -162,18 +170,20 @@ impl Progress {
         }
     }
 
-    /// Something is on its way that must be answered.
+    /// Returns whether the member has yet to answer an `Append`, a probe or a read-index round.
     pub(crate) fn awaits(&self) -> bool {
         self.inflight.len() > 0 || self.paused || self.round_acknowledged < self.round_sent
     }
 
-    /// The answer says nothing of the appends in flight. Answers to reads must not hide that a relay has lost them.
+    /// Returns whether appends are in flight and this reply acknowledges none of them. Such a
+    /// reply, for example to a read-index round, must not suppress the retry of appends that a
+    /// relay has lost.
     pub(crate) fn is_stalled_at(&self, outcome: AppendOutcome) -> bool {
         let matched = self.matched;
         self.inflight.len() > 0 && outcome == AppendOutcome::Accepted { matched }
     }
 
-    /// The member's status.
+    /// Returns the member's progress in its public form.
     pub(crate) fn status(&self) -> PeerStatus {
         PeerStatus {
             node: self.node,
@@ -188,8 +198,9 @@ impl Progress {
         }
     }
 
-    /// Everything in flight is or may be lost: probe at once where the logs agree. A probe in progress is repeated at the
-    /// same place: at the log's end, if the member has never answered.
+    /// Treats all messages in flight as lost, and probes at once for the point where the logs
+    /// match. A running probe is repeated at the same index, which is the end of the log if the
+    /// member has never answered.
     pub(crate) fn probe(&mut self) {
         if self.mode == Mode::Replicate {
             self.mode = Mode::Probe;
@@ -201,13 +212,14 @@ impl Progress {
         self.inflight_bytes = 0;
     }
 
-    /// Send something at once, and have it answered.
+    /// Makes the next drain send an `Append` that demands a reply.
     pub(crate) fn urge(&mut self) {
         self.urge = true;
         self.paused = false;
     }
 
-    /// The member durably holds the log up to `matched`. True when that is news.
+    /// Records that the member durably stores the log up to `matched`. Returns true if the match
+    /// index has advanced.
     pub(crate) fn accepted(&mut self, matched: Index, first_index: Index) -> bool {
         let news = matched > self.matched;
         if news {
@@ -233,17 +245,20 @@ impl Progress {
             self.repaired = true;
             self.urge = true;
         }
-        // The next append reaches up to here: only then does a learner know that its lost votes no longer matter.
+        // Send a repaired member another `Append` at its new match index. A learner needs it to
+        // conclude that its forgotten votes no longer matter.
         self.urge |= self.damaged && self.repaired && news;
         news
     }
 
-    /// Damaged, but it has the whole log and knows it: what it still lacks is a later committed entry.
+    /// Returns whether a damaged voter has the complete log and was informed of that. To vote
+    /// again, it still needs a later entry to be committed.
     pub(crate) fn waits_for_proof(&self, last: Index) -> bool {
         self.damaged && self.is_told && self.matched == last
     }
 
-    /// The same for a learner, which is told only when such an entry is committed: none is proposed yet.
+    /// Returns whether a damaged learner has the complete log, and no later entry has been
+    /// proposed. The learner is declared repaired only once such an entry is committed.
     pub(crate) fn learner_waits_for_proof(&self, last: Index) -> bool {
         self.damaged && self.repaired && !self.departing && self.repair == last
     }
@@ -254,7 +269,8 @@ impl Progress {
         self.paused = false;
     }
 
-    /// The member refused an append with `prev`; the logs may agree up to `common`. True unless the refusal is outdated.
+    /// Handles the rejection of an `Append` at `prev` by probing further back; the logs may match
+    /// up to `common`. Returns false if the rejection is outdated.
     pub(crate) fn rejected(&mut self, prev: Index, common: Index) -> bool {
         let stale = match self.mode {
             Mode::Replicate => prev <= self.matched,
@@ -272,17 +288,17 @@ impl Progress {
         true
     }
 
-    /// Forgets what the member has acknowledged if it refuses a probe at that very entry. Another
-    /// process with the member's number has then sent the acknowledgement, and the leader would
-    /// otherwise repeat the same probe for as long as it leads.
+    /// Resets the match index if the member rejects a probe at exactly that index. The
+    /// acknowledgement must then have come from another process with the same node id. Without the
+    /// reset, the leader would repeat the same probe for as long as it leads.
     pub(crate) fn retract(&mut self, refused: Index) {
         if self.mode == Mode::Probe && refused == self.matched && refused.next() == self.next {
             self.matched = Index(0);
         }
     }
 
-    /// The member reports whether it has lost acknowledged entries. `last` is the end of the leader's log: all that it may
-    /// have acknowledged is before.
+    /// Records whether the member reports lost durable state. `last` is the end of the leader's
+    /// log, and bounds the entries that the member may have acknowledged.
     pub(crate) fn reported(&mut self, damaged: bool, last: Index) {
         if damaged && !self.damaged {
             self.damaged = true;
@@ -299,8 +315,8 @@ impl Progress {
         }
     }
 
-    /// The state could not be installed, or entries could not be sent: the next question is where the log ends before
-    /// `next`.
+    /// Pauses replication, because a snapshot was not installed or entries could not be sent. When
+    /// it resumes, the leader probes at the entry before `next`.
     pub(crate) fn not_sent(&mut self, next: Index) {
         self.mode = Mode::Probe;
         self.next = next.max(self.matched.next());
@@ -309,14 +325,14 @@ impl Progress {
         self.inflight_bytes = 0;
     }
 
-    /// The snapshot may not have arrived: offer it with the next pump.
+    /// Makes the next drain offer the snapshot again, in case the offer was lost.
     pub(crate) fn offer_again(&mut self) {
         self.mode = Mode::Probe;
         self.next = self.matched.next();
         self.paused = false;
     }
 
-    /// Sends whatever the member lacks and the window admits.
+    /// Sends the entries or the snapshot that the member lacks, as far as flow control allows.
     #[inline]
     pub(crate) fn pump(
         &mut self,
@@ -405,7 +421,8 @@ impl Progress {
         last
     }
 
-    /// An append without entries, at a place where the logs agree if one is known.
+    /// Sends an `Append` without entries. Its `prev` is the match index, or the probed index in
+    /// probe mode.
     fn send_nothing(&mut self, view: &View<'_>, send: &mut Vec<(NodeId, Message)>) {
         let at = match self.mode {
             Mode::Probe => self.next.prev(),
@@ -434,7 +451,8 @@ impl Progress {
         });
     }
 
-    /// An append is about to leave: returns whether it requires an answer, and whether it says that all is repaired.
+    /// Records that an `Append` is being sent, and returns the values of its `reply` and `repaired`
+    /// flags.
     #[inline]
     fn stamp(&mut self, view: &View<'_>) -> (bool, bool) {
         let reply = self.urge || self.round_sent < view.round;
@@ -446,9 +464,12 @@ impl Progress {
         (reply, repaired)
     }
 
-    /// The member has everything again that it may have lost. For a member that does not vote, lost votes no longer matter
-    /// either: since it reported the damage, this leader has proved that it leads, in a configuration in which the old
-    /// votes decide nothing.
+    /// Returns whether the leader may declare the member's log repaired.
+    ///
+    /// A voter only needs to store again every entry that it may have lost. For a non-voter, the
+    /// declaration also means that its forgotten votes no longer matter. That requires two commits:
+    /// an entry proposed after the loss was reported, and the configuration in which the member has
+    /// no vote.
     #[cold]
     fn is_repaired(&self, view: &View<'_>) -> bool {
         let newest = view.configurations;

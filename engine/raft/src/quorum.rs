@@ -1,17 +1,19 @@
-//! How many voters make an election, a commit or a quorum read valid.
+//! Flexible quorums: the number of voters that an election, a commit and a quorum read each need.
 //!
-//! - Two elections of one term share a voter: `2 * election > voters`.
-//! - An election shares a voter with every commit: `election + commit > voters`.
-//! - A quorum read needs at least as many voters as an election: `read >= election`. Fewer would miss writes while
-//!   `commit` is being lowered.
-//! - A value of `Quorum` satisfies all of this for the number of voters it was made for.
+//! Every `Quorum` satisfies these rules for its number of voters:
 //!
-//! In Flexible Paxos only elections and commits must intersect; in Raft elections must also intersect with each other,
-//! because a term has no owner before it is won.
+//! - Any two election quorums share a voter: `2 * election > voters`.
+//! - Every election quorum shares a voter with every commit quorum: `election + commit > voters`.
+//! - A quorum read needs at least as many voters as an election: `read >= election`. With fewer, it
+//!   could miss writes while `commit` is being lowered.
+//!
+//! Flexible Paxos requires only that election and commit quorums intersect. In Raft, election
+//! quorums must also intersect each other, because several candidates can compete for the same
+//! term.
 
 use crate::ids::Index;
 
-/// The most voters a configuration's half may have.
+/// The maximum number of voters in a configuration, or in each half of a joint configuration.
 pub const VOTERS_MAX: usize = 15;
 
 /// Quorum sizes for a known number of voters.
@@ -23,13 +25,13 @@ pub struct Quorum {
     read: u8,
 }
 
-/// Why sizes do not make a quorum system.
+/// The reason why a set of quorum sizes is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum QuorumError {
-    /// A group needs a voter.
+    /// The group has no voter.
     #[error("no voters")]
     NoVoters,
-    /// More than `VOTERS_MAX`.
+    /// The group has more than `VOTERS_MAX` voters.
     #[error("too many voters")]
     TooManyVoters,
     /// A size is zero or larger than the number of voters.
@@ -41,13 +43,15 @@ pub enum QuorumError {
     /// A leader could be elected without a committed entry: `election + commit <= voters`.
     #[error("an election quorum may miss a commit quorum")]
     CommitMissed,
-    /// A quorum read could miss a commit made under a neighbouring configuration.
+    /// The read quorum is smaller than the election quorum, so a read could miss a commit made
+    /// under the previous or next configuration.
     #[error("a read quorum is smaller than an election quorum")]
     ReadTooSmall,
 }
 
 impl Quorum {
-    /// Checked sizes for `voters` voters.
+    /// Returns quorum sizes for `voters` voters, or an error if the quorums would not intersect as
+    /// required.
     pub fn new(
         voters: usize,
         election: usize,
@@ -82,7 +86,7 @@ impl Quorum {
         })
     }
 
-    /// Unchecked sizes, for planted bugs.
+    /// Returns quorum sizes without validating them, for mutation tests.
     #[cfg(feature = "mutants")]
     #[must_use]
     pub const fn unchecked(voters: u8, election: u8, commit: u8) -> Self {
@@ -94,38 +98,39 @@ impl Quorum {
         }
     }
 
-    /// The usual system: more than half for everything.
+    /// Returns the sizes of standard Raft, in which every quorum is a majority.
     pub fn majority(voters: usize) -> Result<Self, QuorumError> {
         let half = voters / 2 + 1;
         Self::new(voters, half, half, half)
     }
 
-    /// Voters it was made for.
+    /// Returns the number of voters for which the sizes were chosen.
     #[must_use]
     pub fn voters(self) -> usize {
         usize::from(self.voters)
     }
 
-    /// Votes that win an election.
+    /// Returns the number of votes that win an election.
     #[must_use]
     pub fn election(self) -> usize {
         usize::from(self.election)
     }
 
-    /// Durable copies that commit an entry.
+    /// Returns the number of durable copies that commit an entry.
     #[must_use]
     pub fn commit(self) -> usize {
         usize::from(self.commit)
     }
 
-    /// Answers that make a quorum read.
+    /// Returns the number of answers that a quorum read needs.
     #[must_use]
     pub fn read(self) -> usize {
         usize::from(self.read)
     }
 
-    /// May configurations with these quorums follow each other in the log directly? `overlap` describes
-    /// the two voter sets. Every election of one must meet every commit and every election of the other.
+    /// Returns whether a group may switch from these quorum sizes to `next` without joint
+    /// consensus. `overlap` describes the two sets of voters. Every election quorum of either
+    /// configuration must intersect every commit quorum and election quorum of the other.
     #[must_use]
     pub fn compatible(self, next: Self, overlap: Overlap) -> bool {
         overlap.meet(self.election(), next.commit())
@@ -134,20 +139,21 @@ impl Quorum {
     }
 }
 
-/// Two voter sets, by size.
+/// The sizes of the intersection and the differences of two sets of voters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Overlap {
-    /// Voters of the first set only.
+    /// The number of voters that are only in the first set.
     pub first_only: usize,
-    /// Voters of the second set only.
+    /// The number of voters that are only in the second set.
     pub second_only: usize,
-    /// Voters of both.
+    /// The number of voters that are in both sets.
     pub common: usize,
 }
 
 impl Overlap {
-    /// Does any choice of `first` voters of the first set share a voter with any choice of `second`
-    /// voters of the second? Exact: each side avoids the common voters as long as it can.
+    /// Returns whether every choice of `first` voters from the first set shares a voter with every
+    /// choice of `second` voters from the second. The result is exact, because it tests the worst
+    /// case, in which both sides use as few common voters as possible.
     #[must_use]
     pub fn meet(self, first: usize, second: usize) -> bool {
         let first = first.saturating_sub(self.first_only);
@@ -156,19 +162,20 @@ impl Overlap {
     }
 }
 
-/// The state of a poll.
+/// The outcome so far of a vote or pre-vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum VoteResult {
-    /// Enough positive answers.
+    /// Enough voters have granted their vote.
     Won,
-    /// Open.
+    /// The outcome depends on voters that have not answered.
     Pending,
-    /// Too many negative answers.
+    /// So many voters have refused that no quorum is possible.
     Lost,
 }
 
 impl VoteResult {
-    /// The result of a poll of `voters`, of which `need` must agree. Without voters it is won.
+    /// Returns the outcome of a vote among `voters` voters, of whom `need` must agree. A vote that
+    /// needs nobody is won.
     #[must_use]
     pub fn of(voters: usize, need: usize, yes: usize, no: usize) -> Self {
         if yes >= need {
@@ -180,7 +187,7 @@ impl VoteResult {
         }
     }
 
-    /// Both halves of a joint configuration must win.
+    /// Combines the outcomes in the two halves of a joint configuration, both of which must be won.
     #[must_use]
     pub fn and(self, other: Self) -> Self {
         match (self, other) {
@@ -191,14 +198,15 @@ impl VoteResult {
     }
 }
 
-/// The highest index that at least `need` of the voters hold, given what each holds. Sorts `held` in
-/// place. Without voters there is no bound: `u64::MAX`.
+/// Returns the highest index that at least `need` voters store, given their match indexes in
+/// `held`. Sorts `held` in place. Returns `u64::MAX` if there are no voters.
 #[must_use]
 pub fn committed(held: &mut [Index], need: usize) -> Index {
     if held.is_empty() {
         return Index(u64::MAX);
     }
-    // Insertion sort, descending: a handful of elements, mostly in order.
+    // Sort in descending order. Insertion sort is fastest for a few elements that are mostly in
+    // order.
     for at in 1..held.len() {
         let mut to = at;
         while to > 0 && held[to - 1] < held[to] {
@@ -213,7 +221,7 @@ pub fn committed(held: &mut [Index], need: usize) -> Index {
 mod tests {
     use super::*;
 
-    /// All subsets of `set` (a bit mask) with `size` members.
+    /// Returns all subsets of the bit mask `set` that have `size` members.
     fn subsets(set: u32, size: usize) -> impl Iterator<Item = u32> {
         (0..=set)
             .filter(move |subset| subset & !set == 0)
@@ -269,7 +277,8 @@ mod tests {
         }
     }
 
-    /// Subsets of a sparse mask.
+    /// Returns all subsets of `set` that have `size` members. Unlike `subsets`, it is fast for
+    /// sparse masks.
     fn masks(set: u32, size: usize) -> Vec<u32> {
         let mut found = Vec::new();
         let mut subset = set;

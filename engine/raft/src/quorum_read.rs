@@ -1,22 +1,26 @@
-//! Quorum reads: ask voters, not the leader, how far a replica must apply before it may answer (PQR, HotStorage 2019).
+//! Quorum reads, which obtain a read index from a quorum of voters instead of the leader.
 //!
-//! - Every acknowledged write is in the log of some voter that answered.
-//! - The number of answers is the read quorum of the newest configuration among the answers, in each half: the reader's
-//!   own configuration may be old, and fewer answers miss writes while commit sizes are lowered.
-//! - Learners never count; a replica that lost promises does not answer.
+//! The reader asks voters where their logs end, and waits until it has applied the highest of those
+//! indexes (Paxos Quorum Reads, HotStorage 2019).
+//!
+//! - Every acknowledged write is in the log of at least one voter that answered.
+//! - The newest configuration among the answers defines the read quorum, for each half. The
+//!   reader's own configuration may be outdated, and too small a quorum would miss writes while the
+//!   commit size is being lowered.
+//! - Answers from learners do not count, and a replica that has lost durable state does not answer.
 
 use crate::ids::{Index, NodeId};
 use crate::membership::Membership;
 use crate::raft::Raft;
 
-/// One replica's answer.
+/// One replica's answer to a quorum read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReadAnswer {
     /// The answering node.
     pub node: NodeId,
-    /// The end of its log.
+    /// The last index of that node's log.
     pub last: Index,
-    /// The configuration in effect there.
+    /// The configuration in effect on that node.
     pub membership: Membership,
 }
 
@@ -26,20 +30,20 @@ pub struct QuorumRead {
     answered: Vec<NodeId>,
     last: Index,
     newest: Option<Membership>,
-    /// A fault planted for the tests of the tests.
+    /// A deliberate bug, which mutation tests inject to show that the checks detect it.
     #[cfg(feature = "mutants")]
     pub(crate) mutant: Option<crate::mutants::Mutant>,
 }
 
 impl QuorumRead {
-    /// A read that begins.
+    /// Starts a quorum read that has no answers yet.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Adds an answer to a question that was sent after the read began. Once there are enough, returns the index up to
-    /// which a replica must have applied to serve the read.
+    /// Adds an answer, which must belong to a request sent after the read began. Once a read quorum
+    /// has answered, returns the index that a replica must apply before it serves the read.
     pub fn answer(&mut self, answer: &ReadAnswer) -> Option<Index> {
         if !self.answered.contains(&answer.node) {
             self.answered.push(answer.node);
@@ -63,7 +67,7 @@ impl QuorumRead {
 }
 
 impl Raft {
-    /// This replica's answer to a quorum read; `None` when it must not answer.
+    /// Returns this replica's answer to a quorum read, or `None` if it may have lost durable state.
     #[must_use]
     pub fn read_answer(&self) -> Option<ReadAnswer> {
         self.counts().then(|| ReadAnswer {

@@ -1,10 +1,12 @@
-//! One replica of a group: its calls, its effects, and its parts.
+//! One replica of a Raft group, with the calls that feed it events and collect its effects.
 //!
-//! - Every call is one mutation; `drain` returns its effects. Nothing happens by itself.
-//! - Terms rise; the commit index rises; `applied <= commit <= log end`, except that a leader's commit index may arrive
-//!   before the entries.
-//! - Whatever depends on durability is withheld until `persisted`.
-//! - Calls cost time in the number of members, never in the number of entries or groups.
+//! - The replica changes only when it is called. `drain` returns the effects of the calls since the
+//!   last drain.
+//! - The term and the commit index never decrease, and `applied <= commit <= last index`. A
+//!   follower keeps the leader's commit index separately until it has the entries.
+//! - Messages that depend on durability are withheld until `persisted`.
+//! - The cost of a call grows with the number of members, never with the number of entries or
+//!   groups.
 
 use core::ops::RangeInclusive;
 
@@ -26,77 +28,81 @@ use crate::recovery::Recovery;
 use crate::storage::Storage;
 use crate::term_log::TermLog;
 
-/// A replica's consensus state. One per group and node, owned by the shard of one core.
+/// The consensus state of one replica. There is one per group and node, owned by the shard of one
+/// core.
 ///
-/// The fields are in the order of their heat: an entry touches the first five cache lines, at a leader the
-/// configuration's last line as well. The rest is touched when something other than entries happens.
+/// The most frequently used fields come first. Handling an entry touches the first five cache
+/// lines, and on a leader also the line with the limits in `config`. Only rarer events touch the
+/// remaining fields.
 #[derive(Clone, Debug)]
 #[repr(C, align(64))]
 pub struct Raft {
-    // One cache line: leadership and progress.
+    // First cache line: leadership, and the commit and applied indexes.
     pub(crate) term: Term,
     pub(crate) commit: Index,
-    /// The commit index as last handed out.
+    /// The commit index that was last reported in `Effects::commit`.
     pub(crate) told_commit: Index,
     pub(crate) applied: Index,
     pub(crate) leader_state: Option<Box<LeaderState>>,
     pub(crate) leader: Option<NodeId>,
     pub(crate) role: Role,
     pub(crate) damage: Damage,
-    /// Role, term, leader or configuration may have changed since the last report.
+    /// True if the role, term, leader or configuration may have changed since the last drain.
     pub(crate) notable: bool,
-    /// A snapshot was offered and will be requested.
+    /// True if a snapshot was offered, and the next drain must request its installation.
     pub(crate) install_wanted: bool,
     pub(crate) now: Time,
-    // One: the log's ends.
+    // Second cache line: the bounds and terms of the log.
     pub(crate) log: TermLog,
-    // One: what is between this replica and its leader.
+    // Third cache line: a follower's replication state and timers.
     pub(crate) follower_state: FollowerState,
     pub(crate) alarms: Alarms,
-    // Two: what is between it and its disk; what waits for the next drain.
+    // Fourth and fifth cache lines: the writes in flight, and the outbox.
     pub(crate) storage: Storage,
     pub(crate) mail: Mail,
-    // Seldom touched.
+    // These fields are rarely used.
     pub(crate) vote: Option<NodeId>,
     pub(crate) next_read: u64,
-    /// Voters may still rely on promises made before this process started.
+    /// The replica grants no votes before this time, because a lease that it confirmed before its
+    /// restart may still run.
     pub(crate) silent_until: Time,
-    // One, at a leader: its limits, and where the newest configuration stands.
+    // One more cache line on a leader: its limits, and the index of the newest configuration.
     pub(crate) config: Config,
     pub(crate) configurations: Configurations,
-    // Seldom touched.
+    // The remaining fields are rarely used.
     pub(crate) election: ElectionState,
     pub(crate) recovery: Recovery,
     told: RoleChange,
     told_configuration: u64,
     /// A snapshot that the shard is installing, and the node that offered it.
     pub(crate) installing: Option<Box<(NodeId, EntryId, Membership)>>,
-    /// How old the applied state may be.
+    /// The closed timestamps received from leaders, which bound the staleness of the applied state.
     pub(crate) freshness: Option<Box<Freshness>>,
 }
 
-/// Why a request was not taken. Nothing has changed.
+/// The reason why a proposal or read was refused. The replica's state is unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
-    /// This replica does not lead; use the leader, if it is known.
+    /// This replica is not the leader. Send the request to the leader, if one is known.
     #[error("this replica does not lead")]
     NotLeader {
-        /// The leader.
+        /// The leader, if this replica knows it.
         leader: Option<NodeId>,
     },
-    /// A limit is reached: try again when some of what is in progress has ended.
+    /// Too many proposals or reads are in progress (backpressure). Retry when some have completed.
     #[error("busy")]
     Busy,
     /// Leadership is being handed over.
     #[error("leadership is being transferred")]
     Transferring,
-    /// A proposal of no entries.
+    /// The proposal contains no entries.
     #[error("nothing to propose")]
     Empty,
 }
 
 impl Raft {
-    /// A replica as its storage remembers it. `seed` makes its campaign delays differ from others'.
+    /// Creates a replica from the state that its storage has restored. `seed` randomises the
+    /// election delays, and should differ between replicas and between restarts.
     pub fn new(
         config: Config,
         restored: Restored,
@@ -118,7 +124,7 @@ impl Raft {
         if commit > restored.last {
             return Err(ConfigError::Indexes);
         }
-        // An entry of a term proves that the term was reached, even if the hard state is behind.
+        // An entry in the log proves that its term was reached, even if the stored term is older.
         let mut hard_state = restored.hard_state;
         let last_term = log.last_id().term;
         let behind = hard_state.term < last_term;
@@ -150,7 +156,8 @@ impl Raft {
             told: RoleChange::default(),
             told_configuration: 0,
             election: ElectionState::new(config.rank, seed),
-            // Answers to reads of an earlier process of this node must not match new ones.
+            // Start at a random read id, so that late answers to this node's previous process match
+            // no new read.
             next_read: seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) & (u64::MAX << 32 >> 1),
             configurations,
             installing: None,
@@ -170,7 +177,8 @@ impl Raft {
         Ok(raft)
     }
 
-    /// Takes `entries` new entries of together `bytes` bytes into the log. Leader only.
+    /// Appends `entries` new entries with a total size of `bytes` to the leader's log, and returns
+    /// their indexes. The caller keeps the payloads.
     pub fn propose(
         &mut self,
         entries: u32,
@@ -200,14 +208,15 @@ impl Raft {
         Ok(range)
     }
 
-    /// A message of this group arrived. `liveness` is the shard's table, which already includes it.
+    /// Handles a message from another replica of this group. The caller must already have recorded
+    /// its arrival in `liveness`, the shard's table.
     pub fn step(&mut self, from: NodeId, message: &Message, now: Time, liveness: &Liveness) {
         self.now = self.now.max(now);
         if !message.is_plausible() {
             return;
         }
         if message.term == self.term {
-            // The usual cases.
+            // Fast path for the two most frequent messages.
             match &message.body {
                 Body::Append(append) => return self.on_append(from, append),
                 Body::AppendReply(reply) => return self.on_append_reply(from, reply),
@@ -244,7 +253,8 @@ impl Raft {
         }
     }
 
-    /// Time has passed, or a node fell silent or came back.
+    /// Checks the replica's timers. Call it at the time in `Effects::wake`, and whenever a node
+    /// falls silent or comes back.
     pub fn tick(&mut self, now: Time, liveness: &Liveness) {
         self.now = self.now.max(now);
         self.mail.expire(self.now);
@@ -254,7 +264,7 @@ impl Raft {
         }
     }
 
-    /// The request `seq` and all before it are durable.
+    /// Reports that the persist request `seq` and all earlier ones are durable.
     pub fn persisted(&mut self, seq: PersistSeq, now: Time) {
         self.now = self.now.max(now);
         self.storage.persisted(seq);
@@ -269,12 +279,12 @@ impl Raft {
         }
     }
 
-    /// The state machine has applied everything up to `upto`.
+    /// Reports that the state machine has applied all entries up to `upto`.
     pub fn applied(&mut self, upto: Index) {
         self.applied = self.applied.max(upto);
     }
 
-    /// Appends the effects of the mutations since the last drain to `effects`.
+    /// Adds the effects of all calls since the last drain to `effects`.
     pub fn drain(&mut self, effects: &mut Effects) {
         if let Some(leader_state) = self.leader_state.as_deref_mut() {
             if leader_state.reads.wants_round() {
@@ -310,7 +320,7 @@ impl Raft {
         effects.wake = self.wake();
     }
 
-    /// Role, term, leader or configuration may have changed.
+    /// Reports a changed role, term, leader or configuration in `effects`.
     #[cold]
     fn tell(&mut self, effects: &mut Effects) {
         self.notable = false;
@@ -330,7 +340,7 @@ impl Raft {
         }
     }
 
-    /// Sends what the members lack.
+    /// Sends each member the entries, the commit index and the read-index round that it lacks.
     fn pump(&mut self, effects: &mut Effects) {
         let Some(leader_state) = self.leader_state.as_deref_mut() else {
             return;
@@ -367,7 +377,7 @@ impl Raft {
         }
     }
 
-    /// Answers the leader, if an answer is due and may leave.
+    /// Sends the leader an acknowledgement, if one is due and the term and vote are durable.
     fn acknowledge(&mut self, effects: &mut Effects) {
         let Some(leader) = self.leader else { return };
         let Some(matched) = self.follower_state.due(self.durable()) else {
@@ -397,7 +407,8 @@ impl Raft {
         })
     }
 
-    /// Sends a message that a crash must not contradict: after term and vote are durable.
+    /// Sends a message once the current term and vote are durable, so that a crash cannot
+    /// contradict it.
     pub(crate) fn say(&mut self, to: NodeId, body: Body) {
         let message = Message {
             term: self.term,
@@ -426,7 +437,7 @@ impl Raft {
         alarm.min(self.mail.alarm()).time()
     }
 
-    /// The commit index rose to `upto`, or not.
+    /// Raises the commit index to `upto`. Returns false if it was already at least that high.
     pub(crate) fn raise_commit(&mut self, upto: Index) -> bool {
         let news = upto > self.commit;
         if news {

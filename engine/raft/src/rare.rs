@@ -1,11 +1,12 @@
-//! A list that is nearly always empty: then it is one null pointer, and costs nothing to move, check or drop.
+//! A list that is optimised for being empty.
 //!
-//! - It holds a heap allocation exactly while it has elements.
+//! An empty list is one null pointer, so it is cheap to move, check and drop. The list owns a heap
+//! allocation exactly while it has elements.
 
 use core::fmt;
 use core::ops::{Deref, DerefMut};
 
-/// A list that is nearly always empty.
+/// A list that is nearly always empty, and then occupies one word and no heap memory.
 #[derive(Clone, PartialEq, Eq, Hash)]
 #[expect(
     clippy::box_collection,
@@ -14,13 +15,13 @@ use core::ops::{Deref, DerefMut};
 pub struct Rare<T>(Option<Box<Vec<T>>>);
 
 impl<T> Rare<T> {
-    /// No elements.
+    /// Returns an empty list.
     #[must_use]
     pub const fn new() -> Self {
         Self(None)
     }
 
-    /// There are no elements.
+    /// Returns whether the list has no elements.
     #[must_use]
     #[inline]
     pub const fn is_empty(&self) -> bool {
@@ -37,7 +38,7 @@ impl<T> Rare<T> {
         self.edit(|list| list.retain(keep));
     }
 
-    /// Changes a list that is not empty.
+    /// Calls `change` on the elements, if there are any, and frees the allocation if none remain.
     pub(crate) fn edit(&mut self, change: impl FnOnce(&mut Vec<T>)) {
         if let Some(list) = &mut self.0 {
             change(list);
@@ -47,7 +48,7 @@ impl<T> Rare<T> {
         }
     }
 
-    /// Forgets all elements.
+    /// Removes all elements and frees the allocation.
     #[inline]
     pub fn clear(&mut self) {
         self.0 = None;

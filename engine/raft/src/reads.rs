@@ -1,11 +1,14 @@
-//! Linearizable reads: confirmed by a round of messages, or covered by a lease (thesis, 6.4).
+//! Linearizable reads by read index or leader lease (Raft dissertation, section 6.4).
 //!
-//! - A read's index is the commit index when the read began, once an entry of the leader's own term is committed; before
-//!   that the leader does not know the commit index.
-//! - A round confirms the reads that began before it was sent, when a commit quorum has answered it: every later leader's
-//!   election shares a voter with that quorum. The leader numbers its rounds itself.
-//! - A lease is measured from the moment its round was sent, ends before any voter may vote for another leader, and is
-//!   dropped for good when leadership is being transferred.
+//! The leader confirms that it still leads in numbered rounds. Every `Append` carries the latest
+//! round number, and followers return it in their replies.
+//!
+//! - The read index is the commit index at the start of the read. A new leader does not know the
+//!   commit index until an entry of its own term is committed, so reads wait for that.
+//! - Once a commit quorum has answered a round, all reads that began before the round was sent are
+//!   confirmed. The election quorum of any later leader would share a voter with that quorum.
+//! - A lease runs from the moment its round was sent, and ends before any voter may vote for
+//!   another leader. A leadership transfer revokes leases for the rest of the term.
 
 use core::hash::{Hash, Hasher};
 use std::collections::VecDeque;
@@ -15,36 +18,38 @@ use crate::freshness::Closed;
 use crate::ids::{Index, NodeId, ReadId, Time};
 use crate::ring::Ring;
 
-/// A read that waits for its round.
+/// A read that waits for a round to confirm the leadership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Waiting {
-    /// The reading node: a follower, or `None` for this replica's own clients.
+    /// The follower that forwarded the read, or `None` for a read by this replica's own clients.
     pub(crate) from: Option<NodeId>,
     pub(crate) id: ReadId,
     index: Index,
-    /// The round that confirms it; 0 while the commit index is not known.
+    /// The round that will confirm the read, or 0 while the leader does not know the commit index.
     round: u64,
 }
 
-/// A leader's reads.
+/// A leader's pending reads, read-index rounds and lease.
 #[derive(Clone, Debug, Default)]
 #[repr(C)]
 pub(crate) struct Reads {
     round: u64,
     wanted: bool,
-    /// No lease: leadership is being handed over.
+    /// True if a leadership transfer has revoked leases for the rest of the term.
     revoked: bool,
-    /// A round was confirmed since the quorums changed last.
+    /// True if a round was confirmed since the last configuration change, which a lease requires.
     earned: bool,
     waiting: VecDeque<Waiting>,
-    /// The rounds that are not confirmed yet: when they were sent, and the commit index then.
+    /// The unconfirmed rounds, each with the time at which it was sent and the commit index at that
+    /// time.
     sent: Ring<(u64, Closed), 2>,
-    /// The latest confirmed round's statement about the past; true whatever happens to leases.
+    /// The closed timestamp of the latest confirmed round. It stays true even if the lease is
+    /// revoked.
     closed: Option<Closed>,
 }
 
 impl Hash for Reads {
-    /// Without the leases' clocks.
+    /// Hashes the state without the times of rounds and leases, which the model checker ignores.
     fn hash<H: Hasher>(&self, state: &mut H) {
         (self.wanted, self.revoked, self.waiting.len()).hash(state);
         for waiting in &self.waiting {
@@ -62,7 +67,8 @@ impl Reads {
         self.waiting.len()
     }
 
-    /// A read begins. `commit`: the commit index, when it is known.
+    /// Registers a new read. `commit` is the commit index, or `None` if the leader does not know it
+    /// yet.
     pub(crate) fn begin(&mut self, from: Option<NodeId>, id: ReadId, commit: Option<Index>) {
         let round = commit.map_or(0, |_| self.round + 1);
         self.wanted |= commit.is_some();
@@ -74,7 +80,8 @@ impl Reads {
         });
     }
 
-    /// The first entry of the leader's own term is committed.
+    /// Assigns `commit` as the read index of the reads that waited for the leader to commit an
+    /// entry of its own term.
     pub(crate) fn commit_known(&mut self, commit: Index) {
         let round = self.round + 1;
         for waiting in self.waiting.iter_mut().filter(|waiting| waiting.round == 0) {
@@ -84,23 +91,24 @@ impl Reads {
         }
     }
 
-    /// Requests a round although no read waits for it. The commit index is known.
+    /// Requests a round although no read waits for it. The caller has checked that the commit index
+    /// is known.
     pub(crate) fn renew(&mut self) {
         self.wanted = true;
     }
 
-    /// The latest confirmed round's statement about the past.
+    /// Returns the closed timestamp of the latest confirmed round.
     pub(crate) fn closed(&self) -> Option<Closed> {
         self.closed
     }
 
-    /// Reads wait for the next round.
+    /// Returns whether the next drain must start a round.
     #[inline]
     pub(crate) fn wants_round(&self) -> bool {
         self.wanted
     }
 
-    /// Opens the next round, which is to be sent.
+    /// Starts the next round, which the following appends will carry.
     pub(crate) fn open_round(&mut self, now: Time, commit: Index) {
         self.wanted = false;
         self.round += 1;
@@ -113,7 +121,8 @@ impl Reads {
         ));
     }
 
-    /// A commit quorum has answered `round`.
+    /// Records that a commit quorum has answered `round`, and calls `answer` for each read that
+    /// this confirms.
     pub(crate) fn confirmed(
         &mut self,
         round: u64,
@@ -138,30 +147,33 @@ impl Reads {
         }
     }
 
-    /// Leadership ends: nothing that waits will be confirmed.
+    /// Removes and returns all waiting reads, because the leadership ends before they are
+    /// confirmed.
     pub(crate) fn abort(&mut self) -> impl Iterator<Item = Waiting> + '_ {
         self.waiting.drain(..)
     }
 
-    /// When the latest confirmed round was sent, unless leases are revoked.
+    /// Returns the start of the lease, which is when the latest confirmed round was sent. Returns
+    /// `None` if there is no lease.
     pub(crate) fn lease_from(&self) -> Option<Time> {
         let leases = self.earned && !self.revoked;
         self.closed.filter(|_| leases).map(|closed| closed.at)
     }
 
-    /// No lease from here on in this leadership.
+    /// Disables leases for the rest of this term.
     pub(crate) fn revoke(&mut self) {
         self.revoked = true;
     }
 
-    /// Quorums changed: the lease must be earned again.
+    /// Drops the lease after a configuration change. A round under the new quorums must establish
+    /// it again.
     pub(crate) fn forget_lease(&mut self) {
         self.earned = false;
         self.sent.clear();
     }
 }
 
-/// A follower's reads, on their way to the leader.
+/// The reads that a follower has forwarded to the leader, with their deadlines.
 #[derive(Clone, Debug, Default, Hash)]
 pub(crate) struct Forwarded {
     waiting: VecDeque<(ReadId, Time)>,
@@ -176,7 +188,7 @@ impl Forwarded {
         self.waiting.push_back((id, deadline));
     }
 
-    /// The read was answered. False if it is unknown.
+    /// Removes a read that the leader has answered. Returns false if the id is unknown.
     pub(crate) fn take(&mut self, id: ReadId) -> bool {
         let found = self.waiting.iter().position(|(waiting, _)| *waiting == id);
         found.and_then(|at| self.waiting.remove(at)).is_some()

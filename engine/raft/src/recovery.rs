@@ -1,17 +1,23 @@
-//! How a replica that lost part of what it had promised becomes a full member again, without an operator.
+//! Automatic recovery of a replica that has lost durable state.
 //!
-//! | lost | votes meanwhile | counts again |
+//! Raft assumes that a replica never forgets a vote or an acknowledged entry. A replica whose disk
+//! breaks that assumption is called *damaged*. It counts in no commit and confirms no read until it
+//! is repaired.
+//!
+//! | loss | voting meanwhile | the replica counts again when |
 //! |---|---|---|
-//! | entries | like the log that it had, if it knows where that ended; otherwise not | when a leader has sent everything |
-//! | term or vote | no | the same, and an entry proposed after the loss was known is committed without it |
-//! | unknown yet | no | when it is known that nothing is lost |
+//! | entries | as its old log would, if it knows where that ended | a leader has resent all entries |
+//! | term or vote | none | it has all entries, and a later entry is committed without it |
+//! | not known yet | none | it has confirmed that nothing is lost |
 //!
-//! - A damaged replica counts in no commit and confirms no read.
-//! - If no replica can lead because each lost other entries, one that knows its end fetches what it lacks from the others
-//!   one by one ([`Raft::refill`]), and is complete when it has reached that end and its disk has them.
-//! - Why the entry is enough: a forgotten vote can only help a candidate from before the entry was proposed, whose log
-//!   lacks it. The voters that hold the entry are a commit quorum without this replica. They refuse that candidate, and
-//!   all others together are fewer than an election needs.
+//! The later entry must be proposed after the leader learned of the loss. A forgotten vote can only
+//! help a candidate from before that proposal, whose log lacks the entry. The voters that store the
+//! entry form a commit quorum without the damaged replica. They refuse that candidate, and the
+//! remaining voters are too few to elect it.
+//!
+//! If every replica has lost different entries, none can lead. A replica that knows where its log
+//! ended then fetches the missing entries from the others, one at a time ([`Raft::refill`]). It is
+//! repaired once its log is durable up to that end.
 
 use crate::alarm::Alarms;
 use crate::config::Damage;
@@ -20,42 +26,47 @@ use crate::ids::{EntryId, Index, NodeId, Term, Time};
 use crate::membership::Membership;
 use crate::raft::Raft;
 
-/// What is between a damaged replica and its leader.
+/// The progress of a damaged replica's recovery.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Recovery {
-    /// The leader has given everything again: whole when the log is durable up to here.
+    /// The index up to which the log must be durable for the repair to be complete. It is set once
+    /// all lost entries have been received again.
     whole_at: Option<Index>,
-    /// The end of the log when the leader first reported this. A later entry was proposed when the loss was known.
+    /// The end of the verified log when the leader first declared it repaired. Any later entry was
+    /// proposed after the leader knew of the loss.
     told_at: Option<Index>,
     /// The last entry of the log before the loss, if that is known. In an undamaged replica it is
     /// the floor that a log must reach to get this replica's vote.
     lost_end: Option<EntryId>,
-    /// The last entry that is known to precede that end.
+    /// The last entry that is known to belong to the same history as `lost_end`.
     on_the_way: Option<EntryId>,
-    /// It is not known yet whether this replica remembers all that it promised.
+    /// True while it is unknown whether this replica has lost votes or acknowledged entries.
     is_unconfirmed: bool,
-    /// No leader's append has matched since the memory was in doubt. Refusals then report damage: the log may lack an end
-    /// that only the leader remembers, who would otherwise never probe below it.
+    /// True if no `Append` has matched since a loss was suspected. Rejections then report damage,
+    /// because the log may lack entries that it had acknowledged, and the leader never probes below
+    /// its match index otherwise.
     pub(crate) is_unmatched: bool,
 }
 
 impl Recovery {
-    /// Another leader or another term: the last leader's statements about this replica no longer hold.
+    /// Forgets the repair progress that the previous leader reported, because the leader or the
+    /// term has changed.
     pub(crate) fn restart(&mut self) {
         (self.whole_at, self.told_at) = (None, None);
     }
 }
 
 impl Raft {
-    /// It is not known whether this replica remembers all that it promised: until [`Raft::confirm_memory`] or
-    /// [`Raft::lose_votes`] it stores, and neither votes nor counts.
+    /// Marks the replica as one that may have lost durable state. Until [`Raft::confirm_memory`] or
+    /// [`Raft::lose_votes`] is called, it stores entries but neither votes nor counts in quorums.
     pub fn suspect_memory(&mut self) {
         self.recovery.is_unconfirmed = true;
         self.recovery.is_unmatched = true;
         self.alarms = Alarms::REST;
     }
 
-    /// Nothing is lost beyond what is known already.
+    /// Ends the doubt that `suspect_memory` raised: the replica has lost nothing beyond the damage
+    /// that is already known.
     pub fn confirm_memory(&mut self, now: Time) {
         self.now = self.now.max(now);
         if !core::mem::take(&mut self.recovery.is_unconfirmed) {
@@ -85,18 +96,20 @@ impl Raft {
         self.confirm_memory(now);
     }
 
-    /// Returns whether an undamaged replica waits for entries that another member is known to have.
+    /// Returns whether this replica is undamaged, but may not campaign until its log reaches the
+    /// `floor` given to `confirm_copy` or `accept_loss`.
     #[must_use]
     pub fn is_below_floor(&self) -> bool {
         self.damage == Damage::None
             && (self.recovery.lost_end).is_some_and(|floor| self.log.last_id() < floor)
     }
 
-    /// Gives up everything that this replica may have promised beyond `floor`, the end of the most
-    /// up-to-date log that is left, and continues in `term`.
+    /// Accepts the permanent loss of all entries beyond `floor`, the end of the most up-to-date
+    /// surviving log, and continues in `term`.
     ///
-    /// A replica that has this log is complete from now on. A damaged replica that has less counts
-    /// as one that lost the entries up to `floor`, so it votes only for a log that has them.
+    /// A replica whose log reaches `floor` counts as undamaged afterwards. A damaged replica with a
+    /// shorter log counts as one that lost the entries up to `floor`, so it votes only for a
+    /// candidate that has them.
     pub fn accept_loss(&mut self, term: Term, floor: EntryId, now: Time) {
         self.now = self.now.max(now);
         let is_behind = self.log.last_id() < floor;
@@ -113,7 +126,8 @@ impl Raft {
         self.follow(term.max(self.term), None);
     }
 
-    /// Term, vote or entries may be older than what was promised: the disk shows an earlier state.
+    /// Marks the replica as `Damage::Votes`, because its disk has reverted to an earlier state. Its
+    /// term, vote and entries may all be outdated.
     pub fn lose_votes(&mut self, now: Time) {
         self.now = self.now.max(now);
         self.recovery.is_unconfirmed = false;
@@ -122,28 +136,33 @@ impl Raft {
         self.follow(self.term, self.leader);
     }
 
-    /// It is still being found out whether this replica remembers all that it promised.
+    /// Returns whether it is still unknown if this replica has lost durable state; see
+    /// `suspect_memory`.
     #[must_use]
     pub fn is_unconfirmed(&self) -> bool {
         self.recovery.is_unconfirmed
     }
 
-    /// The log ended with this entry before some of it was lost: the replica votes as that log would.
+    /// Records the entry with which the log ended before entries were lost. The replica then votes
+    /// as if it still had that log.
     pub fn set_lost_end(&mut self, last: EntryId) {
         self.recovery.lost_end = Some(last);
     }
 
-    /// No leader has written to the log since the loss, so its present entries precede the lost end.
+    /// Records that no leader has written to the log since the loss, so the remaining entries
+    /// belong to the same history as the lost ones.
     pub fn set_log_untouched(&mut self) {
         self.recovery.on_the_way = Some(self.log.last_id());
     }
 
-    /// Term and vote were read from another source than the log: they are made durable there before any message leaves.
+    /// Makes the next drain persist the term and vote, and withholds messages that depend on them
+    /// until then. Call it if they were restored from a source other than the log.
     pub fn persist_hard_state_again(&mut self) {
         self.storage.hard_state_changed();
     }
 
-    /// The last entry that the log is known to have had: its end, or what was there before a loss.
+    /// Returns the last entry that the log is known to have had: its current end, or its end before
+    /// a loss if that is more up to date.
     #[must_use]
     pub fn last_known_id(&self) -> EntryId {
         #[cfg(feature = "mutants")]
@@ -155,22 +174,27 @@ impl Raft {
             .max(self.recovery.lost_end.unwrap_or_default())
     }
 
-    /// Where the log ended before entries were lost, if that is known. The replica has counted for nothing beyond it.
+    /// Returns the entry with which the log ended before entries were lost, if that is known. The
+    /// replica has acknowledged nothing beyond it.
     #[must_use]
     pub fn lost_end(&self) -> Option<EntryId> {
         (self.recovery.lost_end).filter(|_| self.damage == Damage::Entries)
     }
 
-    /// Entries are lost, and it is known where the log ended with them.
+    /// Returns whether the replica has lost entries and knows where its log ended before the loss.
     #[must_use]
     pub fn knows_lost_end(&self) -> bool {
         self.lost_end().is_some()
     }
 
-    /// The entry behind the log's end is known again, and not from a leader: it is the one that was there before the loss.
-    /// `commit` was known to be committed when the entry was made. `is_in_log`: it is on the disk, or between others that do;
-    /// otherwise it is to be appended there as any entry. False when
-    /// the entry does not follow, or the log has gone on otherwise since: then nothing has changed.
+    /// Restores one lost entry, `id`, at the end of the log without the help of a leader.
+    ///
+    /// `membership` is the entry's configuration, if it has one. `commit` is the index that was
+    /// known to be committed when the entry was created. `is_in_log` is true if the entry is
+    /// already on disk; otherwise it is persisted like any new entry.
+    ///
+    /// Returns false, and changes nothing, if the entry does not follow the end of the log or the
+    /// log may have diverged since the loss.
     pub fn refill(
         &mut self,
         id: EntryId,
@@ -184,8 +208,9 @@ impl Raft {
         if !self.knows_lost_end() || self.role != Role::Follower || !follows || id > lost_end {
             return false;
         }
-        // A later leader may have sent entries of another history, which the lost ones do not continue. Once those are
-        // committed, this log wins no election anyway.
+        // A later leader may have sent entries of a different history, which the lost entries do
+        // not continue. If those entries are committed, refilling is harmless, because this log can
+        // win no election.
         let is_same_history = self.recovery.on_the_way == Some(last)
             || [last.term, self.term].contains(&lost_end.term)
             || last.index <= self.commit;
@@ -207,13 +232,15 @@ impl Raft {
         true
     }
 
-    /// The log is again as long as it was before the loss, at least in memory.
+    /// Returns whether `refill` has restored the log to its end before the loss. The entries need
+    /// not be durable yet.
     #[must_use]
     pub fn is_refilled(&self) -> bool {
         self.knows_lost_end() && self.log.last_id() == self.last_known_id()
     }
 
-    /// A restart would not find the loss again: the replica is complete as soon as its last entry is durable.
+    /// Completes a refill, so that the replica counts as repaired once its last entry is durable.
+    /// Call it when a restart would no longer detect the loss.
     pub fn end_refill(&mut self) {
         if self.is_refilled() {
             self.recovery.whole_at = Some(self.log.last_index());
@@ -221,13 +248,14 @@ impl Raft {
         }
     }
 
-    /// Whether it counts in quorums: it is known that nothing is lost.
+    /// Returns whether the replica counts in quorums, which requires that it is known to have lost
+    /// nothing.
     pub(crate) fn counts(&self) -> bool {
         self.damage == Damage::None && !self.recovery.is_unconfirmed
     }
 
-    /// Whether it may vote. A replica that lost entries and knows where its log ended votes for candidates that have them
-    /// all.
+    /// Returns whether the replica may vote. One that lost entries may vote if it knows where its
+    /// log ended, but only for candidates whose logs are at least as up to date as that.
     pub(crate) fn may_vote(&self) -> bool {
         #[cfg(feature = "mutants")]
         if self.is_mutant(crate::mutants::Mutant::DamagedVotes) {
@@ -236,7 +264,8 @@ impl Raft {
         !self.recovery.is_unconfirmed && (self.damage == Damage::None || self.knows_lost_end())
     }
 
-    /// The leader sent a message to a replica that lost something; `is_repaired`: it has everything again that it may have
+    /// Advances the recovery of a damaged replica after it has accepted an `Append`. `is_repaired`
+    /// is the leader's statement that the replica again stores every entry that it may have
     /// acknowledged.
     #[cold]
     pub(crate) fn hear_of_repair(&mut self, is_repaired: bool, last: Index) {
@@ -251,9 +280,11 @@ impl Raft {
         self.settle_repair();
     }
 
-    /// Whether the repair is complete. Votes that may be forgotten matter until an entry is committed that the leader
-    /// proposed after it knew of the loss, or until a committed configuration, which the leader had at that time, leaves
-    /// this replica no vote.
+    /// Returns whether the replica may end its recovery, given that its log is repaired.
+    ///
+    /// Forgotten votes stop mattering in two cases: an entry is committed that the leader proposed
+    /// after it knew of the loss, or a committed configuration in the repaired log gives this
+    /// replica no vote.
     fn is_forgiven(&self, last: Index) -> bool {
         match self.damage {
             Damage::None => false,
@@ -272,7 +303,7 @@ impl Raft {
         }
     }
 
-    /// Once all that the leader gave again is durable, nothing is lost any more.
+    /// Clears the damage once all restored entries are durable.
     pub(crate) fn settle_repair(&mut self) {
         if self.damage == Damage::None {
             return;
@@ -285,7 +316,8 @@ impl Raft {
             .is_some()
         {
             if self.knows_lost_end() {
-                // The disk has that end, too, and must not keep it once the replica counts for more.
+                // The old end of the log is stored with the hard state. Rewrite that, because the
+                // end is wrong once the replica acknowledges later entries.
                 self.persist_hard_state_again();
             }
             self.damage = Damage::None;
@@ -297,8 +329,8 @@ impl Raft {
         }
     }
 
-    /// Leader: a member has everything and has still not reported that it is complete. If nothing else is proposed, an
-    /// entry of the leader's own ends its wait.
+    /// Appends a no-op entry on an idle leader, if a damaged member has the complete log and only
+    /// waits for a later entry to be committed.
     #[cold]
     pub(crate) fn prove_to_damaged(&mut self, node: NodeId) {
         let is_voter = self.membership().is_voter(node);

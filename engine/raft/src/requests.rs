@@ -1,8 +1,12 @@
-//! Requests to a replica besides proposals: reads, transfers of leadership, changes of configuration.
+//! The requests to a replica other than proposals: reads, leadership transfers and configuration
+//! changes.
 //!
-//! - Only a leader accepts changes and transfers; reads are forwarded by followers.
-//! - One configuration change at a time, after an entry of the leader's own term (rule Q2).
-//! - A transfer ends when the target leads, or at its deadline: then proposals resume.
+//! - Only a leader accepts configuration changes and transfers. A follower forwards reads to the
+//!   leader.
+//! - A leader makes one configuration change at a time, and only after an entry of its own term is
+//!   committed.
+//! - A transfer ends when the target leads. If it reaches its deadline first, the leader accepts
+//!   proposals again.
 
 use crate::change::{Change, ChangeError, Transition};
 use crate::durability::Class;
@@ -14,53 +18,57 @@ use crate::message::{Body, Message};
 use crate::quorum::Quorum;
 use crate::raft::{ProposeError, Raft};
 
-/// A change of members, and perhaps of quorum sizes with them.
+/// A request to change a group's members, and optionally its quorum sizes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MembershipChange {
-    /// Members that join, leave or change their capacity.
+    /// The members that join, leave or change their role.
     pub changes: Vec<Change>,
-    /// The quorum sizes of the new voters. `None`: the old sizes when their number stays, or majorities.
+    /// The quorum sizes after the change. With `None`, the sizes stay the same if the number of
+    /// voters does, and otherwise become majorities.
     pub quorum: Option<Quorum>,
-    /// By which way.
+    /// The choice between a single step and joint consensus.
     pub transition: Transition,
 }
 
-/// Why a configuration was not changed.
+/// The reason why a configuration change was refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReconfigureError {
-    /// As for any proposal.
+    /// The change was refused for a reason that applies to any proposal.
     #[error(transparent)]
     Propose(#[from] ProposeError),
-    /// A change is in progress, or this leader has committed nothing of its own yet: try again.
+    /// Another change is uncommitted, or this leader has not committed an entry of its own term
+    /// yet. Retry later.
     #[error("another configuration change is in progress")]
     Pending,
-    /// There is no such change.
+    /// The change is not valid for the current configuration.
     #[error(transparent)]
     Change(#[from] ChangeError),
-    /// To lower the commit size, an election quorum of voters must be up to date: too few are.
+    /// Fewer than an election quorum of voters are up to date, so the commit size cannot be
+    /// lowered.
     #[error("too few voters are up to date")]
     Lagging,
 }
 
-/// Why leadership is not handed over.
+/// The reason why a leadership transfer was refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TransferError {
     /// This replica does not lead.
     #[error("this replica does not lead")]
     NotLeader {
-        /// The leader.
+        /// The leader, if this replica knows it.
         leader: Option<NodeId>,
     },
     /// Another transfer is in progress.
     #[error("another transfer is in progress")]
     Transferring,
-    /// The target may not lead, is damaged or silent, or needs a snapshot.
+    /// The target is this node, is not allowed to lead, is damaged or silent, or needs a snapshot.
     #[error("the target cannot lead")]
     Unfit,
 }
 
 impl Raft {
-    /// Begins a linearizable read. The answer comes in `Effects::reads`: apply up to its index, then read.
+    /// Starts a linearizable read. Its read index arrives in `Effects::reads`, and the caller
+    /// serves the read once the state machine has applied that index.
     pub fn read(&mut self, now: Time) -> Result<ReadId, ProposeError> {
         self.now = self.now.max(now);
         let id = ReadId(self.next_read);
@@ -113,7 +121,8 @@ impl Raft {
         false
     }
 
-    /// Until when reads need no round; `None` without a lease.
+    /// Returns when the leader's lease expires, or `None` if it has no lease. Until then, reads
+    /// need no round of messages.
     pub(crate) fn lease_until(&self) -> Option<Time> {
         let drift = self.config.lease_drift?;
         let from = self.leader_state.as_deref()?.reads.lease_from()?;
@@ -171,8 +180,8 @@ impl Raft {
             });
     }
 
-    /// Hands leadership over to `to` as soon as it has the whole log; until then, and for at most an
-    /// election timeout, nothing is proposed.
+    /// Transfers leadership to `to` as soon as that node has the complete log (Raft dissertation,
+    /// section 3.10). Proposals are refused meanwhile, for at most one election timeout.
     pub fn transfer(&mut self, to: NodeId, now: Time) -> Result<(), TransferError> {
         self.now = self.now.max(now);
         let leader = self.leader;
@@ -200,7 +209,7 @@ impl Raft {
         Ok(())
     }
 
-    /// The member acknowledged more: perhaps it is the one that is to lead.
+    /// Sends `TimeoutNow` to `node` if it is the target of a leadership transfer and has caught up.
     pub(crate) fn continue_transfer(&mut self, node: NodeId) {
         let last = self.log.last_index();
         let Some(leader_state) = self.leader_state.as_deref_mut() else {
@@ -226,7 +235,8 @@ impl Raft {
         }
     }
 
-    /// Changes members. Leader only; one change at a time.
+    /// Proposes a membership change, and returns the index of its entry. Only the leader accepts
+    /// changes, and only one at a time.
     pub fn change_membership(
         &mut self,
         change: &MembershipChange,
@@ -239,8 +249,8 @@ impl Raft {
         self.reconfigure(Membership::leave_joint)
     }
 
-    /// Changes the quorum sizes, in one step that intersects with the old ones (rules Q3 and Q4). Lowering the commit size
-    /// requires an election quorum of up-to-date voters (rule Q5).
+    /// Proposes new quorum sizes in a single step, so the new quorums must intersect the old ones.
+    /// Lowering the commit size also requires that an election quorum of voters is up to date.
     pub fn change_quorum(&mut self, quorum: Quorum) -> Result<Index, ReconfigureError> {
         if quorum.commit() < self.newest().quorum().commit() {
             let commit = self.commit;
@@ -268,7 +278,7 @@ impl Raft {
         self.reconfigure(|newest| newest.with_quorum(quorum))
     }
 
-    /// Changes the durability classes.
+    /// Proposes a configuration with new durability classes.
     pub fn change_classes(&mut self, classes: &[Class]) -> Result<Index, ReconfigureError> {
         self.reconfigure(|newest| {
             let mut next = newest.clone().with_classes(classes.to_vec())?;
@@ -299,8 +309,11 @@ impl Raft {
         Ok(index)
     }
 
-    /// The highest index stored as widely as durability class `class` requires, as far as this leader knows. Class 0 is
-    /// the commit index; so is every class at a follower, which answers no clients.
+    /// Returns the highest index that this leader knows to be stored as widely as durability class
+    /// `class` requires.
+    ///
+    /// The result is the commit index for class 0 and for unknown classes. It is also the commit
+    /// index on a follower, which sends no replies to writes.
     #[must_use]
     pub fn durable_index(&self, class: u8) -> Index {
         let Some(leader_state) = self.leader_state.as_deref() else {

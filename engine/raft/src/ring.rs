@@ -1,13 +1,14 @@
-//! A short queue that keeps its first few elements in place and allocates only when it grows long.
+//! A FIFO queue that stores its first few elements inline and allocates only when it grows longer.
 //!
-//! - Elements come out in the order in which they went in.
-//! - The far part is used only while the near part is full or not yet emptied: everything near is older.
-//! - Once allocated, the far part keeps its room: a queue that breathes does not allocate.
+//! - Elements go to the heap part (`far`) only while the inline part (`near`) is full or the heap
+//!   part is not empty. Every inline element is therefore older than every element on the heap.
+//! - The heap part keeps its capacity, so a queue that repeatedly grows and shrinks does not
+//!   allocate again.
 
 use core::hash::{Hash, Hasher};
 use std::collections::VecDeque;
 
-/// A first-in-first-out queue with room for `N` elements in place.
+/// A FIFO queue with inline capacity for `N` elements, which overflows to the heap.
 #[derive(Clone, Debug)]
 pub(crate) struct Ring<T, const N: usize> {
     near: [T; N],
@@ -21,7 +22,7 @@ pub(crate) struct Ring<T, const N: usize> {
 }
 
 impl<T: Copy + Default + Hash, const N: usize> Hash for Ring<T, N> {
-    /// By content: where in the ring it stands does not matter.
+    /// Hashes the elements in queue order, regardless of where they are stored.
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.len().hash(state);
         for at in 0..self.len() {

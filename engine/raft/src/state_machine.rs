@@ -10,46 +10,53 @@ use std::sync::Arc;
 
 use crate::ids::Index;
 
-/// One committed entry, lent for the time of the call. The bytes are those that the client sent.
+/// One committed entry, borrowed while the state machine applies it. The payload is the bytes that
+/// the client sent.
 #[derive(Clone, Copy, Debug)]
 pub struct Command<'a> {
-    /// Position in the group's log.
+    /// The entry's index in the group's log.
     pub index: Index,
-    /// The leader's wall clock when it proposed the entry, in nanoseconds since the Unix epoch.
-    /// Not monotone across leaders: a machine that needs monotone time takes the maximum itself.
+    /// The leader's wall-clock time when it proposed the entry, in nanoseconds since the Unix
+    /// epoch. It can go backwards when the leader changes, so a state machine that needs monotonic
+    /// time must keep the maximum itself.
     pub time: u64,
-    /// What to do; its meaning is the machine's.
+    /// The operation code, whose meaning the state machine defines.
     pub operation: u8,
     /// The request's body.
     pub payload: &'a [u8],
 }
 
-/// The client of a command, from its entry's head: its random id, and the number of its request.
+/// The client id and request number of a command, by which a state machine can recognise a retried
+/// request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Asker {
-    /// The client.
+    /// The client's random id.
     pub client: u128,
-    /// Its number of the request.
+    /// The number that the client gave the request.
     pub number: u64,
 }
 
-/// A deterministic machine: its state after an entry is a function of the log up to that entry alone.
+/// A deterministic state machine, whose state after an entry depends only on the log up to that
+/// entry.
 ///
-/// No clock, no dice, no floats, no iteration over hash maps: two replicas at one index must have one digest
-/// (docs/architecture.md).
+/// Two replicas at the same index must have the same digest (see `docs/architecture.md`). An
+/// implementation must therefore not use clocks, random numbers, floating-point arithmetic or the
+/// iteration order of hash maps.
 pub trait StateMachine {
-    /// Whether this request may enter the log. Checked by the leader before it proposes, so that a malformed body costs no
-    /// entry. Returns a reply to send instead, or `Ok` to continue. Must not change state.
+    /// Validates a request and classifies it as a write or a read. The leader calls this before it
+    /// proposes, so that a malformed request takes no log entry. A refusal is sent to the client.
+    /// The method must not change the state.
     fn admit(&self, operation: u8, payload: &[u8]) -> Result<Admission, Refusal>;
 
-    /// As [`StateMachine::admit`], with the client, for a state machine that remembers its clients.
+    /// Acts as [`StateMachine::admit`], but also receives the client's identity, for a state
+    /// machine that tracks clients.
     fn admit_for(&self, asker: Asker, operation: u8, payload: &[u8]) -> Result<Admission, Refusal> {
         let _ = asker;
         self.admit(operation, payload)
     }
 
-    /// Whether all these events of an operation would find room in their tables. It may decide what an entry does, so it
-    /// depends on the log alone.
+    /// Returns whether the tables have capacity for all `events` of this operation. The result may
+    /// decide what an entry does, so it must depend only on the log.
     fn has_room(&self, operation: u8, events: &[u8]) -> bool {
         let _ = (operation, events);
         true
@@ -62,72 +69,82 @@ pub trait StateMachine {
         false
     }
 
-    /// Applies one committed entry and appends the reply to `reply`. Never fails: what a customer did
-    /// wrong is an outcome inside the reply.
+    /// Applies one committed entry and appends the reply to `reply`. The method cannot fail: a
+    /// client's mistake is reported as a result inside the reply.
     fn apply(&mut self, command: Command<'_>, reply: &mut Vec<u8>);
 
-    /// As [`StateMachine::apply`], with the client, for a state machine that remembers its clients.
+    /// Acts as [`StateMachine::apply`], but also receives the client's identity, for a state
+    /// machine that tracks clients.
     fn apply_for(&mut self, asker: Asker, command: Command<'_>, reply: &mut Vec<u8>) {
         let _ = asker;
         self.apply(command, reply);
     }
 
-    /// The machine is that of this group, in a cluster of so many. Called once, before anything is applied or restored.
+    /// Informs the state machine of its group's number and of the number of groups in the cluster.
+    /// Called once, before anything is applied or restored.
     fn assign_group(&mut self, group: u64, groups: u64) {
         let _ = (group, groups);
     }
 
-    /// From the next command on, every replica's program can write the formats of this level, so the state machine may
-    /// write them, too. Levels rise from 0 and are reported again after a restore. All replicas agree on the entry that
-    /// brings a level, so its consequences are the same everywhere.
+    /// Raises the format level: from the next command on, every replica's version supports the
+    /// formats of `level`, so the state machine may use them.
+    ///
+    /// Levels rise from 0, and are reported again after a restore. A log entry raises the level, so
+    /// all replicas switch at the same index.
     fn raise(&mut self, level: u8) {
         let _ = level;
     }
 
-    /// The highest level of the state, as far as the state machine keeps it in its snapshots.
+    /// Returns the highest format level that the state has reached, if the state machine keeps that
+    /// in its snapshots, and otherwise 0.
     fn level(&self) -> u8 {
         0
     }
 
-    /// Answers a read-only request from the state as it is.
+    /// Answers a read-only request from the current state, and appends the reply to `reply`.
     fn query(&self, operation: u8, payload: &[u8], reply: &mut Vec<u8>);
 
-    /// The state hash: equal on two replicas that applied the same entries.
+    /// Returns a hash of the state, which is equal on replicas that have applied the same entries.
     fn digest(&self) -> u128;
 
-    /// The newest time in the state, ns since the Unix epoch; 0 if it keeps none. A leader continues from there.
+    /// Returns the latest timestamp in the state, in nanoseconds since the Unix epoch, or 0 if the
+    /// state has none. A new leader continues from that time.
     fn time(&self) -> u64 {
         0
     }
 
-    /// The next change that no client asks for: its time (nanoseconds, as in [`Command::time`]), and the operation that
-    /// triggers it. A leader proposes it then if nothing else is proposed.
+    /// Returns the time and the operation of the next scheduled change, such as an expiry, which no
+    /// client requests. The time is in nanoseconds, as in [`Command::time`]. At that time the
+    /// leader proposes the operation, unless it proposes something else.
     fn due(&self) -> Option<(u64, u8)> {
         None
     }
 
-    /// The body of the operation that is [due](Self::due).
+    /// Returns the payload for the operation that is [due](Self::due).
     fn due_body(&self, _operation: u8) -> Vec<u8> {
         Vec::new()
     }
 
-    /// Whether another process has to end something in the state. Called often: it must be as cheap as reading a count.
+    /// Returns whether the state contains work that another process must finish, such as a prepared
+    /// cross-group transaction. It is called often and must be as cheap as reading a counter.
     fn is_unfinished(&self) -> bool {
         false
     }
 
-    /// Begins a snapshot of the present state. Commands may be applied while its pieces are taken; the snapshot stays the
-    /// same. An earlier unfinished snapshot is discarded. Returns false if the state machine has no snapshots: then its log
-    /// is never truncated.
+    /// Begins a snapshot of the current state, and discards any unfinished one. Commands may be
+    /// applied while the pieces are read, and must not change the snapshot. Returns false if the
+    /// state machine does not support snapshots, in which case its log is never truncated.
     ///
-    /// The joined pieces depend only on the state and on the number of chapters attached at that moment: two replicas at
-    /// one index that had attached equally many write the same bytes. The snapshot refers to those chapters and does not
-    /// contain them; see [`StateMachine::due_chapter`].
+    /// The concatenated pieces depend only on the state and on the number of attached chapters. Two
+    /// replicas at the same index with equally many chapters therefore write the same bytes. The
+    /// snapshot refers to those chapters but does not contain them; see
+    /// [`StateMachine::due_chapter`].
     fn begin_snapshot(&mut self) -> bool {
         self.begin_image()
     }
 
-    /// Appends the next piece of the snapshot, at most about `budget` bytes. True when it was the last.
+    /// Appends the next piece of the snapshot, of at most about `budget` bytes. Returns true if it
+    /// was the last piece.
     fn next_snapshot_piece(&mut self, budget: usize, piece: &mut Vec<u8>) -> bool {
         self.next_image_piece(budget, piece)
     }
@@ -137,61 +154,73 @@ pub trait StateMachine {
         self.abandon_image();
     }
 
-    /// Forgets all state, attached chapters too, and is ready for the pieces of a snapshot.
+    /// Drops all state, including attached chapters, and prepares to receive the pieces of a
+    /// snapshot.
     fn begin_restore(&mut self) {}
 
-    /// Takes the next piece of a snapshot, cut anywhere.
+    /// Restores the next piece of a snapshot. Pieces may be split at any byte.
     ///
     /// # Errors
-    /// When the bytes cannot be a snapshot of this machine. It is of no use then until a restore ends well.
+    /// Fails if the bytes are not part of a valid snapshot of this state machine. The state is then
+    /// unusable until a restore succeeds.
     fn restore_piece(&mut self, piece: &[u8]) -> Result<(), RestoreError> {
         let _ = piece;
         Err(RestoreError::Unsupported)
     }
 
-    /// The snapshot is complete, and all chapters that it needs are attached. The state is that at its beginning.
+    /// Finishes a restore, after all pieces were passed and all chapters that the snapshot needs
+    /// were attached. The state is then the one at which the snapshot began.
     ///
     /// # Errors
-    /// When something is missing or does not fit together.
+    /// Fails if a piece or chapter is missing, or if they are inconsistent.
     fn end_restore(&mut self) -> Result<(), RestoreError> {
         Err(RestoreError::Unsupported)
     }
 
-    /// The number of the next chapter, if enough of the state is finished for it. A chapter is a part of the state that
-    /// will never change again. It is written once and then read in place, so that it need not stay in memory. Chapters
-    /// are numbered from 0 and depend on the state alone: every replica writes the same bytes, at any time.
+    /// Returns the number of the next chapter, if enough finished state has accumulated to write
+    /// it.
+    ///
+    /// A chapter is an immutable file with state that will never change again. It is written once
+    /// and then read in place, so that this state need not stay in memory. Chapters are numbered
+    /// from 0 and depend only on the state, so every replica writes the same bytes, whenever it
+    /// writes them.
     fn due_chapter(&self) -> Option<u64> {
         None
     }
 
-    /// How much of the state waits in memory for its chapter, and how much may: from there on commands wait until some is
-    /// attached. Of any unit; 0 of 0 from a machine that has no chapters.
+    /// Returns how much state waits in memory to be written as chapters, and the limit for that
+    /// amount. At the limit, commands wait until a chapter is attached. The unit is arbitrary, and
+    /// a state machine without chapters returns `(0, 0)`.
     fn backlog(&self) -> (u64, u64) {
         (0, 0)
     }
 
-    /// Appends the next piece of the due chapter, at most about `budget` bytes. True when it was the last. The
-    /// chapter stays due until it is attached.
+    /// Appends the next piece of the due chapter, of at most about `budget` bytes. Returns true if
+    /// it was the last piece. The chapter stays due until it is attached.
     fn next_chapter_piece(&mut self, budget: usize, piece: &mut Vec<u8>) -> bool {
         let _ = (budget, piece);
         true
     }
 
-    /// Hands the making of the next chapter over to another thread, a step at a time: from [`Handover::Ready`] on the work needs
-    /// nothing of this machine, and the next call is about the chapter behind it. Works are done in their order, by one thread.
-    /// It is also called while a snapshot is taken.
+    /// Performs one step of preparing the next chapter, so that another thread can write it.
+    ///
+    /// The work in [`Handover::Ready`] is independent of this state machine, and the next call
+    /// concerns the following chapter. One thread runs the work items in order. The method is also
+    /// called while a snapshot is being taken.
     fn hand_over_chapter(&mut self) -> Handover {
         Handover::Never
     }
 
-    /// What was handed over is not made: it begins anew with the due chapter.
+    /// Cancels all chapter work that was handed over. The next handover starts again with the due
+    /// chapter.
     fn take_back_chapters(&mut self) {}
 
-    /// A chapter is durable and can be read in place: the machine may drop it from memory. In the order of their
-    /// numbers; while a restore is in progress, any chapter that its snapshot counts on.
+    /// Attaches a durable chapter, which the state machine then reads in place, so it may drop that
+    /// state from memory. Chapters are attached in the order of their numbers. During a restore,
+    /// any chapter that the snapshot refers to may be attached.
     ///
     /// # Errors
-    /// When the bytes are not that chapter.
+    /// Fails if the bytes are not that chapter.
     fn attach_chapter(
         &mut self,
         chapter: u64,
@@ -200,10 +229,11 @@ pub trait StateMachine {
         self.shelve(chapter, bytes)
     }
 
-    /// As [`StateMachine::attach_chapter`], for bytes known to be unchanged since they were last verified.
+    /// Acts as [`StateMachine::attach_chapter`] for bytes that are known to be unchanged since they
+    /// were last verified, so a partial check is enough.
     ///
     /// # Errors
-    /// As `attach_chapter`, as far as a partial check finds them.
+    /// Fails if the partial check finds that the bytes are not that chapter.
     fn attach_unchanged(
         &mut self,
         chapter: u64,
@@ -212,10 +242,11 @@ pub trait StateMachine {
         self.attach_chapter(chapter, bytes)
     }
 
-    /// An attached chapter was corrupt and has been replaced: the machine reads the new copy from here on.
+    /// Replaces an attached chapter that was corrupt. The state machine reads the new copy from
+    /// then on.
     ///
     /// # Errors
-    /// When the bytes are not that chapter.
+    /// Fails if the bytes are not that chapter.
     fn replace_chapter(
         &mut self,
         chapter: u64,
@@ -224,29 +255,32 @@ pub trait StateMachine {
         self.reshelve(chapter, bytes)
     }
 
-    /// Whether all of this chapter will be read to make a later one, so that it should stay in memory.
+    /// Returns whether this entire chapter will be read again to build a later one, so that it
+    /// should stay cached in memory.
     fn reads_again(&self, chapter: u64) -> bool {
         let _ = chapter;
         false
     }
 
-    /// How many chapters have been attached: all with lower numbers.
+    /// Returns the number of attached chapters. All chapters with lower numbers are attached.
     fn chapters(&self) -> u64 {
         0
     }
 
-    /// The table that is nearest to its limit, for monitoring; `None` if there are no limits. Called often: it must be as
-    /// cheap as comparing counts.
+    /// Returns the table that is closest to its limit, for monitoring, or `None` if no table has a
+    /// limit. It is called often and must be as cheap as comparing counters.
     fn fullest_table(&self) -> Option<TableFill> {
         None
     }
 
-    /// Calls `each` with every table that has a limit, always in the same order. As cheap as [`StateMachine::fullest_table`].
+    /// Calls `each` for every table that has a limit, always in the same order. It must be as cheap
+    /// as [`StateMachine::fullest_table`].
     fn tables(&self, each: &mut dyn FnMut(TableFill)) {
         self.fullest_table().into_iter().for_each(each);
     }
 
-    /// Former name of [`StateMachine::begin_snapshot`], which calls this one in state machines that implement it.
+    /// Former name of [`StateMachine::begin_snapshot`], which calls this one in state machines that
+    /// implement it.
     #[doc(hidden)]
     #[deprecated(since = "0.1.0", note = "renamed to `begin_snapshot`")]
     fn begin_image(&mut self) -> bool {
@@ -283,7 +317,8 @@ pub trait StateMachine {
     }
 }
 
-/// The former methods of a machine that implements the present ones, for programs that call it by the former names.
+/// Implements the deprecated methods of `StateMachine` by calling their replacements, for callers
+/// that still use the former names.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! former_methods {
@@ -318,19 +353,21 @@ macro_rules! former_methods {
     };
 }
 
-/// The making of a chapter, on any thread.
+/// The work of writing one chapter, which can run on any thread.
 pub trait ChapterWork: Send {
-    /// Appends the next piece, at most about `budget` bytes. True when it was the last.
+    /// Appends the next piece of the chapter, of at most about `budget` bytes. Returns true if it
+    /// was the last piece.
     fn next_piece(&mut self, budget: usize, piece: &mut Vec<u8>) -> bool;
 }
 
-/// How far a machine is with handing over the making of a chapter.
+/// The result of one step of handing a chapter over to another thread.
 pub enum Handover {
-    /// It makes its chapters itself ([`StateMachine::next_chapter_piece`]), or there is none to make now.
+    /// No chapter is due, or the state machine writes its chapters itself with
+    /// [`StateMachine::next_chapter_piece`].
     Never,
-    /// Call it again for the next step.
+    /// The preparation is not finished, so call `hand_over_chapter` again.
     Later,
-    /// This is the work.
+    /// The work is ready to run on another thread.
     Ready(Box<dyn ChapterWork>),
 }
 
@@ -344,19 +381,19 @@ impl fmt::Debug for Handover {
     }
 }
 
-/// A part of the state that may only grow so far.
+/// The current size and the limit of one table of a state machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TableFill {
-    /// What it holds, in the plural.
+    /// The table's name, which is a plural noun such as "accounts".
     pub name: &'static str,
-    /// How many.
+    /// The number of rows in the table.
     pub rows: u64,
-    /// How many it may hold.
+    /// The maximum number of rows.
     pub rows_max: u64,
 }
 
 impl TableFill {
-    /// How full it is, in percent, rounded down.
+    /// Returns how full the table is, in percent and rounded down.
     #[must_use]
     pub fn percent(&self) -> u64 {
         let percent = u128::from(self.rows) * 100 / u128::from(self.rows_max.max(1));
@@ -364,9 +401,10 @@ impl TableFill {
     }
 }
 
-/// A finished chapter, read in place: the bytes of a file, most of them not in memory.
+/// The bytes of a finished chapter. They are usually a memory-mapped file, most of which is not in
+/// memory.
 pub trait ChapterBytes: Send + Sync {
-    /// All of it.
+    /// Returns the entire chapter.
     fn bytes(&self) -> &[u8];
 }
 
@@ -379,20 +417,21 @@ impl<B: AsRef<[u8]> + Send + Sync> ChapterBytes for B {
     }
 }
 
-/// Why a snapshot or a chapter was not taken over.
+/// The reason why a snapshot could not be restored or a chapter could not be attached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RestoreError {
-    /// The machine keeps no snapshots.
+    /// The state machine does not support snapshots.
     Unsupported,
-    /// The bytes belong to a version that this machine does not read.
+    /// The bytes have this format version, which the state machine cannot read.
     Version(u32),
-    /// The bytes are damaged or of another machine; the offset of what does not fit.
+    /// The bytes are corrupt or belong to another kind of state machine. The value is the offset of
+    /// the first invalid byte.
     Malformed(u64),
-    /// The snapshot ended before its end.
+    /// The snapshot is truncated.
     Incomplete,
-    /// The snapshot counts on a chapter that was not attached.
+    /// The snapshot refers to this chapter, which was not attached.
     MissingChapter(u64),
-    /// What was restored exceeds the limits that this machine was given.
+    /// The restored state exceeds the state machine's configured limits.
     Full,
 }
 
@@ -413,24 +452,25 @@ impl fmt::Display for RestoreError {
 
 impl std::error::Error for RestoreError {}
 
-/// How an admitted request travels.
+/// The way in which an admitted request is executed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Admission {
-    /// Through the log.
+    /// The request is appended to the log and applied once it is committed.
     Write,
-    /// Answered by `query` once the replica may answer at the requested consistency.
+    /// The request is answered by `query`, once the replica can provide the requested consistency.
     Read,
 }
 
-/// Why a request may not enter the log. The number travels to the client.
+/// The reason why a request is refused before it enters the log. The client receives it as a
+/// numeric code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {
-    /// The operation is unknown to this machine.
+    /// The state machine does not know the operation.
     UnknownOperation,
-    /// The body has a wrong length, count or a reserved bit.
+    /// The body has a wrong length or count, or a reserved bit is set.
     MalformedBody,
-    /// The machine has reached a limit it was given and would have to refuse every event.
+    /// The state machine has reached a configured limit and would have to refuse every event.
     Full,
-    /// Too much of the state waits to be attached. Try again soon.
+    /// Too much state waits in memory to be written as chapters. Retry soon.
     Busy,
 }

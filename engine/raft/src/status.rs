@@ -1,6 +1,5 @@
-//! A replica's status: its indexes, its configuration, its view of the members.
-//!
-//! - Nothing here changes anything.
+//! Read-only access to a replica's state: its indexes, its configuration, and the progress of the
+//! members.
 
 use core::hash::{Hash, Hasher};
 
@@ -12,8 +11,8 @@ use crate::progress::{PeerStatus, Progress};
 use crate::raft::Raft;
 use crate::term_log::TermLog;
 
-/// What decides a replica's future, apart from clocks, dice and what `peer_reset` renews: two replicas with
-/// one hash behave alike. For explorers of states.
+/// Hashes the state that determines a replica's future behaviour, so that a model checker can merge
+/// equal states. Clocks, random numbers and the state that `peer_reset` renews are left out.
 impl Hash for Raft {
     fn hash<H: Hasher>(&self, state: &mut H) {
         (
@@ -54,51 +53,52 @@ impl Hash for Raft {
     }
 }
 
-/// A replica's status.
+/// Read-only access to the replica's state.
 impl Raft {
-    /// This node.
+    /// Returns the id of this node.
     #[must_use]
     pub fn id(&self) -> NodeId {
         self.config.id
     }
 
-    /// The latest term seen.
+    /// Returns the latest term that this replica has seen.
     #[must_use]
     pub fn term(&self) -> Term {
         self.term
     }
 
-    /// The candidate voted for in this term.
+    /// Returns the candidate for which this replica voted in the current term.
     #[must_use]
     pub fn vote(&self) -> Option<NodeId> {
         self.vote
     }
 
-    /// The part it plays.
+    /// Returns the replica's current role.
     #[must_use]
     pub fn role(&self) -> Role {
         self.role
     }
 
-    /// The leader of this term, when known.
+    /// Returns the leader of the current term, if it is known.
     #[must_use]
     pub fn leader(&self) -> Option<NodeId> {
         self.leader
     }
 
-    /// Known to be committed.
+    /// Returns the commit index, which never exceeds the end of this replica's log.
     #[must_use]
     pub fn commit(&self) -> Index {
         self.commit
     }
 
-    /// The highest index that is known to be committed, even if this log does not reach it yet.
+    /// Returns the highest index that is known to be committed, even if this log does not reach it
+    /// yet.
     #[must_use]
     pub fn known_commit(&self) -> Index {
         self.commit().max(self.follower_state.leader_commit)
     }
 
-    /// Known to be durable here.
+    /// Returns the highest index that is known to be durable on this replica.
     #[must_use]
     pub fn durable(&self) -> Index {
         #[cfg(feature = "mutants")]
@@ -108,73 +108,77 @@ impl Raft {
         self.storage.durable()
     }
 
-    /// Whether the present term and vote are durable, as far as the core knows.
+    /// Returns whether the current term and vote have been reported as durable.
     #[must_use]
     pub fn keeps_term_and_vote(&self) -> bool {
         self.storage.holds_hard_state()
     }
 
-    /// Applied to the state machine, as reported.
+    /// Returns the highest index that the caller has reported as applied.
     #[must_use]
     pub fn applied_index(&self) -> Index {
         self.applied
     }
 
-    /// The log's end.
+    /// Returns the index of the last entry in the log.
     #[must_use]
     pub fn last_index(&self) -> Index {
         self.log.last_index()
     }
 
-    /// The last entry's term and index.
+    /// Returns the term and index of the last entry.
     #[must_use]
     pub fn last_id(&self) -> EntryId {
         self.log.last_id()
     }
 
-    /// The first index held.
+    /// Returns the first index after the snapshot, where the log begins.
     #[must_use]
     pub fn first_index(&self) -> Index {
         self.log.first_index()
     }
 
-    /// An entry's term, when the entry is held or the snapshot's last.
+    /// Returns the term of an entry in the log, or of the snapshot's last entry. Returns `None` for
+    /// any other index.
     #[must_use]
     pub fn term_at(&self, index: Index) -> Option<Term> {
         self.log.term_at(index)
     }
 
-    /// The log's terms.
+    /// Returns the record of the terms of all entries in the log.
     #[must_use]
     pub fn term_log(&self) -> &TermLog {
         &self.log
     }
 
-    /// The configuration in effect: the newest in the log.
+    /// Returns the configuration in effect, which is the newest in the log, committed or not.
     #[must_use]
     pub fn membership(&self) -> &Membership {
         self.configurations.latest()
     }
 
-    /// Where the configuration in effect is in the log.
+    /// Returns the log index of the configuration in effect, or the snapshot's index if it came
+    /// from there.
     #[must_use]
     pub fn membership_index(&self) -> Index {
         self.configurations.latest_index()
     }
 
-    /// The configuration that was in effect at `index`, not before the snapshot.
+    /// Returns the configuration that was in effect at `index`, which must not precede the
+    /// snapshot.
     #[must_use]
     pub fn membership_at(&self, index: Index) -> &Membership {
         self.configurations.at(index)
     }
 
-    /// What storage lost and peers have not returned yet.
+    /// Returns the kind of durable state that this replica has lost and not yet recovered.
     #[must_use]
     pub fn damage(&self) -> Damage {
         self.damage
     }
 
-    /// The members' progress as this leader knows it; empty at others.
+    /// Returns the replication progress of every member. The iterator is empty unless this replica
+    /// leads.
     pub fn peers(&self) -> impl Iterator<Item = PeerStatus> + '_ {
         let peers = self
             .leader_state
@@ -183,7 +187,7 @@ impl Raft {
         peers.iter().map(Progress::status)
     }
 
-    /// The target of a transfer of leadership.
+    /// Returns the target of the leadership transfer in progress, if there is one.
     #[must_use]
     pub fn transferring_to(&self) -> Option<NodeId> {
         self.leader_state
@@ -193,7 +197,7 @@ impl Raft {
             .map(|transfer| transfer.to)
     }
 
-    /// The settings.
+    /// Returns the replica's timing and limits.
     #[must_use]
     pub fn config(&self) -> &Config {
         &self.config

@@ -1,11 +1,15 @@
-//! The leader's next step towards its group's target.
+//! Reconciliation: computes the next step by which a leader moves its group to the target
+//! configuration.
 //!
 //! ```text
-//! newcomers learn -> they keep up -> a leader that leaves hands over -> one change exchanges the voters -> quorum sizes
+//! add joining nodes as learners -> transfer leadership if the leader must leave
+//!   -> wait until the learners have caught up -> exchange the voters in one change
+//!   -> adjust the quorum sizes
 //! ```
 //!
-//! - A step follows from the configuration and the members' progress alone: nothing is remembered between two.
-//! - No step leads to a configuration whose quorums the members that keep up could not form.
+//! - Each step follows only from the configuration and the members' progress. Nothing is remembered
+//!   between steps, so a new leader can continue at any point.
+//! - No step leads to a configuration whose quorums the healthy, caught-up members could not form.
 
 use crate::change::{Change, Transition};
 use crate::effects::Role;
@@ -17,33 +21,34 @@ use crate::raft::Raft;
 use crate::requests::{MembershipChange, ReconfigureError};
 use crate::target::Target;
 
-/// Entries that may still be unsent to a member that keeps up.
+/// The number of unsent entries below which a member counts as caught up.
 const LAG_MAX: u64 = 64;
 
-/// What a leader has to do next.
+/// The next action that a leader must take to reach its group's target configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Nothing: the target is reached, or there is none, or this replica does not lead.
+    /// No action is needed: the target is reached, there is no target, or this replica does not
+    /// lead.
     Nothing,
-    /// The last step is not complete.
+    /// The previous step is still in progress.
     Pending,
-    /// This node has to answer and catch up first.
+    /// The next step must wait until this node responds and has caught up.
     WaitFor(NodeId),
-    /// [`Raft::change_membership`].
+    /// Call [`Raft::change_membership`] with this change.
     Change(MembershipChange),
-    /// [`Raft::change_quorum`].
+    /// Call [`Raft::change_quorum`] with these sizes.
     Resize(Quorum),
-    /// [`Raft::leave_joint`].
+    /// Call [`Raft::leave_joint`].
     LeaveJoint,
-    /// [`Raft::transfer`], to one of these.
+    /// Call [`Raft::transfer`] with one of these nodes.
     HandOver(Vec<NodeId>),
 }
 
 impl Raft {
-    /// Gives the group a target. Leader only.
+    /// Proposes a configuration that has the given target. Only the leader accepts the call.
     ///
     /// # Panics
-    /// Unless the configuration [accepts](Membership::accepts) it.
+    /// Panics unless the current configuration [accepts](Membership::accepts) the target.
     pub fn set_target(&mut self, target: &Target) -> Result<Index, ReconfigureError> {
         assert_eq!(self.membership().accepts(target), Ok(()));
         self.reconfigure(|newest| {
@@ -54,8 +59,8 @@ impl Raft {
         })
     }
 
-    /// Whether this leader's member answers, has lost nothing, and is sent entries as they come; a learner must also have
-    /// the configuration.
+    /// Returns whether, in this leader's view, `node` is alive, undamaged and caught up with
+    /// replication. A learner must also store the current configuration.
     #[must_use]
     pub fn keeps_up(&self, node: NodeId) -> bool {
         let found = self.peers().find(|peer| peer.node == node);
@@ -69,8 +74,10 @@ impl Raft {
         })
     }
 
-    /// The next step. `is_fit` is [`Raft::keeps_up`] and whatever else the caller knows against a node; `is_steady`: all
-    /// nodes have been well for a while.
+    /// Returns the next step towards the group's target.
+    ///
+    /// `is_fit` reports whether a node is healthy. It should combine [`Raft::keeps_up`] with the
+    /// caller's own checks. `is_steady` is true if all nodes have been healthy for a while.
     #[must_use]
     pub fn next_step(&self, is_fit: impl Fn(NodeId) -> bool, is_steady: bool) -> Step {
         let membership = self.membership();
@@ -156,7 +163,8 @@ fn step(
     }
 }
 
-/// Sizes grow before others shrink, so that the quorums of each step meet those of the one before.
+/// Returns the next quorum sizes on the way to `wanted`. Sizes grow before others shrink, so that
+/// the quorums of each step intersect those of the step before.
 fn towards(present: Quorum, wanted: Quorum) -> Quorum {
     let larger = |size: fn(Quorum) -> usize| size(present).max(size(wanted));
     let both = Quorum::new(
@@ -194,7 +202,8 @@ mod tests {
         membership
     }
 
-    /// Takes all steps that can be taken; after each the fit nodes must be able to go on.
+    /// Takes steps until none is possible. After each step, the nodes in `fit` must still form an
+    /// election quorum and a commit quorum.
     fn walk(mut membership: Membership, fit: &[NodeId], is_steady: bool) -> Membership {
         let target = membership.target().expect("ordered").clone();
         let is_fit = |node| fit.contains(&node);

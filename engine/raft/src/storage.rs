@@ -1,9 +1,10 @@
-//! What is durable here, what is on its way to the disk, and which messages wait for it.
+//! Tracks which of a replica's state is durable, which writes are in flight, and which messages
+//! wait for them.
 //!
-//! - Requests are numbered; completing one completes all earlier ones.
-//! - `durable` never exceeds the log's end. When the log is cut, every request in flight is cut too: a late
-//!   completion for an overwritten entry acknowledges nothing.
-//! - A withheld message leaves when the request that carries its term and vote has completed.
+//! - Persist requests are numbered, and the completion of one implies that of all earlier ones.
+//! - `durable` never exceeds the end of the log. Truncating the log also caps every request in
+//!   flight, so a late completion for an overwritten entry acknowledges nothing.
+//! - A withheld message is released when the request that carries its term and vote has completed.
 
 use core::hash::{Hash, Hasher};
 
@@ -13,16 +14,16 @@ use crate::message::Message;
 use crate::rare::Rare;
 use crate::ring::Ring;
 
-/// One replica's dealings with its disk.
+/// One replica's persist requests, and the messages that wait for them.
 #[derive(Clone, Debug, Default)]
 #[repr(C)]
 pub(crate) struct Storage {
     durable: Index,
-    /// First index to append with the next request; 0: none.
+    /// The first index that the next request must append, or 0 if there are no new entries.
     append_from: Index,
     issued: PersistSeq,
     done: PersistSeq,
-    /// The request that carries the present term and vote.
+    /// The number of the request that carries the current term and vote.
     hard_state_seq: PersistSeq,
     hard_state_dirty: bool,
     made: Rare<(Index, Made)>,
@@ -31,7 +32,8 @@ pub(crate) struct Storage {
 }
 
 impl Hash for Storage {
-    /// Numbers of requests count from the last one: how many came before does not matter.
+    /// Hashes request numbers relative to the latest one, so that the model checker merges states
+    /// that differ only in how many requests came before.
     fn hash<H: Hasher>(&self, state: &mut H) {
         let ago = |seq: PersistSeq| self.issued.0 - seq.0.min(self.issued.0);
         (
@@ -55,7 +57,7 @@ impl Hash for Storage {
 }
 
 impl Storage {
-    /// Everything up to `last` was read back from the disk.
+    /// Creates the state for a log that was read from disk, and is thus durable, up to `last`.
     pub(crate) fn restored(last: Index) -> Self {
         Self {
             durable: last,
@@ -63,35 +65,37 @@ impl Storage {
         }
     }
 
-    /// The last index known to be durable.
+    /// Returns the last index that is known to be durable.
     pub(crate) fn durable(&self) -> Index {
         self.durable
     }
 
-    /// Term or vote changed. What waited for the old ones is obsolete.
+    /// Records that the term or vote has changed, and drops the messages that waited for the old
+    /// values.
     pub(crate) fn hard_state_changed(&mut self) {
         self.hard_state_dirty = true;
         self.withheld.clear();
     }
 
-    /// The present term and vote are durable.
+    /// Returns whether the current term and vote are durable.
     pub(crate) fn holds_hard_state(&self) -> bool {
         !self.hard_state_dirty && self.hard_state_seq <= self.done
     }
 
-    /// Entries were appended to the log from `first` on.
+    /// Records that entries were appended from `first` on, so that the next request persists them.
     pub(crate) fn appended(&mut self, first: Index) {
         if self.append_from == Index(0) || first < self.append_from {
             self.append_from = first;
         }
     }
 
-    /// The core itself made the entry.
+    /// Records an entry that the leader created itself, so that the next request carries its
+    /// content.
     pub(crate) fn made(&mut self, index: Index, made: Made) {
         self.made.push((index, made));
     }
 
-    /// The log was cut: `from` and everything after it is gone.
+    /// Records that the entries from `from` on were removed from the log.
     pub(crate) fn truncated(&mut self, from: Index) {
         let last = from.prev();
         self.durable = self.durable.min(last);
@@ -102,7 +106,8 @@ impl Storage {
         }
     }
 
-    /// A snapshot that ends at `last` is durable and replaced the log up to there.
+    /// Records that the log is durable up to `last` without a persist request, for example through
+    /// an installed snapshot.
     pub(crate) fn installed(&mut self, last: Index) {
         self.durable = self.durable.max(last);
         if self.append_from <= last {
@@ -124,7 +129,7 @@ impl Storage {
         } else {
             self.hard_state_seq
         };
-        // One of each kind per node: repeated questions do not accumulate answers.
+        // Keep one message of each kind per node, so that repeated requests do not pile up replies.
         let kind = core::mem::discriminant(&message.body);
         let same = |(_, node, old): &&mut (PersistSeq, NodeId, Message)| {
             *node == to && core::mem::discriminant(&old.body) == kind
@@ -135,12 +140,13 @@ impl Storage {
         }
     }
 
-    /// There is something to make durable.
+    /// Returns whether there is state that needs a new persist request.
     pub(crate) fn wants(&self) -> bool {
         self.hard_state_dirty || self.append_from > Index(0)
     }
 
-    /// What is to be made durable since the last request: written into `into`, where it is to stand.
+    /// Builds the persist request for everything that changed since the last one. It is constructed
+    /// directly in `into`, to avoid a copy.
     #[inline]
     pub(crate) fn request(
         &mut self,
@@ -171,7 +177,7 @@ impl Storage {
         }
     }
 
-    /// The request `seq` and all earlier ones are durable.
+    /// Records that the request `seq` and all earlier ones are durable.
     #[inline]
     pub(crate) fn persisted(&mut self, seq: PersistSeq) {
         assert!(seq <= self.issued, "only what was asked for completes");
@@ -182,13 +188,13 @@ impl Storage {
         }
     }
 
-    /// Messages wait for the disk.
+    /// Returns whether any message waits for the term and vote to become durable.
     #[inline]
     pub(crate) fn withholds(&self) -> bool {
         !self.withheld.is_empty()
     }
 
-    /// Returns the messages whose request has completed.
+    /// Moves the withheld messages whose persist request has completed to `send`.
     pub(crate) fn release(&mut self, send: &mut Vec<(NodeId, Message)>) {
         let done = self.done;
         self.withheld.edit(|withheld| {

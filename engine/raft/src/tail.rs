@@ -1,42 +1,48 @@
-//! The sizes of a leader's uncommitted proposals, for back-pressure and for the sizes of messages.
+//! The sizes of a leader's uncommitted entries, which it needs for backpressure and to limit the
+//! size of messages.
 //!
-//! - Spans follow each other without gaps; totals never fall.
-//! - Within a span, entries count as equally large; before the tail, of the mean size.
-//! - Proposals whose entries are exactly as large as those before them make the newest span longer: a steady stream is one
-//!   span, whatever its length.
+//! Sizes are run-length encoded as spans, which are ranges of consecutive entries with a running
+//! total of bytes.
+//!
+//! - Spans follow each other without gaps, and the running totals never decrease.
+//! - All entries of a span count as equally large. Entries before the first span count as having
+//!   the mean size.
+//! - A proposal whose entries have the same size as the previous ones extends the newest span, so a
+//!   steady stream needs only one span.
 
 use crate::ids::Index;
 use crate::ring::Ring;
 
-/// A span that another one follows: its last index, and the bytes of everything proposed up to its end.
+/// A closed span: its last index, and the total bytes proposed up to that index.
 #[derive(Clone, Copy, Debug, Default)]
 struct Span {
     last: Index,
     total: u64,
 }
 
-/// Sizes after `start`. All but the older spans is in one cache line.
+/// The sizes of the entries after `start`. All fields except the older spans share one cache line.
 #[derive(Clone, Debug, Default)]
 #[repr(C)]
 pub(crate) struct Tail {
-    /// Committed up to here; what was proposed up to here.
+    /// The index up to which entries are committed. `start_total` is the total bytes proposed up to
+    /// it.
     start: Index,
     start_total: u64,
-    /// The end of the newest span; what was proposed in all.
+    /// The last index of the newest span. `total` is the total bytes proposed up to it.
     last: Index,
     total: u64,
-    /// The index before the newest span; what was proposed up to it.
+    /// The index before the newest span. `begin_total` is the total bytes proposed up to it.
     begin: Index,
     begin_total: u64,
-    /// Bytes of each entry of the newest span.
+    /// The size in bytes of each entry of the newest span.
     size: u64,
-    /// What an entry of unknown size is taken to have.
+    /// A moving average of entry sizes in bytes, which is assumed for entries of unknown size.
     mean: u64,
     older: Ring<Span, 2>,
 }
 
 impl Tail {
-    /// Begins after `start`: everything up to there has no known size.
+    /// Creates an empty tail that begins after `start`. The sizes of earlier entries are unknown.
     pub(crate) fn after(start: Index) -> Self {
         Self {
             start,
@@ -69,7 +75,7 @@ impl Tail {
         self.last = last;
     }
 
-    /// Everything up to `upto` is committed.
+    /// Drops the sizes of the entries up to `upto`, which are committed.
     #[inline]
     pub(crate) fn committed(&mut self, upto: Index) {
         let upto = upto.min(self.last);
@@ -83,12 +89,13 @@ impl Tail {
         }
     }
 
-    /// Bytes proposed and not committed.
+    /// Returns the total size of the uncommitted entries in bytes.
     pub(crate) fn bytes(&self) -> u64 {
         self.total - self.start_total
     }
 
-    /// Bytes of the entries `first..=last`.
+    /// Returns the total size of the entries `first..=last` in bytes. The sizes of committed
+    /// entries are estimated.
     #[inline]
     pub(crate) fn bytes_of(&self, first: Index, last: Index) -> u64 {
         let known_before = self.total_upto(first.prev().max(self.start));
@@ -97,8 +104,8 @@ impl Tail {
         known + unknown * self.mean
     }
 
-    /// The last of the entries `first..=last` such that no more than `max` bytes are sent, at least one; and
-    /// the bytes.
+    /// Returns the last index and the size of the longest prefix of `first..=last` that fits in
+    /// `max` bytes. The prefix has at least one entry.
     #[inline]
     pub(crate) fn fit(&self, first: Index, last: Index, max: u64) -> (Index, u64) {
         let bytes = self.bytes_of(first, last);
@@ -134,7 +141,8 @@ impl Tail {
         }
     }
 
-    /// `index` is after `start` and before the newest span's begin.
+    /// Returns the total bytes proposed up to `index`, which lies after `start` and before the
+    /// newest span.
     fn total_upto_older(&self, index: Index) -> u64 {
         let (mut low, mut high) = (0, self.older.len());
         while low < high {
@@ -208,7 +216,8 @@ mod tests {
 
     #[test]
     fn totals_are_those_of_a_plain_list() {
-        // Proposals of one to three entries, of sizes that change now and then; commits that lag behind.
+        // Propose one to three entries at a time, with sizes that change occasionally, while the
+        // commit index lags behind.
         let mut tail = Tail::after(Index(0));
         let mut sizes: Vec<u64> = Vec::new();
         let mut committed = 0;

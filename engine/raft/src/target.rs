@@ -1,73 +1,81 @@
-//! The target of a group: the voters, quorum sizes and level that an operator has ordered.
+//! A group's target configuration: the voters, quorum sizes and format level that an operator has
+//! requested.
 //!
-//! - It is part of the configuration, so it is replicated where it is carried out, and every leader goes on with it.
-//! - Targets are numbered; a group takes only one with a higher number than its own.
-//! - A target changes no quorum by itself: [`crate::steering`] does, step by step.
+//! - The target is stored in the group's configuration, so it is replicated, and every new leader
+//!   continues to work towards it.
+//! - Targets are numbered, and a group accepts only a number higher than that of its current
+//!   target.
+//! - Setting a target changes no quorum. The leader applies it step by step; see
+//!   [`crate::steering`].
 
 use crate::ids::NodeId;
 use crate::membership::{MEMBERS_MAX, Membership};
 use crate::quorum::{Quorum, QuorumError};
 
-/// Longest address: a host name and a port.
+/// The maximum length in bytes of a node's address, which is a host name and a port.
 pub const ADDRESS_BYTES_MAX: usize = 260;
 
-/// What a group is to become.
+/// The voters, quorum sizes and format level that a group should reach.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Target {
-    /// Counts the orders to a cluster, from 1.
+    /// The sequence number of the operator's change within the cluster, starting at 1.
     pub number: u64,
     /// The level of formats and operations that the group may use.
     pub level: u8,
     /// The voters, in the order in which leaders are spread over them.
     pub voters: Vec<NodeId>,
-    /// Voters that lead only if no other can.
+    /// The voters that are drained of leadership: they lead only if no other voter can.
     pub resting: Vec<NodeId>,
-    /// The quorum sizes.
+    /// The policy that chooses the quorum sizes.
     pub sizes: Sizes,
-    /// Where nodes are found, as far as the list of founders does not say it. Only text to this crate.
+    /// The network addresses that the cluster's initial list of nodes does not provide. This crate
+    /// does not interpret them.
     pub addresses: Vec<(NodeId, String)>,
 }
 
 /// How quorum sizes are chosen.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Sizes {
-    /// More than half of the voters for everything.
+    /// Every quorum is a majority of the voters.
     #[default]
     Majority,
-    /// While all voters keep up, a commit needs one less than a majority, but at least two. Otherwise majorities.
+    /// While all voters keep up, a commit needs one voter fewer than a majority, but at least two,
+    /// and an election needs correspondingly more. Otherwise every quorum is a majority.
     Auto,
-    /// These.
+    /// The operator has chosen the sizes.
     Fixed {
-        /// Votes that win an election.
+        /// The number of votes that win an election.
         election: u8,
-        /// Durable copies that commit an entry.
+        /// The number of durable copies that commit an entry.
         commit: u8,
     },
 }
 
-/// Why a target cannot be reached.
+/// The reason why a target is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum TargetError {
-    /// A list has node 0, a node twice, or is too long; an address is too long; a node rests that is no voter.
+    /// A list of nodes contains node 0, contains a node twice, or is too long. Alternatively, an
+    /// address is too long, or a resting node is not a voter.
     #[error("its lists of nodes are malformed")]
     Malformed,
-    /// Nobody would be left to lead.
+    /// Every voter is resting, so no node would be left to lead.
     #[error("every node would rest, and none lead")]
     AllRest,
-    /// The voters and sizes make no quorums.
+    /// The quorum sizes are invalid for the number of voters.
     #[error(transparent)]
     Quorum(#[from] QuorumError),
-    /// The number of a removed node is spent.
+    /// A voter has the id of a removed node, which cannot be used again.
     #[error("node {0} was removed, and its number cannot be used again")]
     Retired(NodeId),
-    /// The group has another target of this number, or a later one.
+    /// The group already has a target with the same or a higher number, or with a higher level.
     #[error("another order was given meanwhile")]
     Superseded,
 }
 
 impl Target {
-    /// The quorums of its voters; `is_steady`: all of them have kept up for a while.
+    /// Returns the quorum sizes for the target's voters. `is_steady` is true if all of them have
+    /// kept up for a while, which matters for `Sizes::Auto`.
     pub fn quorum(&self, is_steady: bool) -> Result<Quorum, QuorumError> {
         let voters = self.voters.len();
         let (election, commit) = match self.sizes {
@@ -78,20 +86,20 @@ impl Target {
         Quorum::new(voters, election, commit, election)
     }
 
-    /// Whether the node is meant to lead groups.
+    /// Returns whether the node is a voter of the target and is not resting.
     #[must_use]
     pub fn lets_lead(&self, node: NodeId) -> bool {
         self.voters.contains(&node) && !self.resting.contains(&node)
     }
 
-    /// Where the node is found, if it is said here.
+    /// Returns the node's network address, if the target lists it.
     #[must_use]
     pub fn address_of(&self, node: NodeId) -> Option<&str> {
         let found = self.addresses.iter().find(|(known, _)| *known == node);
         found.map(|(_, address)| address.as_str())
     }
 
-    /// Whether any group could reach it.
+    /// Checks that the target is valid in itself, regardless of a group's current configuration.
     pub fn check(&self) -> Result<(), TargetError> {
         self.quorum(false)?;
         let is_list = |nodes: &[NodeId]| {
@@ -118,13 +126,13 @@ impl Target {
 }
 
 impl Membership {
-    /// What the group is to become; `None` until an operator has ordered something.
+    /// Returns the group's target, or `None` if no operator has set one.
     #[must_use]
     pub fn target(&self) -> Option<&Target> {
         self.target.as_deref()
     }
 
-    /// Whether this target may take the place of the present one.
+    /// Checks that `target` is valid and may replace the current target.
     pub fn accepts(&self, target: &Target) -> Result<(), TargetError> {
         target.check()?;
         let (number, level) = self.target().map_or((0, 0), |own| (own.number, own.level));
@@ -141,7 +149,8 @@ impl Membership {
         spent.map_or(Ok(()), |node| Err(TargetError::Retired(*node)))
     }
 
-    /// Whether members and quorums are those of the target; true without one.
+    /// Returns whether the members and quorum sizes match the target. Returns true if there is no
+    /// target.
     #[must_use]
     pub fn is_at_target(&self) -> bool {
         self.target().is_none_or(|target| {

@@ -1,38 +1,43 @@
-//! Which term made which entry: a log without contents, as runs of one term each.
+//! The terms of a log's entries, without their payloads.
 //!
-//! - Runs are sorted; first indexes and terms rise strictly from run to run.
-//! - The first run begins right after the snapshot; there are runs exactly when there are entries.
-//! - The snapshot's own term is known, nothing before it is.
-//! - Cost grows with the number of terms in the log, never with the number of entries.
+//! The terms are run-length encoded. A run is a range of consecutive entries of one term, stored as
+//! that term and its first index.
+//!
+//! - The first indexes and the terms increase strictly from run to run.
+//! - The first run begins right after the snapshot. There are runs exactly if there are entries.
+//! - The term of the snapshot's last entry is known, but no earlier term is.
+//! - Time and memory grow with the number of terms in the log, never with the number of entries.
 
 use core::ops::RangeInclusive;
 
 use crate::ids::{EntryId, Index, Term};
 use crate::message::Runs;
 
-/// The terms of a log. The fields are in the order of their heat: the newest run is known without a look
-/// at the list.
+/// The terms of a log's entries. The newest run is cached in the first fields, so most calls do not
+/// read the list of runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 #[repr(C)]
 pub struct TermLog {
     last: Index,
     last_term: Term,
-    /// Where the newest run begins; one past `last` when the log is empty.
+    /// The first index of the newest run, or one past `last` if the log is empty.
     run_first: Index,
     snapshot: EntryId,
     runs: Vec<EntryId>,
 }
 
-/// Why restored runs do not describe a log.
+/// The reason why restored term runs do not describe a valid log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LogError {
-    /// Runs are not strictly rising, or do not begin right after the snapshot, or end after the last.
+    /// The runs do not increase strictly, do not begin right after the snapshot, or do not agree
+    /// with the last index.
     #[error("the term runs do not describe a log")]
     Runs,
 }
 
 impl TermLog {
-    /// A log that starts after `snapshot` and consists of `runs` (term, first index) up to `last`.
+    /// Creates a log that starts after `snapshot` and ends at `last`. `runs` gives the term and the
+    /// first index of each run.
     pub fn new(snapshot: EntryId, runs: &[EntryId], last: Index) -> Result<Self, LogError> {
         let mut expected = snapshot;
         for (at, run) in runs.iter().enumerate() {
@@ -66,25 +71,25 @@ impl TermLog {
         self.run_first = newest.map_or(self.last.next(), |run| run.index);
     }
 
-    /// What the log starts after.
+    /// Returns the last entry that the snapshot covers. The log starts after it.
     #[must_use]
     pub fn snapshot(&self) -> EntryId {
         self.snapshot
     }
 
-    /// The first index held; one past `last` when empty.
+    /// Returns the index of the first entry, or one past the last index if the log is empty.
     #[must_use]
     pub fn first_index(&self) -> Index {
         self.snapshot.index.next()
     }
 
-    /// The last index, the snapshot's when the log is empty.
+    /// Returns the index of the last entry, or the snapshot's index if the log is empty.
     #[must_use]
     pub fn last_index(&self) -> Index {
         self.last
     }
 
-    /// The last entry's identity.
+    /// Returns the term and index of the last entry, or those of the snapshot if the log is empty.
     #[must_use]
     pub fn last_id(&self) -> EntryId {
         EntryId {
@@ -93,13 +98,14 @@ impl TermLog {
         }
     }
 
-    /// The runs after the snapshot.
+    /// Returns the term and the first index of each run after the snapshot.
     #[must_use]
     pub fn runs(&self) -> &[EntryId] {
         &self.runs
     }
 
-    /// The term of an entry, or of the snapshot's last; `None` when not known.
+    /// Returns the term of an entry in the log, or of the snapshot's last entry. Returns `None` for
+    /// any other index.
     #[must_use]
     pub fn term_at(&self, index: Index) -> Option<Term> {
         if index > self.last || index < self.snapshot.index {
@@ -114,8 +120,8 @@ impl TermLog {
         Some(self.runs[self.run_of(index)].term)
     }
 
-    /// The first index from which on all entries up to `index`, which is in the log, are of one term, as far as one
-    /// comparison shows.
+    /// Returns the first index of the run that contains `index`, which must be in the log. The
+    /// snapshot's last entry counts as a run of its own.
     #[must_use]
     pub fn run_begins(&self, index: Index) -> Index {
         if index >= self.run_first {
@@ -127,7 +133,7 @@ impl TermLog {
         self.runs[self.run_of(index)].index
     }
 
-    /// The run that holds `index`, which the log holds.
+    /// Returns the position in `runs` of the run that contains `index`, which must be in the log.
     fn run_of(&self, index: Index) -> usize {
         let newest = self.runs.len() - 1;
         if self.runs[newest].index <= index {
@@ -149,7 +155,7 @@ impl TermLog {
         first..=self.last
     }
 
-    /// Forgets `from` and everything after it.
+    /// Removes the entry at `from` and all later ones.
     pub fn truncate(&mut self, from: Index) {
         assert!(from > self.snapshot.index, "a snapshot is never cut");
         if from > self.last {
@@ -161,7 +167,8 @@ impl TermLog {
         self.note_newest();
     }
 
-    /// The log starts after `upto`, which it holds.
+    /// Removes the entries up to and including `upto`, which must be in the log, because a snapshot
+    /// covers them.
     pub fn compact(&mut self, upto: EntryId) {
         assert_eq!(
             self.term_at(upto.index),
@@ -183,7 +190,7 @@ impl TermLog {
         self.note_newest();
     }
 
-    /// The log is replaced by a snapshot.
+    /// Removes all entries, because `snapshot` replaces the log.
     pub fn reset(&mut self, snapshot: EntryId) {
         self.runs.clear();
         self.snapshot = snapshot;
@@ -191,8 +198,9 @@ impl TermLog {
         self.note_newest();
     }
 
-    /// The first of the entries `first..=last`, described by `runs`, that this log does not hold with the
-    /// same term; `None` when it holds them all. `first` is at most one past the log's end.
+    /// Returns the first of the entries `first..=last` that this log lacks, or has with a different
+    /// term than `runs` gives. Returns `None` if the log has them all. `first` must be at most one
+    /// past the end of the log.
     #[must_use]
     pub fn first_missing(&self, first: Index, last: Index, runs: &Runs) -> Option<Index> {
         for (range, term) in runs.spans(first, last) {
@@ -207,7 +215,7 @@ impl TermLog {
         None
     }
 
-    /// The last index of the run that holds `index`.
+    /// Returns the last index of the run that contains `index`.
     fn run_end(&self, index: Index) -> Index {
         if index == self.snapshot.index {
             return index;
@@ -218,8 +226,9 @@ impl TermLog {
             .map_or(self.last, |next| next.index.prev())
     }
 
-    /// The last entry at or before `index` whose term is not above `term`: where two logs may begin to agree. Each
-    /// exchange of such hints skips a whole term (Raft paper, end of 5.3).
+    /// Returns the last entry at or before `index` whose term is at most `term`, which is the last
+    /// point where two logs could match. With this hint, each rejected `Append` skips an entire
+    /// term (Raft paper, end of section 5.3).
     #[must_use]
     pub fn last_not_after(&self, index: Index, term: Term) -> EntryId {
         let mut index = index.min(self.last);
@@ -236,8 +245,8 @@ impl TermLog {
         self.snapshot
     }
 
-    /// Describes the entries `first..=last`, which the log holds, or as many from `first` as one message
-    /// can describe. Returns the last index described.
+    /// Fills `runs` with the terms of the entries `first..=last`, which must be in the log. Stops
+    /// early if one message cannot describe them all, and returns the last index described.
     #[must_use]
     #[inline]
     pub fn describe(&self, first: Index, last: Index, runs: &mut Runs) -> Index {
@@ -285,7 +294,7 @@ mod tests {
         }
     }
 
-    /// A log as the list of its entries' terms, after a snapshot.
+    /// Builds a log that follows `snapshot` and has one entry for each of `terms`.
     fn log(snapshot: EntryId, terms: &[u64]) -> TermLog {
         let mut log = TermLog::new(snapshot, &[], snapshot.index).expect("empty");
         for &term in terms {
@@ -338,7 +347,7 @@ mod tests {
 
     #[test]
     fn agrees_with_a_plain_list_of_terms() {
-        // Every log of four entries over terms 1..=3, cut and compacted everywhere.
+        // Test every log of four entries with terms 1 to 3, truncated and compacted at every index.
         for code in 0..81_u64 {
             let mut terms: Vec<u64> = (0..4)
                 .map(|place| code / 3_u64.pow(place) % 3 + 1)

@@ -1,27 +1,37 @@
-//! The encoding of messages and configurations.
+//! The binary encoding of Raft messages and configurations.
 //!
-//! - Little-endian, without padding; every value has exactly one encoding, and decoding checks that.
-//! - Decoding is total: any bytes give a message or an error, and memory is allocated only as far as the input can
-//!   describe.
-//! - The input must be used up exactly.
+//! - Numbers are little-endian, without padding. Every value has exactly one encoding, and the
+//!   decoder rejects any other.
+//! - Decoding never panics: any input yields a message or an error. Allocations are bounded by the
+//!   length of the input.
+//! - The decoder rejects trailing bytes.
+//!
+//! In the layout below, `*` marks an item that is repeated as often as the count before it says.
 //!
 //! ```text
 //! message        tag u8 | term u64 | body
-//! 1 PreVote      last id                                    2 PreVoteReply  asked u64 | bits u8 | leader u32 if bit 1
-//! 3 Vote         last id | bits u8                          4 VoteReply     bits u8
-//! 5 Append       prev id | entries u32 | bits u8 | commit u64 | round u64 | runs u8 | (index u64, term u64)*
-//!                | configurations u16 | (index u64, membership)*
+//! 1 PreVote      last id
+//! 2 PreVoteReply asked u64 | bits u8 | leader u32 if bit 1
+//! 3 Vote         last id | bits u8
+//! 4 VoteReply    bits u8
+//! 5 Append       prev id | entries u32 | bits u8 | commit u64 | round u64
+//!                | runs u8 | (index u64, term u64)* | configurations u16 | (index u64, membership)*
 //! 6 AppendReply  bits u8 | index u64 | hint id if rejected | commit u64 | round u64
-//! 7 Snapshot     last id | membership                       8 SnapshotRefused last id
-//! 9 TimeoutNow   10 Resign                                  11 Read         id u64
-//! 12 ReadReply   id u64 | bits u8 | index u64 if bit 0      13 Successors   count u8 | node u32 *
+//! 7 Snapshot     last id | membership
+//! 8 SnapshotRefused  last id
+//! 9 TimeoutNow
+//! 10 Resign
+//! 11 Read        id u64
+//! 12 ReadReply   id u64 | bits u8 | index u64 if bit 0
+//! 13 Successors  count u8 | node u32 *
 //! id             term u64 | index u64
 //! membership     generation u64 | bits u8 | sizes 3 u8 | outgoing sizes 3 u8 if joint
 //!                | members u8 | (node u32, site u16, region u16, kinds u8)*
-//!                | classes u8 | (count u8, sites u8, regions u8, witnesses u8)* | retired u16 | node u32 *
-//!                | target if bit 2
+//!                | classes u8 | (count u8, sites u8, regions u8, witnesses u8)*
+//!                | retired u16 | node u32 * | target if bit 2
 //! target         number u64 | level u8 | election u8 | commit u8 (0 0: majorities, 0 1: automatic)
-//!                | voters u8 | node u32 * | resting u8 | node u32 * | addresses u8 | (node u32, bytes u16, UTF-8)*
+//!                | voters u8 | node u32 * | resting u8 | node u32 *
+//!                | addresses u8 | (node u32, bytes u16, UTF-8)*
 //! ```
 
 use crate::durability::Class;
@@ -36,7 +46,7 @@ use crate::target::{Sizes, Target};
 /// The most configurations one `Append` may carry.
 pub const CONFIGURATIONS_MAX: usize = 64;
 
-/// Why bytes are not a message.
+/// The reason why bytes could not be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WireError {
     /// The bytes end too early.
@@ -45,13 +55,13 @@ pub enum WireError {
     /// Bytes remain after the message.
     #[error("bytes remain after the message")]
     TrailingBytes,
-    /// An unknown kind of message.
+    /// The message's tag is unknown.
     #[error("unknown message kind {0}")]
     UnknownKind(u8),
-    /// A value outside its range, or not the one encoding that it has.
+    /// A field is out of range, or is not in its canonical encoding.
     #[error("a field has an impossible value")]
     Field,
-    /// A configuration that is none.
+    /// The message contains an invalid configuration.
     #[error("a configuration is malformed")]
     Membership(#[from] MembershipError),
 }
@@ -196,7 +206,8 @@ pub fn decode(bytes: &[u8]) -> Result<Message, WireError> {
 }
 
 impl Membership {
-    /// Appends the configuration's encoding to `to`. Also the payload of a configuration entry.
+    /// Appends the configuration's encoding to `to`. The same encoding is the payload of a
+    /// configuration entry.
     pub fn encode(&self, to: &mut Vec<u8>) {
         let mut to = Writer(to);
         to.u64(self.generation);
@@ -241,7 +252,7 @@ impl Membership {
 }
 
 impl Target {
-    /// Appends the encoding of a target that was checked to `to`.
+    /// Appends the target's encoding to `to`. The target must have passed `Target::check`.
     pub fn encode(&self, to: &mut Vec<u8>) {
         let mut to = Writer(to);
         to.u64(self.number);
@@ -314,7 +325,7 @@ impl Writer<'_> {
         self.u64(id.index.0);
     }
 
-    /// Flags, the first in bit 0.
+    /// Writes the flags as one byte, with the first flag in bit 0.
     fn bits(&mut self, flags: &[bool]) {
         let bits = flags
             .iter()
@@ -449,7 +460,8 @@ impl Reader<'_> {
         })
     }
 
-    /// Runs begin right after `prev`, rise strictly, and there are some exactly when there are entries.
+    /// Reads the term runs of an `Append`. They must begin right after `prev` and increase
+    /// strictly, and must be present exactly if there are entries.
     fn runs(&mut self, prev: EntryId, last: Index) -> Result<Runs, WireError> {
         let count = usize::from(self.u8()?);
         if count > RUNS_MAX || (count == 0) != (last == prev.index) {
