@@ -1,12 +1,13 @@
-//! The ledger's state machine: executes committed commands in order.
+//! The ledger's state machine, which executes committed commands in log order.
 //!
-//! - State after a command is a function of the log up to it: clocks, random numbers, addresses and the order of hashing
-//!   affect neither replies nor the digest.
-//! - Time. A command begins at `max(its time, last timestamp + 1)`. Each reservation that expires takes one timestamp from
-//!   there on, then each event takes one, whether it succeeds or fails. So timestamps are unique and rise strictly over
-//!   the whole log, whatever the leaders' clocks do. From [`LANES_LEVEL`] on a group takes only those of its lane.
-//! - A command that does not parse changes nothing and has an empty reply: `admit` keeps it out of the log, and a replica
-//!   must not stop over one that came in all the same.
+//! - The state after a command depends only on the log up to that command. Local clocks, random
+//!   numbers, memory addresses and hash order affect neither the replies nor the digest.
+//! - A command starts at `max(its time, last timestamp + 1)`. From there, each pending transfer
+//!   that expires uses one timestamp, and then each event uses one, whether it succeeds or fails.
+//!   Timestamps therefore increase strictly over the entire log, whatever the leaders' clocks do.
+//! - From [`LANES_LEVEL`] on, a group uses only the timestamps of its lane.
+//! - A command that cannot be parsed changes nothing and has an empty reply. `admit` keeps such
+//!   commands out of the log, but a replica must not stop if one gets in anyway.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock};
@@ -49,41 +50,44 @@ use crate::transactions::{self, Transacting};
 use crate::transfer::Transfer;
 use crate::undo_log::UndoLog;
 
-/// A group's ledger. One per replica of a group, owned by its shard.
+/// The ledger of one group. Each replica of the group has its own instance, which its shard owns.
 pub struct Ledger {
     limits: Limits,
     hasher: IdHasher,
     books: Books,
     /// The last timestamp that was assigned; 0 before the first.
     timestamp: u64,
-    /// The group's lane, and whether its level has it keep to it.
+    /// The group's lane of timestamps. It is used only if `keeps_lane` is true, which depends on
+    /// the group's level.
     own_lane: Lane,
     keeps_lane: bool,
     digest: Digest,
     undo_log: UndoLog,
     snapshot: Option<Box<Snapshot>>,
     restore: Option<Box<Restore>>,
-    /// The next chapter, as far as it was gathered, and the place to continue.
+    /// The input collected so far for the next chapter, and the row index at which collection
+    /// continues.
     gathering: Option<(Box<Gathered>, usize)>,
-    /// Writes the due one, where no other thread does.
+    /// The writer of the next chapter, used when the work is not handed to another thread.
     writer: Option<Box<ChapterWriter>>,
-    /// What the next writer works with.
+    /// Free buffers for the next chapter writer.
     pool: Pool,
-    /// Chapters in the making, from the due one on: their footers, once they are written.
+    /// One entry for each chapter that has been started but not attached, oldest first. Each
+    /// receives the chapter's footer when it is finished.
     making: VecDeque<Arc<OnceLock<Footer>>>,
-    /// Where accounts lie that need not stay in memory.
+    /// The source of memory-mapped spill files for accounts, if accounts need not stay in memory.
     source: Option<ChunkSource>,
-    /// Memory for transfers that was touched before.
+    /// The source of prefaulted memory for transfers.
     prefaulted: Option<ChunkSource>,
-    /// See [`Self::grow_to`].
+    /// The limits to which the tables grow automatically; see [`Self::grow_to`].
     growth: Option<TableRows>,
 }
 
 impl Ledger {
-    /// An empty ledger that will hold at most so much.
+    /// Creates an empty ledger with these limits.
     ///
     /// # Errors
-    /// If the limits are beyond what rows can be numbered.
+    /// Fails if `Limits::check` rejects the limits.
     pub fn new(limits: Limits) -> Result<Self, LimitsError> {
         Self::with_seed(limits, 0)
     }
@@ -93,11 +97,13 @@ impl Ledger {
         self.books.transfers.reserve(transfers);
     }
 
-    /// The same, with a seed for the hashes of its indexes. No result and no digest depends on it, so each replica may
-    /// have its own; a secret one keeps clients from choosing ids that collide.
+    /// Creates an empty ledger whose indexes hash ids with `seed`.
+    ///
+    /// No result and no digest depends on the seed, so each replica may have its own. A secret seed
+    /// prevents clients from choosing ids that collide.
     ///
     /// # Errors
-    /// If the limits are beyond what rows can be numbered.
+    /// Fails if `Limits::check` rejects the limits.
     pub fn with_seed(limits: Limits, seed: u128) -> Result<Self, LimitsError> {
         limits.check()?;
         Ok(Self::empty(limits, IdHasher::new(seed)))
@@ -125,66 +131,76 @@ impl Ledger {
         }
     }
 
-    /// Has accounts lie there instead of in memory from now on: those that are not in use may leave it. Changes no answer.
-    /// Accounts that are there already stay where they are.
+    /// Allocates further accounts from `source`, such as memory-mapped files, so that the operating
+    /// system can page out unused accounts. Existing accounts stay where they are, and no result
+    /// changes.
     pub fn draw_accounts_from(&mut self, source: ChunkSource) {
         self.books.accounts.draw_from(Arc::clone(&source));
         self.source = Some(source);
     }
 
-    /// Takes memory for transfers that are not in chapters from there, in chunks of [`CHUNK_BYTES`], as long as it has
-    /// some, so that applying transfers causes no page faults. Changes no result. Chunks are kept for reuse.
+    /// Allocates the memory for transfers from `prefaulted`, in chunks of [`CHUNK_BYTES`], so that
+    /// applying transfers causes no page faults. If the source is empty, ordinary memory is used.
+    /// Chunks are kept for reuse, and no result changes.
     pub fn draw_transfers_from(&mut self, prefaulted: ChunkSource) {
         self.books.transfers.draw_on(Arc::clone(&prefaulted));
         self.prefaulted = Some(prefaulted);
     }
 
-    /// Has a leader raise the limit of accounts, or of pending transfers, to this one when the table is half full, unless
-    /// somebody has raised it before. Replicas may differ in it: the limit changes through the log.
+    /// Enables automatic growth. When the table of accounts or of pending transfers is half full,
+    /// the leader raises its limit to the value in `most`, unless that limit has been raised
+    /// before.
+    ///
+    /// Replicas may have different values, because the limit itself changes through the log.
     pub const fn grow_to(&mut self, most: TableRows) {
         self.growth = Some(most);
     }
 
-    /// The account with this id, as it stands.
+    /// Returns the current state of the account with this id.
     #[must_use]
     pub fn account(&self, id: u128) -> Option<Account> {
         let row = self.books.accounts.find(id)?;
         Some(self.books.accounts.row(row).to_wire())
     }
 
-    /// The transfer with this id.
+    /// Returns the transfer with this id.
     #[must_use]
     pub fn transfer(&self, id: u128) -> Option<Transfer> {
         let row = self.books.transfers.find_transfer(id)?;
         Some(self.books.transfers.row(row))
     }
 
-    /// The sums of all accounts, by ledger. Visits every account.
+    /// Returns the sums of all balances for each ledger. This scans every account.
     #[must_use]
     pub fn totals(&self) -> Totals {
         Totals::of(&self.books)
     }
 
-    /// The numbers that prove a run. Visits every account.
+    /// Returns the counts, sums and digest with which a client can verify the ledger. This scans
+    /// every account.
     #[must_use]
     pub fn audit(&self) -> Audit {
         Audit::of(&self.books, self.timestamp, self.digest())
     }
 
-    /// When the next reservation expires, so that the shard can send a pulse when nothing else happens.
+    /// Returns the time at which the next pending transfer expires, so that an idle shard can
+    /// propose a pulse then.
     #[must_use]
     pub fn next_expiry(&self) -> Option<u64> {
         self.books.pendings.next_expiry()
     }
 
-    /// Rows in memory that are in no attached chapter. Beyond `unshelved_max` no new transfers are admitted; a follower
-    /// that is so far behind with its chapters should stop applying until it has attached some.
+    /// Returns the number of rows that are not yet in an attached chapter.
+    ///
+    /// Once it reaches `unshelved_max`, no new transfers are admitted (backpressure). A follower
+    /// with such a backlog should stop applying entries until it has attached more chapters.
     #[must_use]
     pub fn unattached(&self) -> usize {
         self.books.transfers.len() - self.books.transfers.rows().attached()
     }
 
-    /// Bytes that the ledger occupies in memory, to within its fixed parts; without accounts that may leave it.
+    /// Returns the approximate bytes of memory that the ledger uses. Fixed-size parts and accounts
+    /// in spill files are not counted.
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.books.bytes() + self.pool.bytes()
@@ -198,7 +214,8 @@ impl Ledger {
         }
     }
 
-    /// Advances the time to a command's, and expires pending transfers. Returns the timestamps for its events.
+    /// Starts a command at `time` and expires the pending transfers that are due. Returns the
+    /// timestamps for the command's events.
     fn begin(&mut self, time: u64) -> Timestamps {
         let earliest = if is_planted(Mutant::TimestampFromClock) {
             1
@@ -278,7 +295,8 @@ impl Ledger {
                 }
             }
             Write::CloseTime(seen) => {
-                // Beyond everything that the caller has seen; the reply says how far.
+                // Advance the clock past every timestamp that the caller has seen, and reply with
+                // the new time.
                 self.timestamp = self.begin(after(seen.get(), time)).first;
                 reply.extend_from_slice(&self.timestamp.to_le_bytes());
             }
@@ -287,14 +305,15 @@ impl Ledger {
         self.digest.answered(&reply[start..]);
     }
 
-    /// Events took one of these timestamps each.
+    /// Advances the ledger's clock after `events` events have each used one of `times`.
     fn took(&mut self, times: Timestamps, events: usize) {
         if events > 0 {
             self.timestamp = times.at(events - 1);
         }
     }
 
-    /// Starts a request about chains over several groups.
+    /// Starts a command that reserves or resolves cross-group transactions. `seen` is the latest
+    /// timestamp that its senders have seen.
     fn transacting(&mut self, seen: Option<u64>, time: u64) -> Transacting<'_> {
         let at = self.begin(after(seen.unwrap_or(0), time));
         Transacting {
@@ -338,7 +357,8 @@ impl Ledger {
         }
     }
 
-    /// The chapter behind those that are being made, if it can be made already.
+    /// Returns the next chapter after those in progress, if its rows are complete and the chapters
+    /// that it indexes are attached.
     fn next_chapter(&self) -> Option<Name> {
         let rows = self.books.transfers.rows();
         let mut shape = *rows.chapter_set().shape();
@@ -351,7 +371,8 @@ impl Ledger {
         (finished.count() > shape.count() && can_be_read).then_some(name)
     }
 
-    /// Takes the next step towards the next chapter; the rest of the work, once it needs nothing of the ledger.
+    /// Takes one step of collecting the next chapter's input. When the input is complete, it
+    /// returns a writer that is independent of the ledger.
     fn gather_chapter(&mut self) -> Option<Box<ChapterWriter>> {
         let rows = self.books.transfers.rows();
         let (mut gathered, first) = match self.gathering.take() {
@@ -374,7 +395,7 @@ impl Ledger {
         Some(Box::new(ChapterWriter::new(*gathered, told, pool)))
     }
 
-    /// Forgets everything.
+    /// Resets the ledger to the empty state, and keeps only its configuration.
     fn clear(&mut self) {
         let (source, prefaulted) = (self.source.take(), self.prefaulted.take());
         *self = Self {
@@ -390,7 +411,8 @@ impl Ledger {
         }
     }
 
-    /// Would every event be refused because a table is full? Ids that are known already are answered.
+    /// Returns whether every event of the request would be refused because a table is full. An
+    /// event whose id is already stored needs no capacity, so it would not be.
     fn refuses_all(&self, request: &Write<'_>) -> bool {
         match request {
             Write::CreateAccounts(events) => {
@@ -418,14 +440,15 @@ impl Ledger {
         }
     }
 
-    /// The limits that the tables will have when they need them.
+    /// Returns the limits that the tables will have after automatic growth.
     fn grown(&self) -> TableRows {
         let wanted = self.growth.filter(|_| self.level() >= LONG_BOOKS_LEVEL);
         self.books.grown(&self.limits, &wanted.unwrap_or_default())
     }
 }
 
-/// The level from which on every replica supports the request, and whether it adds rows that wait for their chapter.
+/// Returns the minimum level for a request, and whether the request adds rows and is therefore
+/// subject to backpressure from chapter writing.
 fn demands(request: &Write<'_>) -> (u8, bool) {
     match request {
         Write::Pulse(()) | Write::CreateAccounts(_) => (0, false),
@@ -438,7 +461,8 @@ fn demands(request: &Write<'_>) -> (u8, bool) {
     }
 }
 
-/// A command's time: later than everything that the client has seen, unless clocks are far apart.
+/// Returns the time for a command. It is later than the timestamp `seen`, unless that is more than
+/// `AHEAD_MAX` ahead of the leader's clock.
 fn after(seen: u64, time: u64) -> u64 {
     let after = seen.saturating_add(1).min(time.saturating_add(AHEAD_MAX));
     time.max(after)
@@ -457,7 +481,7 @@ impl StateMachine for Ledger {
         };
         let (level, adds) = demands(&request);
         if self.level() < level {
-            // A replica of an older program would pass over it.
+            // A replica that runs an older version would ignore the command and diverge.
             return Err(Refusal::UnknownOperation);
         }
         if self.refuses_all(&request) {
@@ -470,7 +494,8 @@ impl StateMachine for Ledger {
     }
 
     fn has_room(&self, operation: u8, events: &[u8]) -> bool {
-        // An older program would carry the request out.
+        // Below that level a replica with an older version would execute the request, so this one
+        // must too.
         self.level() < LONG_BOOKS_LEVEL || self.books.has_room_for(operation, events)
     }
 
@@ -538,7 +563,8 @@ impl StateMachine for Ledger {
             transfers.pack_from(Some(transfers.len()));
         }
         let chapter_set = transfers.rows().chapter_set();
-        // By the rows, since replicas differ in how far their chapters are.
+        // The switch to a new format is derived from the row count, because replicas differ in how
+        // many chapters they have attached.
         let finished = chapter_set
             .shape()
             .finished(transfers.len(), chapter_set.row_bits());
@@ -714,7 +740,8 @@ impl StateMachine for Ledger {
         if self.due_chapter() != Some(chapter) {
             return Err(RestoreError::MissingChapter(self.chapters()));
         }
-        // Its bytes were written here, so they need not be read again.
+        // If this replica wrote the chapter itself, the footers match, and the content need not be
+        // verified again.
         let name = bytes.name();
         let written = self.making.front().and_then(|told| told.get());
         if written != Some(bytes.footer()) {

@@ -1,142 +1,157 @@
-//! All limits of the crate: sizes of a ledger and of requests.
+//! The size limits of a ledger and of its requests, and the levels at which its features become
+//! available.
 //!
-//! - [`Limits`] are part of a group's configuration and equal on all its replicas, because the status "full" is part of
-//!   the replicated state.
-//! - Limits bound memory, but allocate none in advance.
+//! - [`Limits`] are part of a group's configuration. They must be equal on all replicas, because
+//!   they determine when an event is refused as "full".
+//! - Limits bound the use of memory, but no memory is allocated in advance.
 
 use thiserror::Error;
 
-/// Events (128 bytes) or ids (16 bytes) in one request: what fits a body of 1 MiB less a 256-byte header.
+/// The maximum number of events or ids in one request. This many 128-byte events fit into a message
+/// of 1 MiB with a 256-byte header.
 pub const EVENTS_MAX: usize = 8_190;
 
-/// Rows in one reply to a query: as many as events in a request.
+/// The maximum number of results in the reply to a query.
 pub const RESULTS_MAX: usize = EVENTS_MAX;
 
-/// Changes in one reply to `get_change_events`, of 384 bytes each; of `get_changes`, of 400 bytes, fewer fit.
+/// The maximum number of changes, of 384 bytes each, in one reply to `get_change_events`.
 pub const CHANGE_EVENTS_MAX: usize = EVENTS_MAX * 128 / 384;
 
-/// Changes in one reply to `get_changes`.
+/// The maximum number of changes, of 400 bytes each, in one reply to `get_changes`.
 pub const CHANGES_MAX: usize = EVENTS_MAX * 128 / 400;
 
 const _: () = assert!(CHANGE_EVENTS_MAX * 384 <= 1_048_320 && CHANGES_MAX * 400 <= 1_048_320);
 
-/// Accounts and moments in one request of `get_balances_at`: each is a search.
+/// The maximum number of elements in one `get_balances_at` request. It is small because each
+/// element needs a search.
 pub const MOMENTS_MAX: usize = 256;
 
-/// Sets of limits in one request of `raise_limits`.
+/// The maximum number of sets of limits in one `raise_limits` request.
 pub const RAISES_MAX: usize = 1;
 
-/// Rows that one request of `get_account_sums` visits: some milliseconds.
+/// The maximum number of rows that one `get_account_sums` request reads, which takes a few
+/// milliseconds.
 pub const SUMS_VISITS_MAX: usize = 65_536;
 
-/// Changes of an account's credit limit that one request looks through, the newest first.
+/// The maximum number of changes that one `get_credit_limits` request examines, starting with the
+/// newest.
 pub const LIMIT_VISITS_MAX: usize = 65_536;
 
-/// Pending transfers that expire at the start of one command. The rest follow with the next commands,
-/// so that a crowd that expires in one second delays nobody for long.
+/// The maximum number of pending transfers that expire at the start of one command. The rest expire
+/// in later commands, so that a mass expiry delays no request for long.
 pub const EXPIRIES_MAX: usize = EVENTS_MAX;
 
-/// The last timestamp that exists: 2^63 - 1 nanoseconds, in April 2262.
+/// The largest valid timestamp: 2^63 - 1 nanoseconds after the Unix epoch, in April 2262.
 pub const TIMESTAMP_MAX: u64 = (1 << 63) - 1;
 
-/// The latest time that a command may claim. Later ones are cut to it, so that a wrong clock leaves 2^50 timestamps rather
-/// than none: 35 years at a million events a second.
+/// The latest time that a command may have. A later time is clamped to it, so that a wrong clock
+/// still leaves 2^50 timestamps, which last 35 years at a million events per second.
 pub const COMMAND_TIME_MAX: u64 = TIMESTAMP_MAX - (1 << 50);
 
-/// The largest limit that a ledger can begin with, and the most accounts or pending transfers that it can hold.
+/// The largest value of each initial table limit. It is also the most accounts or pending transfers
+/// that a ledger can ever hold.
 pub const ROWS_MAX: usize = (1 << 31) - 2;
 
-/// The most transfers of a group from [`LONG_BOOKS_LEVEL`] on, some 50 TB of chapters. A limit of [`ROWS_MAX`] means this many
-/// from then on.
+/// The maximum number of transfers in a group from [`LONG_BOOKS_LEVEL`] on, which take about 50 TB
+/// of chapters. At that level, a transfer limit of [`ROWS_MAX`] is raised to this value.
 pub const TRANSFERS_MAX: usize = 1 << 40;
 
-/// The most rows of all kinds: each transfer may expire.
+/// The maximum number of rows of all kinds. It is twice the number of transfers, because each
+/// transfer may also have an expiry row.
 pub(crate) const EVENT_ROWS_MAX: u64 = 2 * TRANSFERS_MAX as u64;
 
-/// `transfers_max` of a cluster that was formatted without a limit. From [`PACKING_LEVEL`] on it means [`ROWS_MAX`],
-/// because transfers are on disk by then and not in memory.
+/// The value of `transfers_max` in a cluster that was formatted without an explicit limit. From
+/// [`PACKING_LEVEL`] on it is treated as [`ROWS_MAX`], because transfers are then stored on disk.
 pub const TRANSFERS_MAX_UNSAID: usize = 1 << 24;
 
-/// How many chapters of one tier are followed by one of the next, as a power of two.
+/// The base-2 logarithm of the number of chapters that one chapter of the next tier indexes.
 pub(crate) const FANOUT_BITS: u32 = 5;
 
-/// Tiers of chapters: one of rows, two of indexes only.
+/// The number of chapter tiers. Tier 0 holds rows, and the two upper tiers hold only indexes.
 pub(crate) const TIERS: usize = 3;
 
-/// In place of a tier: a part of an index of the highest tier, with one share of its hashes.
+/// The pseudo-tier of a chapter that is one part of a top-tier index. Each part holds one range of
+/// the hashes.
 pub(crate) const PART: usize = TIERS;
 
-/// Parts of one index.
+/// The number of parts into which a top-tier index is split.
 pub(crate) const PARTS: usize = 1 << FANOUT_BITS;
 
-/// Chapters of rows from one part to the next.
+/// The number of tier-0 chapters that are written between two parts of a top-tier index.
 pub(crate) const PART_EVERY: u64 = 16;
 
-/// The level from which on chapters are packed (see `StateMachine::raise`).
+/// The first level at which chapters store their rows packed (see `StateMachine::raise`).
 pub const PACKING_LEVEL: u8 = 1;
 
-/// The level from which on a group takes part in chains over several groups.
+/// The first level at which a group takes part in cross-group transactions.
 pub(crate) const TRANSACTIONS_LEVEL: u8 = 1;
 
-/// The level from which on accounts may have credit limits.
+/// The first level at which accounts may have credit limits.
 pub(crate) const CREDIT_LIMITS_LEVEL: u8 = 1;
 
-/// The level from which on rows have 64 bits, limits can be raised, and the highest index is written in parts.
+/// The first level at which row numbers have 64 bits, limits can be raised, and top-tier indexes
+/// are written in parts.
 pub const LONG_BOOKS_LEVEL: u8 = 2;
 
-/// The level from which on the groups of a cluster assign different timestamps.
+/// The first level at which each group assigns only the timestamps of its own lane.
 pub const LANES_LEVEL: u8 = 3;
 
-/// The level from which on indexes above tier 0 are sparse.
+/// The first level at which indexes above tier 0 are sparse.
 pub const SPARSE_LEVEL: u8 = 4;
 
-/// The level from which on a group follows the rules that make retries and restores safe.
+/// The first level at which a group follows the rules that make retries and restores safe.
 pub const SAFE_RETRIES_LEVEL: u8 = 5;
 
-/// Groups whose timestamps never meet. Each can assign 15 million a second, more than a core applies.
+/// The maximum number of groups whose timestamps are disjoint. Each of them can still assign 15
+/// million timestamps per second, which is more than a core can apply.
 pub const LANES_MAX: u64 = 64;
 
-/// How far the moments that a request about transactions has seen may take a command's time ahead, in nanoseconds.
+/// The maximum number of nanoseconds by which a timestamp in a transaction request may move a
+/// command's time ahead of the leader's clock.
 pub(crate) const AHEAD_MAX: u64 = 1_000_000_000;
 
-/// Rows that a chapter may have, as a power of two.
+/// The allowed range for the base-2 logarithm of the number of rows in a chapter.
 pub(crate) const CHAPTER_ROW_BITS: core::ops::RangeInclusive<u32> = 4..=16;
 
 const _: () = assert!(*CHAPTER_ROW_BITS.end() + FANOUT_BITS * (TIERS as u32 - 1) <= 28);
 
-/// How much one group's ledger may hold.
+/// The size limits of one group's ledger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Accounts. 128 bytes each, about 20 more for the index and the list of transfers.
+    /// The maximum number of accounts. Each takes 128 bytes, plus about 20 for the indexes.
     pub accounts_max: usize,
-    /// Transfers, and ids that failed for a passing reason. [`TRANSFERS_MAX_UNSAID`] is no limit once all replicas pack.
+    /// The maximum number of transfers plus spent ids, such as those of permanently failed
+    /// transfers. From `PACKING_LEVEL` on, the value [`TRANSFERS_MAX_UNSAID`] stands for the
+    /// largest possible limit.
     pub transfers_max: usize,
-    /// Pending transfers that are neither posted, voided nor expired. 170 to 190 bytes each.
+    /// The maximum number of open pending transfers. Each takes 170 to 190 bytes.
     pub pendings_max: usize,
-    /// Transfers, expiries and spent ids in a chapter of history; a power of two from 16 to 65,536, or 0 for a
-    /// ledger that never writes chapters and keeps all in memory. Changing it needs a new group.
+    /// The number of rows (transfers, expiries and spent ids) in a chapter. It is a power of two
+    /// from 16 to 65,536, or 0 for a ledger that writes no chapters and keeps everything in memory.
+    /// It cannot be changed for an existing group.
     pub chapter_rows: usize,
-    /// Rows that may wait in memory until they are in a chapter. Beyond it new transfers are "busy" before the log: a node
-    /// lets them wait. About 240 bytes each. The only limit that may differ between replicas.
+    /// The maximum number of rows, of about 240 bytes each, that may wait in memory to be written
+    /// to a chapter. At this limit, new transfers are refused as "busy" before they enter the log,
+    /// and the node delays them. This is the only limit that may differ between replicas.
     pub unshelved_max: usize,
 }
 
-/// Why a ledger cannot be built with such limits.
+/// The reason why a set of limits is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum LimitsError {
-    /// A table's rows could not all be numbered.
+    /// A table's limit is above the largest supported number of rows.
     #[error("a limit of {asked} rows is above the largest possible, {ROWS_MAX}")]
     TooManyRows {
         /// The requested limit.
         asked: usize,
     },
-    /// A chapter's rows are no power of two, or too few or too many.
+    /// `chapter_rows` is neither 0 nor a power of two from 16 to 65,536.
     #[error("a chapter has a power of two from 16 to 65,536 rows, or 0 for none, not {asked}")]
     ChapterRows {
-        /// The requested limit.
+        /// The requested number of rows per chapter.
         asked: usize,
     },
-    /// Fewer rows may wait than a chapter needs to become complete.
+    /// `unshelved_max` is smaller than two chapters.
     #[error("{asked} rows may wait for their chapter, but the minimum is two chapters")]
     FewUnshelved {
         /// The requested limit.
@@ -145,10 +160,12 @@ pub enum LimitsError {
 }
 
 impl Limits {
-    /// Checks that every row can have a number, and that chapters can be written.
+    /// Checks that the table limits are supported and that chapters can be written with these
+    /// settings.
     ///
     /// # Errors
-    /// If a limit is above [`ROWS_MAX`], or makes no sense for chapters.
+    /// Fails if a table's limit is above [`ROWS_MAX`], if `chapter_rows` is invalid, or if
+    /// `unshelved_max` is smaller than two chapters.
     pub fn check(&self) -> Result<(), LimitsError> {
         for asked in [self.accounts_max, self.transfers_max, self.pendings_max] {
             if asked > ROWS_MAX {
@@ -169,15 +186,15 @@ impl Limits {
         Ok(())
     }
 
-    /// Rows of a chapter as a power of two; none if there are no chapters.
+    /// Returns the base-2 logarithm of `chapter_rows`, or `None` if the ledger writes no chapters.
     pub(crate) fn chapter_row_bits(&self) -> Option<u32> {
         (self.chapter_rows > 0).then(|| self.chapter_rows.trailing_zeros())
     }
 }
 
 impl Default for Limits {
-    /// A million accounts, sixteen million transfers, a million of them pending; as many rows, 4 GB, may wait for their
-    /// chapter.
+    /// Allows a million accounts, sixteen million transfers and a million open pending transfers.
+    /// Up to 2^24 rows, about 4 GB, may wait in memory to be written to chapters.
     fn default() -> Self {
         Self {
             accounts_max: 1_000_000,

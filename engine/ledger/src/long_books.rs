@@ -1,6 +1,6 @@
-//! Tests a ledger that passes 2^32 rows beside one that begins with none: both answer alike.
+//! Tests that a ledger which passes 2^32 rows gives the same replies as a ledger that starts empty.
 //!
-//! The old one is restored from a snapshot of a long history whose chapters have footers only.
+//! The large ledger is restored from a synthetic snapshot whose chapters contain only footers.
 
 use std::sync::Arc;
 
@@ -58,7 +58,7 @@ fn restored(snapshot: &[u8], chapters: &[Arc<Vec<u8>>]) -> Ledger {
     ledger
 }
 
-/// The chapters of [`OLD_ROWS`] rows, and the last one's checksum.
+/// Returns stub chapters for [`OLD_ROWS`] rows, and the checksum of the last one.
 fn old_chapters() -> (Vec<Arc<Vec<u8>>>, U128) {
     let (mut shape, mut previous) = (Shape::empty(Some(0)), U128::ZERO);
     let count = shape.finished(OLD_ROWS as usize, Some(ROW_BITS)).count();
@@ -89,7 +89,7 @@ fn old_chapters() -> (Vec<Arc<Vec<u8>>>, U128) {
     (chapters.collect(), previous)
 }
 
-/// The snapshot of an empty ledger, but for its history.
+/// Returns the snapshot of an empty ledger, patched so that it refers to the stub chapters.
 fn old_snapshot(chapters: usize, chain: U128) -> Vec<u8> {
     let mut bytes = snapshot(&mut raised());
     let (frame, rest) = FrameHead::mut_from_prefix(&mut bytes).expect("a frame");
@@ -105,7 +105,8 @@ fn old_snapshot(chapters: usize, chain: U128) -> Vec<u8> {
     bytes
 }
 
-/// Two of three rise, the others are scattered.
+/// Returns the id of the nth transfer. Two out of three ids increase, and the third is
+/// pseudo-random.
 fn id(nth: u64) -> U128 {
     let scattered = nth.wrapping_mul(0x9E37_79B9_7F4A_7C15);
     u128::from(if nth.is_multiple_of(3) {
@@ -116,7 +117,8 @@ fn id(nth: u64) -> U128 {
     .into()
 }
 
-/// Reservations that stay, expire, are posted by the next batch, and again by the one after it; chains that break; repetitions.
+/// Returns the nth transfer of a mixed workload. It has pending transfers that stay open or expire,
+/// posts of the previous batch, voids of the batch before that, failing chains and repeated ids.
 fn transfer(nth: u64) -> Transfer {
     let (flags, timeout, pending_id) = match nth % 10 {
         0 => (TransferFlags::PENDING, nth as u32 % 3, U128::ZERO),
@@ -147,7 +149,7 @@ fn transfer(nth: u64) -> Transfer {
     }
 }
 
-/// The reply of both.
+/// Applies a command to both ledgers, checks that their replies are equal, and returns the reply.
 fn apply(both: &mut [Ledger; 2], time: u64, operation: u8, payload: &[u8]) -> Vec<u8> {
     let [old, young] = both.each_mut().map(|ledger| {
         let (index, mut reply) = (Index(1), Vec::new());

@@ -1,56 +1,59 @@
-//! Faults that tests plant into the books to show that they would be noticed.
+//! Deliberate bugs (mutants) that tests can enable in the ledger, to prove that the checks detect
+//! them.
 //!
-//! - Without the feature `mutants` the question is a constant: a production build has no such branch.
+//! Without the `mutants` feature, `is_planted` is the constant false, so a production build
+//! contains none of these branches.
 
 #![cfg_attr(
     not(feature = "mutants"),
     expect(unreachable_pub, reason = "whoever plants a fault names it")
 )]
 
-/// A fault that tests plant into the ledger, the same at every replica.
+/// A deliberate bug that a test enables in the ledger. It affects every replica in the same way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Mutant {
-    /// Repeats a transfer with a known id.
+    /// A transfer whose id already exists is executed again.
     DuplicateAccepted,
-    /// An id that failed may be used again.
+    /// The id of a permanently failed transfer can be used again.
     FailedIdForgotten,
-    /// Ignores the limit of an account.
+    /// A debit may exceed the account's credits, although the account's flags forbid it.
     OverdraftAllowed,
-    /// A large transfer is credited nowhere.
+    /// A large transfer debits one account without crediting the other.
     CreditForgotten,
-    /// A resolved reservation is not released.
+    /// A post or a void does not release the pending amount.
     ReservationKept,
-    /// What a broken chain did stays done.
+    /// The changes of a failed chain are not rolled back.
     ChainNotRolledBack,
-    /// Uses the leader's time even when it goes back.
+    /// Timestamps follow the leader's clock even when it goes backwards.
     TimestampFromClock,
-    /// Reservations never expire.
+    /// Pending transfers never expire.
     ExpiryForgotten,
-    /// The id of a transfer that is reserved for a transaction may be used by another one.
+    /// Another transfer may take an id that an open cross-group transaction holds.
     PromiseForgotten,
-    /// What is reserved for a transaction expires.
+    /// The reservations of a cross-group transaction expire.
     PromiseExpires,
-    /// A transaction that was refused may be tried again.
+    /// A group does not record that it refused a transaction, so a retry can succeed.
     RefusalForgotten,
-    /// The void of an unknown transaction leaves nothing behind that fences off its late reservation.
+    /// Voiding an unknown transaction leaves no record, so a delayed request can still reserve it.
     NoFence,
-    /// A transaction that has ended is answered as if it ended the way that it is asked to now.
+    /// A request to post a transaction that has already ended gets the answer "posted", whatever
+    /// the real outcome was.
     DecidedAgain,
-    /// A transaction that was posted is answered as void.
+    /// A posted transaction is reported as voided.
     PostForgotten,
-    /// All groups assign the same timestamps.
+    /// All groups use the same lane of timestamps.
     LanesShared,
-    /// Ids from a snapshot are unknown afterwards.
+    /// The ids of a snapshot's rows are not indexed during a restore.
     IdsNotRestored,
-    /// Ids that only chapters have are unknown.
+    /// A lookup by id does not search the chapters.
     IdsOfChaptersForgotten,
-    /// The record of a transaction answers for any events that come under its number.
+    /// A transaction's record also answers requests that have the same number but different events.
     RecordAnswersForAll,
-    /// An account is closed although a transaction has a reservation on it.
+    /// An account can be closed although an open transaction has a reservation on it.
     ClosesDespiteReservation,
-    /// A gate lets a transaction be withdrawn after it was delegated.
+    /// A gate lets a transaction be withdrawn after it was delegated to the decider.
     WithdrawsAfterDelegation,
-    /// A payment that a partner no longer has is not marked.
+    /// A payment that a partner region has lost is not marked as missing.
     MissingPaymentIgnored,
 }
 
@@ -64,7 +67,7 @@ mod planted {
         static PLANTED: Cell<Option<Mutant>> = const { Cell::new(None) };
     }
 
-    /// Plants this fault into the ledgers of this thread; `None` removes it.
+    /// Enables this bug in all ledgers of the current thread. `None` disables it.
     pub fn plant(mutant: Option<Mutant>) {
         PLANTED.set(mutant);
     }
@@ -79,7 +82,7 @@ pub(crate) use planted::is_planted;
 #[cfg(feature = "mutants")]
 pub use planted::plant;
 
-/// Nothing is planted where nothing can be.
+/// Returns false, because no bug can be enabled without the `mutants` feature.
 #[cfg(not(feature = "mutants"))]
 pub(crate) const fn is_planted(_mutant: Mutant) -> bool {
     false

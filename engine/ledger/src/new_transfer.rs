@@ -1,7 +1,9 @@
-//! Judges a transfer that moves or reserves money by itself (neither a post nor a void).
+//! The validation of a single-phase or pending transfer, that is, of any transfer other than a post
+//! or a void.
 //!
-//! - Rules are in their order of precedence; the first broken one is the answer.
-//! - Judging changes nothing: what passes becomes a [`Movement`], which cannot fail.
+//! - The rules are checked in order of precedence, and the first violation determines the status.
+//! - Validation changes nothing. A valid transfer becomes a [`Movement`], whose execution cannot
+//!   fail.
 
 use crate::account::AccountFlags;
 use crate::account_state::AccountState;
@@ -12,7 +14,7 @@ use crate::mutants::{Mutant, is_planted};
 use crate::status::CreateTransferStatus;
 use crate::transfer::{NANOS_PER_SECOND, Transfer, TransferFlags};
 
-/// A movement that breaks no rule.
+/// A validated transfer, with its accounts' rows and its final amount and timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Movement {
     pub(crate) debit: AccountRow,
@@ -21,10 +23,10 @@ pub(crate) struct Movement {
     pub(crate) timestamp: u64,
 }
 
-/// The rows that the account ids of an event were found at.
+/// The rows of an event's debit and credit accounts. `None` means that the account does not exist.
 pub(crate) type Sides = (Option<AccountRow>, Option<AccountRow>);
 
-/// Checks a transfer with a new id, at the time `at`.
+/// Validates a transfer whose id is new. `at` is the timestamp that it gets unless it is imported.
 #[inline(always)]
 pub(crate) fn judge(
     books: &Books,
@@ -84,7 +86,7 @@ pub(crate) fn judge(
     })
 }
 
-/// The first rule that the event breaks by itself.
+/// Checks the rules that depend only on the event's own fields, and returns the first violation.
 #[inline(always)]
 fn malformed(event: &Transfer, flags: TransferFlags) -> Result<(), CreateTransferStatus> {
     use CreateTransferStatus as S;
@@ -124,8 +126,9 @@ fn malformed(event: &Transfer, flags: TransferFlags) -> Result<(), CreateTransfe
     Ok(())
 }
 
-/// The timestamp that an imported transfer brings, if it may have it. `sides` are the accounts that it
-/// must postdate; a post or a void has them from its pending transfer, which does already.
+/// Validates and returns the timestamp of an imported transfer, which must be later than the
+/// creation of both accounts in `sides`. A post or a void passes `None`, because its pending
+/// transfer has met that condition already.
 #[cold]
 pub(crate) fn imported_timestamp(
     books: &Books,
@@ -152,7 +155,8 @@ pub(crate) fn imported_timestamp(
     Ok(timestamp)
 }
 
-/// The amount to move: the event's, or less with a balancing flag.
+/// Returns the amount to move. A balancing flag reduces the event's amount to what the account has
+/// available.
 #[inline(always)]
 fn balanced(
     amount: u128,
@@ -172,8 +176,8 @@ fn balanced(
     amount
 }
 
-/// Which sum the amount would carry past 2^128 - 1. Pending plus posted of a side never overflows, so
-/// that one sum of three decides whether any does.
+/// Checks that adding the amount overflows no balance. The sum of pending and posted bounds each of
+/// the two, so one addition per account is enough to detect any overflow.
 #[inline(always)]
 fn overflows(
     amount: u128,
@@ -214,10 +218,12 @@ fn overflowing(
     }
 }
 
-/// How an event differs from the transfer that has its id already.
+/// Compares an event with the existing transfer of the same id, and returns `Exists` or the first
+/// difference.
 pub(crate) fn compare(event: &Transfer, existing: &Transfer) -> CreateTransferStatus {
     use CreateTransferStatus as S;
-    // A balancing transfer moved at most the requested amount; a higher amount is the same request.
+    // A balancing transfer may have moved less than was requested, so any amount at or above the
+    // stored one counts as the same request.
     let amount_differs = if event.flags().has(TransferFlags::BALANCING) {
         event.amount.get() < existing.amount.get()
     } else {

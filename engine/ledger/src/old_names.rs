@@ -1,4 +1,4 @@
-//! Former names of modules and functions: programs that use them compile and work as before.
+//! Deprecated aliases for renamed modules and functions, which keep existing programs compiling.
 
 use crate::ledger::Ledger;
 

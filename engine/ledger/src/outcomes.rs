@@ -1,7 +1,9 @@
-//! The outcomes of reservations: two bits for each row, for ever, in pages that exist only where a reservation has ended.
+//! A sparse bitmap that permanently records how each pending transfer ended, in two bits per row.
 //!
-//! - A row without an outcome was never a reservation, or is open.
-//! - Bits change once, from none to an outcome; a broken chain changes them back.
+//! A page of the bitmap exists only if a pending transfer in its range has ended.
+//!
+//! - A row without an outcome is either not a pending transfer or still open.
+//! - An outcome is set once. Only the rollback of a failed chain clears it again.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,33 +11,33 @@ use std::sync::Arc;
 use crate::limits::EVENTS_MAX;
 use crate::transfer_table::TransferRow;
 
-/// How a reservation ended.
+/// The way in which a pending transfer ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Ended {
-    /// It was posted, in full or in part.
+    /// The transfer was posted, in full or in part.
     Posted = 1,
-    /// It was voided.
+    /// The transfer was voided.
     Voided = 2,
-    /// Its timeout passed.
+    /// The transfer's timeout passed.
     Expired = 3,
 }
 
-/// Outcomes of a line.
+/// The number of outcomes in one 64-byte line.
 const PER_LINE: usize = 256;
 
-/// Lines of a page.
+/// The number of lines in one page.
 const PAGE: usize = 1 << 10;
 
-/// Outcomes, four a byte, the first in the lowest bits.
+/// One cache line of outcomes. Each byte holds four, with the first in the lowest bits.
 pub(crate) type Line = [u8; 64];
 
 const EMPTY: Line = [0; 64];
 
-/// Pages by their numbers; each grows as far as it is written.
+/// The pages of the bitmap, keyed by page number. A page grows only as far as it is written.
 #[derive(Clone, Default)]
 struct Lines {
     pages: BTreeMap<usize, Arc<Vec<Line>>>,
-    /// Up to the last that was written.
+    /// The number of lines up to and including the highest line that was written.
     len: usize,
 }
 
@@ -46,7 +48,8 @@ impl Lines {
             .unwrap_or(&EMPTY)
     }
 
-    /// Copies the page if a snapshot has it.
+    /// Returns a line for writing. It first copies the line's page if a snapshot shares it
+    /// (copy-on-write).
     fn get_mut(&mut self, line: usize) -> &mut Line {
         self.len = self.len.max(line + 1);
         let page = Arc::make_mut(self.pages.entry(line / PAGE).or_default());
@@ -56,7 +59,8 @@ impl Lines {
         &mut page[line % PAGE]
     }
 
-    /// The first line from this one on that has an outcome, or else the last one.
+    /// Returns the first line at or after `from` that has an outcome, or the last line if there is
+    /// none.
     fn next_used(&self, from: usize) -> usize {
         let pages = self.pages.range(from / PAGE..);
         let mut lines =
@@ -67,13 +71,13 @@ impl Lines {
     }
 }
 
-/// The outcomes of all rows up to the last that has one.
+/// The outcomes of all pending transfers of a group, indexed by row number.
 #[derive(Default)]
 pub(crate) struct ReservationOutcomes {
     lines: Lines,
-    /// As they were when a snapshot began.
+    /// The outcomes as they were when the current snapshot began.
     frozen: Lines,
-    /// The snapshot has the lines before this one.
+    /// The number of the next line that the snapshot will read.
     taken: usize,
 }
 
@@ -94,23 +98,24 @@ impl ReservationOutcomes {
         *byte = *byte & !(3 << shift) | outcome.map_or(0, |outcome| outcome as u8) << shift;
     }
 
-    /// Lines so far.
+    /// Returns the number of lines up to and including the highest line that was written.
     pub(crate) const fn len(&self) -> usize {
         self.lines.len
     }
 
-    /// Keeps the outcomes as they are for a snapshot.
+    /// Begins a copy-on-write snapshot of the outcomes.
     pub(crate) fn freeze(&mut self) {
         (self.frozen, self.taken) = (self.lines.clone(), 0);
     }
 
-    /// Ends the snapshot.
+    /// Ends the snapshot and frees its copies.
     pub(crate) fn thaw(&mut self) {
         self.frozen = Lines::default();
     }
 
-    /// Appends the next lines of a snapshot; false if there are no more. `numbered`: each behind its number, and no empty ones
-    /// but the last.
+    /// Appends up to `count` further lines of the snapshot to `out`, and returns false if none were
+    /// left. If `numbered` is true, each line is prefixed with its number, and empty lines other
+    /// than the last are skipped.
     pub(crate) fn take_frozen(&mut self, count: usize, numbered: bool, out: &mut Vec<u8>) -> bool {
         let first = self.taken;
         for _ in 0..count {
@@ -127,9 +132,11 @@ impl ReservationOutcomes {
         self.taken > first
     }
 
-    /// Takes over a line of a snapshot with so many rows; false if it is out of order or beyond them.
+    /// Restores one line of a snapshot that has `rows` rows. Returns false if the line is out of
+    /// order or lies beyond those rows.
     pub(crate) fn restore(&mut self, number: u64, line: &Line, rows: u64) -> bool {
-        // A broken chain may have written a line for rows that it took back.
+        // A failed chain may have created a line for rows that it then rolled back, so allow one
+        // request's worth of extra rows.
         let lines = (rows + EVENTS_MAX as u64).div_ceil(PER_LINE as u64);
         let fits = (self.len() as u64..lines).contains(&number);
         if fits {
@@ -141,14 +148,15 @@ impl ReservationOutcomes {
         fits
     }
 
-    /// Bytes that the outcomes occupy.
+    /// Returns the bytes of memory that the outcomes use.
     pub(crate) fn bytes(&self) -> usize {
         let lines: usize = self.lines.pages.values().map(|page| page.capacity()).sum();
         lines * size_of::<Line>()
     }
 }
 
-/// Line, byte and bits of a row's outcome.
+/// Returns the line, the byte within the line, and the bit shift at which a row's outcome is
+/// stored.
 fn place(row: TransferRow) -> (usize, usize, u32) {
     let row = row.0 as usize;
     let in_line = row % PER_LINE;

@@ -1,12 +1,13 @@
-//! The rows of a chapter without the bytes that neighbours share: blocks of up to 512 rows, and where each begins.
+//! The packed rows of a chapter, stored in blocks of up to 512 rows that hold their common bytes
+//! only once.
 //!
 //! ```text
-//! blocks      one after the other, as in the crate `rows`
-//! starts      u32 each: the offset of each block
+//! blocks      one after the other, in the format of the crate `rows`
+//! starts      the offset of each block (u32)
 //! ```
 //!
-//! - All blocks of a chapter have the same number of rows, so that a row is found by its number.
-//! - Bytes that make no sense give no row.
+//! - All blocks of a chapter have the same number of rows, so a row's index determines its block.
+//! - Malformed bytes yield no row, and never cause a panic.
 
 use core::ops::Range;
 
@@ -16,17 +17,18 @@ use zerocopy::{FromBytes, FromZeros};
 
 use crate::event_row::EventRow;
 
-/// Packed rows, read in place.
+/// A view of the packed rows in a chapter's bytes.
 pub(crate) struct PackedRows<'a> {
-    /// All of the chapter: something follows the rows, as blocks need it.
+    /// The bytes of the entire chapter. Decoding a block reads a few bytes past its end, so the
+    /// rows' section alone is not enough.
     pub(crate) bytes: &'a [u8],
-    /// Where in it they are.
+    /// The range of `bytes` that holds the blocks and their offsets.
     pub(crate) section: Range<usize>,
-    /// How many there are, as a power of two.
+    /// The base-2 logarithm of the number of rows.
     pub(crate) row_bits: u32,
 }
 
-/// Rows of each block of a chapter.
+/// Returns the number of rows in each block of a chapter with 2^`row_bits` rows.
 pub(crate) const fn block_rows(row_bits: u32) -> usize {
     let rows = 1 << row_bits;
     if rows < BLOCK_ROWS { rows } else { BLOCK_ROWS }
@@ -37,7 +39,7 @@ const fn blocks(row_bits: u32) -> usize {
 }
 
 impl<'a> PackedRows<'a> {
-    /// Bytes of the starts of all blocks.
+    /// Returns the size of the table of block offsets, in bytes.
     pub(crate) const fn starts_bytes(row_bits: u32) -> usize {
         blocks(row_bits) * size_of::<U32>()
     }
@@ -47,18 +49,18 @@ impl<'a> PackedRows<'a> {
         <[U32]>::ref_from_bytes(self.bytes.get(first..self.section.end)?).ok()
     }
 
-    /// The bytes from the block with this number on.
+    /// Returns the chapter's bytes from the start of this block on.
     fn bytes_from(&self, number: usize) -> Option<&'a [u8]> {
         let start = self.starts()?.get(number)?.get() as usize;
         self.bytes.get(self.section.start.checked_add(start)?..)
     }
 
-    /// The block with this number.
+    /// Returns the block with this number, or `None` if it is malformed.
     pub(crate) fn block(&self, number: usize) -> Option<Block<'a>> {
         Block::parse(self.bytes_from(number)?, block_rows(self.row_bits))
     }
 
-    /// Reads the ids of the rows from a place on.
+    /// Fills `ids` with the ids of the rows from index `place` on. A malformed block yields zeros.
     pub(crate) fn read_ids(&self, mut place: usize, mut ids: &mut [u128]) {
         let rows = block_rows(self.row_bits);
         while !ids.is_empty() {
@@ -73,7 +75,7 @@ impl<'a> PackedRows<'a> {
         }
     }
 
-    /// The row at this place.
+    /// Returns the row at index `place`, or `None` if its block is malformed.
     pub(crate) fn row(&self, place: usize) -> Option<EventRow> {
         let rows = block_rows(self.row_bits);
         Some(EventRow::of_bytes(
@@ -81,7 +83,7 @@ impl<'a> PackedRows<'a> {
         ))
     }
 
-    /// Reads the rows at these places.
+    /// Passes each row of the range to `take`. A malformed block yields zeroed rows.
     pub(crate) fn read(&self, places: Range<usize>, mut take: impl FnMut(&EventRow)) {
         let rows = block_rows(self.row_bits);
         let mut next = places.start;
@@ -97,7 +99,8 @@ impl<'a> PackedRows<'a> {
         }
     }
 
-    /// Do the blocks lie one after the other, up to the starts?
+    /// Returns whether all blocks are valid and fill the section up to the offset table without
+    /// gaps.
     pub(crate) fn is_sound(&self) -> bool {
         let mut end = 0;
         for number in 0..blocks(self.row_bits) {

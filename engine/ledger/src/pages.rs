@@ -1,19 +1,21 @@
-//! Numbered rows that grow without ever moving, in memory that the system backs with huge pages.
+//! A growable array of rows that are never moved, in memory that is backed by huge pages.
 //!
-//! Rows of accounts and transfers are reached at random. With pages of 4 KiB nearly every such access first walks the page
-//! tables, which costs more than the access; pages of 2 MiB make that rare.
+//! Accounts and transfers are accessed at random. With 4 KiB pages nearly every access misses the
+//! TLB, which costs more than the access itself. Pages of 2 MiB make such misses rare.
 //!
-//! - The first [`HEAD_BYTES`] of a table for which nothing was reserved are a list on the heap: a small group needs little
-//!   memory and no system call. That list alone moves while it grows.
-//! - Chunks are [`CHUNK_BYTES`] of anonymous memory, all but the first with a hint for huge pages; without them everything
-//!   works the same, more slowly.
-//! - A chunk is mapped when its first row is written, and its pages are committed as they are written.
-//! - A row's address in a chunk stays the same. Rows are removed at the end. Whole chunks are released at the front and
-//!   reused at the end, so that a table of constant size allocates nothing. As many are kept for that as were reserved,
-//!   two at least; with a source of prefaulted chunks, all.
-//! - A table may have a source of prefaulted chunks; while that is empty, chunks are mapped as without one.
-//! - A table may have another source of chunks: mapped files, of which the system keeps the used parts in memory. If the
-//!   source has none, anonymous memory is used.
+//! - Unless memory was reserved, the first [`HEAD_BYTES`] of a table are an ordinary `Vec`, so a
+//!   small group needs little memory and no system call. Only this `Vec` moves when it grows.
+//! - The other rows are in chunks of [`CHUNK_BYTES`] of anonymous memory. Every chunk but the first
+//!   requests huge pages. Without them the table still works, only more slowly.
+//! - A chunk is mapped when its first row is written, and its pages are committed as they are
+//!   written.
+//! - Single rows are removed only at the end. Complete chunks are freed at the front and reused at
+//!   the end, so a table of constant size allocates nothing.
+//! - The table keeps as many chunks for reuse as were reserved, and at least two. With a source of
+//!   prefaulted chunks it keeps all of them.
+//! - A table may take its chunks from a source of prefaulted memory, or from memory-mapped spill
+//!   files that the operating system pages in and out. If the source is empty, the table maps
+//!   anonymous memory.
 
 mod chunk;
 
@@ -25,41 +27,43 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 
 use self::chunk::Chunk;
 
-/// Bytes of a chunk after the first: four huge pages.
+/// The size of a chunk in bytes, which is four huge pages.
 pub const CHUNK_BYTES: usize = 8 << 20;
 
-/// Bytes of the list before the first chunk; the chunk's part for the same rows is never touched.
+/// The size in bytes of the `Vec` that holds a table's first rows. The corresponding part of the
+/// first chunk is never touched.
 const HEAD_BYTES: usize = 128 << 10;
 
-/// Chunks kept for use again, at least.
+/// The minimum number of freed chunks that are kept for reuse.
 const SPARE_CHUNKS_MIN: usize = 2;
 
-/// Where rows lie that need not stay in memory: gives this many bytes of zeroes, in a mapping that nothing else writes to,
-/// or nothing if there is no room.
+/// A provider of memory for rows, such as spill files or prefaulted chunks. It returns a zeroed
+/// mapping of the requested size that nothing else writes to, or `None` if it has no space.
 pub type ChunkSource = Arc<dyn Fn(usize) -> Option<MmapMut> + Send + Sync>;
 
-/// Rows of type `T`, whose size is a power of two.
+/// A growable array of rows of type `T`, whose size must be a power of two.
 pub(crate) struct Pages<T> {
     /// The rows before `head_rows`.
     head: Vec<T>,
-    /// As many rows are in the list, or will be.
+    /// The number of rows that belong in `head`. All later rows are in chunks.
     head_rows: usize,
     source: Option<ChunkSource>,
     prefaulted: Option<ChunkSource>,
     chunks: Vec<Chunk<T>>,
-    /// Released chunks at the front.
+    /// The number of chunks that have been freed at the front.
     given_up: usize,
-    /// Released chunks for reuse.
+    /// Freed chunks that are kept for reuse.
     spare: Vec<Chunk<T>>,
-    /// Chunks that are not returned to the system, in use or spare.
+    /// The number of chunks, in use or spare, that the table keeps instead of returning them to the
+    /// operating system.
     kept: usize,
-    /// The first row that is here.
+    /// The number of the first row that is still stored.
     start: usize,
     len: usize,
 }
 
 impl<T: FromBytes + IntoBytes + Immutable + KnownLayout> Pages<T> {
-    /// Rows of a chunk.
+    /// The number of rows in a chunk.
     const CHUNK: usize = CHUNK_BYTES / size_of::<T>();
 
     pub(crate) const fn new() -> Self {
@@ -78,7 +82,7 @@ impl<T: FromBytes + IntoBytes + Immutable + KnownLayout> Pages<T> {
         }
     }
 
-    /// Chunks come from there from now on.
+    /// Allocates all further chunks from `source`, which provides memory-mapped spill files.
     pub(crate) fn draw_from(&mut self, source: ChunkSource) {
         self.source = Some(source);
         if self.len == 0 {
@@ -86,16 +90,16 @@ impl<T: FromBytes + IntoBytes + Immutable + KnownLayout> Pages<T> {
         }
     }
 
-    /// Takes chunks from there as long as it has some. With a prefaulted the number of waiting rows is limited, so all chunks
-    /// are kept for reuse.
+    /// Allocates chunks from `prefaulted` whenever it has some. All freed chunks are kept for
+    /// reuse, because the number of rows in memory is bounded when such a source is used.
     pub(crate) fn draw_on(&mut self, prefaulted: ChunkSource) {
         self.prefaulted = Some(prefaulted);
         self.kept = usize::MAX;
     }
 
-    /// Prefetches these rows, without waiting for them.
+    /// Asks the operating system to page in these rows, without waiting for them.
     pub(crate) fn fetch(&self, rows: Range<usize>) {
-        // Rows of the list are in memory.
+        // The rows in `head` are always in memory.
         let first = rows.start.max(self.start).max(self.head_rows);
         let (mut next, end) = (first, rows.end.min(self.len));
         while next < end {
@@ -103,14 +107,15 @@ impl<T: FromBytes + IntoBytes + Immutable + KnownLayout> Pages<T> {
             let until = end.min((chunk + 1) * Self::CHUNK);
             let (start, bytes) = (next % Self::CHUNK, (until - next) * size_of::<T>());
             let chunk = self.chunks[chunk - self.given_up].map();
-            // Only a hint: without it the first access waits.
+            // A failure is harmless: the first access then waits for the page.
             #[cfg(target_os = "linux")]
             let _ = chunk.advise_range(Advice::WillNeed, start * size_of::<T>(), bytes);
             next = until;
         }
     }
 
-    /// Begins with row `row`; earlier rows are never accessed.
+    /// Empties the table and makes `row` the number of its next row. Earlier rows must never be
+    /// accessed.
     pub(crate) fn start_at(&mut self, row: usize) {
         let (source, prefaulted) = (self.source.take(), self.prefaulted.take());
         *self = Self::new();
@@ -126,7 +131,7 @@ impl<T: FromBytes + IntoBytes + Immutable + KnownLayout> Pages<T> {
         self.len = row;
     }
 
-    /// Releases rows before `row`, as far as they fill whole chunks.
+    /// Frees the chunks that lie entirely before `row`.
     pub(crate) fn release_before(&mut self, row: usize) {
         let chunks = (row.min(self.len) / Self::CHUNK).saturating_sub(self.given_up);
         let used = self.chunks.len() - chunks + self.spare.len();
@@ -146,7 +151,8 @@ impl<T: FromBytes + IntoBytes + Immutable + KnownLayout> Pages<T> {
         self.len
     }
 
-    /// The row with this number; panics if there is none, since numbers come from the tables alone.
+    /// Returns the row with this number. It panics if the row is not stored, which would be a bug
+    /// because row numbers never come from clients.
     #[inline(always)]
     pub(crate) fn get(&self, row: usize) -> &T {
         if row < self.head_rows {
@@ -155,7 +161,7 @@ impl<T: FromBytes + IntoBytes + Immutable + KnownLayout> Pages<T> {
         &self.chunks[row / Self::CHUNK - self.given_up].rows()[row % Self::CHUNK]
     }
 
-    /// These rows, if they lie together.
+    /// Returns these rows as one slice, if they are contiguous in memory.
     pub(crate) fn contiguous(&self, rows: Range<usize>) -> Option<&[T]> {
         if rows.start < self.head_rows {
             return self.head.get(rows);
@@ -178,7 +184,7 @@ impl<T: FromBytes + IntoBytes + Immutable + KnownLayout> Pages<T> {
         *self.add() = row;
     }
 
-    /// Room for one more row, with any content.
+    /// Appends a row with unspecified content and returns it for writing.
     #[inline(always)]
     pub(crate) fn add(&mut self) -> &mut T {
         let row = self.len;
@@ -204,12 +210,14 @@ impl<T: FromBytes + IntoBytes + Immutable + KnownLayout> Pages<T> {
         self.chunks.push(chunk);
     }
 
-    /// Like every allocation here it stops the process if there is no memory at all.
+    /// Maps a new chunk, preferably from one of the sources. Like any other allocation, it panics
+    /// if the system is out of memory.
     fn map_chunk(&self) -> MmapMut {
         let elsewhere = self.source.as_ref().and_then(|source| source(CHUNK_BYTES));
         if let Some(chunk) = elsewhere {
             #[cfg(target_os = "linux")]
-            // Only a hint: without it the system also reads neighbouring pages.
+            // This disables read-ahead. A failure is harmless: the system then also reads
+            // neighbouring pages.
             let _ = chunk.advise(Advice::Random);
             return chunk;
         }
@@ -224,13 +232,14 @@ impl<T: FromBytes + IntoBytes + Immutable + KnownLayout> Pages<T> {
             MmapMut::map_anon(CHUNK_BYTES).expect("the system has memory for one more chunk");
         #[cfg(target_os = "linux")]
         if self.given_up + self.chunks.len() > 0 {
-            // Only a hint: without it pages are small.
+            // A failure is harmless: the chunk then uses ordinary pages.
             let _ = chunk.advise(Advice::HugePage);
         }
         chunk
     }
 
-    /// Prefaults the memory of the first `rows` rows. As much stays ready when rows are released at the front.
+    /// Prefaults the memory for the first `rows` rows. The table keeps that much memory for reuse
+    /// when it frees rows at the front.
     pub(crate) fn reserve(&mut self, rows: usize) {
         self.kept = self.kept.max(rows.div_ceil(Self::CHUNK));
         if rows <= self.head_rows {
@@ -245,13 +254,13 @@ impl<T: FromBytes + IntoBytes + Immutable + KnownLayout> Pages<T> {
             self.add_chunk();
             #[cfg(target_os = "linux")]
             if let Some(chunk) = self.chunks.last() {
-                // Only a hint: without it pages are touched when they are written.
+                // A failure is harmless: each page is then faulted in when it is first written.
                 let _ = chunk.map().advise(Advice::PopulateWrite);
             }
         }
     }
 
-    /// Takes back the newest row.
+    /// Removes the newest row and returns it.
     pub(crate) fn pop(&mut self) -> Option<T>
     where
         T: Copy,
@@ -264,13 +273,13 @@ impl<T: FromBytes + IntoBytes + Immutable + KnownLayout> Pages<T> {
         Some(last)
     }
 
-    /// The newest row, unless it was released.
+    /// Returns the newest row, unless the table is empty or that row was freed.
     pub(crate) fn last(&self) -> Option<&T> {
         (self.len > self.start).then(|| self.get(self.len - 1))
     }
 
-    /// The number of the first row from `start` on for which `before` is false. All rows for which it is true must come
-    /// first.
+    /// Returns the first row at or after `start` for which `before` is false, by binary search. All
+    /// rows for which it is true must come first.
     pub(crate) fn partition_point(&self, start: usize, before: impl Fn(&T) -> bool) -> usize {
         let (mut low, mut high) = (start, self.len);
         while low < high {
@@ -284,7 +293,8 @@ impl<T: FromBytes + IntoBytes + Immutable + KnownLayout> Pages<T> {
         low
     }
 
-    /// Bytes that the rows occupy; pages of a chunk that were not reached yet are not counted.
+    /// Returns the bytes of memory that the rows and the spare chunks use. The unwritten rest of
+    /// the last chunk is not counted.
     pub(crate) fn bytes(&self) -> usize {
         (self.len - self.start) * size_of::<T>() + self.spare.len() * CHUNK_BYTES
     }

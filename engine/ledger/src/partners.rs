@@ -1,11 +1,13 @@
-//! The newest payments that a group has posted together with groups of other regions, its partners.
+//! A table of the newest payments that a group has posted together with its partners, which are
+//! groups in other regions.
 //!
-//! A partner that took part in a posted transaction knows it for ever, unless it was put back from a
-//! copy or founded again. Each node therefore asks the partners about these payments
-//! (`transaction::history_check`), and marks a payment that a partner no longer has as missing.
+//! A partner remembers every transaction that it took part in, unless it was restored from a backup
+//! or formatted again. To detect that, each node asks the partners about these payments
+//! (`transaction::history_check`), and marks a payment as missing if the partner no longer has it.
 //!
-//! - Each partner's newest payment would not be enough, because payments after its restore replace
-//!   it. So the table keeps the last payment of each tenth of a second, for 256 such periods.
+//! - Keeping only each partner's newest payment would not be enough, because a payment after the
+//!   restore would replace it. The table therefore keeps the last payment of each tenth of a
+//!   second, for 256 such periods.
 //! - A missing payment stays in the table until an operator dismisses it.
 //! - The table is replicated state from level 5 on, and snapshots contain it.
 
@@ -16,13 +18,15 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use crate::mutants::{Mutant, is_planted};
 
-/// Nanoseconds of a period, of which only the last payment is kept. No restore is that fast.
+/// The length in nanoseconds of a period, of which only the last payment is kept. No restore
+/// completes within one period.
 const PERIOD_NS: u64 = 100_000_000;
-/// Periods that are kept for each partner.
+/// The maximum number of periods for which a partner's payments are kept.
 const PERIODS_MAX: usize = 256;
-/// Partners that a group keeps payments of.
+/// The maximum number of partners for which a group keeps payments.
 const PARTNERS_MAX: usize = 4096;
-/// Payments in one reply; each partner's newest and missing payment always fit.
+/// The maximum number of payments in one reply. Each partner's newest payment and its missing
+/// payment always fit.
 const REPLY_MAX: usize = 4 * PARTNERS_MAX;
 
 /// A payment that the group has posted together with a partner.
@@ -42,20 +46,21 @@ const REPLY_MAX: usize = 4 * PARTNERS_MAX;
 #[repr(C)]
 #[non_exhaustive]
 pub struct PartnerPayment {
-    /// The number of its transaction.
+    /// The number of the payment's transaction.
     pub number: U128,
     /// The address of the partner group.
     pub partner: U64,
-    /// When this group posted it.
+    /// The timestamp at which this group posted the payment.
     pub timestamp: U64,
-    /// 0, [`PartnerPayment::MISSING`] or [`PartnerPayment::DISMISSED`].
+    /// The payment's mark: 0, [`PartnerPayment::MISSING`] or [`PartnerPayment::DISMISSED`].
     pub mark: U64,
 }
 
 impl PartnerPayment {
-    /// The partner no longer has this payment.
+    /// The mark of a payment that the partner no longer has.
     pub const MISSING: u64 = 1;
-    /// Only in a request: the group is to forget all payments with this partner so far.
+    /// The mark that makes the group forget all payments with this partner so far. It occurs only
+    /// in requests.
     pub const DISMISSED: u64 = 2;
 
     /// Returns the same payment with this mark.
@@ -74,7 +79,7 @@ impl PartnerPayment {
 
 #[derive(Default)]
 struct Partner {
-    /// The oldest first.
+    /// The last payment of each recent period, oldest first.
     recent: VecDeque<PartnerPayment>,
     missing: Option<PartnerPayment>,
 }
@@ -84,7 +89,8 @@ struct Partner {
 pub(crate) struct Partners(BTreeMap<u64, Partner>);
 
 impl Partners {
-    /// Records a posted payment, if the address names a cluster.
+    /// Records a posted payment. It does nothing if the address has no cluster number, because such
+    /// a group is local.
     pub(crate) fn posted(&mut self, partner: u64, number: u128, timestamp: u64) {
         if partner >> 32 == 0 {
             return;
@@ -125,7 +131,8 @@ impl Partners {
             self.0.remove(&address);
             return;
         }
-        // A check that began before a dismissal must not bring its finding back.
+        // Only a payment that is still in the table is marked, so a check that began before a
+        // dismissal cannot undo the dismissal.
         let is_kept = |partner: &Partner| partner.recent.contains(&marked.marked(0));
         let is_new = marked.is_missing() && self.0.get(&address).is_some_and(is_kept);
         if is_new && !is_planted(Mutant::MissingPaymentIgnored) {

@@ -1,14 +1,17 @@
-//! Which pending transfers are still open, which of them expires next, and what became of the others.
+//! The table of pending transfers, which tracks the open ones, their expiry times and the outcomes
+//! of the others.
 //!
-//! An open reservation has a slot: the transfer itself and its accounts' rows, so that a post, a void or the expiry
-//! needs no row of the transfer table, which may have left memory. A slot that is free again serves the next
-//! reservation. Of what was resolved two bits remain, for ever.
+//! An open pending transfer (a *reservation*) occupies a slot with a copy of the transfer and the
+//! rows of its accounts. A post, a void or an expiry therefore never reads the transfer table,
+//! whose row may be on disk. Free slots are reused. After a transfer is resolved, only two bits for
+//! its outcome remain.
 //!
-//! - A pending transfer resolves once: open -> posted | voided | expired. Only a broken chain goes back.
-//! - A slot is found through a small hash index by the transfer's id; the callers bring the hash.
-//! - The heap holds exactly the open transfers that have a timeout. Its order is total (rows differ), so expiry is
-//!   deterministic.
-//! - Which slot a reservation gets is a function of the log, like everything that a snapshot holds.
+//! - A pending transfer is resolved once: it is posted, voided or expired. Only the rollback of a
+//!   failed chain reopens it.
+//! - A small hash index finds a slot by the transfer's id. Callers supply the hash.
+//! - A min-heap holds exactly the open transfers that have a timeout. Row numbers break ties, so
+//!   expiry is deterministic.
+//! - The assignment of slots depends only on the log, like everything else that a snapshot stores.
 
 use raft::state_machine::RestoreError;
 use zerocopy::little_endian::U32;
@@ -23,28 +26,29 @@ use crate::prefetch::prefetch;
 use crate::transfer::{Transfer, TransferFlags};
 use crate::transfer_table::TransferRow;
 
-/// In [`Place::next`]: the slot is taken, by a row below 2^32.
+/// The value of [`Place::next`] for an occupied slot whose transfer has a row number below 2^32.
 const TAKEN: u32 = u32::MAX;
 
-/// In [`Place::next`], added to the upper half of a higher row: the slot is taken. No slot has such a number.
+/// The bit in [`Place::next`] that marks an occupied slot whose row number is 2^32 or more. The
+/// other bits hold the upper half of the row number. No slot number has this bit.
 const TAKEN_HIGH: u32 = 1 << 31;
 
 const _: () = assert!(ROWS_MAX < TAKEN_HIGH as usize);
 
-/// In [`Place::next`]: no further slot is free.
+/// The value of [`Place::next`] that ends the list of free slots.
 const NONE: u32 = u32::MAX - 1;
 
-/// In `heap_places`: the reservation never expires.
+/// The value in `heap_places` for a slot that is not in the expiry heap.
 const NEVER: u32 = u32::MAX;
 
-/// Bytes of a slot in a snapshot.
+/// The size of one slot in a snapshot, in bytes.
 const SLOT_BYTES: usize = 144;
 
-/// Number of an open reservation's slot.
+/// The index of the slot that holds an open pending transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Slot(u32);
 
-/// The transfer of a slot, on two whole cache lines.
+/// A slot's copy of its pending transfer, aligned so that it occupies exactly two cache lines.
 #[derive(Clone, Copy, FromBytes, IntoBytes, Immutable, KnownLayout)]
 #[repr(C, align(64))]
 pub(crate) struct Reserved(Transfer);
@@ -52,14 +56,16 @@ pub(crate) struct Reserved(Transfer);
 impl Freeze for Reserved {}
 impl Freeze for Place {}
 
-/// Where the rows of a slot are.
+/// The row numbers of a slot's transfer and of its two accounts, and the slot's link in the free
+/// list.
 #[derive(Clone, Copy, FromBytes, IntoBytes, Immutable, KnownLayout)]
 #[repr(C)]
 pub(crate) struct Place {
     row: u32,
     debit: u32,
     credit: u32,
-    /// [`TAKEN`], [`TAKEN_HIGH`], or the next free slot.
+    /// For a free slot, the next free slot. For an occupied slot, [`TAKEN`], or [`TAKEN_HIGH`] with
+    /// the upper half of the row number.
     next: u32,
 }
 
@@ -68,7 +74,7 @@ impl Place {
         self.next > TAKEN_HIGH && self.next != NONE
     }
 
-    /// The row of a slot that is taken.
+    /// Returns the transfer-table row of an occupied slot.
     const fn row(&self) -> TransferRow {
         let upper = if self.next == TAKEN {
             0
@@ -79,7 +85,7 @@ impl Place {
     }
 }
 
-/// A reservation that is open.
+/// An open pending transfer, with its own row and the rows of its accounts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Reservation {
     pub(crate) transfer: Transfer,
@@ -88,7 +94,7 @@ pub(crate) struct Reservation {
     pub(crate) credit: AccountRow,
 }
 
-/// A reservation that waits for its expiry. Ordered by that, then by age.
+/// An entry of the expiry heap. Entries are ordered by expiry time and then by row number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Waiting {
     expires_at: u64,
@@ -96,13 +102,13 @@ struct Waiting {
     slot: Slot,
 }
 
-/// The reservations of a group.
+/// The pending transfers of one group.
 pub(crate) struct Pendings {
     reserved: Freezing<Reserved>,
     places: Freezing<Place>,
     free: u32,
     heap: Vec<Waiting>,
-    /// Where each slot is in the heap.
+    /// The position of each slot's entry in `heap`.
     heap_places: Vec<u32>,
     ids: IdIndex,
     outcomes: ReservationOutcomes,
@@ -125,7 +131,7 @@ impl Pendings {
         }
     }
 
-    /// Open reservations.
+    /// Returns the number of open pending transfers.
     pub(crate) fn open_count(&self) -> usize {
         self.open
     }
@@ -134,12 +140,12 @@ impl Pendings {
         self.open >= self.open_max
     }
 
-    /// Is there room for this many more?
+    /// Returns whether this many more pending transfers fit within the limit.
     pub(crate) fn has_room(&self, reservations: usize) -> bool {
         self.open + reservations <= self.open_max
     }
 
-    /// Reservations that may be open.
+    /// Returns the limit on open pending transfers.
     pub(crate) const fn most(&self) -> usize {
         self.open_max
     }
@@ -149,19 +155,19 @@ impl Pendings {
         self.ids.expect(self.open_max);
     }
 
-    /// Open reservations of transactions.
+    /// Returns the open pending transfers that are reservations of cross-group transactions.
     pub(crate) fn promises(&self) -> impl Iterator<Item = &Transfer> {
         let taken = (0..self.places.len()).filter(|slot| self.places.get(*slot).is_taken());
         let transfers = taken.map(|slot| &self.reserved.get(slot).0);
         transfers.filter(|transfer| transfer.flags().has(TransferFlags::PROMISE))
     }
 
-    /// The outcome of a reservation that is no longer open.
+    /// Returns how the pending transfer at this row ended, or `None` if it has not.
     pub(crate) fn outcome(&self, row: TransferRow) -> Option<Ended> {
         self.outcomes.get(row)
     }
 
-    /// A transfer reserves.
+    /// Stores a new pending transfer in a free slot. `hash` is the hash of its id.
     pub(crate) fn open(&mut self, reservation: &Reservation, hash: u64) {
         assert!(
             !self.full(),
@@ -183,7 +189,8 @@ impl Pendings {
         self.enter(slot, hash);
     }
 
-    /// Makes a taken slot findable, by its id and by its expiry.
+    /// Adds an occupied slot to the id index and, if its transfer has a timeout, to the expiry
+    /// heap.
     fn enter(&mut self, slot: Slot, hash: u64) {
         self.open += 1;
         self.ids.insert(hash, slot.0);
@@ -218,20 +225,21 @@ impl Pendings {
         slot
     }
 
-    /// An open reservation is posted, voided or expires.
+    /// Frees the slot of a pending transfer and records its outcome.
     pub(crate) fn resolve(&mut self, slot: Slot, hash: u64, outcome: Ended) {
         let row = self.places.get(slot.0 as usize).row();
         self.close(slot, hash);
         self.outcomes.set(row, Some(outcome));
     }
 
-    /// A broken chain takes back the transfer that reserved.
+    /// Removes a pending transfer without recording an outcome, to roll back the chain that created
+    /// it.
     pub(crate) fn forget(&mut self, id: u128, hash: u64) {
         let slot = self.find(id, hash);
         self.close(slot.expect("a chain forgets only what it reserved"), hash);
     }
 
-    /// A broken chain takes back the transfer that resolved.
+    /// Reopens a pending transfer, to roll back the chain that posted or voided it.
     pub(crate) fn reopen(&mut self, reservation: &Reservation, hash: u64) {
         assert!(
             matches!(
@@ -244,13 +252,13 @@ impl Pendings {
         self.open(reservation, hash);
     }
 
-    /// Hints that an id with this hash will be looked for or entered.
+    /// Prefetches the index bucket of this hash into the CPU cache.
     #[inline]
     pub(crate) fn prefetch(&self, hash: u64) {
         self.ids.prefetch(hash);
     }
 
-    /// Fetches the slot that an id with this hash most likely has.
+    /// Prefetches the slot that most likely holds the id with this hash.
     #[inline]
     pub(crate) fn prefetch_slot(&self, hash: u64) {
         self.ids.find(hash, |slot| {
@@ -260,7 +268,7 @@ impl Pendings {
         });
     }
 
-    /// The slot of an open reservation.
+    /// Returns the slot of the open pending transfer with this id.
     #[inline]
     pub(crate) fn find(&self, id: u128, hash: u64) -> Option<Slot> {
         let found = self.ids.find(hash, |slot| {
@@ -269,7 +277,7 @@ impl Pendings {
         found.map(Slot)
     }
 
-    /// What a slot holds.
+    /// Returns the pending transfer in a slot, with its row numbers.
     #[inline]
     pub(crate) fn reservation(&self, slot: Slot) -> Reservation {
         let place = self.places.get(slot.0 as usize);
@@ -281,7 +289,7 @@ impl Pendings {
         }
     }
 
-    /// The reservation that is due first, if it is due by `now`.
+    /// Returns the slot of the pending transfer that expires first, if it is due by `now`.
     pub(crate) fn due(&self, now: u64) -> Option<Slot> {
         self.heap
             .first()
@@ -289,14 +297,16 @@ impl Pendings {
             .map(|first| first.slot)
     }
 
-    /// Reservations that are due by `now`, in no order; of more than `most`, not always the first ones.
+    /// Returns the slots that are due by `now`, in no particular order, for prefetching. It stops
+    /// at about `most` slots, which need not be the earliest ones.
     pub(crate) fn all_due(&self, now: u64, most: usize) -> Vec<Slot> {
         let is_due = |place: &usize| {
             let waiting = self.heap.get(*place);
             waiting.is_some_and(|waiting| waiting.expires_at <= now)
         };
         let mut due: Vec<usize> = Some(0).filter(is_due).into_iter().collect();
-        // What is due is above what is not.
+        // In a min-heap the parent of a due entry is due too, so a breadth-first walk from the root
+        // finds them all.
         let mut next = 0;
         while next < due.len() && due.len() < most {
             let below = 2 * due[next] + 1;
@@ -306,7 +316,7 @@ impl Pendings {
         due.iter().map(|&place| self.heap[place].slot).collect()
     }
 
-    /// When the next reservation expires.
+    /// Returns the time at which the next pending transfer expires.
     pub(crate) fn next_expiry(&self) -> Option<u64> {
         self.heap.first().map(|first| first.expires_at)
     }
@@ -331,7 +341,7 @@ impl Pendings {
         }
     }
 
-    /// Moves an entry towards the top, to where it belongs.
+    /// Sifts a heap entry up to its correct position.
     fn rise(&mut self, mut place: usize) {
         let entry = self.heap[place];
         while place > 0 {
@@ -345,7 +355,7 @@ impl Pendings {
         self.settle(place, entry);
     }
 
-    /// Moves an entry away from the top, to where it belongs.
+    /// Sifts a heap entry down to its correct position.
     fn sink(&mut self, mut place: usize) {
         let entry = self.heap[place];
         loop {
@@ -379,32 +389,33 @@ impl Pendings {
         &mut self.outcomes
     }
 
-    /// Slots, taken or free.
+    /// Returns the number of slots, both occupied and free.
     pub(crate) fn slots(&self) -> usize {
         self.places.len()
     }
 
-    /// The number of the first free slot.
+    /// Returns the head of the list of free slots.
     pub(crate) const fn first_free(&self) -> u32 {
         self.free
     }
 
-    /// Keeps reservations and outcomes as they are for a snapshot.
+    /// Begins a copy-on-write snapshot of the slots and the outcomes.
     pub(crate) fn freeze(&mut self) {
         self.reserved.freeze();
         self.places.freeze();
         self.outcomes.freeze();
     }
 
-    /// Ends the snapshot.
+    /// Ends the snapshot and frees its copies.
     pub(crate) fn thaw(&mut self) {
         self.reserved.thaw();
         self.places.thaw();
         self.outcomes.thaw();
     }
 
-    /// The next slots of a snapshot, 144 bytes each: row, debit row, credit row, next free slot, the transfer. False
-    /// if there are no more.
+    /// Appends up to `count` further slots of the snapshot to `out`, and returns false if none were
+    /// left. A slot takes 144 bytes: the transfer's row, the debit row, the credit row, the
+    /// free-list link and the transfer.
     pub(crate) fn take_frozen(&mut self, count: usize, out: &mut Vec<u8>) -> bool {
         let first = out.len();
         let any = self.places.take_frozen(count, |place| {
@@ -421,10 +432,11 @@ impl Pendings {
         any
     }
 
-    /// The next slot, from a snapshot.
+    /// Appends the next slot of a snapshot that is being restored.
     ///
     /// # Errors
-    /// `malformed` if it is none, `Full` if there are too many.
+    /// Returns `malformed` if the bytes are not a slot, and `Full` if the number of slots exceeds
+    /// the limit.
     pub(crate) fn restore_slot(
         &mut self,
         slot: &[u8],
@@ -447,8 +459,8 @@ impl Pendings {
         Ok(())
     }
 
-    /// All slots are here: enters those that are taken, and follows the free ones. False if that makes no sense with
-    /// this many rows and accounts.
+    /// Completes a restore: rebuilds the id index and the heap, and validates the free list.
+    /// Returns false if the slots are inconsistent, or refer to rows or accounts that do not exist.
     pub(crate) fn end_restore(
         &mut self,
         (free, open): (u32, u64),
@@ -487,7 +499,7 @@ impl Pendings {
         self.open as u64 == open && free_slots + self.open == self.places.len()
     }
 
-    /// Bytes that slots, outcomes and the heap occupy.
+    /// Returns the bytes of memory that the slots, their indexes and the outcomes use.
     pub(crate) fn bytes(&self) -> usize {
         self.reserved.bytes()
             + self.places.bytes()

@@ -1,14 +1,16 @@
-//! Quorate's own operations: an account's balances at a given time, and its sums by period.
+//! The wire formats of two queries that TigerBeetle lacks: an account's balances at a given time,
+//! and its sums per period.
 //!
 //! - They work for any account, with or without the `history` flag, back to its creation.
-//! - A request visits at most [`crate::limits::SUMS_VISITS_MAX`] rows; the reply says where to continue.
+//! - A request for sums reads at most [`crate::limits::SUMS_VISITS_MAX`] rows, and the reply says
+//!   where to continue.
 
 use zerocopy::little_endian::{U16, U32, U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use crate::filter::Period;
 
-/// An account and a moment: an element of the body of `get_balances_at`, 32 bytes.
+/// An account and a point in time: an element of the body of `get_balances_at`, 32 bytes.
 ///
 /// Offsets: `account_id` 0, `timestamp` 16, `reserved` 24.
 #[derive(
@@ -16,83 +18,88 @@ use crate::filter::Period;
 )]
 #[repr(C)]
 pub struct Moment {
-    /// The account.
+    /// The id of the account.
     pub account_id: U128,
-    /// Nanoseconds since the Unix epoch; what happened at this timestamp counts. 0 is now.
+    /// The time in nanoseconds since the Unix epoch, or 0 for the present. A transfer with exactly
+    /// this timestamp is included.
     pub timestamp: U64,
-    /// Zero.
+    /// Reserved; must be zero.
     pub reserved: U64,
 }
 
 const _: () = assert!(size_of::<Moment>() == 32);
 
-/// An account as it was at a moment: a result of `get_balances_at`, 96 bytes.
+/// An account's balances at a point in time: a result of `get_balances_at`, 96 bytes.
 ///
-/// Offsets: `account_id` 0, `debits_pending` 16, `debits_posted` 32, `credits_pending` 48, `credits_posted` 64,
-/// `timestamp` 80, `changed` 88.
+/// Offsets: `account_id` 0, `debits_pending` 16, `debits_posted` 32, `credits_pending` 48,
+/// `credits_posted` 64, `timestamp` 80, `changed` 88.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned,
 )]
 #[repr(C)]
 pub struct BalanceAt {
-    /// As in the request.
+    /// The account id from the request.
     pub account_id: U128,
-    /// As in [`crate::account::Account`], at the moment.
+    /// The account's pending debits at the requested time; see [`crate::account::Account`].
     pub debits_pending: U128,
-    /// At the moment.
+    /// The account's posted debits at the requested time.
     pub debits_posted: U128,
-    /// At the moment.
+    /// The account's pending credits at the requested time.
     pub credits_pending: U128,
-    /// At the moment.
+    /// The account's posted credits at the requested time.
     pub credits_posted: U128,
-    /// As in the request.
+    /// The timestamp from the request.
     pub timestamp: U64,
-    /// When the balances last changed until then; when the account was created if they did not.
+    /// The timestamp of the last balance change up to the requested time. If there was none, it is
+    /// the account's creation time.
     pub changed: U64,
 }
 
 const _: () = assert!(size_of::<BalanceAt>() == 96);
 
-/// The body of `get_account_sums`: account, time and periods, 64 bytes.
+/// The body of `get_account_sums`, which names an account, a time range and the length of a period,
+/// in 64 bytes.
 ///
-/// Offsets: `account_id` 0, `timestamp_min` 16, `timestamp_max` 24, `interval` 32, `limit` 40, `code` 44, `reserved` 46.
+/// Offsets: `account_id` 0, `timestamp_min` 16, `timestamp_max` 24, `interval` 32, `limit` 40,
+/// `code` 44, `reserved` 46.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned,
 )]
 #[repr(C)]
 pub struct SumsFilter {
-    /// The account.
+    /// The id of the account.
     pub account_id: U128,
-    /// Not before; 0 is no bound.
+    /// The earliest timestamp to include, or 0 for no lower bound.
     pub timestamp_min: U64,
-    /// Not after; 0 is no bound.
+    /// The latest timestamp to include, or 0 for no upper bound.
     pub timestamp_max: U64,
-    /// Nanoseconds of a period; periods begin at its multiples since the Unix epoch. 0 is one period for all.
+    /// The length of a period in nanoseconds. Periods start at multiples of it since the Unix
+    /// epoch. With 0, the entire time range is one period.
     pub interval: U64,
-    /// At most so many periods; not zero.
+    /// The maximum number of periods to return; must not be zero.
     pub limit: U32,
-    /// Only transfers with this code; 0 is all.
+    /// Counts only transfers with this code; 0 matches all.
     pub code: U16,
-    /// Zero.
+    /// Reserved; must be zero.
     pub reserved: [u8; 18],
 }
 
 const _: () = assert!(size_of::<SumsFilter>() == 64);
 
 impl SumsFilter {
-    /// The filter's period, if the filter breaks no rule.
+    /// Returns the filter's time range, or `None` if the filter is invalid.
     pub(crate) fn period(&self) -> Option<Period> {
         let (min, max) = (self.timestamp_min, self.timestamp_max);
         Period::of_filter(min, max, self.limit, &self.reserved)
     }
 }
 
-/// What an account did in one period: a result of `get_account_sums`, 128 bytes. Periods without a transfer are left
-/// out.
+/// The sums and counts of an account's transfers in one period: a result of `get_account_sums`, 128
+/// bytes. Periods without transfers are omitted.
 ///
-/// Offsets: `timestamp_first` 0, `timestamp_last` 8, `debits_count` 16, `credits_count` 24, `debits_posted` 32,
-/// `credits_posted` 48, `debits_reserved_count` 64, `credits_reserved_count` 72, `debits_reserved` 80,
-/// `credits_reserved` 96, `next` 112, `reserved` 120.
+/// Offsets: `timestamp_first` 0, `timestamp_last` 8, `debits_count` 16, `credits_count` 24,
+/// `debits_posted` 32, `credits_posted` 48, `debits_reserved_count` 64, `credits_reserved_count`
+/// 72, `debits_reserved` 80, `credits_reserved` 96, `next` 112, `reserved` 120.
 #[derive(
     Clone,
     Copy,
@@ -108,30 +115,31 @@ impl SumsFilter {
 )]
 #[repr(C)]
 pub struct AccountSums {
-    /// The first transfer that was counted.
+    /// The timestamp of the first transfer that was counted.
     pub timestamp_first: U64,
-    /// The last transfer that was counted.
+    /// The timestamp of the last transfer that was counted.
     pub timestamp_last: U64,
-    /// Transfers that posted debits: of one phase, and posts.
+    /// The number of single-phase transfers and posts that debited the account.
     pub debits_count: U64,
-    /// Transfers that posted credits.
+    /// The number of single-phase transfers and posts that credited the account.
     pub credits_count: U64,
-    /// What those posted together.
+    /// The total amount of the debits that were posted in the period.
     pub debits_posted: U128,
-    /// What those posted together.
+    /// The total amount of the credits that were posted in the period.
     pub credits_posted: U128,
-    /// Reservations of debits that were made.
+    /// The number of pending transfers created in the period that debit the account.
     pub debits_reserved_count: U64,
-    /// Reservations of credits that were made.
+    /// The number of pending transfers created in the period that credit the account.
     pub credits_reserved_count: U64,
-    /// What those reserved together; 2^128 - 1 if it is more.
+    /// The total amount of the pending debits created in the period, saturating at 2^128 - 1.
     pub debits_reserved: U128,
-    /// What those reserved together; 2^128 - 1 if it is more.
+    /// The total amount of the pending credits created in the period, saturating at 2^128 - 1.
     pub credits_reserved: U128,
-    /// In the last record: the `timestamp_min` to continue with, if the limit of rows or records was reached. Else 0. A
-    /// period that continues there is split into two records; their sums add up.
+    /// The `timestamp_min` for the next request. It is set only in the last record of a reply that
+    /// reached the limit on rows or records, and is 0 otherwise. A period that continues in the
+    /// next reply has two records, whose sums add up.
     pub next: U64,
-    /// Zero.
+    /// Reserved; always zero.
     pub reserved: U64,
 }
 

@@ -1,4 +1,4 @@
-//! Reads the balance of an account at a moment, and its sums by period.
+//! The queries for an account's balances at a given time and for its sums per period.
 
 use core::ops::ControlFlow;
 
@@ -15,7 +15,8 @@ use crate::period::{AccountSums, BalanceAt, Moment, SumsFilter};
 use crate::transfer::TransferFlags;
 use crate::transfer_table::TransferRow;
 
-/// The balances of accounts at moments; those that were not there yet are left out.
+/// Answers `get_balances_at`. An account that did not exist at the requested time is omitted from
+/// the reply.
 pub(crate) fn balances_at(books: &Books, moments: &[Moment], reply: &mut Vec<u8>) {
     for moment in moments.iter().filter(|moment| moment.reserved.get() == 0) {
         if let Some(balance) = balance_at(books, moment) {
@@ -54,7 +55,7 @@ fn balance_at(books: &Books, moment: &Moment) -> Option<BalanceAt> {
     })
 }
 
-/// The side of an account in a row, if the row is about it.
+/// Returns whether the row debits or credits the account, or `None` if it does neither.
 fn side(row: &EventRow, account: u128) -> Option<Side> {
     let fields = row.fields();
     if row.kind() == RowKind::Spent {
@@ -68,7 +69,8 @@ fn side(row: &EventRow, account: u128) -> Option<Side> {
     }
 }
 
-/// The last row of a period that is about the account.
+/// Returns the last row within `period` that debits or credits the account, and which of the two it
+/// does.
 fn last_change(
     books: &Books,
     account: &AccountState,
@@ -90,7 +92,8 @@ fn last_change(
     found
 }
 
-/// Sums and counts of an account's transfers, by period.
+/// Answers `get_account_sums`: appends the sums and counts of an account's transfers for each
+/// period.
 pub(crate) fn account_sums(books: &Books, filter: &SumsFilter, reply: &mut Vec<u8>) {
     let Some(period) = filter.period() else {
         return;
@@ -124,24 +127,26 @@ pub(crate) fn account_sums(books: &Books, filter: &SumsFilter, reply: &mut Vec<u
     records.close();
 }
 
-/// Does a row add to any sum? Voids and expiries release amounts, spent ids do nothing.
+/// Returns whether a row counts towards the sums. Voids, expiries and spent ids do not, and neither
+/// do transfers that fail the code filter.
 fn counts(event: &EventRow, code: u16) -> bool {
     event.kind() == RowKind::Transfer
         && !event.has(TransferFlags::VOID_PENDING_TRANSFER)
         && (code == 0 || event.fields().code.get() == code)
 }
 
-/// Records on their way into a reply.
+/// Accumulates the sums of one period at a time, and appends them to the reply.
 struct Records<'a> {
     interval: u64,
     left: usize,
-    /// The period that is being counted, and its sums.
+    /// The number of the period that is being accumulated, and its sums so far.
     open: Option<(u64, AccountSums)>,
     reply: &'a mut Vec<u8>,
 }
 
 impl Records<'_> {
-    /// Counts a transfer in its period.
+    /// Adds a transfer to the sums of its period. Breaks if it would start a period beyond the
+    /// limit on records.
     fn count(&mut self, event: &EventRow, side: Side, timestamp: u64) -> ControlFlow<()> {
         let period = timestamp.checked_div(self.interval).unwrap_or(0);
         if self
@@ -168,13 +173,13 @@ impl Records<'_> {
         ControlFlow::Continue(())
     }
 
-    /// The reader has to continue at this time.
+    /// Notes in the last record that the client must continue at this timestamp.
     fn stop_at(&mut self, timestamp: u64) {
         let (_, sums) = self.open.get_or_insert_default();
         sums.next = timestamp.into();
     }
 
-    /// Hands on the period that was counted.
+    /// Appends the record of the current period to the reply.
     fn close(&mut self) {
         if let Some((_, sums)) = self.open.take() {
             self.reply.extend_from_slice(sums.as_bytes());

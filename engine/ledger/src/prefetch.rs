@@ -1,13 +1,14 @@
-//! Prefetches a cache line that will be needed soon; the only unsafe file of this crate.
+//! A safe wrapper around the CPU's instruction for prefetching cache lines.
 #![expect(
     unsafe_code,
     reason = "prefetching has no safe interface; it reads nothing and cannot fault"
 )]
 
-/// Bytes that memory moves at once.
+/// The size of a cache line in bytes.
 const LINE: usize = 64;
 
-/// Hints that `value` will be read or written soon. Costs one instruction per line, changes nothing.
+/// Prefetches `value` into the CPU cache. It costs one instruction per cache line, and does nothing
+/// on architectures other than x86-64.
 #[inline(always)]
 pub(crate) fn prefetch<T>(value: &T) {
     #[cfg(target_arch = "x86_64")]
@@ -16,8 +17,8 @@ pub(crate) fn prefetch<T>(value: &T) {
         let address = core::ptr::from_ref(value).cast::<i8>();
         let mut offset = 0;
         while offset < size_of::<T>() {
-            // SAFETY: the address lies inside `value`, which is borrowed, and the instruction only
-            // hints: it never faults, reads into no register and writes nothing.
+            // SAFETY: The address lies inside `value`, which is borrowed. The instruction is only a
+            // hint, so it never faults and modifies nothing.
             unsafe { _mm_prefetch::<_MM_HINT_T0>(address.wrapping_add(offset)) };
             offset += LINE;
         }

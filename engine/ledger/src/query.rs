@@ -1,7 +1,7 @@
-//! Answers queries from the current books.
+//! The lookups and queries for accounts and transfers.
 //!
-//! - Reads change nothing and see whole commands only.
-//! - Results are in order of time, or the reverse, and at most [`RESULTS_MAX`].
+//! - A read changes nothing, and never sees a partly executed command.
+//! - A query returns at most [`RESULTS_MAX`] results, in ascending or descending order of time.
 
 use core::ops::{ControlFlow, RangeInclusive};
 
@@ -20,7 +20,7 @@ use crate::limits::RESULTS_MAX;
 use crate::transfer::Transfer;
 use crate::transfer_table::TransferRow;
 
-/// The accounts of these ids, those left out that do not exist.
+/// Appends the accounts with these ids to `reply`. Unknown ids are skipped.
 pub(crate) fn lookup_accounts(books: &Books, ids: &[U128], reply: &mut Vec<u8>) {
     if books.accounts.is_elsewhere() {
         for id in ids {
@@ -34,10 +34,11 @@ pub(crate) fn lookup_accounts(books: &Books, ids: &[U128], reply: &mut Vec<u8>) 
     }
 }
 
-/// The transfers of these ids, those left out that do not exist.
+/// Appends the transfers with these ids to `reply`. Unknown ids are skipped.
 pub(crate) fn lookup_transfers(books: &Books, ids: &[U128], reply: &mut Vec<u8>) {
     let transfers = &books.transfers;
-    // Often they are asked for in the order in which they were made: then the next one is the row behind the last.
+    // Clients often look transfers up in order of creation, so try the row after the previous match
+    // before searching the index.
     let mut last: Option<(u128, TransferRow)> = None;
     for id in ids.iter().map(|id| id.get()) {
         let behind = last.filter(|(before, _)| *before < id);
@@ -68,7 +69,8 @@ pub(crate) fn account_transfers(books: &Books, filter: &AccountFilter, reply: &m
     });
 }
 
-/// The balances of an account after its transfers, if it remembers them.
+/// Appends an account's balances after each selected transfer to `reply`, provided that the account
+/// has the `history` flag.
 pub(crate) fn account_balances(books: &Books, filter: &AccountFilter, reply: &mut Vec<u8>) {
     let account = books
         .accounts
@@ -87,7 +89,8 @@ pub(crate) fn account_balances(books: &Books, filter: &AccountFilter, reply: &mu
     });
 }
 
-/// Accounts by their fields. Ledger and code have an index, user data has none.
+/// Answers `query_accounts`. Ledger and code are indexed, but a search by user data scans the
+/// accounts.
 pub(crate) fn accounts(books: &Books, filter: &QueryFilter, reply: &mut Vec<u8>) {
     let Some(period) = filter.period() else {
         return;
@@ -107,19 +110,21 @@ pub(crate) fn accounts(books: &Books, filter: &QueryFilter, reply: &mut Vec<u8>)
     }
 }
 
-/// Transfers by their fields.
+/// Answers `query_transfers`: appends the transfers that match the filter to `reply`.
 pub(crate) fn transfers(books: &Books, filter: &QueryFilter, reply: &mut Vec<u8>) {
     find(books, filter, &(0..=u128::MAX), reply);
 }
 
-/// Transfers by their fields and their amount.
+/// Answers `find_transfers`: appends the transfers that match the filter and its range of amounts
+/// to `reply`.
 pub(crate) fn find_transfers(books: &Books, filter: &TransferFilter, reply: &mut Vec<u8>) {
     if let Some(amounts) = filter.amounts() {
         find(books, &filter.query, &amounts, reply);
     }
 }
 
-/// Finds transfers by user data, which few share, or else by what many do.
+/// Appends the matching transfers to `reply`. It uses the selective user-data index if the filter
+/// has user data, and otherwise the block-level index of ledger, code and amount.
 fn find(books: &Books, filter: &QueryFilter, amounts: &RangeInclusive<u128>, reply: &mut Vec<u8>) {
     let Some(period) = filter.period() else {
         return;
@@ -158,7 +163,7 @@ fn find(books: &Books, filter: &QueryFilter, amounts: &RangeInclusive<u128>, rep
     });
 }
 
-/// Hands on the rows of transfers that a filter of an account selects.
+/// Passes the row of each transfer that an account filter selects to `hand_on`.
 fn of_account(books: &Books, filter: &AccountFilter, mut hand_on: impl FnMut(TransferRow) -> bool) {
     let Some(period) = filter.period() else {
         return;
@@ -176,7 +181,7 @@ fn of_account(books: &Books, filter: &AccountFilter, mut hand_on: impl FnMut(Tra
     });
 }
 
-/// How to go through the transfers.
+/// The parameters of an index search over the transfers.
 struct Search {
     period: Period,
     key: Key,
@@ -185,7 +190,8 @@ struct Search {
 }
 
 impl Search {
-    /// Shows candidates, each once, until as many as the limit allows were taken.
+    /// Passes each candidate transfer to `take` once, until `take` has accepted as many as the
+    /// limit allows.
     fn run(&self, books: &Books, mut take: impl FnMut(TransferRow) -> bool) {
         let mut left = self.limit.min(RESULTS_MAX);
         let mut seen = None;

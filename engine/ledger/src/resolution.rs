@@ -1,9 +1,9 @@
-//! Judges the second phase of a pending transfer: a post or a void.
+//! The validation of a post or a void, which is the second phase of a two-phase transfer.
 //!
-//! - Rules are in their order of precedence; the first broken one is the answer.
-//! - Judging changes nothing: what passes becomes a [`Resolution`], which cannot fail: the amount was
-//!   reserved, so it breaks no limit and overflows no sum.
-//! - Fields left at zero are taken from the pending transfer.
+//! - The rules are checked in order of precedence, and the first violation determines the status.
+//! - Validation changes nothing. A valid event becomes a [`Resolution`], whose execution cannot
+//!   fail: the amount is already reserved, so it exceeds no limit and overflows no balance.
+//! - Fields that the event leaves at zero are inherited from the pending transfer.
 
 use crate::account::AccountFlags;
 use crate::books::Books;
@@ -13,7 +13,7 @@ use crate::pending::{Reservation, Slot};
 use crate::status::CreateTransferStatus;
 use crate::transfer::{Transfer, TransferFlags};
 
-/// A post or a void that breaks no rule.
+/// A validated post or void, with the pending transfer that it resolves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Resolution {
     pub(crate) slot: Slot,
@@ -22,7 +22,8 @@ pub(crate) struct Resolution {
     pub(crate) timestamp: u64,
 }
 
-/// Checks a post or a void with a new id, at the time `at`; `hash` is that of the pending transfer's id.
+/// Validates a post or a void whose id is new, at timestamp `at`. `hash` is the hash of the pending
+/// transfer's id.
 pub(crate) fn judge(
     books: &Books,
     event: &Transfer,
@@ -37,7 +38,7 @@ pub(crate) fn judge(
     };
     let reservation = books.pendings.reservation(slot);
     let amount = matches(event, flags, &reservation.transfer)?;
-    // Its turn to be expired may not have come yet.
+    // The timeout may have passed even though no command has processed the expiry yet.
     let expires_at = reservation.transfer.expires_at();
     if expires_at.is_some_and(|expires_at| expires_at <= at) {
         return Err(S::PendingTransferExpired);
@@ -64,7 +65,7 @@ pub(crate) fn judge(
     })
 }
 
-/// Why a post or a void names no open reservation.
+/// Returns the status for a post or a void whose `pending_id` names no open pending transfer.
 #[cold]
 fn not_open(books: &Books, event: &Transfer) -> CreateTransferStatus {
     use CreateTransferStatus as S;
@@ -82,7 +83,7 @@ fn not_open(books: &Books, event: &Transfer) -> CreateTransferStatus {
     }
 }
 
-/// The first rule that the event breaks by itself.
+/// Checks the rules that depend only on the event's own fields, and returns the first violation.
 fn malformed(event: &Transfer, flags: TransferFlags) -> Result<(), CreateTransferStatus> {
     use CreateTransferStatus as S;
     let both = flags.has(TransferFlags::POST_PENDING_TRANSFER)
@@ -100,14 +101,16 @@ fn malformed(event: &Transfer, flags: TransferFlags) -> Result<(), CreateTransfe
     }
 }
 
-/// Does the event fit the pending transfer? If so, the amount that it posts or voids.
+/// Checks that the event is consistent with the pending transfer, and returns the amount that it
+/// posts or voids.
 fn matches(
     event: &Transfer,
     flags: TransferFlags,
     pending: &Transfer,
 ) -> Result<u128, CreateTransferStatus> {
     use CreateTransferStatus as S;
-    // Of a reservation that has one, the transaction decides that it belongs to.
+    // A pending transfer with a `pending_id` is the reservation of a cross-group transaction, and
+    // only that transaction may resolve it.
     if !pending.flags().has(TransferFlags::PENDING) || pending.pending_id.get() != 0 {
         return Err(S::PendingTransferNotPending);
     }
@@ -138,7 +141,8 @@ fn matches(
     Ok(amount)
 }
 
-/// The amount of the event: "all" is 2^128 - 1 in a post, 0 in a void.
+/// Returns the amount that the event requests. The full pending amount is written as 2^128 - 1 in a
+/// post, and as 0 in a void.
 fn asked_amount(event: &Transfer, voids: bool, pending: &Transfer) -> u128 {
     let all = if voids { 0 } else { u128::MAX };
     let asked = event.amount.get();
@@ -149,7 +153,8 @@ fn asked_amount(event: &Transfer, voids: bool, pending: &Transfer) -> u128 {
     }
 }
 
-/// The transfer to store for a post or a void.
+/// Builds the transfer to store for a post or a void, with the omitted fields filled in from the
+/// pending transfer.
 pub(crate) fn complete(event: &Transfer, pending: &Transfer, resolution: &Resolution) -> Transfer {
     let mut stored = *event;
     stored.debit_account_id = pending.debit_account_id;
@@ -170,7 +175,8 @@ pub(crate) fn complete(event: &Transfer, pending: &Transfer, resolution: &Resolu
     stored
 }
 
-/// How an event differs from the post or void that has its id already.
+/// Compares an event with the existing post or void of the same id, and returns `Exists` or the
+/// first difference.
 pub(crate) fn compare(
     event: &Transfer,
     existing: &Transfer,
@@ -179,7 +185,8 @@ pub(crate) fn compare(
     use CreateTransferStatus as S;
     let differs_id = |asked: u128, is: u128| asked != 0 && asked != is;
     let voids = event.flags().has(TransferFlags::VOID_PENDING_TRANSFER);
-    // Fields left at zero mean those of the pending transfer, as in the first request.
+    // A field that is zero stands for the pending transfer's value, as it did in the original
+    // request.
     let or = |asked: u128, inherited: u128| if asked == 0 { inherited } else { asked };
     let user_data_64 = or(
         event.user_data_64.get().into(),

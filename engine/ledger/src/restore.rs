@@ -1,9 +1,10 @@
-//! Restores a snapshot, piece by piece, with the chapters that it refers to.
+//! The incremental restore of a ledger from a snapshot and the chapters that the snapshot refers
+//! to.
 //!
-//! - A frame is verified as a whole before anything of it is used.
-//! - Content that would break an invariant of a table is refused, even with right checksums. In the end the state hash
-//!   must be that of the original.
-//! - The chapters may come before, between or after the pieces, in any order.
+//! - A frame's checksum is verified before any of its content is used.
+//! - Content that would violate a table's invariants is rejected even if the checksums are correct.
+//!   At the end, the digest must equal that of the original ledger.
+//! - The chapters may arrive before, between or after the pieces of the snapshot, in any order.
 
 use std::collections::BTreeMap;
 
@@ -28,9 +29,9 @@ use crate::snapshot::{
 
 /// A restore that is in progress.
 pub(crate) struct Restore {
-    /// A frame that is not complete yet.
+    /// The bytes received so far of the current frame.
     partial: Vec<u8>,
-    /// Bytes before it.
+    /// The offset of the current frame in the snapshot, for error reports.
     offset: u64,
     frames: u64,
     section: Section,
@@ -56,7 +57,7 @@ impl Restore {
         RestoreError::Malformed(self.offset)
     }
 
-    /// Takes the next bytes of the snapshot.
+    /// Consumes the next bytes of the snapshot, and applies each frame that they complete.
     pub(crate) fn piece(
         &mut self,
         books: &mut Books,
@@ -83,7 +84,8 @@ impl Restore {
         Ok(())
     }
 
-    /// How long the frame is that has begun, as far as that is known.
+    /// Returns the total length of the current frame. Until its header is complete, it returns the
+    /// length of the header.
     fn frame_bytes(&self) -> Result<usize, RestoreError> {
         let head_bytes = size_of::<FrameHead>();
         let Ok((head, _)) = FrameHead::read_from_prefix(&self.partial) else {
@@ -96,7 +98,7 @@ impl Restore {
         Ok(head_bytes + bytes)
     }
 
-    /// Verifies a complete frame and takes its elements over.
+    /// Verifies a complete frame and adds its elements to the books.
     fn frame(&mut self, books: &mut Books) -> Result<(), RestoreError> {
         let (head, elements) =
             FrameHead::read_from_prefix(&self.partial).map_err(|_| self.malformed())?;
@@ -211,7 +213,8 @@ impl Restore {
         }
     }
 
-    /// The limits and the order of chapters are known.
+    /// Validates the snapshot's row and chapter counts, and prepares the books for its rows. The
+    /// limits and the splitting of indexes must be known by then.
     fn begin_rows(&self, books: &mut Books, head: &Head) -> Result<(), RestoreError> {
         let chapter_set = books.transfers.rows().chapter_set();
         let row_bits = chapter_set.row_bits();
@@ -249,7 +252,8 @@ impl Restore {
         Ok(())
     }
 
-    /// Joins everything. Returns the clock and the digest to continue with, and the expected state hash.
+    /// Completes the restore after checking that all frames and chapters have arrived. Returns the
+    /// clock to continue with, and the digest that the restored ledger must have.
     pub(crate) fn end(mut self, books: &mut Books) -> Result<(Clock, u128), RestoreError> {
         let malformed = self.malformed();
         let (Some(head), Some(end)) = (self.head, self.end) else {

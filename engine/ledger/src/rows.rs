@@ -1,17 +1,19 @@
-//! Numbered rows that grow without moving: a list of chunks.
+//! A growable array that is stored in fixed-size chunks, so that growing never copies more than one
+//! chunk.
 //!
-//! - Chunks do not move, so growth causes no pauses; only the first one begins small and is copied while it grows, so that
-//!   a short list occupies little.
-//! - A chunk is allocated when the first row in it is written; the system commits its pages one by one.
-//! - Rows are removed at the end; whole chunks are released at the front.
+//! - Only the first chunk starts small and is reallocated as it grows, so that a short array uses
+//!   little memory.
+//! - A chunk is allocated when its first row is written, and the operating system commits its pages
+//!   one by one.
+//! - Single rows are removed at the end, and complete chunks are freed at the front.
 
-/// Rows for which the first chunk begins.
+/// The initial capacity of the first chunk, in rows.
 const FIRST: usize = 64;
 
-/// Rows of type `T` in chunks of `CHUNK`, a power of two.
+/// An array of `T` in chunks of `CHUNK` rows. `CHUNK` must be a power of two.
 pub(crate) struct Rows<T, const CHUNK: usize> {
     chunks: Vec<Vec<T>>,
-    /// Released chunks at the front.
+    /// The number of chunks that have been freed at the front.
     given_up: usize,
     len: usize,
 }
@@ -31,7 +33,8 @@ impl<T, const CHUNK: usize> Rows<T, CHUNK> {
         self.len
     }
 
-    /// The row with this number; panics if there is none, since numbers come from the tables alone.
+    /// Returns the row with this number. It panics if the row is not stored, which would be a bug
+    /// because row numbers never come from clients.
     #[inline]
     pub(crate) fn get(&self, row: usize) -> &T {
         &self.chunks[row / CHUNK - self.given_up][row % CHUNK]
@@ -54,20 +57,20 @@ impl<T, const CHUNK: usize> Rows<T, CHUNK> {
         self.chunks.push(Vec::with_capacity(rows));
     }
 
-    /// The first row that was not released.
+    /// Returns the number of the first row that has not been freed.
     #[inline]
     pub(crate) fn start(&self) -> usize {
         self.given_up * CHUNK
     }
 
-    /// Releases rows before `row`, as far as they fill whole chunks.
+    /// Frees the chunks that lie entirely before `row`.
     pub(crate) fn release_before(&mut self, row: usize) {
         let chunks = (row.min(self.len) / CHUNK).saturating_sub(self.given_up);
         self.chunks.drain(..chunks);
         self.given_up += chunks;
     }
 
-    /// The newest row, unless it was released.
+    /// Removes and returns the newest row, unless the array is empty or that row was freed.
     pub(crate) fn pop(&mut self) -> Option<T> {
         let row = self.chunks.last_mut()?.pop()?;
         if self.len % CHUNK == 1 {
@@ -81,7 +84,7 @@ impl<T, const CHUNK: usize> Rows<T, CHUNK> {
         self.chunks.last()?.last()
     }
 
-    /// Bytes that the rows occupy.
+    /// Returns the bytes of memory that the chunks use.
     pub(crate) fn bytes(&self) -> usize {
         let rows: usize = self.chunks.iter().map(Vec::capacity).sum();
         rows * size_of::<T>()

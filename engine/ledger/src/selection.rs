@@ -14,18 +14,18 @@ use crate::transfer::Transfer;
 pub struct Selection {
     /// The ledger that the filter names; 0 for all.
     pub ledger: u32,
-    /// Most results.
+    /// The maximum number of results.
     pub limit: u32,
-    /// Newest first?
+    /// True if the newest results come first.
     pub reversed: bool,
 }
 
-/// A filter that is the body of an operation.
+/// A filter from which the fields for routing and merging can be extracted.
 pub(crate) trait Selects {
     fn selection(&self) -> Selection;
 }
 
-/// A result of such an operation.
+/// A query result that has a timestamp, by which the replies of several groups are merged.
 pub(crate) trait Timed {
     /// The offset of the timestamp by which results are sorted.
     const TIME_AT: usize;

@@ -1,30 +1,33 @@
-//! Asks the indexes of chapters for all ids of a command together, in the order of their hashes.
+//! A batched id filter that checks all ids of a command against the chapter indexes at once, in
+//! hash order.
 //!
-//! An id that does not rise must be looked for in dozens of indexes, and is nearly always in none. One by one, every look
-//! lands on another page of another file; sorted, neighbours share pages, and many reads of memory are under way at once.
+//! An out-of-order id must be looked up in dozens of indexes, and is nearly always in none. If ids
+//! are looked up one at a time, every probe hits a different page of a different file. In hash
+//! order, neighbouring probes share pages, and many memory reads overlap.
 //!
 //! - Chapters do not change during a command.
-//! - It only spares searches that would find nothing: no result depends on it.
+//! - The filter only skips searches that would find nothing, so no result depends on it.
 
 use crate::chapter_set::ChapterSet;
 use crate::find_blocks::{Field, Key};
 use crate::limits::EVENTS_MAX;
 use crate::transfer::Transfer;
 
-/// Fewer events gain nothing.
+/// The smallest number of events for which the batched filter pays off.
 const EVENTS_MIN: usize = 32;
 
-/// Keys whose groups are fetched together.
+/// The number of keys whose index groups are prefetched together.
 const TOGETHER: usize = 64;
 
-/// Whether a chapter has the id of an event.
+/// The filter's result for one event: its id is certainly in no chapter, or it may be in one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Sifted {
     No,
     Maybe,
 }
 
-/// A bit for each event of a command: no chapter has its id.
+/// A bitmap with one bit for each event of a command. A set bit means that no chapter contains the
+/// event's id.
 pub(crate) struct Sieve([u64; EVENTS_MAX.div_ceil(64)]);
 
 impl Sieve {
@@ -38,7 +41,9 @@ impl Sieve {
         }
     }
 
-    /// Looks among the rows before `end`, if the first or the last id is not above those of all chapters.
+    /// Checks the events' ids against the chapters that hold the rows before `end`. It does nothing
+    /// for a small batch, or if the first and last ids are both greater than every id in the
+    /// chapters.
     #[inline]
     pub(crate) fn sift(&mut self, chapters: &ChapterSet, end: usize, events: &[Transfer]) {
         if end == 0 || !(EVENTS_MIN..=EVENTS_MAX).contains(&events.len()) {

@@ -1,23 +1,27 @@
-//! The snapshot of a ledger: all of its state that is in no chapter, at one moment, in frames.
+//! The snapshot of a ledger, which holds all state outside the chapters as a sequence of
+//! checksummed frames.
 //!
 //! ```text
-//! head            160 bytes: the clock, the digest, how many rows of everything
+//! head            160 bytes: the clock, the digest and the size of each table
 //! limits          32 bytes; from version 3 on
-//! accounts        128 bytes each, as they travel
+//! accounts        128 bytes each, in the wire format
 //! credit limits   32 bytes each; from version 2 on
-//! outcomes        64 bytes for each 256 rows; from version 3 on behind their number, and only where there are any
-//! reservations    144 bytes for each slot, taken or free
+//! outcomes        64 bytes for each 256 rows; from version 3 on numbered, and omitted if empty
+//! reservations    144 bytes for each slot, occupied or free
 //! partners        40 bytes for each payment with another region; from version 6 on
 //! undelegated     16 bytes for each transaction that can be withdrawn; from version 6 on
-//! rows            256 bytes each: those that no attached chapter holds, with their balances
-//! end             48 bytes: the state hash after restoring, and the last chapter's checksum
+//! rows            256 bytes for each row that is in no attached chapter, with its balances
+//! end             48 bytes: the digest after restoring, and the last chapter's checksum
 //! ```
 //!
-//! A frame is 16 bytes of head and up to 16 KiB of elements of one section; Format: `docs/formats-ledger.md`.
+//! A frame has a 16-byte header and up to 16 KiB of elements from one section.
+//! `docs/formats-ledger.md` specifies the format.
 //!
-//! - A snapshot depends only on the state and the number of chapters attached when it was begun: the same bytes on every
-//!   replica that had attached equally many, however it is cut into pieces.
-//! - It shows the state at its beginning, while commands continue (`freezing`).
+//! - A snapshot depends only on the state and on the number of chapters that were attached when it
+//!   began. Replicas that agree on both produce the same bytes, however the output is cut into
+//!   pieces.
+//! - Commands continue while a snapshot is written. Copy-on-write preserves the state from its
+//!   beginning.
 
 use std::vec::IntoIter;
 
@@ -31,31 +35,34 @@ use crate::credit_limits::LIMIT_BYTES;
 use crate::digest::Digest;
 use crate::partners::PartnerPayment;
 
-/// The first bytes of a head.
+/// The magic bytes at the start of a snapshot's head.
 pub(crate) const MAGIC: [u8; 8] = *b"QLEDGIMG";
 
-/// The version of a snapshot without credit limits.
+/// The format version of a snapshot without credit limits.
 pub const SNAPSHOT_VERSION: u32 = 1;
 
-/// The version of one with them.
+/// The format version of a snapshot with credit limits.
 pub(crate) const LIMITS_VERSION: u32 = 2;
 
-/// The version from [`crate::limits::LONG_BOOKS_LEVEL`] on.
+/// The format version from [`crate::limits::LONG_BOOKS_LEVEL`] on.
 pub(crate) const LONG_BOOKS_VERSION: u32 = 3;
 
-/// The version from [`crate::limits::LANES_LEVEL`] on; it has the same frames.
+/// The format version from [`crate::limits::LANES_LEVEL`] on. Its frames are the same as in
+/// version 3.
 pub(crate) const LANES_VERSION: u32 = 4;
 
-/// The version from [`crate::limits::SPARSE_LEVEL`] on; its end tells which indexes are sparse.
+/// The format version from [`crate::limits::SPARSE_LEVEL`] on. Its last frame records which indexes
+/// are sparse.
 pub(crate) const SPARSE_VERSION: u32 = 5;
 
-/// The version from [`crate::limits::SAFE_RETRIES_LEVEL`] on.
+/// The format version from [`crate::limits::SAFE_RETRIES_LEVEL`] on.
 pub(crate) const SAFE_RETRIES_VERSION: u32 = 6;
 
-/// Elements of a frame take at most so many bytes.
+/// The maximum size of a frame's elements, in bytes.
 pub(crate) const FRAME_BYTES_MAX: usize = 16 << 10;
 
-/// The state that changes with every command, besides the books.
+/// The replicated state outside the books: the last timestamp, the use of the lane, and the running
+/// digest.
 #[derive(Clone, Copy)]
 pub(crate) struct Clock {
     /// The last timestamp that was assigned.
@@ -64,7 +71,7 @@ pub(crate) struct Clock {
     pub(crate) digest: Digest,
 }
 
-/// What a frame holds.
+/// A section of a snapshot, which determines the type of a frame's elements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u32)]
 pub(crate) enum Section {
@@ -82,7 +89,7 @@ pub(crate) enum Section {
 }
 
 impl Section {
-    /// Sections in their order.
+    /// All sections, in the order in which a snapshot contains them.
     pub(crate) const ALL: [Self; 11] = [
         Self::Head,
         Self::LongBooks,
@@ -97,13 +104,13 @@ impl Section {
         Self::End,
     ];
 
-    /// Its place among them.
+    /// Returns the section's position in `ALL`.
     pub(crate) fn place(self) -> usize {
         let place = Self::ALL.iter().position(|section| *section == self);
         place.expect("all are there")
     }
 
-    /// Bytes of an element.
+    /// Returns the size of one element of this section, in bytes.
     pub(crate) const fn element(self) -> usize {
         match self {
             Self::Head => size_of::<Head>(),
@@ -120,33 +127,34 @@ impl Section {
         }
     }
 
-    /// Elements of a full frame.
+    /// Returns the number of elements in a full frame of this section.
     pub(crate) const fn in_frame(self) -> usize {
         FRAME_BYTES_MAX / self.element()
     }
 }
 
-/// Before the elements of a frame.
+/// The header that precedes the elements of a frame.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned,
 )]
 #[repr(C)]
 pub(crate) struct FrameHead {
-    /// Of the elements.
+    /// The total size of the frame's elements, in bytes.
     pub(crate) bytes: U32,
-    /// [`Section`], as a number.
+    /// The frame's [`Section`], as a number.
     pub(crate) section: U32,
     pub(crate) checksum: U64,
 }
 
-/// The checksum of frame `frame`: also of its place and of its head, so that none can be left out, repeated or moved.
+/// Returns the checksum of the frame with sequence number `frame`. It also covers that number, the
+/// section and the length, so a missing, repeated or reordered frame is detected.
 #[must_use]
 pub fn frame_checksum(frame: u64, section: u32, elements: &[u8]) -> u64 {
     let place = frame << 8 | u64::from(section);
     xxh3_64_with_seed(elements, place ^ (elements.len() as u64) << 48)
 }
 
-/// The first frame.
+/// The content of a snapshot's first frame.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned,
 )]
@@ -154,16 +162,17 @@ pub fn frame_checksum(frame: u64, section: u32, elements: &[u8]) -> u64 {
 pub(crate) struct Head {
     pub(crate) magic: [u8; 8],
     pub(crate) version: U32,
-    /// Rows of a chapter as a power of two, 2^32 - 1 if there are none.
+    /// The base-2 logarithm of the number of rows in a chapter, or 2^32 - 1 if the ledger writes no
+    /// chapters.
     pub(crate) row_bits: U32,
     /// The last timestamp that was assigned.
     pub(crate) timestamp: U64,
-    /// The newest row's.
+    /// The timestamp of the newest row in the transfer table.
     pub(crate) last_timestamp: U64,
-    /// The running state hash.
+    /// The running value of the digest.
     pub(crate) digest: U128,
     pub(crate) accounts: U64,
-    /// Of all kinds, in chapters or not.
+    /// The number of transfer-table rows of all kinds, including those in chapters.
     pub(crate) rows: U64,
     pub(crate) transfers: U64,
     pub(crate) spent: U64,
@@ -173,36 +182,38 @@ pub(crate) struct Head {
     pub(crate) id_max: U128,
     pub(crate) slots: U64,
     pub(crate) open: U64,
-    /// The first free slot.
+    /// The head of the list of free slots for pending transfers.
     pub(crate) free: U32,
-    /// The row from which on chapters are packed, plus 1; 0: none are.
+    /// The row number from which chapters are packed, plus 1. It is 0 if chapters are not packed.
     pub(crate) packed_from: U32,
-    /// How many it counts on.
+    /// The number of chapters that a restore of this snapshot needs.
     pub(crate) chapters: U64,
 }
 
 const _: () = assert!(size_of::<Head>() == 160);
 
-/// The second frame, from version 3 on.
+/// The content of the second frame from version 3 on: the table limits and the splitting of
+/// indexes.
 #[derive(Clone, Copy, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
 pub(crate) struct LongBooks {
     pub(crate) most: TableRows,
-    /// See [`crate::chapter_order::Shape::whole`].
+    /// The number of top-tier indexes that are single files; see
+    /// [`crate::chapter_order::Shape::whole`].
     pub(crate) whole: U64,
 }
 
-/// The last frame.
+/// The content of a snapshot's last frame.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned,
 )]
 #[repr(C)]
 pub(crate) struct End {
-    /// What the restored machine answers.
+    /// The digest that the ledger must have after the restore.
     pub(crate) digest: U128,
-    /// The checksum of the last chapter that it counts on; 0 if there is none.
+    /// The checksum of the last chapter that the snapshot needs, or 0 if it needs none.
     pub(crate) chain: U128,
-    /// Frames before this one.
+    /// The number of frames before this one.
     pub(crate) frames: U64,
     /// The ordinal of the first sparse chapter of tier 1; 0 before [`SPARSE_VERSION`].
     pub(crate) sparse_from: U64,
@@ -210,29 +221,30 @@ pub(crate) struct End {
 
 const _: () = assert!(size_of::<End>() == 48);
 
-/// A snapshot that is being taken.
+/// The state of a snapshot that is being written.
 pub(crate) struct Snapshot {
     head: Head,
     long_books: Option<LongBooks>,
     sparse_from: Option<u64>,
-    /// Copies of the two small tables, less what was handed on.
+    /// The entries of the two small tables that remain to be written. Both tables were copied when
+    /// the snapshot began.
     partner_payments: IntoIter<PartnerPayment>,
     undelegated: IntoIter<u128>,
-    /// What the machine answered when it began.
+    /// The ledger's digest when the snapshot began.
     digest: u128,
-    /// The checksum of the last chapter that was attached then.
+    /// The checksum of the last chapter that was attached when the snapshot began.
     chain: u128,
     section: Option<Section>,
     frames: u64,
-    /// The next row to take.
+    /// The next row of the transfer table to write.
     row: usize,
-    /// Made and not handed on yet.
+    /// The current frame. The caller has received its first `handed` bytes.
     out: Vec<u8>,
     handed: usize,
 }
 
 impl Snapshot {
-    /// Begins a snapshot of the books as they stand.
+    /// Begins a snapshot of the current state of the books.
     pub(crate) fn begin(books: &mut Books, clock: &Clock, digest: u128) -> Self {
         books.freeze();
         let chapter_set = books.transfers.rows().chapter_set();
@@ -283,7 +295,8 @@ impl Snapshot {
         }
     }
 
-    /// Appends the next bytes, at most `budget`; true when there are no more.
+    /// Appends up to `budget` further bytes of the snapshot to `piece`. Returns true when the
+    /// snapshot is complete.
     pub(crate) fn next(&mut self, books: &mut Books, budget: usize, piece: &mut Vec<u8>) -> bool {
         let mut left = budget.max(1);
         loop {
@@ -360,7 +373,7 @@ impl Snapshot {
         }
     }
 
-    /// Fills in the head of the frame.
+    /// Fills in the header of the current frame, including its checksum.
     fn seal(&mut self, section: Section) {
         let (head, elements) = self.out.split_at_mut(size_of::<FrameHead>());
         let filled = FrameHead {

@@ -1,27 +1,37 @@
-//! What an index above tier 0 leaves to the chapters of rows, from [`crate::limits::SPARSE_LEVEL`] on.
+//! Sparse indexes save disk space by omitting the entries that a lookup can find cheaply in a
+//! tier-0 chapter.
 //!
-//! Repeating every entry in both upper tiers takes two fifths of the disk, and comes in bursts that requests wait behind.
+//! Indexes above tier 0 are sparse from [`crate::limits::SPARSE_LEVEL`] on. Repeating every entry
+//! in both upper tiers would take two fifths of the disk, and those writes come in bursts that
+//! delay requests.
 //!
-//! - A key with more than a few rows in a chapter has one entry for all, at the chapter's first place: ask that chapter.
-//! - Ids that rise with time have none: the footers tell which few chapters to ask. They must rise through all such chapters of
-//!   a group, so that no choice of ids makes a search longer.
+//! - If a key has more than a few rows in one tier-0 chapter, a single entry stands for all of
+//!   them. It points to the chapter's first row, and the search continues in that chapter's own
+//!   index.
+//! - Ids that increase over time get no entries, because the id ranges in the footers narrow a
+//!   search to a few chapters. The ids must increase across all such chapters of a group, so that
+//!   no choice of ids can make a search longer.
 
 use zerocopy::little_endian::U32;
 
 use crate::chapter::Chapter;
 
-/// Rows of one key and chapter that keep their entries: asking the chapter reads about as many pages as they do.
+/// The maximum number of rows with one key in one tier-0 chapter that keep individual entries.
+/// Reading that many rows touches about as many pages as searching the chapter's own index.
 const FEW: usize = 3;
 
-/// Ids rise if each is above all that came this many chapters earlier, or more. Clients' clocks differ, and requests overtake.
+/// The tolerance, in chapters, for ids to count as increasing. Each id must exceed all ids that are
+/// at least this many chapters older. The tolerance allows for clock skew between clients and for
+/// reordered requests.
 const LAG: usize = 8;
 
-/// Whether an entry of a sparse index at this place stands for all rows of its key in that chapter.
+/// Returns whether a sparse-index entry with this row position stands for all rows of its key in a
+/// tier-0 chapter.
 pub(crate) const fn is_for_chapter(place: u32, row_bits: u32) -> bool {
     place & ((1 << row_bits) - 1) == 0
 }
 
-/// Hands on what a sparse index keeps of sorted entries.
+/// Passes the entries that a sparse index retains to `keep`. `entries` must be sorted.
 #[inline(always)]
 pub(crate) fn thin_out(entries: &[U32], row_bits: u32, mut keep: impl FnMut(u32)) {
     for rows in entries.chunk_by(|one, next| one.get() >> row_bits == next.get() >> row_bits) {
@@ -34,9 +44,11 @@ pub(crate) fn thin_out(entries: &[U32], row_bits: u32, mut keep: impl FnMut(u32)
     }
 }
 
-/// The chapters of tier 0 whose ids no upper index has.
+/// The tier-0 chapters whose ids increase over time and are therefore omitted from the upper
+/// indexes.
 pub(crate) struct RisingIds {
-    /// In their order: the largest id up to and in the chapter, and its ordinal.
+    /// For each such chapter in order, the largest id up to and including that chapter, and the
+    /// chapter's ordinal.
     chapters: Vec<(u128, u64)>,
 }
 
@@ -47,7 +59,7 @@ impl RisingIds {
         }
     }
 
-    /// Do the ids of these chapters rise, after those that are here?
+    /// Returns whether the ids would still count as increasing if these chapters were appended.
     pub(crate) fn would_rise(&self, next: &[Chapter]) -> bool {
         let last = self.chapters.len().saturating_sub(LAG);
         let mut recent = Self {
@@ -67,14 +79,14 @@ impl RisingIds {
         self.chapters.push((largest, chapter.name().ordinal));
     }
 
-    /// The ordinals of the chapters that may have an id.
+    /// Returns the ordinals of the few chapters that may contain this id.
     pub(crate) fn candidates(&self, id: u128) -> impl Iterator<Item = u64> {
         let first = self.chapters.partition_point(|(largest, _)| *largest < id);
         let near = self.chapters[first..].iter().take(LAG);
         near.map(|(_, ordinal)| *ordinal)
     }
 
-    /// Bytes of it.
+    /// Returns the bytes of memory that the list uses.
     pub(crate) const fn bytes(&self) -> usize {
         self.chapters.capacity() * size_of::<(u128, u64)>()
     }

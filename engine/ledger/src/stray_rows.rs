@@ -1,25 +1,26 @@
-//! Which rows the hash index of ids names, so that those of rising ids need not be read to take them out of it.
+//! A coarse bitmap of the rows whose ids are in the hash index of out-of-order ids.
 //!
-//! - One bit for [`TOGETHER`] rows. It may be set where none of them is in the index any more, never the other way round.
+//! When old rows are evicted from that index, the bitmap avoids reading the rows that were never in
+//! it. One bit covers [`TOGETHER`] rows. False positives are possible, but false negatives are not.
 
 use std::collections::VecDeque;
 
-/// Rows that share a bit.
+/// The number of rows that share one bit.
 pub(crate) const TOGETHER: usize = 16;
 
-/// Rows of a word.
+/// The number of rows that one 64-bit word covers.
 const WORD: usize = TOGETHER * u64::BITS as usize;
 
-/// The rows from some row on.
+/// A sliding bitmap that marks the rows with out-of-order ids.
 #[derive(Default)]
 pub(crate) struct StrayRows {
-    /// Words given up at the front.
+    /// The number of words that have been dropped at the front.
     given_up: usize,
     words: VecDeque<u64>,
 }
 
 impl StrayRows {
-    /// The word of a row and its bit in it.
+    /// Returns the index of a row's word, and the mask of its bit.
     const fn place(row: usize) -> (usize, u64) {
         (row / WORD, 1 << (row % WORD / TOGETHER))
     }
@@ -40,7 +41,7 @@ impl StrayRows {
         self.words[place] |= bit;
     }
 
-    /// May the index name this row or one of those that share its bit?
+    /// Returns whether the hash index may contain this row or another row that shares its bit.
     pub(crate) fn may_have(&self, row: usize) -> bool {
         let (word, bit) = Self::place(row);
         let place = word.checked_sub(self.given_up);
@@ -48,7 +49,7 @@ impl StrayRows {
         word.is_some_and(|word| word & bit != 0)
     }
 
-    /// Rows before this one are not asked for any more.
+    /// Drops the words that cover only rows before `row`.
     pub(crate) fn release_before(&mut self, row: usize) {
         while self.given_up < row / WORD && self.words.pop_front().is_some() {
             self.given_up += 1;

@@ -1,15 +1,17 @@
-//! Tracks which pages of rows were used recently, and so are probably in memory although they belong to a file.
+//! Tracks which pages of a spill file were used recently and are therefore probably in memory.
 //!
-//! - Only a hint: a wrong one costs a page fault or a needless `madvise`.
-//! - Everything is forgotten every [`COMMANDS`] commands, because the system may have evicted pages meanwhile.
+//! - The marks are only hints. A wrong one costs a page fault or a needless `madvise`.
+//! - All marks are cleared every [`COMMANDS`] commands, because the operating system may have
+//!   evicted pages in the meantime.
 
-/// Accounts in a page of 4 KiB.
+/// The number of accounts in a page of 4 KiB.
 const PAGE: usize = 32;
 
-/// Commands after which all is forgotten: a page in use costs one call in this many commands.
+/// The number of commands after which all marks are cleared. A page in constant use costs one
+/// `madvise` per this many commands.
 const COMMANDS: u32 = 1_024;
 
-/// A bit for each page of rows.
+/// A bitmap with one bit for each page of account rows.
 #[derive(Default)]
 pub(crate) struct Touched {
     bits: Vec<u64>,
@@ -17,7 +19,7 @@ pub(crate) struct Touched {
 }
 
 impl Touched {
-    /// One more command begins.
+    /// Counts a command, and clears all marks when the interval is over.
     pub(crate) fn next_command(&mut self) {
         self.commands += 1;
         if self.commands == COMMANDS {
@@ -26,7 +28,7 @@ impl Touched {
         }
     }
 
-    /// Marks a row's page; true if it was not marked.
+    /// Marks a row's page as used. Returns true if it was not marked before.
     #[inline]
     pub(crate) fn touch(&mut self, row: usize) -> bool {
         let (word, bit) = place(row);
@@ -38,12 +40,12 @@ impl Touched {
         is_new
     }
 
-    /// Bytes that the marks occupy.
+    /// Returns the bytes of memory that the bitmap uses.
     pub(crate) fn bytes(&self) -> usize {
         self.bits.capacity() * size_of::<u64>()
     }
 
-    /// Is a row's page marked?
+    /// Returns whether a row's page is marked as recently used.
     #[inline]
     pub(crate) fn has(&self, row: usize) -> bool {
         let (word, bit) = place(row);

@@ -1,29 +1,37 @@
-//! Chains whose events belong to several groups: the requests to a group, and its answers.
+//! The wire format of two-phase commit, by which a linked chain that spans several groups executes
+//! atomically.
 //!
-//! The crate `transaction` carries out such a chain. It has each group *reserve* its own events, all or none, and then
-//! *resolve* them: post or void them all. The resolution of the chain's *first group* is the decision; the others follow
-//! it.
+//! The coordinator is in the crate `transaction`. It first asks each group to *reserve* its own
+//! events of the chain, all or none (the prepare phase). It then asks each group to *resolve* them,
+//! which posts or voids them all. The resolution in the deciding group (`first_group`) is the
+//! commit point, and the other groups follow it.
 //!
 //! ```text
-//! reserve (204), any number of:        resolve (205), any number of [`Resolve`], 48 bytes each
-//!   [`Reserve`], 64 bytes
-//!   its own events, 128 bytes each     open transactions (206, a read): one [`OpenFilter`], 32 bytes
-//! answer: an [`Answer`] of 32 bytes for each; of 206: [`OpenTransaction`], 32 bytes each
+//! operation                 request                                      reply
+//! reserve (204)             each: `Reserve` (64 bytes), then its events  one `Answer` each (32 bytes)
+//! resolve (205)             each: `Resolve` (48 bytes)                   one `Answer` each
+//! open transactions (206)   one `OpenFilter` (32 bytes)                  `OpenTransaction`s (32 bytes)
 //! ```
 //!
-//! - A transaction has a number; a repeated request gets its present state, and nothing happens twice.
-//! - A reservation is a pending transfer with an id made of the number. It never expires, only `resolve` ends it, and its
-//!   `pending_id` is the id of the transfer that it becomes. That id is taken from then on.
-//! - Resolving cannot fail.
-//! - `first_group` is returned unchanged; only the clients know which group it means.
+//! - A transaction's number is its idempotency key. A repeated request returns the current state
+//!   and changes nothing.
+//! - A reservation is a pending transfer whose id is derived from that number. It never expires,
+//!   and only `resolve` ends it. Its `pending_id` is the id that the posted transfer will have, and
+//!   no other transfer can use that id in the meantime.
+//! - Resolving a reserved transaction cannot fail.
+//! - A group stores `first_group` and returns it unchanged. Only coordinators and resolvers
+//!   interpret it.
 //!
-//! From level 5 on a reservation also carries a [`Context`], and these rules apply:
+//! From level 5 on, a reservation also carries a [`Context`], and these rules apply:
 //!
-//! - A record answers only for the events that it was made for. Other events get [`NUMBER_TAKEN`].
-//! - A group that is busy because another transaction holds an id says so with [`HELD`].
-//! - If another cluster decides, the first group is the *gate*. The transaction can be withdrawn
-//!   there ([`WITHDRAW`]) until it is delegated to the decider ([`DELEGATE`]), and nobody asks the
-//!   decider to post before that. So a decider that is down holds only what was delegated to it.
+//! - A transaction's record answers only for the events that it was created for. Other events under
+//!   the same number get [`NUMBER_TAKEN`].
+//! - If another transaction holds one of the ids, the group answers "busy" with the status
+//!   [`HELD`].
+//! - If another cluster decides, the chain's first group in the client's region is the *gate*. The
+//!   transaction can be withdrawn there ([`WITHDRAW`]) until it is delegated to the decider
+//!   ([`DELEGATE`]), and nobody asks the decider to post before that. A decider that is down
+//!   therefore blocks only the transactions that were delegated to it.
 
 use zerocopy::little_endian::{U32, U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -31,27 +39,31 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 use crate::limits::EVENTS_MAX;
 use crate::transfer::Transfer;
 
-/// Bits of a number that are zero: ids of its rows stand there.
+/// The number of low bits that are zero in a transaction number. The ids of the transaction's rows
+/// use them for the event index and the kind of row.
 const NUMBER_BITS: u32 = 19;
-/// Where the number of an event begins in an id.
+/// The bit position of the event index in the id of a transaction's row.
 const EVENT_SHIFT: u32 = 6;
-/// Where the kind of a row begins in an id.
+/// The bit position of the row's kind in the id of a transaction's row.
 const KIND_SHIFT: u32 = 4;
 
 const _: () = assert!(EVENTS_MAX < 1 << (NUMBER_BITS - EVENT_SHIFT));
 
-/// What a row of a transaction is.
+/// The kinds of rows that a transaction stores under ids derived from its number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Part {
-    /// The group's record of it.
+    /// The group's record of the transaction.
     Record = 0,
     Reservation = 1,
-    /// What voids a reservation.
+    /// The transfer that voids a reservation.
     Void = 2,
 }
 
-/// The number of the transaction that is chain `chain` of a session's request, below level 5. A
-/// cluster that is restored gives such numbers again; see `transaction::numbers` for those of level 5.
+/// Returns the transaction number for chain `chain` of a session's request, as it is computed below
+/// level 5.
+///
+/// A cluster that is restored from a backup reuses such numbers. From level 5 on,
+/// `transaction::numbers` computes them in a way that avoids this.
 #[must_use]
 pub fn number(cluster: u64, session: u32, request: u32, chain: u16) -> u128 {
     let cluster = u128::from(cluster as u32);
@@ -61,27 +73,28 @@ pub fn number(cluster: u64, session: u32, request: u32, chain: u16) -> u128 {
         | u128::from(chain) << NUMBER_BITS
 }
 
-/// The id of a row of a transaction.
+/// Returns the id of one of a transaction's rows. `event` is the index among this group's events.
 pub(crate) const fn id(number: u128, part: Part, event: usize) -> u128 {
     number | (event as u128) << EVENT_SHIFT | (part as u128) << KIND_SHIFT
 }
 
-/// The transaction that a reservation belongs to.
+/// Returns the number of the transaction to which a reservation's id belongs.
 pub(crate) const fn number_of(reservation: u128) -> u128 {
     reservation >> NUMBER_BITS << NUMBER_BITS
 }
 
-/// The lower half of the number of the cluster that began a reservation's transaction.
+/// Returns the lower 32 bits of the number of the cluster that began a reservation's transaction.
 pub(crate) const fn cluster_of(reservation: u128) -> u32 {
     (reservation >> 96) as u32
 }
 
-/// Is it the first reservation of its transaction?
+/// Returns whether this id belongs to the first reservation of its transaction in this group.
 pub(crate) const fn is_first(reservation: u128) -> bool {
     reservation == id(number_of(reservation), Part::Reservation, 0)
 }
 
-/// Requests the group's part of a transaction; its events follow.
+/// The header of a request to reserve a group's part of a transaction. The group's events follow
+/// it.
 #[derive(
     Clone,
     Copy,
@@ -97,15 +110,16 @@ pub(crate) const fn is_first(reservation: u128) -> bool {
 )]
 #[repr(C)]
 pub struct Reserve {
-    /// The transaction; its lowest 19 bits are zero.
+    /// The transaction's number, whose lowest 19 bits are zero.
     pub number: U128,
-    /// The latest time that the client has seen: the reservations are later.
+    /// The latest timestamp that the client has seen. The reservations get later timestamps, unless
+    /// it is more than a second ahead of the leader's clock.
     pub after: U64,
-    /// The group that decides.
+    /// The address of the group that decides the transaction's outcome.
     pub first_group: U64,
-    /// Events that follow.
+    /// The number of events that follow this header.
     pub events: U32,
-    /// A [`Context`]; groups below level 5 ignore it.
+    /// The bytes of a [`Context`]. Groups below level 5 ignore them.
     pub reserved: [u8; 28],
 }
 
@@ -128,8 +142,8 @@ pub struct Reserve {
 pub struct Context {
     /// A hash of all events of the chain, never 0.
     pub fingerprint: U64,
-    /// The address of the chain's first group in the client's region; 0 if the chain stays in one
-    /// cluster.
+    /// The address of the gate, which is the chain's first group in the client's region. It is 0 if
+    /// the chain stays within one cluster.
     pub gate: U64,
     /// The address of one more group of the chain in another region, or 0.
     pub partner: U64,
@@ -152,7 +166,7 @@ impl Reserve {
     }
 }
 
-/// Ends the group's part of a transaction.
+/// A request to post or void a group's part of a transaction.
 #[derive(
     Clone,
     Copy,
@@ -168,22 +182,24 @@ impl Reserve {
 )]
 #[repr(C)]
 pub struct Resolve {
-    /// The transaction.
+    /// The transaction's number.
     pub number: U128,
-    /// See [`Reserve::after`].
+    /// The latest timestamp that the client has seen; see [`Reserve::after`].
     pub after: U64,
-    /// 1 posts and 0 voids; see also [`TELL`], [`DELEGATE`] and [`WITHDRAW`].
+    /// The action: 1 to post, 0 to void, or one of [`TELL`], [`DELEGATE`] and [`WITHDRAW`].
     pub posts: U32,
-    /// Void: the event of the chain that broke it.
+    /// For a void, the index of the chain's event that failed.
     pub event: U32,
-    /// Void: that event's status.
+    /// For a void, the status of the event that failed.
     pub status: U32,
-    /// The fingerprint of the chain that the decider has posted, or zeros; then four zeros.
+    /// Eight bytes with the fingerprint of the chain that the decider has posted, or zeros if it is
+    /// not given. The last four bytes are zero.
     pub reserved: [u8; 12],
 }
 
 impl Resolve {
-    /// Returns the same request, which posts only the chain with this fingerprint and voids another.
+    /// Returns the request with this fingerprint set. The group then posts only if it reserved the
+    /// chain with that fingerprint, and voids otherwise.
     #[must_use]
     pub fn with_fingerprint(mut self, fingerprint: u64) -> Self {
         self.reserved[..8].copy_from_slice(&fingerprint.to_le_bytes());
@@ -195,7 +211,8 @@ impl Resolve {
     }
 }
 
-/// What became of a transaction in this group.
+/// A group's reply to a request about a transaction, which reports the transaction's state in that
+/// group.
 #[derive(
     Clone,
     Copy,
@@ -211,41 +228,44 @@ impl Resolve {
 )]
 #[repr(C)]
 pub struct Answer {
-    /// A [`State`].
+    /// The transaction's [`State`], as a number.
     pub state: U32,
-    /// Refused: which of the group's own events broke it. Void: which event of the chain.
+    /// The index of the event that failed. It counts the group's own events if the state is
+    /// `Refused`, and all events of the chain if it is `Void`.
     pub event: U32,
-    /// That event's status.
+    /// The status of the event that failed.
     pub status: U32,
-    /// Posted: the nanoseconds left out between the timestamps of two own events. Else zero.
+    /// If the transaction was posted, the number of nanoseconds skipped between the timestamps of
+    /// the group's consecutive events. Otherwise it is zero.
     pub skipped: U32,
-    /// Posted: the timestamp of the first own event. Else the moment of the answer.
+    /// If the transaction was posted, the timestamp of the group's first event. Otherwise it is the
+    /// time of the void or of this answer.
     pub timestamp: U64,
-    /// Reserved: the group that decides, as the reservation has it. Posted: the chain's
-    /// fingerprint, if it has one. Else zero.
+    /// If the state is `Reserved`, the deciding group that the reservation recorded. If it is
+    /// `Posted`, the chain's fingerprint, if there is one. Otherwise it is zero.
     pub first_group: U64,
 }
 
-/// Where a transaction stands in a group.
+/// The state of a cross-group transaction in one group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u32)]
 pub enum State {
-    /// The group never got a request to reserve it, or could not.
+    /// The group has no record of the transaction.
     Unknown = 0,
-    /// Its own events are reserved.
+    /// The group has reserved its events, and waits for the decision.
     Reserved = 1,
-    /// They happened.
+    /// The transaction has committed, and the group has posted its events.
     Posted = 2,
-    /// They will never happen.
+    /// The transaction has been aborted, and its events will never be posted.
     Void = 3,
-    /// One of its own events breaks a rule: they will never happen.
+    /// One of the group's own events violates a rule, so the transaction will never be posted.
     Refused = 4,
-    /// An id is reserved by another transaction, or a table is full: try again.
+    /// Another transaction holds one of the ids, or a table is full. The request should be retried.
     Busy = 5,
 }
 
 impl State {
-    /// The state of a number on the wire.
+    /// Converts a number from the wire format to a state. Returns `None` for an unknown number.
     #[must_use]
     pub const fn from_number(number: u32) -> Option<Self> {
         Some(match number {
@@ -275,7 +295,7 @@ impl Answer {
     }
 }
 
-/// Selects open transactions.
+/// A filter that selects a group's open transactions.
 #[derive(
     Clone,
     Copy,
@@ -291,13 +311,13 @@ impl Answer {
 )]
 #[repr(C)]
 pub struct OpenFilter {
-    /// Those that were reserved before.
+    /// Selects only transactions that were reserved before this timestamp.
     pub before: U64,
-    /// At most so many.
+    /// The maximum number of transactions to return.
     pub limit: U32,
-    /// Zero, or [`BY_GATE`].
+    /// Either zero, or [`BY_GATE`] to list the transactions' gates.
     pub reserved: U32,
-    /// From this number on.
+    /// The smallest transaction number to return, for paging.
     pub from: U128,
 }
 
@@ -317,11 +337,11 @@ pub struct OpenFilter {
 )]
 #[repr(C)]
 pub struct OpenTransaction {
-    /// The transaction.
+    /// The transaction's number.
     pub number: U128,
-    /// The group that decides.
+    /// The address of the group that decides the transaction's outcome.
     pub first_group: U64,
-    /// When it was reserved here.
+    /// The timestamp at which this group reserved the transaction.
     pub since: U64,
 }
 
@@ -329,18 +349,20 @@ const _: () = assert!(size_of::<Reserve>() == 64 && size_of::<Resolve>() == 48);
 const _: () = assert!(size_of::<Answer>() == 32 && size_of::<OpenFilter>() == 32);
 const _: () = assert!(size_of::<OpenTransaction>() == 32);
 
-/// In [`Resolve::posts`]: change nothing, only return the state.
+/// The value of [`Resolve::posts`] that only returns the state and changes nothing.
 pub const TELL: u32 = 2;
 
-/// In [`Resolve::posts`], from level 5 on: the gate leaves the outcome to the decider from now on.
+/// The value of [`Resolve::posts`] that makes the gate hand the outcome over to the decider. It
+/// requires level 5.
 pub const DELEGATE: u32 = 3;
 
-/// In [`Resolve::posts`], from level 5 on: the gate voids the transaction unless it was delegated.
-/// A group that does not know the transaction voids it too, and any other only returns the state.
+/// The value of [`Resolve::posts`] that makes the gate void the transaction, unless it was
+/// delegated. It requires level 5. A group that does not know the transaction also voids it, and
+/// any other group only returns the state.
 pub const WITHDRAW: u32 = 4;
 
-/// In [`OpenFilter::reserved`]: lists only transactions that have a gate besides their decider, with
-/// the gate in place of the decider.
+/// The value of [`OpenFilter::reserved`] that lists only transactions whose gate differs from their
+/// decider. The results then have the gate in `first_group`.
 pub const BY_GATE: u32 = 1;
 
 /// The status of a [`State::Busy`] answer if another open transaction holds one of the ids.
@@ -349,13 +371,15 @@ pub const HELD: u32 = 1101;
 /// The status of a [`State::Refused`] answer if the record under this number is for other events.
 pub const NUMBER_TAKEN: u32 = 1102;
 
-/// The reservations in a body, each with its events; `None` if the body is invalid.
+/// Parses the body of a `reserve` request into headers with their events. Returns `None` if the
+/// body is invalid.
 #[must_use]
 pub fn reserves(body: &[u8]) -> Option<Vec<(&Reserve, &[Transfer])>> {
     Reserves::parse(body)
 }
 
-/// The resolutions in a body; `None` if the body is invalid, or has a request that is only for a gate.
+/// Parses the body of a `resolve` request. Returns `None` if the body is invalid, or if it
+/// delegates or withdraws a transaction.
 #[must_use]
 pub fn resolves(body: &[u8]) -> Option<&[Resolve]> {
     Resolves::parse(body).filter(|all| !addresses_a_gate(all))
@@ -366,22 +390,22 @@ pub(crate) fn addresses_a_gate(all: &[Resolve]) -> bool {
     all.iter().any(|one| one.posts.get() > TELL)
 }
 
-/// A body that is no plain array.
+/// A request body that has its own parser, because it is more than a plain array or filter.
 pub(crate) trait Framed<'a>: Sized {
-    /// Bytes of an element.
+    /// The size in bytes of one element, or of one element's header.
     const ELEMENT_BYTES: usize;
 
     /// Parses a body; `None` if it is invalid.
     fn parse(body: &'a [u8]) -> Option<Self>;
 }
 
-/// The body of 204: reservations, each with its own events.
+/// The body of `reserve` (204): one header for each transaction, followed by the group's events.
 pub(crate) type Reserves<'a> = Vec<(&'a Reserve, &'a [Transfer])>;
-/// The body of 205.
+/// The body of `resolve` (205).
 pub(crate) type Resolves<'a> = &'a [Resolve];
-/// The body of 206.
+/// The body of `get_open_transactions` (206).
 pub(crate) type Open<'a> = &'a OpenFilter;
-/// The body of 207: the latest timestamp that the caller has seen.
+/// The body of `close_time` (207): the latest timestamp that the caller has seen.
 pub(crate) type Seen<'a> = &'a U64;
 
 impl<'a> Framed<'a> for Reserves<'a> {

@@ -1,10 +1,13 @@
-//! The group's part in chains over several groups: reserves its events, and resolves them by the decision.
+//! The participant's side of two-phase commit, in which a group reserves its events and later posts
+//! or voids them.
 //!
-//! - Rows store everything: a record under the transaction's number, its reservations, and their posts or voids. A
-//!   repeated or late request finds them and gets the present state.
-//! - The list of open transactions is derived from the reservations. Only the set of those that can
-//!   still be withdrawn is state of its own, which snapshots contain.
-//! - Each reservation includes space for the rows that resolve it.
+//! - A transaction's state is stored in ordinary rows: a record under its number, its reservations,
+//!   and their posts or voids. A repeated or late request finds these rows and gets the current
+//!   state.
+//! - The list of open transactions is derived from the reservations. Only the set of transactions
+//!   that can still be withdrawn is separate state, which snapshots contain.
+//! - Each reservation sets aside table capacity for the row that resolves it, so resolving cannot
+//!   fail.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,20 +33,22 @@ use crate::undo_log::UndoLog;
 /// The group's unresolved transactions.
 #[derive(Default)]
 pub(crate) struct OpenTransactions {
-    /// By number: when the first event was reserved.
+    /// The timestamp of each open transaction's first reservation, keyed by transaction number.
     since: BTreeMap<u128, u64>,
-    /// Ids of the transfers that reservations will become.
+    /// The client-chosen ids that the open reservations will have when they are posted.
     promised: BTreeSet<u128>,
-    /// By the cluster that began them: how many reservations there are.
+    /// The number of open reservations, keyed by the cluster that began their transactions.
     counts: BTreeMap<u32, u64>,
-    /// By account: how many reservations debit or credit it.
+    /// The number of open reservations that debit or credit an account, keyed by account id.
     accounts: BTreeMap<u128, u64>,
-    /// The transactions whose gate this group is, as long as they are not delegated.
+    /// The transactions for which this group is the gate, and which it has not yet delegated to
+    /// their decider.
     pub(crate) undelegated: BTreeSet<u128>,
 }
 
 impl OpenTransactions {
-    /// Whether an open transaction will create a transfer with this id, by posting or voiding a reservation.
+    /// Returns whether an open transaction may still create a transfer with this id, by posting or
+    /// voiding a reservation.
     #[inline]
     pub(crate) fn has_promised(&self, id: u128) -> bool {
         !self.promised.is_empty()
@@ -51,7 +56,8 @@ impl OpenTransactions {
             && !is_planted(Mutant::PromiseForgotten)
     }
 
-    /// Returns true if the event closes an account that an open transaction may still debit or credit.
+    /// Returns true if the event closes an account that an open transaction may still debit or
+    /// credit.
     pub(crate) fn is_closing_reserved(&self, event: &Transfer) -> bool {
         let closes =
             |flag, account: u128| event.flags().has(flag) && self.accounts.contains_key(&account);
@@ -67,22 +73,22 @@ impl OpenTransactions {
         !self.is_empty() && events.iter().any(is_held)
     }
 
-    /// No transaction is open.
+    /// Returns whether no transaction is open.
     pub(crate) fn is_empty(&self) -> bool {
         self.since.is_empty()
     }
 
-    /// Reservations that are open.
+    /// Returns the number of open reservations.
     pub(crate) fn reservations(&self) -> usize {
         self.promised.len()
     }
 
-    /// Those of them whose transactions this cluster began.
+    /// Returns the number of open reservations whose transactions this cluster began.
     pub(crate) fn reservations_of(&self, cluster: u32) -> u64 {
         self.counts.get(&cluster).copied().unwrap_or(0)
     }
 
-    /// A reservation is there.
+    /// Adds a new or restored reservation to the derived indexes.
     pub(crate) fn add(&mut self, reservation: &Transfer) {
         let id = reservation.id.get();
         self.promised.insert(reservation.pending_id.get());
@@ -112,17 +118,17 @@ fn count_down<K: Ord>(counts: &mut BTreeMap<K, u64>, key: K) {
     }
 }
 
-/// Carries out a command's requests about transactions.
+/// Executes the reserve and resolve requests of one command.
 pub(crate) struct Transacting<'a> {
     pub(crate) books: &'a mut Books,
     pub(crate) digest: &'a mut Digest,
     pub(crate) undo_log: &'a mut UndoLog,
-    /// The moments of the next events.
+    /// The timestamps for the next events.
     pub(crate) at: Timestamps,
 }
 
 impl Transacting<'_> {
-    /// Reserves the group's own events, all or none.
+    /// Reserves this group's events of a transaction atomically, and records the result.
     pub(crate) fn reserve(&mut self, head: &Reserve, own: &[Transfer]) -> Answer {
         let number = head.number.get();
         let context = match self.books.has_safe_retries {
@@ -175,7 +181,8 @@ impl Transacting<'_> {
         if !is_checked || self.books.is_record_for(number, record, own, fingerprint) {
             return self.books.state_of(number, record, self.at.first);
         }
-        // A coordinator without fingerprints passes the status on to its client.
+        // A coordinator that sends no fingerprint passes the status on to its client, so it needs a
+        // status that clients know.
         let status = match fingerprint {
             0 => CreateTransferStatus::IdAlreadyFailed.number(),
             _ => NUMBER_TAKEN,
@@ -196,7 +203,8 @@ impl Transacting<'_> {
         if (fits || own.len() > most) && books.transfers.has_room(rows_for(own)) {
             return None;
         }
-        // A chain that has happened needs no room, and must not be given up for the lack of it.
+        // A retry of a chain that was already posted needs no capacity, so it must not fail because
+        // a table is full.
         let existing = books.transfers.find_transfer(own[0].id.get());
         Some(match existing.filter(|_| books.has_safe_retries) {
             Some(row) => {
@@ -207,7 +215,8 @@ impl Transacting<'_> {
         })
     }
 
-    /// The first event that could not be voided: a client has used the id for that.
+    /// Returns the first event that could not be voided later, because a client has already used
+    /// the id that its void needs.
     fn taken(&self, number: u128, events: usize) -> Option<(usize, CreateTransferStatus)> {
         let is_taken = |place: &usize| {
             let void = id(number, Part::Void, *place);
@@ -217,7 +226,8 @@ impl Transacting<'_> {
         Some((place, CreateTransferStatus::IdAlreadyFailed))
     }
 
-    /// Makes the reservations; the event that breaks a rule, and which.
+    /// Creates the reservations as one linked chain. If an event violates a rule, it returns that
+    /// event's index and status.
     fn reserve_all(
         &mut self,
         number: u128,
@@ -263,7 +273,8 @@ impl Transacting<'_> {
         broken
     }
 
-    /// Posts or voids the group's own events; cannot fail.
+    /// Executes one resolve request, which posts, voids, delegates or withdraws a transaction, or
+    /// only reports its state.
     pub(crate) fn resolve(&mut self, asked: &Resolve) -> Answer {
         let number = asked.number.get();
         let action = match asked.posts.get() {
@@ -289,7 +300,8 @@ impl Transacting<'_> {
         if action == DELEGATE || action == WITHDRAW && !may_withdraw {
             return answer;
         }
-        // The decider may have posted another chain under this number; then it never posts this one.
+        // If the fingerprints differ, the decider has posted a different chain under this number.
+        // It will never post this one, so this one is voided.
         let posts = action == 1 && !differ(asked.fingerprint(), record.fingerprint);
         let (event, status) = match action {
             1 => (0, CreateTransferStatus::PendingTransferExpired.number()),
@@ -298,7 +310,8 @@ impl Transacting<'_> {
         self.end(number, &record, Some((event, status)).filter(|_| !posts))
     }
 
-    /// Posts the reservations of an open transaction, or voids them for an event and its status.
+    /// Posts the reservations of an open transaction. If `broken` gives a failed event and its
+    /// status, it voids them instead.
     fn end(&mut self, number: u128, record: &Record, broken: Option<(u32, u32)>) -> Answer {
         let mut events = Vec::with_capacity(record.events as usize);
         for place in 0..record.events as usize {
@@ -325,7 +338,8 @@ impl Transacting<'_> {
         posted(record, first, (events.len() > 1).then_some(next))
     }
 
-    /// The group is asked to void an unknown transaction. Later requests to reserve it are refused.
+    /// Voids a transaction that this group has never seen. The record acts as a tombstone, which
+    /// refuses any reserve request that arrives later.
     fn forbid(&mut self, asked: &Resolve) -> Answer {
         if self.books.transfers.full() {
             return Answer::new(State::Busy, self.at.first);
@@ -341,7 +355,7 @@ impl Transacting<'_> {
         Answer::new(State::Void, self.at.first).because(event, status)
     }
 
-    /// Records what is known of a transaction.
+    /// Stores the group's record of a transaction as a row under the transaction's number.
     fn note(&mut self, number: u128, record: Record) {
         let record_id = id(number, Part::Record, 0);
         let hash = self.books.hasher.hash(record_id);
@@ -368,7 +382,8 @@ impl Books {
             reservation.pending_id == event.id
                 && new_transfer::compare(event, &reservation) == CreateTransferStatus::Exists
         };
-        // A refusal stores no events, and it promises nothing that other events could misuse.
+        // The record of a refusal stores no events to compare. That is safe, because it reserves
+        // nothing that different events could misuse.
         let has_same_events = record.refusal.is_some()
             || record.events as usize == own.len() && own.iter().enumerate().all(is_reserved);
         has_same_events && !differ(chain, record.fingerprint)
@@ -425,7 +440,8 @@ impl Books {
         reservation.is_some_and(|row| self.transfers.event(row).has(TransferFlags::PROMISE))
     }
 
-    /// Returns how an event of a chain over several groups differs from the transfer with its id.
+    /// Compares an event of a cross-group transaction with the existing transfer of the same id,
+    /// and returns `Exists` or the first difference.
     pub(crate) fn compare_with_chain_event(
         &self,
         event: &Transfer,
@@ -444,17 +460,18 @@ const fn differ(one: u64, other: u64) -> bool {
     one != 0 && other != 0 && one != other
 }
 
-/// The rows of a group's part: a record, and for each event its reservation and its end.
+/// Returns the number of rows that a group needs for a transaction: one record, and a reservation
+/// and a post or void for each event.
 const fn rows_for(own: &[Transfer]) -> usize {
     2 * own.len() + 1
 }
 
-/// Is this a new transaction for which the table of transfers has no room?
+/// Returns whether the transaction is new and the transfer table has too little capacity for it.
 pub(crate) fn lacks_room(books: &Books, head: &Reserve, own: &[Transfer]) -> bool {
     !books.transfers.has_room(rows_for(own)) && books.record_of(head.number.get()).is_none()
 }
 
-/// The answer for own events that were posted at these moments, and so on.
+/// Builds the answer for a posted transaction from the timestamps of the group's first two events.
 fn posted(record: &Record, first: u64, second: Option<u64>) -> Answer {
     Answer {
         first_group: record.fingerprint.into(),
@@ -465,7 +482,8 @@ fn posted(record: &Record, first: u64, second: Option<u64>) -> Answer {
     }
 }
 
-/// The post or the void of a reservation.
+/// Builds the transfer that posts a reservation, or that voids it if `broken` gives a failed event
+/// and its status.
 fn resolving(reservation: &Transfer, broken: Option<(u32, u32)>, place: usize) -> Transfer {
     let Some((event, status)) = broken else {
         return Transfer {
@@ -480,14 +498,16 @@ fn resolving(reservation: &Transfer, broken: Option<(u32, u32)>, place: usize) -
         id: id(number, Part::Void, place).into(),
         pending_id: reservation.id,
         flags: TransferFlags::VOID_PENDING_TRANSFER.0.into(),
-        // Zero would mean the reservation's value.
+        // Both values must be non-zero, because a zero field would inherit the reservation's user
+        // data.
         user_data_64: (u64::from(event) + 1).into(),
         user_data_32: status.max(1).into(),
         ..Transfer::default()
     }
 }
 
-/// The first event that no chain over several groups may have, and why.
+/// Returns the index and status of the first event that is not allowed in a cross-group
+/// transaction.
 fn misfit(number: u128, own: &[Transfer]) -> Option<(usize, CreateTransferStatus)> {
     use CreateTransferStatus as S;
     let mut ids = BTreeMap::new();
@@ -501,10 +521,10 @@ fn misfit(number: u128, own: &[Transfer]) -> Option<(usize, CreateTransferStatus
         } else if event.pending_id.get() != 0 {
             S::PendingIdMustBeZero
         } else if event.timeout.get() != 0 {
-            // It would end the reservation.
+            // A timeout would let the reservation expire before the decision.
             S::TimeoutReservedForPendingTransfer
         } else if number_of(event.id.get()) == number {
-            // Taken by the transaction's own rows.
+            // This range of ids belongs to the transaction's own rows.
             S::IdAlreadyFailed
         } else if let Some(former) = former {
             if former.flags == event.flags {
@@ -519,7 +539,7 @@ fn misfit(number: u128, own: &[Transfer]) -> Option<(usize, CreateTransferStatus
     })
 }
 
-/// The open transactions that a filter selects, by number.
+/// Returns the open transactions that the filter selects, in order of their numbers.
 pub(crate) fn open(books: &Books, filter: &OpenFilter) -> Vec<OpenTransaction> {
     let open = books.transactions.since.range(filter.from.get()..);
     let old = open.filter(|(_, since)| **since < filter.before.get());

@@ -18,7 +18,8 @@
 //! ```
 //!
 //! - The struct has alignment 1 and no padding, so a body of events is viewed in place.
-//! - A stored transfer is the same 128 bytes with its timestamp and the amount that moved; it never changes.
+//! - A stored transfer is the same 128 bytes with its timestamp and the amount that moved; it never
+//!   changes.
 
 use core::fmt;
 use core::ops::BitOr;
@@ -42,48 +43,52 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 )]
 #[repr(C)]
 pub struct Transfer {
-    /// Chosen by the client; unique among the transfers of a ledger group, for ever.
+    /// The transfer's id, which the client chooses and which serves as its idempotency key. It is
+    /// unique among all transfers of the group.
     pub id: U128,
-    /// The debited account.
+    /// The id of the account that is debited.
     pub debit_account_id: U128,
-    /// The credited account.
+    /// The id of the account that is credited.
     pub credit_account_id: U128,
-    /// How much; an upper bound when balancing, "all" when posting with 2^128 - 1.
+    /// The amount to move. With a balancing flag it is an upper bound. In a post, 2^128 - 1 means
+    /// the full pending amount.
     pub amount: U128,
-    /// The pending transfer that this one posts or voids.
+    /// The id of the pending transfer that this transfer posts or voids, otherwise 0.
     pub pending_id: U128,
-    /// Free for the client, and searchable.
+    /// A 128-bit value for the client's own use. Queries can filter by it.
     pub user_data_128: U128,
-    /// Free for the client, and searchable.
+    /// A 64-bit value for the client's own use. Queries can filter by it.
     pub user_data_64: U64,
-    /// Free for the client, and searchable.
+    /// A 32-bit value for the client's own use. Queries can filter by it.
     pub user_data_32: U32,
-    /// Seconds after which a pending transfer expires; 0 is never.
+    /// The number of seconds after which a pending transfer expires, or 0 if it never does.
     pub timeout: U32,
     /// The ledger of both accounts.
     pub ledger: U32,
-    /// The client's reason for the transfer.
+    /// A number that the client chooses to classify the transfer, such as a fee or a refund.
     pub code: U16,
-    /// [`TransferFlags`], as bits.
+    /// The transfer's [`TransferFlags`], as bits.
     pub flags: U16,
-    /// When it was created: nanoseconds since the Unix epoch, assigned at apply.
+    /// The creation time in nanoseconds since the Unix epoch. The ledger assigns it, unless the
+    /// transfer is imported.
     pub timestamp: U64,
 }
 
 const _: () = assert!(size_of::<Transfer>() == 128 && align_of::<Transfer>() == 1);
 
-/// Nanoseconds in the unit of [`Transfer::timeout`].
+/// The number of nanoseconds in a second, which is the unit of [`Transfer::timeout`].
 pub const NANOS_PER_SECOND: u64 = 1_000_000_000;
 
 impl Transfer {
-    /// The flags, typed.
+    /// Returns the `flags` field as `TransferFlags`.
     #[inline]
     #[must_use]
     pub fn flags(&self) -> TransferFlags {
         TransferFlags(self.flags.get())
     }
 
-    /// When this stored pending transfer expires; `None` is never.
+    /// Returns the time at which this stored pending transfer expires, or `None` if it has no
+    /// timeout.
     #[must_use]
     pub fn expires_at(&self) -> Option<u64> {
         match self.timeout.get() {
@@ -93,64 +98,66 @@ impl Transfer {
     }
 }
 
-/// The bits of a transfer.
+/// The flags of a transfer, as a set of bits.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub struct TransferFlags(pub u16);
 
 impl TransferFlags {
-    /// No bit: the money moves at once.
+    /// No flag is set, so the transfer moves its amount immediately.
     pub const NONE: Self = Self(0);
-    /// Succeeds or fails together with the next event of the request.
+    /// Links this event to the next event of the request, so that both succeed or fail together.
     pub const LINKED: Self = Self(1 << 0);
-    /// Reserves the amount until it is posted, voided or expired.
+    /// Reserves the amount until the transfer is posted, voided or expired. This is the first phase
+    /// of a two-phase transfer.
     pub const PENDING: Self = Self(1 << 1);
-    /// Moves the amount, or a part, that `pending_id` reserved.
+    /// Moves all or part of the amount that the transfer `pending_id` reserved.
     pub const POST_PENDING_TRANSFER: Self = Self(1 << 2);
-    /// Releases what `pending_id` reserved.
+    /// Releases the amount that the transfer `pending_id` reserved.
     pub const VOID_PENDING_TRANSFER: Self = Self(1 << 3);
-    /// Moves at most what the debit account's posted credits allow.
+    /// Reduces the amount so that the debit account's debits do not exceed its posted credits.
     pub const BALANCING_DEBIT: Self = Self(1 << 4);
-    /// Moves at most what the credit account's posted debits allow.
+    /// Reduces the amount so that the credit account's credits do not exceed its posted debits.
     pub const BALANCING_CREDIT: Self = Self(1 << 5);
     /// Closes the debit account until the pending transfer is voided or expires.
     pub const CLOSING_DEBIT: Self = Self(1 << 6);
     /// Closes the credit account until the pending transfer is voided or expires.
     pub const CLOSING_CREDIT: Self = Self(1 << 7);
-    /// Carries its own timestamp, from the past.
+    /// The transfer is imported from another system, and the request supplies its past timestamp.
     pub const IMPORTED: Self = Self(1 << 8);
-    /// Bits without a meaning; zero.
+    /// The bits that have no meaning and must be zero.
     pub const RESERVED: Self = Self(!0b1_1111_1111);
 
-    /// In a row: it is a reservation of a transaction; `pending_id` names the transfer that it becomes.
+    /// The internal flag of a cross-group transaction's reservation. Its `pending_id` is the id
+    /// that the posted transfer will have.
     pub(crate) const PROMISE: Self = Self(1 << 10);
-    /// In a row: it is an expiry, not a transfer.
+    /// The internal flag of a row that records an expiry and is not a transfer.
     pub(crate) const EXPIRY: Self = Self(1 << 15);
-    /// In a row: it is an id that was spent, not a transfer.
+    /// The internal flag of a row that only uses up an id and is not a transfer.
     pub(crate) const SPENT: Self = Self(1 << 14);
-    /// In a row: the debit account is closed from here on.
+    /// The internal flag of a row after which the debit account is closed.
     pub(crate) const DEBIT_CLOSED: Self = Self(1 << 13);
-    /// In a row: the credit account is closed from here on.
+    /// The internal flag of a row after which the credit account is closed.
     pub(crate) const CREDIT_CLOSED: Self = Self(1 << 12);
-    /// In a row: the balances are too wide for a line.
+    /// The internal flag of a row after which a balance exceeds 64 bits.
     pub(crate) const WIDE: Self = Self(1 << 11);
-    /// The bits of a row that its transfer does not have.
+    /// The mask of all internal flags, which are removed before a client sees the transfer.
     pub(crate) const OF_ROW: Self = Self(0b1111_1100_0000_0000);
 
-    /// Posts or voids: the second phase of a pending transfer.
+    /// The mask of the flags for posting and voiding, the second phase of a two-phase transfer.
     pub const RESOLVING: Self = Self::POST_PENDING_TRANSFER.with(Self::VOID_PENDING_TRANSFER);
-    /// Balances one side or both.
+    /// The mask of both balancing flags.
     pub const BALANCING: Self = Self::BALANCING_DEBIT.with(Self::BALANCING_CREDIT);
-    /// Closes one side or both.
+    /// The mask of both closing flags.
     pub const CLOSING: Self = Self::CLOSING_DEBIT.with(Self::CLOSING_CREDIT);
 
-    /// Is any of `flags` set?
+    /// Returns whether at least one of `flags` is set.
     #[inline]
     #[must_use]
     pub const fn has(self, flags: Self) -> bool {
         self.0 & flags.0 != 0
     }
 
-    /// These flags and those.
+    /// Returns these flags with `flags` added.
     #[inline]
     #[must_use]
     pub const fn with(self, flags: Self) -> Self {

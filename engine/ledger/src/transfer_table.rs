@@ -1,13 +1,16 @@
-//! The table of transfers: one row of two cache lines each, in order of time, and an index by id.
+//! The table of transfers, with one row of two cache lines for each transfer in time order, and an
+//! index by id.
 //!
-//! Ids that failed for a passing reason (`spent`) and reservations that expired have rows too (`event_row`). Ids that rise
-//! are found through runs, all others through a hash index.
+//! Expiries and spent ids have rows too. An id is *spent* if it is used up without being a
+//! transfer, for example because its transfer failed for lack of funds and a retry must not
+//! succeed. Increasing ids are found through sorted runs, and all other ids through a hash index.
 //!
-//! - A row never changes once it is written; a broken chain takes back the rows it added.
-//! - An id is at most once in the table, as a transfer or as a spent id.
-//! - An id of a row that left memory is found here until a chapter above tier 0 indexes it; then it is found there, and
-//!   the indexes in memory forget it, some rows at a time.
-//! - Transfers plus spent ids never exceed the limit, and nor do expiries, each of which ends a transfer.
+//! - A row never changes once it is written. A failed chain removes the rows that it added.
+//! - An id occurs at most once, either as a transfer or as a spent id.
+//! - The in-memory indexes keep the id of a row on disk until a chapter above tier 0 indexes it.
+//!   They then evict it, a limited number of rows per command.
+//! - The number of transfers plus spent ids never exceeds the limit. Neither does the number of
+//!   expiries, because each ends one transfer.
 
 use core::ops::Range;
 
@@ -31,66 +34,72 @@ use crate::status::CreateTransferStatus;
 use crate::stray_rows::{StrayRows, TOGETHER};
 use crate::transfer::{Transfer, TransferFlags};
 
-/// Number of a transfer's row.
+/// The number of a row in the transfer table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct TransferRow(pub(crate) u64);
 
 impl TransferRow {
-    /// The row with this number.
+    /// Converts an index to a row number.
     #[inline]
     pub(crate) const fn new(row: usize) -> Self {
         Self(row as u64)
     }
 
-    /// The lower and the upper half of the number, for formats that began with 32 bits.
+    /// Splits the row number into its lower and upper 32 bits, for formats that originally had
+    /// 32-bit row numbers.
     #[inline]
     pub(crate) const fn halves(self) -> (u32, u32) {
         (self.0 as u32, (self.0 >> 32) as u32)
     }
 
-    /// The opposite of [`Self::halves`].
+    /// Joins the two values that [`Self::halves`] returns.
     #[inline]
     pub(crate) const fn of_halves(lower: u32, upper: u32) -> Self {
         Self((upper as u64) << 32 | lower as u64)
     }
 }
 
-/// The table's entry for an id.
+/// The result of finding an id in the transfer table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Known {
-    /// A transfer has it.
+    /// The id belongs to the transfer at this row.
     Transfer(TransferRow),
-    /// It failed once and is spent.
+    /// The id is used up without being a transfer, for example because its transfer failed
+    /// permanently.
     Spent,
 }
 
-/// The numbers of rows by kind, and the sum that identifies all transfers.
+/// The number of rows of each kind, and a checksum of all transfer ids.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Counts {
     pub(crate) transfers: u64,
     pub(crate) spent: u64,
     pub(crate) expiries: u64,
-    /// Sum of the hashes of all transfers' ids, which proves a run from outside.
+    /// The sum of the hashes of all transfer ids, with which a client can verify that each transfer
+    /// is stored exactly once.
     pub(crate) id_sum: u128,
 }
 
 /// A group's record of a transaction that it was asked to reserve.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Record {
-    /// The event that broke a rule, and its status; never 0.
+    /// The index and the non-zero status of the event that failed, if the transaction was refused
+    /// or was voided before it was reserved.
     pub(crate) refusal: Option<(u32, u32)>,
-    /// The group that decides.
+    /// The address of the group that decides the transaction's outcome.
     pub(crate) first_group: u64,
-    /// Its own events.
+    /// The number of the transaction's events in this group.
     pub(crate) events: u32,
-    /// The facts about the whole chain; zeros below level 5.
+    /// The chain's fingerprint, gate and partner from the request's `Context`. They are zero below
+    /// level 5.
     pub(crate) fingerprint: u64,
     pub(crate) gate: u64,
     pub(crate) partner: u64,
 }
 
 impl Record {
-    /// A client has used the id of the record: the group takes no part in that transaction.
+    /// The record that is assumed when a client's row already has the record's id. The group then
+    /// refuses the transaction.
     const FOREIGN: Self = Self {
         refusal: Some((0, CreateTransferStatus::IdAlreadyFailed.number())),
         first_group: 0,
@@ -106,22 +115,26 @@ pub(crate) struct TransferTable {
     rows: EventRows,
     counts: Counts,
     rows_max: usize,
-    /// Rows that reservations of transactions will need when they are resolved.
+    /// The number of rows that are set aside for resolving the reservations of open transactions.
     kept: u64,
     runs: IdRuns,
-    /// Ids that are in no run, with the lower halves of their rows: all of them are among the last 2^32.
+    /// The hash index of ids that are in no run. It stores only the lower 32 bits of a row number,
+    /// because all its rows are among the newest 2^32.
     strays: IdIndex,
     stray_rows: StrayRows,
     hasher: IdHasher,
     last_timestamp: u64,
-    /// Rows before this one are in no index in memory.
+    /// The number of rows that have been evicted from the in-memory indexes. Their ids are found in
+    /// the chapters.
     forgotten: usize,
 }
 
-/// Rows that the indexes in memory forget after one command, at least as many as it can add.
+/// The maximum number of rows that are evicted from the in-memory indexes after one command. It is
+/// at least as many as a command can add.
 const FORGOTTEN_AT_ONCE: usize = (2 * EVENTS_MAX).next_multiple_of(TOGETHER);
 
-/// Strays that the hash index is divided for where chapters take them over: few enough parts to stay in the processor's cache.
+/// The number of out-of-order ids for which the hash index is sized if chapters take over old ids.
+/// It keeps the list of partitions small enough for the CPU cache.
 const STRAYS_EXPECTED: usize = 1 << 23;
 
 impl TransferTable {
@@ -140,17 +153,17 @@ impl TransferTable {
         }
     }
 
-    /// Touches the memory of the first `rows` transfers.
+    /// Prefaults the memory for the first `rows` transfers.
     pub(crate) fn reserve(&mut self, rows: usize) {
         self.rows.reserve(rows.min(self.rows_max));
     }
 
-    /// See [`crate::pages::Pages::draw_on`].
+    /// Allocates from a source of prefaulted memory; see [`crate::pages::Pages::draw_on`].
     pub(crate) fn draw_on(&mut self, prefaulted: ChunkSource) {
         self.rows.draw_on(prefaulted);
     }
 
-    /// Rows of all kinds; the number of the next one.
+    /// Returns the number of rows of all kinds, which is also the number of the next row.
     pub(crate) fn len(&self) -> usize {
         self.rows.len()
     }
@@ -164,61 +177,62 @@ impl TransferTable {
         !self.has_room(1)
     }
 
-    /// Is there room for this many more?
+    /// Returns whether this many more rows fit within the limit, besides those that are set aside.
     #[inline]
     pub(crate) fn has_room(&self, rows: usize) -> bool {
         let taken = self.counts.transfers + self.counts.spent + self.kept;
         taken + rows as u64 <= self.rows_max as u64
     }
 
-    /// Keeps room for this many rows.
+    /// Sets aside capacity for this many rows, which will resolve a transaction's reservations.
     pub(crate) const fn keep(&mut self, rows: usize) {
         self.kept += rows as u64;
     }
 
-    /// Releases room that was kept.
+    /// Releases capacity that `keep` set aside.
     pub(crate) const fn let_go(&mut self, rows: usize) {
         self.kept -= rows as u64;
     }
 
-    /// Are there more than there may be?
+    /// Returns whether the table exceeds its limit, which can happen when a snapshot is restored.
     pub(crate) fn overfull(&self) -> bool {
         self.counts.transfers.saturating_add(self.counts.spent) > self.rows_max as u64
     }
 
-    /// The newest row's timestamp; 0 if there is none.
+    /// Returns the newest row's timestamp, or 0 if the table is empty.
     pub(crate) fn last_timestamp(&self) -> u64 {
         self.last_timestamp
     }
 
-    /// The row with this number, whatever it is.
+    /// Returns the row with this number, which may be of any kind.
     #[inline]
     pub(crate) fn event(&self, row: TransferRow) -> RowRef<'_> {
         self.rows.get(row)
     }
 
-    /// The transfer at this row.
+    /// Returns the transfer at this row.
     #[inline]
     pub(crate) fn row(&self, row: TransferRow) -> Transfer {
         self.rows.get(row).transfer()
     }
 
-    /// The balances of both accounts after the row.
+    /// Returns the balances of both accounts after the row.
     pub(crate) fn balances(&self, row: TransferRow) -> Both {
         self.rows.balances(row)
     }
 
-    /// The numbers of the rows within a period, both ends included.
+    /// Returns the numbers of the rows whose timestamps lie within `period`, including both ends.
     pub(crate) fn range_within(&self, period: Period) -> Range<usize> {
         self.rows.range_within(period)
     }
 
-    /// What is known of an id.
+    /// Returns whether an id belongs to a transfer or is spent, or `None` if it is unused.
     pub(crate) fn find(&self, id: u128) -> Option<Known> {
         self.find_hashed(id, self.hasher.hash(id), Sifted::Maybe)
     }
 
-    /// The entry for an id with a known hash.
+    /// Looks up an id like `find`, with a precomputed hash. `sifted` says whether the chapters need
+    /// to be searched.
     #[inline(always)]
     pub(crate) fn find_hashed(&self, id: u128, hash: u64, sifted: Sifted) -> Option<Known> {
         if self.runs.surely_new(id) {
@@ -235,7 +249,8 @@ impl TransferTable {
         })
     }
 
-    /// The row of an id, a spent one too.
+    /// Returns the row of a transfer id or a spent id. It searches the in-memory indexes first, and
+    /// then the chapters.
     #[inline]
     fn find_row(&self, id: u128, hash: u64, sifted: Sifted) -> Option<TransferRow> {
         if self.runs.surely_new(id) {
@@ -250,7 +265,7 @@ impl TransferTable {
         recent.or_else(|| (sifted == Sifted::Maybe).then(older)?.map(TransferRow::new))
     }
 
-    /// The row of an id that the indexes in memory have.
+    /// Searches the in-memory indexes for an id and returns its row.
     #[inline]
     fn find_recent(&self, id: u128, hash: u64) -> Option<u64> {
         let (id_of, end) = (id_of(&self.rows), self.rows.len() as u64);
@@ -259,7 +274,7 @@ impl TransferTable {
         self.runs.find(id, &id_of).or_else(|| stray().map(whole))
     }
 
-    /// The row with this id, a spent one too.
+    /// Returns the content of the row that has this transfer id or spent id.
     pub(crate) fn event_of(&self, id: u128) -> Option<RowRef<'_>> {
         Some(
             self.rows
@@ -267,12 +282,13 @@ impl TransferTable {
         )
     }
 
-    /// What is known under the id of a transaction's record.
+    /// Returns the transaction record that is stored under this id. If another kind of row has the
+    /// id, it returns a refusal.
     pub(crate) fn record(&self, id: u128) -> Option<Record> {
         Some(self.event_of(id)?.as_record().unwrap_or(Record::FOREIGN))
     }
 
-    /// The transfer with this id.
+    /// Returns the row of the transfer with this id.
     pub(crate) fn find_transfer(&self, id: u128) -> Option<TransferRow> {
         match self.find(id)? {
             Known::Transfer(row) => Some(row),
@@ -280,12 +296,12 @@ impl TransferTable {
         }
     }
 
-    /// Finds out which ids of a command no chapter has, where that is worth it.
+    /// Runs the batched id filter, which marks in `sieve` the events whose ids are in no chapter.
     pub(crate) fn sift(&self, events: &[Transfer], sieve: &mut Sieve) {
         sieve.sift(self.rows.chapter_set(), self.forgotten, events);
     }
 
-    /// Hints that an id will be looked for, after this many others.
+    /// Runs the first prefetch step for an id that will be looked up after `others` other ids.
     #[inline(always)]
     pub(crate) fn prefetch_index(&self, id: u128, hash: u64, sifted: Sifted, others: usize) {
         if !self.runs.surely_new(id) {
@@ -299,7 +315,8 @@ impl TransferTable {
         }
     }
 
-    /// Hints it once more, when that is here.
+    /// Runs the second prefetch step for an id. Call it after `prefetch_index` has had time to
+    /// complete.
     #[inline(always)]
     pub(crate) fn prefetch_entries(&self, id: u128, sifted: Sifted) {
         if !self.runs.surely_new(id) && sifted == Sifted::Maybe {
@@ -308,7 +325,8 @@ impl TransferTable {
         }
     }
 
-    /// Adds a transfer that is not there yet; `hash` is its id's. What it did follows with [`Self::settle`].
+    /// Appends a transfer whose id is new and has this `hash`. The caller must then record the
+    /// balances with [`Self::settle`].
     #[inline(always)]
     pub(crate) fn push(&mut self, transfer: &Transfer, hash: u64) -> TransferRow {
         assert!(
@@ -328,13 +346,14 @@ impl TransferTable {
         row
     }
 
-    /// The accounts of the newest transfer or expiry, as they are after it.
+    /// Records both accounts' balances after the newest transfer or expiry.
     #[inline(always)]
     pub(crate) fn settle(&mut self, debit: &AccountState, credit: &AccountState) {
         self.rows.settle(debit, credit);
     }
 
-    /// Adds the expiry of a reservation. What it did follows with [`Self::settle`].
+    /// Appends the expiry of a pending transfer. The caller must then record the balances with
+    /// [`Self::settle`].
     pub(crate) fn expire(&mut self, pending: &Transfer, row: TransferRow, at: u64) {
         debug_assert!(self.last_timestamp < at, "timestamps rise");
         self.rows.push(EventRow::expiry(pending, row, at));
@@ -342,7 +361,8 @@ impl TransferTable {
         self.last_timestamp = at;
     }
 
-    /// Records an id as failed for good, or the record of a transaction.
+    /// Appends a row that uses up an id, either for a permanently failed transfer or for a
+    /// transaction's `record`.
     pub(crate) fn spend(&mut self, id: u128, hash: u64, record: Option<Record>) {
         let at = self.last_timestamp;
         let row = record.map_or_else(
@@ -352,7 +372,7 @@ impl TransferTable {
         self.push_spent(row, id, hash);
     }
 
-    /// Adds a change of a credit limit, and names the one before it.
+    /// Appends a change of a credit limit. `before` is the row of the account's previous change.
     pub(crate) fn push_limit(
         &mut self,
         change: &CreditLimit,
@@ -372,7 +392,8 @@ impl TransferTable {
         row
     }
 
-    /// Makes an id findable: at the end of a run, or in the hash index.
+    /// Indexes an id by appending it to a run or, if it fits none, by inserting it into the hash
+    /// index.
     #[inline(always)]
     fn enter(&mut self, id: u128, hash: u64, row: TransferRow) {
         if self.runs.record(id, row.0) == Recorded::Stray {
@@ -380,12 +401,13 @@ impl TransferTable {
         }
     }
 
-    /// Keeps a row in the hash index; from time to time the rows of short runs with it.
+    /// Inserts an out-of-order id into the hash index. If that dissolves short runs, their ids are
+    /// inserted too.
     fn stray(&mut self, hash: u64, row: u64) {
         self.strays.insert(hash, row as u32);
         self.stray_rows.add(row as usize);
         for row in self.runs.dissolve() {
-            // What was forgotten is found in chapters.
+            // Rows that were already evicted are found through the chapters.
             if row as usize >= self.forgotten {
                 self.strays
                     .insert(self.hasher.hash(id_of(&self.rows)(row)), row as u32);
@@ -394,7 +416,8 @@ impl TransferTable {
         }
     }
 
-    /// See [`EventRows::pack_from`].
+    /// Makes chapters packed from `row` on; see [`EventRows::pack_from`]. This also lifts the
+    /// default limit on transfers.
     pub(crate) const fn pack_from(&mut self, row: Option<usize>) {
         self.rows.pack_from(row);
         if row.is_some() && self.rows_max == TRANSFERS_MAX_UNSAID {
@@ -402,12 +425,13 @@ impl TransferTable {
         }
     }
 
-    /// See [`EventRows::thin_out_from`].
+    /// Makes tier-1 chapters sparse from this ordinal on; see [`EventRows::thin_out_from`].
     pub(crate) const fn thin_out_from(&mut self, ordinal: u64) {
         self.rows.thin_out_from(ordinal);
     }
 
-    /// From now on rows may have 64 bits, and the highest indexes after the first `whole` are written in parts.
+    /// Switches to the rules of level 2: row numbers may have 64 bits, and top-tier indexes after
+    /// the first `whole` are written in parts.
     pub(crate) fn lengthen(&mut self, whole: u64) {
         self.rows.split_after(whole);
         if self.rows_max == ROWS_MAX {
@@ -415,14 +439,15 @@ impl TransferTable {
         }
     }
 
-    /// Without chapters all ids stay in the indexes in memory, which end at [`ROWS_MAX`].
+    /// Raises the limit on transfers. Without chapters it is capped at [`ROWS_MAX`], because all
+    /// ids must then fit into the in-memory indexes.
     pub(crate) fn raise_limit(&mut self, rows_max: usize) {
         let row_bits = self.rows.chapter_set().row_bits();
         let most = row_bits.map_or(ROWS_MAX, |_| TRANSFERS_MAX);
         self.rows_max = self.rows_max.max(rows_max.min(most));
     }
 
-    /// Transfers and spent ids that there may be.
+    /// Returns the limit on transfers plus spent ids.
     pub(crate) const fn rows_max(&self) -> usize {
         self.rows_max
     }
@@ -431,22 +456,23 @@ impl TransferTable {
         &self.rows
     }
 
-    /// Takes over the next chapter.
+    /// Attaches the next chapter and frees the memory of its rows.
     pub(crate) fn attach_chapter(&mut self, chapter: Chapter) -> Result<(), RestoreError> {
         self.rows.attach_chapter(chapter)
     }
 
-    /// See [`EventRows::replace_chapter`].
+    /// Replaces an attached chapter with another copy; see [`EventRows::replace_chapter`].
     pub(crate) fn replace_chapter(&mut self, chapter: Chapter) -> Result<(), RestoreError> {
         self.rows.replace_chapter(chapter)
     }
 
-    /// No id in the table is above it.
+    /// Returns an upper bound on all ids in the table.
     pub(crate) fn id_max(&self) -> u128 {
         self.runs.highest()
     }
 
-    /// Begins with rows that are in chapters, and what is known of all.
+    /// Prepares the table for a restore. The first `attached` rows are in chapters, and `counts`
+    /// and `id_max` describe all rows.
     pub(crate) fn begin_restore(&mut self, attached: usize, counts: Counts, id_max: u128) {
         self.rows.start_at(attached);
         self.forgotten = attached;
@@ -454,7 +480,8 @@ impl TransferTable {
         self.runs.raise(id_max);
     }
 
-    /// Takes over the next row of a snapshot, unless it breaks the order of time or names an id a second time.
+    /// Appends the next row of a snapshot. Returns false if the row is invalid, is out of time
+    /// order or repeats an id.
     pub(crate) fn restore(&mut self, row: &EventRow, both: &Both) -> bool {
         let fields = row.fields();
         let (id, timestamp) = (fields.id.get(), fields.timestamp.get());
@@ -478,7 +505,7 @@ impl TransferTable {
         true
     }
 
-    /// Brings the chapters.
+    /// Completes a restore by attaching the chapters.
     pub(crate) fn end_restore(&mut self, chapter_set: ChapterSet) {
         self.rows.fill(chapter_set);
         self.note_last_timestamp();
@@ -489,15 +516,17 @@ impl TransferTable {
         self.last_timestamp = last.map_or(0, |row| self.event(row).fields().timestamp.get());
     }
 
-    /// Takes some rows out of the indexes in memory: those that a chapter above tier 0 indexes. The others are found
-    /// faster here than in up to 31 chapters.
+    /// Evicts a limited number of rows from the in-memory indexes, among those that a chapter above
+    /// tier 0 indexes. Newer rows stay, because the in-memory lookup is faster than searching up to
+    /// 31 tier-0 chapters.
     pub(crate) fn forget(&mut self) {
         let merged = self.rows.chapter_set().merged_rows();
         if self.forgotten >= merged {
             return;
         }
         let end = merged.min(self.forgotten + FORGOTTEN_AT_ONCE);
-        // Their places in the hash index are fetched together.
+        // Rows are handled in batches, so that their buckets in the hash index can be prefetched
+        // together.
         let mut ids = [0; TOGETHER];
         for first in (self.forgotten..end).step_by(TOGETHER) {
             if !self.stray_rows.may_have(first) {
@@ -520,7 +549,7 @@ impl TransferTable {
         self.runs.release_before(TransferRow::new(end).0);
     }
 
-    /// Takes back the transfer that was added last.
+    /// Removes the newest transfer, to roll back a failed chain.
     pub(crate) fn pop(&mut self) {
         let id = self.rows.pop().fields().id.get();
         let row = TransferRow::new(self.rows.len()).0;
@@ -532,24 +561,25 @@ impl TransferTable {
         self.note_last_timestamp();
     }
 
-    /// Was a transfer created at this timestamp?
+    /// Returns whether a transfer was created at this timestamp.
     pub(crate) fn has_timestamp(&self, timestamp: u64) -> bool {
         let mut range = self.range_within(Period {
             first: timestamp,
             last: timestamp,
         });
-        // Spent ids share the timestamp of the row before them, so what took it stands first.
+        // A spent id repeats the timestamp of the previous row, so only the first row with this
+        // timestamp can be a transfer.
         let first = range.next().map(TransferRow::new);
         first.is_some_and(|row| self.event(row).kind() == RowKind::Transfer)
     }
 
-    /// Bytes that rows and their index occupy.
+    /// Returns the bytes of memory that the rows and their indexes use.
     pub(crate) fn bytes(&self) -> usize {
         self.rows.bytes() + self.runs.bytes() + self.strays.bytes() + self.stray_rows.bytes()
     }
 }
 
-/// Reads the id of a row.
+/// Returns a function that reads the id of a row.
 #[inline]
 fn id_of(rows: &EventRows) -> impl Fn(u64) -> u128 {
     |row| rows.id(TransferRow(row))

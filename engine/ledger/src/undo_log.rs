@@ -1,7 +1,7 @@
-//! The undo log of an open chain, which reverts the chain if it breaks.
+//! The undo log, which rolls back the transfers of a linked chain if one of its events fails.
 //!
-//! - Steps are reverted in reverse order, each to the exact balances and flags from before.
-//! - Empty outside of a chain; never longer than a request.
+//! - Steps are undone in reverse order, and each restores the exact previous balances and flags.
+//! - The log is empty outside a chain, and never has more steps than a request has events.
 
 use crate::account_state::Balances;
 use crate::account_table::AccountRow;
@@ -11,7 +11,8 @@ use crate::pending::Reservation;
 use crate::transfer::TransferFlags;
 use crate::transfer_table::TransferRow;
 
-/// What one transfer of the chain changed.
+/// The information needed to undo one transfer: its row, the pending transfer that it resolved, and
+/// both accounts' previous balances.
 pub(crate) struct UndoStep {
     pub(crate) row: TransferRow,
     pub(crate) resolved: Option<Reservation>,
@@ -19,7 +20,7 @@ pub(crate) struct UndoStep {
     pub(crate) credit: (AccountRow, Balances),
 }
 
-/// The steps of the open chain.
+/// The undo steps of the chain that is being executed.
 #[derive(Default)]
 pub(crate) struct UndoLog {
     open: bool,
@@ -32,7 +33,7 @@ impl UndoLog {
         self.open = true;
     }
 
-    /// Is a chain open, so that steps must be noted?
+    /// Returns whether a chain is being executed, so that undo steps must be recorded.
     #[inline]
     pub(crate) fn is_open(&self) -> bool {
         self.open
@@ -42,13 +43,13 @@ impl UndoLog {
         self.steps.push(step);
     }
 
-    /// The chain happened as a whole.
+    /// Discards the undo steps after the chain has succeeded.
     pub(crate) fn commit(&mut self) {
         self.steps.clear();
         self.open = false;
     }
 
-    /// The chain broke: takes everything back.
+    /// Undoes all transfers of a failed chain, newest first.
     pub(crate) fn roll_back(&mut self, books: &mut Books, digest: &mut Digest) {
         while let Some(step) = self.steps.pop() {
             let transfer = books.transfers.row(step.row);

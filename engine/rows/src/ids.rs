@@ -1,8 +1,10 @@
-//! Reads the first two words of packed rows, where an id is, for a fraction of what whole rows cost.
+//! Reads only the ids of packed rows, which is much cheaper than unpacking the rows.
+//!
+//! A row's id is its first two words.
 
 use crate::{ROW_BYTES, Row, SLACK, Span, WORD_BYTES, WORDS, load, word};
 
-/// The ids of a block, read in place.
+/// A view of the ids in a packed block.
 #[derive(Clone, Copy, Debug)]
 pub struct Ids<'a> {
     spans: [Span; 2],
@@ -12,7 +14,8 @@ pub struct Ids<'a> {
 }
 
 impl<'a> Ids<'a> {
-    /// Those of the block of `rows` rows that `bytes` begins with; `None` if they cannot be read.
+    /// Parses the block of `rows` rows at the start of `bytes`. Returns `None` if the ids' part of
+    /// the header is invalid or the bytes are too short.
     #[must_use]
     #[inline]
     pub fn parse(bytes: &'a [u8], rows: usize) -> Option<Self> {
@@ -32,10 +35,10 @@ impl<'a> Ids<'a> {
         })
     }
 
-    /// The id of the row with this number in the block.
+    /// Returns the id of the row with this index in the block.
     ///
     /// # Panics
-    /// It may, if there is no such row.
+    /// May panic if the block has no such row.
     #[must_use]
     #[inline]
     pub fn get(&self, number: usize) -> u128 {

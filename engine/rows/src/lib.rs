@@ -1,7 +1,8 @@
-//! Packs rows of 128 bytes: the bytes that are the same in all rows of a block are stored once.
+//! A compression format for 128-byte rows that stores the bytes common to all rows of a block only
+//! once.
 //!
-//! Transfers of one batch differ in their ids, their accounts and their amounts, and most other bytes are zero. A block
-//! holds up to [`BLOCK_ROWS`] rows, each seen as 16 words of 8 bytes:
+//! The transfers of one batch differ in their ids, accounts and amounts, and most other bytes are
+//! zero. A block holds up to [`BLOCK_ROWS`] rows, and treats each row as 16 words of 8 bytes:
 //!
 //! ```text
 //! offset  bytes
@@ -10,49 +11,53 @@
 //!    144         for each row, word by word: the varying bytes
 //! ```
 //!
-//! Example: rows that differ in bytes 0 and 1 alone have `0x20` for word 0 and 0 for all others, and take two bytes each.
+//! For example, rows that differ only in bytes 0 and 1 have `0x20` for word 0 and 0 for all other
+//! words, and take two bytes each.
 //!
-//! - A row can be read by its number without reading those before it.
-//! - Reading needs [`SLACK`] readable bytes behind a block, also behind the last one.
-//! - Equal rows give equal packed bytes.
-//! - Bytes from disk or network become a validated [`Block`] or `None`.
+//! - A row can be read by its index, without decoding the rows before it.
+//! - Reading needs [`SLACK`] readable bytes after every block, including the last one.
+//! - The same rows always produce the same packed bytes.
+//! - Untrusted bytes from the disk or the network are parsed into a validated [`Block`] or
+//!   rejected.
 
 mod ids;
 pub mod vector;
 
 pub use ids::Ids;
 
-/// Bytes of a row.
+/// The size of a row in bytes.
 pub const ROW_BYTES: usize = 128;
 
-/// Rows of a full block: they fit the processor's second cache while they are read twice.
+/// The number of rows in a full block. Packing reads the rows twice, and this many fit into the L2
+/// cache.
 pub const BLOCK_ROWS: usize = 512;
 
-/// Bytes of a block before its rows.
+/// The size of a block's header in bytes.
 pub const HEADER_BYTES: usize = WORDS + ROW_BYTES;
 
-/// Bytes that must be readable behind a block.
+/// The number of bytes that must be readable after a block, because decoding always loads complete
+/// words.
 pub const SLACK: usize = WORD_BYTES;
 
-/// Words of a row.
+/// The number of 8-byte words in a row.
 pub const WORDS: usize = ROW_BYTES / WORD_BYTES;
 
 const WORD_BYTES: usize = size_of::<u64>();
 
 const SCATTERED_ROWS: usize = 64;
 
-/// One row.
+/// An unpacked row of 128 bytes.
 pub type Row = [u8; ROW_BYTES];
 
-/// The varying bytes of one word.
+/// The range of bytes within one word that differs between the rows of a block.
 #[derive(Clone, Copy, Debug, Default)]
 struct Span {
     word: usize,
-    /// Bits before the first varying byte.
+    /// The bit offset of the first varying byte within the word.
     shift: u32,
-    /// Varying bytes, 1 to 8.
+    /// The number of varying bytes, from 1 to 8.
     bytes: usize,
-    /// As many bits as they have.
+    /// A mask of the lowest `bytes` bytes of a word.
     mask: u64,
 }
 
@@ -66,14 +71,15 @@ impl Span {
         }
     }
 
-    /// What a block's header says of a word that varies; `None` if that makes no sense.
+    /// Decodes the header byte of a word that varies. Returns `None` if the byte is invalid.
     #[inline]
     fn of_kind(word: usize, kind: u8) -> Option<Self> {
         let (first, bytes) = (usize::from(kind & 0xF), usize::from(kind >> 4));
         (bytes > 0 && first + bytes <= WORD_BYTES).then(|| Self::new(word, first, bytes))
     }
 
-    /// The varying bytes of a word with these bits set where rows differ; `None` if it has none.
+    /// Returns the smallest byte range that covers the bits set in `differing`, or `None` if no bit
+    /// is set.
     fn of(word: usize, differing: u64) -> Option<Self> {
         if differing == 0 {
             return None;
@@ -84,12 +90,12 @@ impl Span {
     }
 }
 
-/// The spans of a row, in order.
+/// The varying byte ranges of a block's rows, in word order.
 #[derive(Clone, Copy, Debug, Default)]
 struct Spans {
     spans: [Span; WORDS],
     count: usize,
-    /// Bytes of a packed row.
+    /// The size of one packed row in bytes.
     stride: usize,
 }
 
@@ -105,7 +111,8 @@ impl Spans {
     }
 }
 
-/// Calls a function with the spans as a slice whose length is a constant for the usual rows, which halves the time.
+/// Calls a function with the spans as a slice. For up to ten spans the slice's length is a
+/// compile-time constant, so the compiler unrolls the loop, which halves the time.
 macro_rules! unrolled {
     ($spans:expr, $function:ident($($argument:expr),*)) => {
         unrolled!($spans, $function($($argument),*), 0 1 2 3 4 5 6 7 8 9 10)
@@ -121,19 +128,19 @@ macro_rules! unrolled {
     };
 }
 
-/// The bytes that `pack` will append for these rows.
+/// Returns the number of bytes that `pack` would append for these rows.
 ///
 /// # Panics
-/// Without rows, or with more than a block has.
+/// Panics if `rows` is empty or has more than `BLOCK_ROWS` rows.
 #[must_use]
 pub fn packed_bytes(rows: &[Row]) -> usize {
     HEADER_BYTES + rows.len() * spans_of(rows).stride
 }
 
-/// Appends a block of these rows to `packed`.
+/// Packs the rows into one block and appends it to `packed`.
 ///
 /// # Panics
-/// Without rows, or with more than a block has.
+/// Panics if `rows` is empty or has more than `BLOCK_ROWS` rows.
 pub fn pack(rows: &[Row], packed: &mut Vec<u8>) {
     let spans = spans_of(rows);
     let header = packed.len();
@@ -147,7 +154,8 @@ pub fn pack(rows: &[Row], packed: &mut Vec<u8>) {
     }
     let start = packed.len();
     let bytes = rows.len() * spans.stride;
-    // Each word is stored whole; the next one overwrites what is too much of it.
+    // Each span is written as a full word whose excess bytes the next span overwrites, so the last
+    // span needs some slack.
     packed.resize(start + bytes + SLACK, 0);
     let to = &mut packed[start..];
     widest!(unrolled!(spans, gather(rows, to)));
@@ -166,7 +174,7 @@ fn gather(spans: &[Span], rows: &[Row], to: &mut [u8]) {
     }
 }
 
-/// In which bytes the rows differ.
+/// Determines which bytes of each word differ between the rows.
 fn spans_of(rows: &[Row]) -> Spans {
     assert!(
         (1..=BLOCK_ROWS).contains(&rows.len()),
@@ -212,18 +220,19 @@ fn store(to: &mut [u8], at: usize, word: u64) {
     to[at..at + WORD_BYTES].copy_from_slice(&word.to_le_bytes());
 }
 
-/// A block, read in place.
+/// A validated view of a packed block.
 #[derive(Clone, Copy, Debug)]
 pub struct Block<'a> {
     spans: Spans,
     template: &'a Row,
-    /// The rows and what is behind them.
+    /// The packed rows, followed by at least `SLACK` more bytes.
     packed: &'a [u8],
     rows: usize,
 }
 
 impl<'a> Block<'a> {
-    /// The block of `rows` rows that `bytes` begins with; `None` if it is none, or too short to be read.
+    /// Parses the block of `rows` rows at the start of `bytes`. Returns `None` if the header is
+    /// invalid or the bytes are too short.
     #[must_use]
     #[inline]
     pub fn parse(bytes: &'a [u8], rows: usize) -> Option<Self> {
@@ -242,16 +251,16 @@ impl<'a> Block<'a> {
         })
     }
 
-    /// Bytes of the block.
+    /// Returns the size of the block in bytes, including its header.
     #[must_use]
     pub fn bytes(&self) -> usize {
         HEADER_BYTES + self.rows * self.spans.stride
     }
 
-    /// The row with this number in the block.
+    /// Unpacks the row with this index in the block.
     ///
     /// # Panics
-    /// If there is none.
+    /// Panics if the block has no such row.
     #[must_use]
     #[inline]
     pub fn row(&self, number: usize) -> Row {
@@ -265,10 +274,10 @@ impl<'a> Block<'a> {
         row[0]
     }
 
-    /// Writes all rows to `rows`, one after the other.
+    /// Unpacks all rows into `rows`.
     ///
     /// # Panics
-    /// If there is room for another number of rows.
+    /// Panics unless `rows` has exactly the size of the unpacked rows.
     #[inline]
     pub fn unpack(&self, rows: &mut [u8]) {
         assert_eq!(
@@ -277,7 +286,7 @@ impl<'a> Block<'a> {
             "the caller knows how many rows there are"
         );
         let rows = rows.as_chunks_mut::<ROW_BYTES>().0;
-        // Column by column, as many rows at a time as stay in the first cache.
+        // The rows are filled column by column, in batches that fit into the L1 cache.
         widest!(
             for (nth, rows) in rows.chunks_mut(SCATTERED_ROWS).enumerate() {
                 let packed = &self.packed[nth * SCATTERED_ROWS * self.spans.stride..];
@@ -287,7 +296,8 @@ impl<'a> Block<'a> {
     }
 }
 
-/// Writes rows: the constant bytes, and the varying ones that lie one after the other.
+/// Unpacks rows by filling them with the template and then inserting the varying bytes from
+/// `packed`.
 #[inline(always)]
 fn scatter(spans: &Spans, template: &Row, packed: &[u8], rows: &mut [Row]) {
     rows.fill(*template);

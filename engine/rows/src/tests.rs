@@ -1,4 +1,4 @@
-//! Rows come back as they were, whatever differs in them, and no bytes make reading fail.
+//! Tests that packing round-trips any rows, and that parsing arbitrary bytes never panics.
 
 use proptest::prelude::*;
 

@@ -1,11 +1,16 @@
-//! Vector instructions, the wider ones chosen when the program runs. No result depends on the choice.
+//! Helpers for SIMD code that select AVX2 at run time if the processor has it.
+//!
+//! No result depends on which instructions are used.
 #![expect(
     unsafe_code,
     reason = "instructions that a processor may lack have no safe call"
 )]
 
-/// Evaluates an expression with AVX2 and the bit instructions of its generation, where the processor has them. Only what is
-/// inlined into it profits, so its callees are `#[inline(always)]`. A macro, so that profiles name the caller.
+/// Evaluates an expression with AVX2, BMI, LZCNT and POPCNT enabled, if the processor supports
+/// them.
+///
+/// Only code that is inlined into the expression benefits, so its callees should be
+/// `#[inline(always)]`. It is a macro so that profiles show the caller's name.
 #[macro_export]
 macro_rules! widest {
     ($work:expr) => {{
@@ -14,7 +19,8 @@ macro_rules! widest {
             target_feature(enable = "avx2,bmi1,bmi2,lzcnt,popcnt")
         )]
         #[allow(unsafe_code)]
-        // SAFETY: it is called only below, after the check.
+        // SAFETY: This function is called only below, after the processor's features have been
+        // checked.
         unsafe fn wide<R>(work: impl FnOnce() -> R) -> R {
             work()
         }
@@ -24,7 +30,7 @@ macro_rules! widest {
         );
         if $crate::vector::is_wide() {
             #[allow(unsafe_code)]
-            // SAFETY: the processor has all that `wide` was compiled for.
+            // SAFETY: `is_wide` has confirmed every feature that `wide` was compiled for.
             unsafe {
                 wide(work)
             }
@@ -34,14 +40,15 @@ macro_rules! widest {
     }};
 }
 
-/// Stable Rust takes attributes on a closure only where it is an argument.
+/// Returns the closure unchanged. It exists because stable Rust allows attributes on a closure only
+/// if the closure is a function argument.
 #[doc(hidden)]
 #[inline(always)]
 pub const fn once<R, F: FnOnce() -> R>(work: F) -> F {
     work
 }
 
-/// Does the processor have what [`widest`] uses?
+/// Returns whether the processor supports all instructions that [`widest`] enables.
 #[must_use]
 #[inline(always)]
 pub fn is_wide() -> bool {
@@ -54,19 +61,20 @@ pub fn is_wide() -> bool {
     false
 }
 
-/// An item of a loop whose body is vector work by itself. Otherwise the compiler gathers the words of several items into vectors,
-/// which takes four times as long.
+/// Hides a loop's item from the optimizer, so that it vectorizes the work within each item.
+/// Otherwise it would vectorize across items with gather instructions, which takes four times as
+/// long.
 #[inline(always)]
 pub const fn alone<T>(item: &T) -> &T {
     core::hint::black_box(item)
 }
 
-/// A bit for each of the numbers that equals this one, the first lowest.
+/// Returns a bit mask in which bit `i` is set if `numbers[i]` equals `number`.
 #[must_use]
 #[inline(always)]
 pub fn equal(numbers: &[u32; 8], number: u32) -> u32 {
     #[cfg(target_arch = "x86_64")]
-    // SAFETY: every processor of this architecture has SSE2, and both halves lie inside `numbers`.
+    // SAFETY: Every x86-64 processor has SSE2, and both 16-byte loads lie inside `numbers`.
     unsafe {
         use core::arch::x86_64 as x;
         let (halves, number) = (

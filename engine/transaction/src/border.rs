@@ -1,15 +1,16 @@
-//! The rules of a peering port: which requests a region may send to another.
+//! The peering policy, which determines the requests that one region may send to another.
 //!
 //! | request | allowed for |
 //! |---|---|
-//! | reserve | the region that began the transaction; debits only from accounts that the map names for it |
-//! | post, void | the region that began it |
-//! | how did it end? | every region |
-//! | void it if it is undecided | every region, at a cluster that records decisions, once the map has lost the one that began it |
+//! | reserve | the region that began the transaction, and only with debits from accounts that the map grants to it |
+//! | post or void | the region that began the transaction |
+//! | report the state | every region |
+//! | void if undecided | every region, at a decision cluster, once the region that began the transaction has left the map |
 //!
-//! - So a malicious region can take no more than the limits of the accounts that others keep for it.
-//! - Numbers of transactions can be guessed, so knowing one gives no right.
-//! - Refused requests get an answer like a ledger's and reach no group.
+//! - A malicious region can therefore take no more than the limits of the accounts that other
+//!   regions keep for it.
+//! - Transaction numbers can be guessed, so knowing a number grants no rights.
+//! - A refused request never reaches a group. It gets an answer in the same format as a ledger's.
 
 use ledger::instruction::operation;
 use ledger::status::CreateTransferStatus;
@@ -21,15 +22,15 @@ use crate::mutants::{Mutant, is_planted};
 use crate::regions::{Region, Regions};
 use crate::{address, decisions};
 
-/// The ids of a transaction's own rows are multiples of this.
+/// The ids that a transaction derives from its number for its own rows are multiples of this value.
 const ROW_IDS_APART: u128 = 16;
 
 /// The result of checking one request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// The request for the group.
+    /// The request is allowed, and these sanitized bytes go to the group.
     Passes(Vec<u8>),
-    /// The answer of a refused request, and the reason.
+    /// The request is refused with this answer, for this reason.
     Refused(Answer, Reason),
 }
 
@@ -39,7 +40,8 @@ pub enum Reason {
     /// Another region began the transaction.
     #[error("the transaction was begun by another region")]
     NotItsOwn,
-    /// The map has no cluster that decides under this number.
+    /// The request names a deciding group that, according to the map, may not decide this
+    /// transaction.
     #[error("the decision is to be made in cluster {0}, which decides nothing in this map")]
     UnknownDecider(u32),
     /// The group does not keep the ledger.
@@ -51,22 +53,23 @@ pub enum Reason {
     /// A transaction of another region may need this id for a row of its own.
     #[error("transfer id {0} is kept for the payments of another region")]
     NotItsId(u128),
-    /// A cluster that decides accepts nothing else.
+    /// A decision cluster received an event that is not a decision.
     #[error("this cluster only writes decisions")]
     NoDecision,
 }
 
-/// Checks requests that arrive at one region.
+/// The peering policy of one region, which checks the requests from other regions.
 #[derive(Clone, Copy, Debug)]
 pub struct Border<'a> {
-    /// The map.
+    /// The map of all regions.
     pub regions: &'a Regions,
     /// The region that receives the requests.
     pub own: &'a Region,
 }
 
 impl Border<'_> {
-    /// Checks each request in a body from another region; `None` if the body is invalid.
+    /// Checks each request in a body that the region `from` sent to `group`. Returns `None` if the
+    /// body is invalid or the operation is not allowed.
     #[must_use]
     pub fn judge(
         &self,
@@ -160,13 +163,15 @@ impl Border<'_> {
         (!is_its).then_some(Reason::NotItsAccount(debited))
     }
 
-    /// Whether a third region of the map gives such numbers to its transactions.
+    /// Returns whether the number or id lies in the range of a region in the map other than the
+    /// sender.
     fn is_anothers(&self, from: &Region, number: u128) -> bool {
         let owner = self.regions.of_cluster(address::owner(number));
         owner.is_some_and(|owner| owner.cluster != from.cluster)
     }
 
-    /// A region that did not begin the transaction may ask for its outcome.
+    /// Returns the sanitized resolve request. If the sender may not end the transaction, the
+    /// request is reduced to a query of its state.
     fn resolve(&self, from: &Region, asked: &Resolve) -> Vec<u8> {
         let is_its = address::owner(asked.number.get()) == from.cluster as u32;
         let is_guarded =
@@ -185,7 +190,8 @@ impl Border<'_> {
     }
 }
 
-/// Returns the facts that a region may state about its chain: the fingerprint, and a gate of its own.
+/// Returns the facts that a region may state about its chain: the fingerprint, and a gate of its
+/// own.
 fn allowed_context(from: &Region, stated: &Context) -> Context {
     let (mut context, gate) = (Context::default(), stated.gate.get());
     context.fingerprint = stated.fingerprint;
@@ -195,8 +201,8 @@ fn allowed_context(from: &Region, stated: &Context) -> Context {
     context
 }
 
-/// Returns the operation for the group. Requests that only ask for states become a read, so that they
-/// cost no log entry.
+/// Returns the operation for the group. Requests that only ask for states become a read, so that
+/// they cost no log entry.
 #[must_use]
 pub fn operation_for(operation: u8, passed: &[u8]) -> u8 {
     let only_tells = |all: &[Resolve]| all.iter().all(|one| one.posts.get() == TELL);
@@ -206,7 +212,7 @@ pub fn operation_for(operation: u8, passed: &[u8]) -> u8 {
     }
 }
 
-/// The body for the group: the requests that have passed.
+/// Returns the body to send to the group, which consists of the allowed requests.
 #[must_use]
 pub fn passed(verdicts: &[Verdict]) -> Vec<u8> {
     let mut body = Vec::new();
@@ -218,8 +224,8 @@ pub fn passed(verdicts: &[Verdict]) -> Vec<u8> {
     body
 }
 
-/// The reply to the other region. Takes the group's answers to what has passed from the front of `answers`; `decides` is
-/// true at a cluster that records decisions.
+/// Builds the reply to the remote region from the refusals and the group's answers, which it
+/// consumes from the front of `answers`. `decides` is true at a decision cluster.
 pub fn reply(verdicts: &[Verdict], answers: &mut &[u8], decides: bool) -> Vec<u8> {
     let mut body = Vec::new();
     for verdict in verdicts {
@@ -231,7 +237,8 @@ pub fn reply(verdicts: &[Verdict], answers: &mut &[u8], decides: bool) -> Vec<u8
             }
             (Verdict::Passes(_), Err(_)) => break,
         };
-        // Resolvers take "unknown" for an end, but here the transaction may still arrive.
+        // A resolver treats "unknown" as final and voids. At a decision cluster the transaction may
+        // still arrive, so the answer becomes "busy".
         if decides
             && answer.state.get() == State::Unknown as u32
             && !is_planted(Mutant::UnknownIsAnEnd)

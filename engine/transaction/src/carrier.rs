@@ -1,8 +1,10 @@
-//! Carries out the chains of one request.
+//! The transaction coordinator, which runs two-phase commit for all cross-group chains of one
+//! client request.
 //!
-//! - All requests to a group are sent together, for any number of chains.
-//! - Chains that depend on each other are carried out one after the other ([`crate::waves`]).
-//! - If a group of another region does not answer, its answer is empty, and the chain continues without it.
+//! - Each round batches the sub-requests of all chains by group.
+//! - Chains that conflict with each other run one after the other ([`crate::waves`]).
+//! - If a group in a remote region does not respond, the caller passes an empty answer, and the
+//!   chain proceeds without that group's answer.
 
 use ledger::status::CreateResult;
 use ledger::transfer::Transfer;
@@ -10,52 +12,57 @@ use ledger::transfer::Transfer;
 use crate::running::{Question, Running, Wait};
 use crate::{Ask, Garbled, waves};
 
-/// Bytes of a body; one question is always shorter.
+/// The maximum size of a request body in bytes. The sub-request of a single chain is always
+/// smaller.
 const BODY_BYTES_MAX: usize = 1_048_320;
 
-/// The pause before a busy group is asked again. It doubles while a chain waits for another process.
+/// The shortest pause, in nanoseconds, before a request to a busy group is retried. The pause
+/// doubles while a chain waits for another coordinator or a resolver.
 const PAUSE_NS_MIN: u64 = 2_000_000;
 const PAUSE_NS_MAX: u64 = 100_000_000;
 
-/// A chain over several groups.
+/// A linked chain of transfers that spans several groups.
 #[derive(Clone, Debug)]
 pub struct Chain {
-    /// Which transaction it is (`ledger::transaction::number`, or [`crate::numbers::first`]).
+    /// The transaction's number, from `ledger::transaction::number` or [`crate::numbers::first`].
     pub number: u128,
-    /// Its events, each with its group.
+    /// The chain's events, each with the address of its group.
     pub events: Vec<(u64, Transfer)>,
-    /// Set if the chain leaves its cluster. Then each group is named with its cluster ([`crate::address`]), and at least
-    /// one of them is in the own region.
+    /// The routing of a chain that spans several regions, or `None` within one cluster. If it is
+    /// set, every group's address includes its cluster ([`crate::address`]), and at least one group
+    /// is in the local region.
     pub across: Option<Across>,
 }
 
-/// The regions of a chain that leaves its cluster.
+/// The local region and the decider of a chain that spans several regions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Across {
-    /// The region of the client: the lower half of its cluster's number.
+    /// The client's region, as the lower 32 bits of its cluster's number.
     pub home: u32,
-    /// The group that records the decision, in a cluster for decisions. Without it the first group of the own region
-    /// decides.
+    /// The group in a decision cluster that records the outcome. If it is `None`, the chain's first
+    /// group in the local region decides.
     pub decider: Option<u64>,
 }
 
-/// Carries out the chains of a request.
+/// The two-phase commit coordinator for the chains of one request. It does no I/O: the caller sends
+/// the requests from `asks` and passes the replies to `answered`.
 pub struct Carrier {
     chains: Vec<Running>,
     waves: Vec<u32>,
-    /// For each request in progress: the chains and their parts that it is about.
+    /// For each request in flight, the chain index and part index of each of its sub-requests.
     asked: Vec<Vec<(usize, usize)>>,
-    /// The latest moment seen.
+    /// The latest timestamp seen in the local region.
     after: u64,
     pause_ns: u64,
-    /// The decision clusters that have not failed this request, the preferred one first.
+    /// The decision clusters that have not failed during this request, in order of preference.
     deciders: Vec<u64>,
-    /// Notifications about attempts that have ended in favour of another.
+    /// Unsent notifications that release the remote reservations of attempts that were restarted.
     early_news: Vec<Ask>,
 }
 
 impl Carrier {
-    /// Begins to carry out chains; `after` is the latest timestamp that the client has seen, if known.
+    /// Creates a coordinator for these chains. `after` is the latest timestamp that the client has
+    /// seen, or 0 if it is unknown.
     #[must_use]
     pub fn new(chains: Vec<Chain>, after: u64) -> Self {
         let running = |chain: Chain| {
@@ -76,11 +83,12 @@ impl Carrier {
         }
     }
 
-    /// Lets each chain take several attempts, which the groups of the client's region support from
-    /// level 5 on. A chain then waits for a request that holds its ids, and passes over a decision
-    /// cluster that does not answer for the next one of `deciders`.
+    /// Allows each chain several attempts, which requires level 5 in the groups of the client's
+    /// region. A chain then waits for any other request that holds its ids. If a decision cluster
+    /// does not respond, the chain fails over to the next one in `deciders`.
     ///
-    /// The caller waits for [`Self::pause_ns`], and sends [`Self::take_early_news`] after each round.
+    /// After each round, the caller must wait for [`Self::pause_ns`] and send the notifications
+    /// from [`Self::take_early_news`].
     #[must_use]
     pub fn with_retries(mut self, deciders: &[u64]) -> Self {
         self.chains.iter_mut().for_each(Running::allow_retries);
@@ -94,7 +102,7 @@ impl Carrier {
         std::mem::take(&mut self.early_news)
     }
 
-    /// The next requests; none when all chains have ended.
+    /// Returns the requests of the next round. The list is empty when all chains have ended.
     pub fn asks(&mut self) -> Vec<Ask> {
         let open = self.chains.iter().zip(&self.waves);
         let open = open.filter(|(chain, _)| !chain.is_done());
@@ -117,7 +125,8 @@ impl Carrier {
         asks
     }
 
-    /// Notifications for groups of other regions, to be sent once all chains have ended. Their answers are not awaited.
+    /// Returns the notifications that report the outcomes to groups in remote regions. Send them
+    /// after all chains have ended, without waiting for the answers.
     #[must_use]
     pub fn news(&self) -> Vec<Ask> {
         let mut asks = Vec::new();
@@ -127,10 +136,12 @@ impl Carrier {
         asks
     }
 
-    /// Takes the answers to all requests, in order; an answer is empty if another region does not respond.
+    /// Processes the answers to the last round's requests, in the same order. Pass an empty answer
+    /// for a remote region that did not respond.
     ///
     /// # Errors
-    /// If an answer of this cluster does not fit its request.
+    /// Fails if the number of answers is wrong, or if an answer from the local cluster does not
+    /// match its request.
     pub fn answered<B: AsRef<[u8]>>(&mut self, answers: &[B]) -> Result<(), Garbled> {
         if answers.len() != self.asked.len() {
             return Err(Garbled);
@@ -139,7 +150,8 @@ impl Carrier {
         let mut touched = Vec::new();
         for (answer, asked) in answers.iter().zip(&self.asked) {
             let Some(answers) = crate::answers(answer.as_ref(), asked.len()) else {
-                // Another region must not end a client's session: nonsense counts as silence.
+                // A malformed answer from a remote region is treated as no answer, so that the
+                // region cannot end a client's session.
                 for &(chain, part) in asked {
                     if !self.chains[chain].is_abroad(part) {
                         return Err(Garbled);
@@ -176,7 +188,8 @@ impl Carrier {
         Ok(())
     }
 
-    /// Whether a group was busy, so that the next requests should wait for some milliseconds.
+    /// Returns whether a group was busy, in which case the next round should wait a few
+    /// milliseconds.
     #[must_use]
     pub const fn has_to_wait(&self) -> bool {
         self.pause_ns > 0
@@ -188,20 +201,22 @@ impl Carrier {
         self.pause_ns
     }
 
-    /// The latest timestamp in the answers.
+    /// Returns the latest timestamp that the client or an answer from the local region has
+    /// reported.
     #[must_use]
     pub const fn after(&self) -> u64 {
         self.after
     }
 
-    /// Each chain's results, once there are no more requests.
+    /// Returns the results of each chain. Call it once `asks` returns no more requests.
     #[must_use]
     pub fn results(&self) -> Vec<Vec<CreateResult>> {
         self.chains.iter().map(Running::results).collect()
     }
 }
 
-/// Adds a request to those for the same group, and returns its place.
+/// Appends a sub-request to a batch with the same group and operation, or starts a new batch.
+/// Returns the batch's index in `asks`.
 fn put(question: &Question, asks: &mut Vec<Ask>) -> usize {
     let fits = |ask: &Ask| {
         ask.group == question.group

@@ -1,7 +1,10 @@
-//! The ledger of a cluster that records decisions: each transaction has one transfer with the amount 0.
+//! The ledger of a decision cluster, which records the outcome of each transaction as one transfer
+//! of amount 0.
 //!
-//! - It is reserved, posted or voided like any part of a chain. Posting it is the decision.
-//! - Each region has an account there. Closing it makes all later decisions of a lost region fail.
+//! - That transfer is reserved, posted or voided like any other part of a chain. Posting it is the
+//!   commit point.
+//! - Each region has an account in this ledger. Closing the account of a lost region makes all of
+//!   its later decisions fail.
 
 use ledger::account::Account;
 use ledger::transfer::Transfer;
@@ -9,17 +12,19 @@ use ledger::transfer::Transfer;
 use crate::address;
 use crate::regions::Regions;
 
-/// The ledger of decisions.
+/// The number of the ledger in which a decision cluster records decisions.
 pub const LEDGER: u32 = 1;
 const CODE: u16 = 1;
-/// The other account of all these transfers; its id is above the lower half of any cluster's number.
+/// The id of the account that every decision credits. It exceeds 32 bits, so it cannot equal a
+/// region's account id.
 const OTHER_SIDE: u128 = 1 << 32;
 
-/// The transfer that represents a transaction.
+/// Returns the transfer that represents a transaction in the decision cluster.
 #[must_use]
 pub fn event(number: u128) -> Transfer {
     Transfer {
-        // Not an id of the transaction's own rows, whose lowest bits are zero.
+        // The complement has its lowest bits set, so it cannot collide with the ids of the
+        // transaction's own rows.
         id: (!number).into(),
         debit_account_id: u128::from(address::owner(number)).into(),
         credit_account_id: OTHER_SIDE.into(),
@@ -29,7 +34,7 @@ pub fn event(number: u128) -> Transfer {
     }
 }
 
-/// The accounts that a cluster needs to record the decisions of these regions.
+/// Returns the accounts that a decision cluster needs to record the decisions of these regions.
 #[must_use]
 pub fn accounts(regions: &Regions) -> Vec<Account> {
     let owners = regions.all.iter().filter(|region| !region.decides);

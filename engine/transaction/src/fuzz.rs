@@ -1,4 +1,5 @@
-//! Any bytes as what another region sends: the check of a property test and of a fuzz target.
+//! The check, shared by a property test and a fuzz target, that arbitrary bytes from a remote
+//! region do no harm.
 
 use ledger::instruction::operation::{RESERVE, RESOLVE};
 use ledger::transaction::{OpenTransaction, number, reserves};
@@ -20,11 +21,11 @@ const MAP: &str = r#"region = [
     { name = "c", cluster = 3, decides = true, peering = ["127.0.0.1:3"] },
 ]"#;
 
-/// Reads the bytes as requests at a peering port, and as answers to a carrier and to a resolver. Returns how many transfers
-/// have passed.
+/// Interprets the bytes as requests to a peering port, and as answers to a coordinator and to a
+/// resolver. Returns the number of transfers that the peering policy allowed.
 ///
 /// # Panics
-/// If a transfer passes that the map forbids.
+/// Panics if the policy allows a transfer that the map forbids.
 #[must_use]
 pub fn check(bytes: &[u8]) -> usize {
     carry(bytes);
@@ -58,7 +59,8 @@ pub fn check(bytes: &[u8]) -> usize {
     transfers
 }
 
-/// An answer of the right length for each request, while the bytes last.
+/// Cuts one answer for each request from the front of `bytes`. Returns `None` if the bytes run out
+/// or there are no requests.
 fn answers<'a>(asks: &[Ask], bytes: &mut &'a [u8]) -> Option<Vec<&'a [u8]>> {
     let answer = |_| bytes.split_off(..size_of::<ledger::transaction::Answer>());
     asks.iter()

@@ -1,9 +1,9 @@
-//! Notices that another region has gone back in time, by asking it about payments that were posted here.
+//! Detects that a remote region has lost data, by asking it about payments that were posted here.
 //!
-//! A group posts only after all groups of the chain have reserved, and they keep their records for
-//! ever. So a partner that does not know such a payment, or has voided it, was put back from a copy or
-//! founded again, or followed a decider that was. The group's ledger keeps the payments to ask about
-//! (`ledger::partners`), and the finding.
+//! A group posts only after all groups of the chain have reserved, and groups keep their records
+//! permanently. If a partner does not know such a payment, or has voided it, then the partner or
+//! its decider was restored from a backup or formatted again. The group's ledger stores the
+//! payments to ask about (`ledger::partners`), and marks those that are missing.
 
 use std::collections::BTreeMap;
 
@@ -18,10 +18,11 @@ use crate::{Ask, address};
 /// The check of one group's partners. Like the rest of the crate it does no I/O.
 #[derive(Debug)]
 pub struct HistoryCheck {
-    /// The lower half of the own cluster's number.
+    /// The lower 32 bits of the local cluster's number.
     home: u32,
     group: u64,
-    /// By partner: the timestamp of the newest payment that it has confirmed.
+    /// The timestamp of the newest payment that each partner has confirmed, keyed by the partner's
+    /// address.
     confirmed: BTreeMap<u64, u64>,
 }
 
@@ -45,7 +46,8 @@ impl HistoryCheck {
         }
     }
 
-    /// Returns the requests of one round. `payments` is the group's reply to `GET_PARTNER_PAYMENTS`.
+    /// Returns the requests of one round. `payments` is the group's reply to
+    /// `GET_PARTNER_PAYMENTS`.
     #[must_use]
     pub fn inquiries(&self, payments: &[PartnerPayment], map: &Regions) -> Vec<Inquiry> {
         let inquiry = |payments: &[PartnerPayment]| {
@@ -56,7 +58,8 @@ impl HistoryCheck {
             if !is_asked || payments.iter().any(PartnerPayment::is_missing) {
                 return None;
             }
-            // The newest confirmed payment is asked about again, because a restore may come at any time.
+            // The newest confirmed payment is asked about again, because a restore may come at any
+            // time.
             let since = self.confirmed.get(&partner).copied().unwrap_or(0);
             let newer = payments.iter().filter(|one| one.timestamp.get() >= since);
             let payments: Vec<PartnerPayment> = newer.copied().collect();
@@ -72,8 +75,9 @@ impl HistoryCheck {
         partners.filter_map(inquiry).collect()
     }
 
-    /// Takes a partner's answer, which is empty if it did not respond. If it lacks a payment, returns
-    /// the request that records this in the own group.
+    /// Processes a partner's answer, which is empty if the partner did not respond. If the partner
+    /// lacks a payment, it returns the request that marks the payment as missing in the local
+    /// group.
     pub fn answered(&mut self, inquiry: &Inquiry, answer: &[u8]) -> Option<Ask> {
         let answers = crate::answers(answer, inquiry.payments.len())?;
         let has = |state| {

@@ -1,19 +1,26 @@
-//! Carries out chains of transfers over several groups, of one cluster or of several regions: all of a chain happens, or
-//! nothing.
+//! Two-phase commit for linked chains of transfers that span several groups, within one cluster or
+//! across regions.
+//!
+//! Either all transfers of a chain are posted, or none is.
 //!
 //! ```text
 //!  reserve, at all groups --> decide, at the first event's group --> resolve, at the others --> results
 //! ```
 //!
-//! - Sans-IO: answers in, requests out. The process that sends the requests may fail at any moment, repeat them, or be one
-//!   of several that carry out the same chain, because every group answers from its records (`ledger::transaction`).
-//! - The first event's group decides by resolving its own part. The other groups post only after that.
-//! - In a chain over several regions, the groups of the client's region reserve first, and the others after all of these.
-//!   One of the former decides, or a cluster that records decisions ([`decisions`]).
-//! - [`resolver::Resolver`] ends abandoned reservations: it asks the deciding group, which voids undecided transactions.
-//! - From level 5 on a chain may take several attempts ([`carrier::Carrier::with_retries`]), each a
-//!   transaction with a number of its own ([`numbers`]).
-//! - [`history_check::HistoryCheck`] notices that another region has lost posted transactions.
+//! - The crate does no I/O. It consumes answers and produces requests.
+//! - The coordinator keeps no durable state. It may crash at any time, repeat requests, or run the
+//!   same chain as another coordinator, because every group answers from its own records
+//!   (`ledger::transaction`).
+//! - The group of the first event decides by resolving its own part, which is the commit point. The
+//!   other groups post only after that.
+//! - In a chain that spans regions, all groups of the client's region reserve before the remote
+//!   groups do. The decider is either one of those local groups or a decision cluster
+//!   ([`decisions`]).
+//! - [`resolver::Resolver`] ends the reservations of a coordinator that has failed. It asks the
+//!   deciding group, which voids the transaction if it is still undecided.
+//! - From level 5 on, a chain may take several attempts ([`carrier::Carrier::with_retries`]). Each
+//!   attempt is a transaction with its own number ([`numbers`]).
+//! - [`history_check::HistoryCheck`] detects that a remote region has lost posted transactions.
 
 pub mod address;
 pub mod border;
@@ -33,14 +40,15 @@ pub mod waves;
 use ledger::transaction::{Answer, Resolve, State};
 use zerocopy::{FromBytes, IntoBytes};
 
-/// A request for a group, to be repeated until it is answered.
+/// A request for a group. It is idempotent, and the caller retries it until it is answered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ask {
-    /// The group; named with its cluster if it may be in another one ([`address`]).
+    /// The destination group. The value includes the cluster if the group may be remote
+    /// ([`address`]).
     pub group: u64,
-    /// The ledger's operation.
+    /// The number of the ledger operation.
     pub operation: u8,
-    /// Its body.
+    /// The body of the request.
     pub body: Vec<u8>,
 }
 
@@ -55,14 +63,15 @@ impl Ask {
     }
 }
 
-/// Replaces the event that broke a chain, if that event belongs to another group.
+/// The event index that a void records if the failed event belongs to another group, so that its
+/// position in the chain is unknown.
 pub(crate) const ELSEWHERE: u32 = u32::MAX;
 
-/// An answer that does not fit its request.
+/// The error for an answer that is malformed or does not match its request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Garbled;
 
-/// The answers in a reply; `None` unless it has this many, all valid.
+/// Parses a reply. Returns `None` unless it consists of exactly `count` valid answers.
 fn answers(reply: &[u8], count: usize) -> Option<&[Answer]> {
     let answers = <[Answer]>::ref_from_bytes(reply).ok()?;
     let is_valid = |answer: &Answer| State::from_number(answer.state.get()).is_some();

@@ -1,40 +1,44 @@
-//! Faults that tests plant into transactions to show that they would be noticed.
+//! Deliberate bugs (mutants) that tests can enable in the transaction protocol, to prove that the
+//! checks detect them.
 //!
-//! - Without the feature `mutants` the question is a constant: a production build has no such branch.
-//! - The gateway's coordinator asks here too, because it drives the transactions.
+//! - Without the `mutants` feature, `is_planted` is the constant false, so a production build
+//!   contains none of these branches.
+//! - The gateway's coordinator uses this list too, because it drives the transactions.
 
-/// A fault in the handling of transactions.
+/// A deliberate bug in the handling of cross-group transactions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Mutant {
     /// The chain is posted although a group has refused its part.
     PostsOnOneYes,
-    /// The other groups post before the first one has decided.
+    /// The other groups post before the deciding group has decided.
     PostsUndecided,
-    /// The answer is given before the other groups have posted.
+    /// The client gets its reply before the other groups have posted.
     FollowForgotten,
-    /// Voids abandoned reservations without asking the deciding group.
+    /// The resolver voids abandoned reservations without asking the deciding group.
     VoidsAlone,
     /// A group of another region that does not answer counts as having reserved.
     SilenceIsConsent,
-    /// The decider that a group waits for is not checked.
+    /// The coordinator ignores which decider a group recorded with its reservation.
     DeciderForgotten,
-    /// A cluster that decides lets every region void every transaction.
+    /// A decision cluster lets every region void every transaction.
     AnybodyVoids,
-    /// A region may take the ids that transactions of others need.
+    /// A region may use transfer ids that the transactions of other regions need.
     AnyIdPasses,
-    /// A cluster that decides says that it does not know a transaction, which may still arrive.
+    /// A decision cluster answers "unknown" for a transaction that may still arrive, so resolvers
+    /// void it.
     UnknownIsAnEnd,
     /// The number of a transaction depends on the session counter, which a restore winds back.
     NumberFromCounter,
-    /// A request for a cluster that the map lacks goes to the node's own cluster.
+    /// A request for a cluster that is missing from the map is sent to the local cluster.
     UnroutedGoesHome,
-    /// A chain with a ledger that the map lacks is refused without a look at its transaction.
+    /// A chain with a ledger that is missing from the map is refused without checking whether its
+    /// transaction was posted.
     UnknownLedgerRefused,
     /// The gateway takes "unknown operation" from any replica as the end of all chains.
     AnyRefusalIsFinal,
-    /// A chain is given up when another request holds its ids.
+    /// A chain fails when another request holds its ids, and does not wait for that request.
     HolderNotAwaited,
-    /// A chain stays with a decision cluster that does not answer.
+    /// A chain does not fail over when its decision cluster does not respond.
     SilentDeciderKept,
 }
 
@@ -48,12 +52,12 @@ mod planted {
         static PLANTED: Cell<Option<Mutant>> = const { Cell::new(None) };
     }
 
-    /// Plants this fault into all transactions of this thread; `None` removes it.
+    /// Enables this bug in all transactions of the current thread. `None` disables it.
     pub fn plant(mutant: Option<Mutant>) {
         PLANTED.set(mutant);
     }
 
-    /// Returns true if this fault is planted.
+    /// Returns true if this bug is enabled on the current thread.
     #[must_use]
     pub fn is_planted(mutant: Mutant) -> bool {
         PLANTED.get() == Some(mutant)
@@ -63,7 +67,7 @@ mod planted {
 #[cfg(feature = "mutants")]
 pub use planted::{is_planted, plant};
 
-/// Without the feature, no fault can be planted.
+/// Returns false, because no bug can be enabled without the `mutants` feature.
 #[cfg(not(feature = "mutants"))]
 #[must_use]
 pub const fn is_planted(_mutant: Mutant) -> bool {

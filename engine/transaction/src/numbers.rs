@@ -1,16 +1,17 @@
-//! The numbers of transactions from level 5 on.
+//! Transaction numbers from level 5 on, which are the idempotency keys of cross-group transactions.
 //!
 //! ```text
 //!  127        96 95  94          19 18    0
 //! |  cluster    | 1 |  hash        | zeros |
 //! ```
 //!
-//! A request that is repeated at any gateway must find its own transactions, and no other request
-//! may. A counter cannot give that, because a restore winds it back and a new cluster starts it
-//! again. So the number is a hash of the client's random id, the request and the chain's events.
+//! A request that is retried at any gateway must find its own transactions, and no other request
+//! may find them. A counter cannot guarantee that, because a restore winds it back and a new
+//! cluster restarts it. The number is therefore a hash of the client's random id, the request and
+//! the chain's events.
 //!
-//! Two hashes of 76 bits can be equal. Groups notice that by the chain's fingerprint, which is hashed
-//! independently, and the chain then goes on under its next number.
+//! Two 76-bit hashes can collide. Groups detect that by the chain's fingerprint, which is an
+//! independent hash, and the chain is then retried under its next number.
 
 use ledger::transfer::Transfer;
 use xxhash_rust::xxh3::{Xxh3, xxh3_128};
@@ -19,7 +20,8 @@ use zerocopy::IntoBytes;
 use crate::address;
 use crate::mutants::{Mutant, is_planted};
 
-/// The bit that no number from a session counter below 2^31 has.
+/// The bit that marks a hashed number. A number derived from a session counter below 2^31 never has
+/// it.
 const HASHED: u128 = 1 << 95;
 /// The bits of a number that come from the hash.
 const HASH_BITS: u128 = (HASHED - 1) >> 19 << 19;

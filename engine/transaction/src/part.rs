@@ -1,4 +1,5 @@
-//! One group's part of a chain, and the group's answers.
+//! The coordinator's state for one participant: the group's share of a chain, and its latest
+//! answer.
 
 use ledger::status::CreateTransferStatus;
 use ledger::transaction::{Answer, NUMBER_TAKEN, State};
@@ -7,18 +8,21 @@ use crate::address;
 use crate::carrier::Across;
 use crate::running::{GIVEN_UP, RESTARTED};
 
-/// Statuses from here on are a ledger's own, or mean success.
+/// The lowest status number that is not one of TigerBeetle's errors. Statuses from here on are
+/// Quorate's own, or mean success.
 const OURS: u32 = 1000;
 
 pub(crate) struct Part {
     pub(crate) group: u64,
-    /// Positions of its events in the chain; none for a group that only records decisions.
+    /// The indexes of this group's events in the chain. The list is empty for a group that only
+    /// records the decision.
     pub(crate) places: Vec<usize>,
-    /// The group is in another region.
+    /// True if the group is in a remote region.
     pub(crate) is_abroad: bool,
-    /// The group waits for another decider than this chain's: other processes end it.
+    /// True if this coordinator leaves the group to others, because the group recorded a different
+    /// decider or lost its reservation.
     pub(crate) is_left: bool,
-    /// Its last answer was that another transaction holds one of its ids.
+    /// True if the group's last answer was that another transaction holds one of the ids.
     pub(crate) is_held: bool,
     pub(crate) answer: Option<Answer>,
 }
@@ -39,7 +43,8 @@ impl Part {
         State::from_number(self.answer?.state.get())
     }
 
-    /// Whether it still has to be asked to reserve, or was busy.
+    /// Returns whether the group still needs a reserve request, because it has not answered yet or
+    /// was busy.
     pub(crate) fn is_open(&self) -> bool {
         matches!(self.state(), None | Some(State::Busy))
     }
@@ -55,7 +60,8 @@ impl Part {
         )
     }
 
-    /// The status of its refused events, as clients know it: statuses of another region's ledger may be its own.
+    /// Returns the status with which the group refused or voided the chain. A taken transaction
+    /// number becomes a restart. A remote status that clients may not know becomes `GIVEN_UP`.
     pub(crate) fn status(&self) -> u32 {
         let status = self.answer.map_or(0, |answer| answer.status.get());
         let is_known = CreateTransferStatus::from_number(status).is_some() && status < OURS;
@@ -66,22 +72,23 @@ impl Part {
         }
     }
 
-    /// Returns the position of its first event in the chain.
+    /// Returns the index in the chain of the group's first event.
     pub(crate) fn first_place(&self) -> usize {
         self.places.first().copied().unwrap_or(0)
     }
 
-    /// The group whose decision its reservation waits for.
+    /// Returns the deciding group that this group recorded with its reservation.
     pub(crate) fn decider(&self) -> Option<u64> {
         Some(self.answer?.first_group.get())
     }
 
-    /// Whether the client's reply waits until this group has followed the decision.
+    /// Returns whether the client's reply must wait until this group has applied the decision.
     pub(crate) fn is_followed(&self) -> bool {
         !self.is_abroad && !self.is_left
     }
 
-    /// Clocks of other regions are not compared with this one.
+    /// Returns the `after` timestamp to send to this group. It is 0 for a remote group, because the
+    /// clocks of different regions are never compared.
     pub(crate) fn moment(&self, after: u64) -> u64 {
         if self.is_abroad { 0 } else { after }
     }

@@ -1,26 +1,28 @@
-//! The map of regions: the ledgers of each cluster, its addresses, and what other regions may do there.
+//! The region map, which lists each cluster's ledgers and addresses and the rights of other regions
+//! there.
 //!
 //! ```toml
 //! patience = "10s"                       # an unfinished payment is cancelled after this time
-//! rate = 10000                           # transfers a second that a port takes from one region
-//! lost = [7]                             # clusters that are gone for good
+//! rate = 10000                           # transfers per second that a port accepts from one region
+//! lost = [7]                             # clusters that are permanently lost
 //!
 //! [[region]]
 //! name = "de"                            # as in the region's certificate
 //! cluster = 49
 //! ledgers = ["4900000..4999999"]         # first..last
-//! peering = ["203.0.113.7:4900"]         # one address for each node, in their order
+//! peering = ["203.0.113.7:4900"]         # one address for each node, in node order
 //! accounts_of = { us = ["1001"] }        # accounts here that payments from `us` may debit
 //!
 //! [[region]]
-//! name = "decisions-north"               # keeps no ledgers: it writes what was decided
+//! name = "decisions-north"               # keeps no ledgers, and only records decisions
 //! cluster = 9001
 //! decides = true
 //! peering = ["198.51.100.1:4900"]
 //! ```
 //!
-//! - All nodes have the same file. Different maps stop payments but never split one.
-//! - Every cluster can use ledgers that no region keeps.
+//! - All nodes should have the same file. If their maps differ, payments may fail, but none is ever
+//!   posted only in part.
+//! - A ledger that the map assigns to no region can be used locally by every cluster.
 
 mod between;
 pub mod fault;
@@ -42,43 +44,48 @@ pub const MAP_BYTES_MAX: usize = 1 << 20;
 /// Default time after which an unfinished payment between regions is cancelled.
 pub const PATIENCE_NS_DEFAULT: u64 = 10_000_000_000;
 
-/// One region: a cluster of its own.
+/// One region of the map, which is a separate cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Region {
-    /// Its name, as in its certificate.
+    /// The region's name, which must match its certificate.
     pub name: String,
-    /// Its cluster's number.
+    /// The number of the region's cluster.
     pub cluster: u64,
-    /// Groups of that cluster, as given to `quorate format`.
+    /// The number of groups in the cluster, as given to `quorate format`.
     pub groups: u64,
-    /// Ranges of its ledgers, first and last.
+    /// The ranges of ledgers that the region keeps, each as its first and last ledger.
     pub ledgers: Vec<(u32, u32)>,
-    /// Addresses of its nodes for other regions, in the order of the nodes.
+    /// The address of each node's peering port, in node order.
     pub peering: Vec<Peering>,
-    /// By region: accounts here that payments from that region may debit.
+    /// The accounts in this region that another region's payments may debit, keyed by that region's
+    /// name.
     pub accounts_of: BTreeMap<String, Vec<u128>>,
-    /// It keeps no ledgers, but records decisions for other regions.
+    /// True for a decision cluster, which keeps no ledgers and records the decisions of other
+    /// regions.
     pub decides: bool,
 }
 
 /// The map of all regions.
 #[derive(Clone, Debug, Eq)]
 pub struct Regions {
-    /// Time after which an unfinished payment is cancelled.
+    /// The timeout in nanoseconds after which an unfinished payment is cancelled.
     pub patience_ns: u64,
-    /// Transfers a second that a peering port takes from one region, and as many posts and voids; `None` is any number.
+    /// The number of transfers per second that a peering port accepts from one region, or `None`
+    /// for no limit. Posts and voids have a separate allowance of the same size.
     pub rate: Option<u64>,
-    /// Clusters that are gone for good: whatever waits for their decision is voided.
+    /// The clusters that are permanently lost. Transactions that wait for their decision are
+    /// voided.
     pub lost: Vec<u64>,
     /// All regions, in the order of the file.
     pub all: Vec<Region>,
-    /// Ranges of ledgers with the position of their region, sorted.
+    /// All ledger ranges in ascending order, each with the index of its region.
     kept: Vec<(u32, u32, usize)>,
     /// The line at which each region begins.
     lines: Vec<usize>,
 }
 
-/// Comments and empty lines make no difference.
+/// Two maps are equal if their settings and regions are. Line numbers are ignored, so comments and
+/// blank lines make no difference.
 impl PartialEq for Regions {
     fn eq(&self, other: &Self) -> bool {
         (self.patience_ns, self.rate, &self.lost, &self.all)
@@ -87,10 +94,10 @@ impl PartialEq for Regions {
 }
 
 impl Regions {
-    /// Parses a map, in UTF-8 or UTF-16 and with any line ends.
+    /// Parses a map from UTF-8 or UTF-16 text with any line endings.
     ///
     /// # Errors
-    /// The first error, with its line.
+    /// Returns the first error in the file, with its line number.
     pub fn parse(bytes: &[u8]) -> Result<Self, MapError> {
         read::regions(bytes)
     }
@@ -112,13 +119,13 @@ impl Regions {
         }
     }
 
-    /// The line of the file at which the region at this position begins.
+    /// Returns the line of the file at which the region with this index begins.
     #[must_use]
     pub fn line_of(&self, place: usize) -> usize {
         self.lines[place]
     }
 
-    /// The position of the region that keeps a ledger, if there is one.
+    /// Returns the index of the region that keeps a ledger, if there is one.
     #[must_use]
     pub fn keeper_of(&self, ledger: u32) -> Option<usize> {
         let after = self.kept.partition_point(|(from, ..)| *from <= ledger);
@@ -126,26 +133,26 @@ impl Regions {
         (ledger <= to).then_some(place)
     }
 
-    /// The region with this name.
+    /// Returns the region with this name.
     #[must_use]
     pub fn named(&self, name: &str) -> Option<&Region> {
         self.all.iter().find(|region| region.name == name)
     }
 
-    /// The region of a cluster, by the lower half of its number.
+    /// Returns the region whose cluster number has these lower 32 bits.
     #[must_use]
     pub fn of_cluster(&self, cluster: u32) -> Option<&Region> {
         let mut all = self.all.iter();
         all.find(|region| region.cluster as u32 == cluster)
     }
 
-    /// Whether the cluster with this lower half of its number is gone for good.
+    /// Returns whether `lost` lists the cluster whose number has these lower 32 bits.
     #[must_use]
     pub fn has_lost(&self, cluster: u32) -> bool {
         self.lost.iter().any(|lost| *lost as u32 == cluster)
     }
 
-    /// The keys before the first region, as in a file.
+    /// Returns the global settings in TOML, as they appear before the first region.
     fn settings(&self) -> String {
         format!(
             "patience = \"{}ms\"\n{}",
@@ -164,7 +171,8 @@ impl Regions {
         text
     }
 
-    /// The parts of the file, to find where two maps differ: what each is, its first line, and a hash of its content.
+    /// Returns a description, the first line and a hash for the settings and for each region.
+    /// Comparing them shows where two maps differ.
     pub fn parts(&self) -> impl Iterator<Item = (String, usize, u32)> {
         let part = |what, line, text: String| (what, line, xxh3_64(text.as_bytes()) as u32);
         let regions = (self.all.iter().zip(&self.lines)).map(move |(one, line)| {
@@ -174,7 +182,7 @@ impl Regions {
         std::iter::once(settings).chain(regions)
     }
 
-    /// A hash of the content: equal for two maps that differ only in comments and the order of keys.
+    /// Returns a hash of the map's content, which ignores comments and the order of keys.
     #[must_use]
     pub fn digest(&self) -> u64 {
         let mut hash = Xxh3::new();
@@ -184,7 +192,7 @@ impl Regions {
         hash.digest()
     }
 
-    /// The map as a file that `parse` reads back to an equal one.
+    /// Serializes the map as TOML, which `parse` reads back as an equal map.
     #[must_use]
     pub fn to_toml(&self) -> String {
         let quoted = |texts: Vec<String>| format!("[\"{}\"]", texts.join("\", \""));
@@ -214,10 +222,11 @@ impl Regions {
     }
 }
 
-/// Checks that parsing any bytes does not panic, and that an accepted map is written back the same.
+/// Checks that parsing arbitrary bytes does not panic, and that an accepted map survives a round
+/// trip through TOML.
 ///
 /// # Panics
-/// If it does not hold.
+/// Panics if a check fails.
 pub fn check(bytes: &[u8]) {
     let Ok(map) = Regions::parse(bytes) else {
         return;

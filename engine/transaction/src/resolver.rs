@@ -1,14 +1,17 @@
-//! Ends abandoned transactions, whose client, gateway or node failed.
+//! The resolver ends in-doubt transactions that were abandoned because their client, gateway or
+//! node failed.
 //!
-//! Each group has one, on the node that leads it. It lists transactions that are open for longer than [`PATIENCE_NS`],
-//! asks the deciding group to void them, and follows the answer. Two resolvers of one group do no harm.
+//! Each group has a resolver on the node that leads it. The resolver lists the transactions that
+//! have been open for longer than [`PATIENCE_NS`], and asks the deciding group to void them. It
+//! then applies the decider's answer, which may be that the transaction was already posted. Two
+//! resolvers for the same group do no harm.
 //!
-//! A transaction over several regions gets more time. Only the region that began it, or the cluster that records its
-//! decision, can tell the outcome; until one of them answers, the reservation stays.
+//! A transaction that spans regions has a longer timeout. Only the region that began it, or its
+//! decision cluster, knows the outcome. The reservation stays until one of them answers.
 //!
-//! From level 5 on the gate of a transaction is asked besides its decision cluster
-//! ([`Resolver::asking_gates`]). The gate knows of a withdrawal that the decider never heard of, and
-//! of a post that the decider has lost in a restore.
+//! From level 5 on, the resolver asks the transaction's gate as well as its decision cluster
+//! ([`Resolver::asking_gates`]). The gate knows about a withdrawal that never reached the decider,
+//! and about a post that the decider has lost in a restore.
 
 use std::collections::BTreeMap;
 
@@ -44,16 +47,17 @@ enum Phase {
     Done,
 }
 
-/// The region of a group, if there are several.
+/// The local region of a resolver's group, in a deployment with several regions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Home {
-    /// The lower half of its cluster's number.
+    /// The lower 32 bits of the local cluster's number.
     pub cluster: u32,
-    /// Age in nanoseconds after which a reservation for another region counts as abandoned.
+    /// The age in nanoseconds after which a reservation of a cross-region transaction counts as
+    /// abandoned.
     pub patience_ns: u64,
 }
 
-/// One round for one group.
+/// The state of one round of resolving a group's abandoned transactions.
 pub struct Resolver {
     group: u64,
     now: u64,
@@ -68,13 +72,15 @@ pub struct Resolver {
 }
 
 impl Resolver {
-    /// Begins a round at the group's time, in nanoseconds since the Unix epoch; the first request is for the group itself.
+    /// Starts a round and returns its first request, which lists the group's open transactions.
+    /// `now` is the group's time in nanoseconds since the Unix epoch.
     #[must_use]
     pub fn begin(group: u64, now: u64) -> (Self, Ask) {
         Self::begin_at(group, now, None, 0)
     }
 
-    /// The same for a group of a region, from this transaction number on.
+    /// Starts a round like `begin`, for a group that may belong to a region. The round considers
+    /// only transaction numbers from `from` on.
     #[must_use]
     pub fn begin_at(group: u64, now: u64, home: Option<Home>, from: u128) -> (Self, Ask) {
         let filter = OpenFilter {
@@ -112,13 +118,15 @@ impl Resolver {
         }
     }
 
-    /// Where the next round has to begin, because one answer may not have all open transactions.
+    /// Returns the transaction number at which the next round should start. It is 0 unless this
+    /// round's list was cut off at its limit.
     #[must_use]
     pub const fn next(&self) -> u128 {
         self.next
     }
 
-    /// Whether the transaction is old enough to count as abandoned.
+    /// Returns whether a listed transaction counts as abandoned. One that spans regions must be
+    /// older than the region map's timeout.
     fn is_left(&self, open: &OpenTransaction) -> bool {
         if !is_across(open) {
             return true;
@@ -127,24 +135,27 @@ impl Resolver {
         home.is_some_and(|home| open.since.get() < self.now.saturating_sub(home.patience_ns))
     }
 
-    /// The outcome of each transaction in the requests; `None` if there was no valid answer.
+    /// Returns one answer for each transaction that was asked about, or `None` where the reply was
+    /// missing or invalid.
     fn ends<B: AsRef<[u8]>>(&self, answers: &[B]) -> Vec<Option<Answer>> {
         let mut ends = Vec::new();
         for (answer, asked) in answers.iter().zip(&self.asked) {
             match crate::answers(answer.as_ref(), *asked) {
                 Some(answers) => ends.extend(answers.iter().copied().map(Some)),
-                // One decider's nonsense must not keep the others' transactions open.
+                // A malformed reply from one decider must not block the transactions of other
+                // deciders.
                 None => ends.resize(ends.len() + asked, None),
             }
         }
         ends
     }
 
-    /// Takes the answers, in order; an answer is empty if another region does not respond. Returns the next requests, or
-    /// none when the round is over.
+    /// Processes the answers to the previous requests, in the same order, and returns the next
+    /// requests. The list is empty when the round is over. Pass an empty answer for a remote region
+    /// that did not respond.
     ///
     /// # Errors
-    /// If the list is invalid, or the number of answers.
+    /// Fails if the list of open transactions is malformed, or if the number of answers is wrong.
     pub fn answered<B: AsRef<[u8]>>(&mut self, answers: &[B]) -> Result<Vec<Ask>, Garbled> {
         match std::mem::replace(&mut self.phase, Phase::Done) {
             Phase::List => {
@@ -178,7 +189,7 @@ impl Resolver {
                         None => follow(one, &decided?),
                     }
                 });
-                // They end here, too, and the round is over.
+                // The round's last request applies the outcomes in the local group.
                 let ask = Ask::resolving(self.group, follows);
                 Ok(Vec::from_iter(Some(ask).filter(|ask| !ask.body.is_empty())))
             }
@@ -220,7 +231,9 @@ impl Resolver {
         asks
     }
 
-    /// Returns the resolution here that follows from the answers of the decider and of the gate.
+    /// Returns the request for the local group that follows from the answers of the decider and the
+    /// gate. If neither knows an outcome and the local group is the gate, the request is a
+    /// withdrawal.
     fn follow_either(
         &self,
         open: &OpenTransaction,
@@ -237,7 +250,8 @@ impl Resolver {
             .home
             .is_some_and(is_own)
             .then(|| expire(open, WITHDRAW));
-        // The two can differ only after a restore, and then a post must not be undone.
+        // The decider and the gate can disagree only after a restore. A post then wins, because it
+        // must not be undone.
         follows
             .min_by_key(|one| one.posts.get() == 0)
             .or(withdrawal)
@@ -253,7 +267,8 @@ fn is_across(open: &OpenTransaction) -> bool {
     address::cluster(open.first_group.get()) != 0
 }
 
-/// The resolution here that follows from the decider's answer; `None` if it is undecided.
+/// Returns the request that applies the decider's answer in the local group, or `None` if the
+/// transaction is undecided.
 fn follow(open: &OpenTransaction, end: &Answer) -> Option<Resolve> {
     let reason = (end.event.get(), end.status.get());
     let is_across = is_across(open);
@@ -264,15 +279,18 @@ fn follow(open: &OpenTransaction, end: &Answer) -> Option<Resolve> {
             ..resolve(open, None).with_fingerprint(end.first_group.get())
         }),
         State::Void => Some(resolve(open, Some(reason))),
-        // The decider has recorded which of its own events it was, and tells it to the chain's process.
+        // The decider's event index counts only its own events, so it is meaningless here. The
+        // coordinator gets it from the decider.
         State::Refused => Some(resolve(open, Some((ELSEWHERE, reason.1)))),
-        // That region reserves its own part before it asks others, so it has lost the transaction.
+        // A region reserves its own part before it contacts other regions, so "unknown" means that
+        // it has lost the transaction.
         State::Unknown if is_across => Some(resolve(open, Some((0, EXPIRED)))),
         State::Unknown | State::Reserved | State::Busy => None,
     }
 }
 
-/// Posts a transaction, or voids it for a reason.
+/// Builds the request that posts a transaction, or that voids it if `broken` gives a failed event
+/// and its status.
 fn resolve(open: &OpenTransaction, broken: Option<(u32, u32)>) -> Resolve {
     let (event, status) = broken.unwrap_or_default();
     Resolve {

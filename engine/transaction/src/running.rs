@@ -1,16 +1,16 @@
-//! One attempt of a chain in progress: the groups' answers, and the next requests.
+//! The coordinator's state machine for one attempt at the two-phase commit of one chain.
 //!
-//! This is the coordinator of a two-phase commit. Several coordinators may run the same attempt at
-//! once, so each of them takes the outcome from a record and never from its own intention.
+//! Several coordinators may run the same attempt at once. Each of them therefore takes the outcome
+//! from a group's record, and never from its own intention.
 //!
 //! ```text
 //! Reserve --> ReserveAbroad --> Gate --> Decide --> Follow --> Done
 //! ```
 //!
 //! The *gate* is the chain's first group in the client's region. A chain with retries (level 5)
-//! passes the step `Gate` if another cluster decides, or if it is given up before the gate has
-//! reserved. Such a chain starts another attempt if, and only if, the gate's record says
-//! [`RESTARTED`], so all coordinators of a request agree on whether it has ended.
+//! goes through the step `Gate` if another cluster decides, or if the chain is aborted before the
+//! gate has reserved. Such a chain starts another attempt if, and only if, the gate's record says
+//! [`RESTARTED`]. All coordinators of a request therefore agree on whether it has ended.
 
 mod questions;
 
@@ -24,76 +24,82 @@ use crate::mutants::{Mutant, is_planted};
 use crate::part::Part;
 use crate::{Garbled, address, numbers};
 
-/// How often a group may be busy before the chain fails: some seconds, by the pauses between.
+/// The number of "busy" answers from local groups after which a chain fails. With the pauses
+/// between retries, they take a few seconds.
 const BUSY_MAX: u32 = 2_000;
-/// The same for a group of another region, where each attempt costs a round trip.
+/// The number of "busy" answers from remote groups after which a chain fails. It is low because
+/// each retry costs a round trip between regions.
 const BUSY_ABROAD_MAX: u32 = 20;
-/// Rounds, about a third of a second, for which an attempt keeps its reservations while it waits for
-/// held ids. It must let go long before resolvers take it for abandoned.
+/// The number of rounds, about a third of a second, for which an attempt keeps its reservations
+/// while another transaction holds its ids. It must release them long before a resolver considers
+/// it abandoned.
 const HELD_ROUNDS_MAX: u32 = 8;
-/// Attempts of one chain. Another region that keeps its ids held could make it start again for ever.
+/// The maximum number of attempts for one chain. Without it, a remote region that keeps holding the
+/// chain's ids could cause endless restarts.
 const ATTEMPTS_MAX: u32 = 64;
-/// The status of a chain that is cancelled although no event broke it.
+/// The status of a chain that is aborted although none of its events violated a rule.
 pub(crate) const GIVEN_UP: u32 = CreateTransferStatus::PendingTransferExpired.number();
-/// The status of an attempt that is cancelled in favour of the next one. No client sees it.
+/// The status of an attempt that is aborted so that the next attempt can start. Clients never see
+/// it.
 pub(crate) const RESTARTED: u32 = 1103;
 
-/// The step of a chain.
+/// The phase of the two-phase commit that an attempt is in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
-    /// Every group reserves its own events; in a chain over several regions first those of the client's region.
+    /// The groups of the client's region reserve their events.
     Reserve,
-    /// Groups of other regions reserve theirs.
+    /// The groups of remote regions reserve their events.
     ReserveAbroad,
     /// The gate delegates the transaction to its decider, or withdraws it.
     Gate,
-    /// One group decides.
+    /// The deciding group posts or voids its part, which is the commit point.
     Decide,
-    /// The others follow; groups of other regions are notified without waiting for them.
+    /// The other local groups apply the decision. Remote groups are notified later, and nobody
+    /// waits for their answers.
     Follow,
     Done,
 }
 
-/// How long the next requests should wait.
+/// The backoff before the next round of requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Wait {
     No,
-    /// A table is full; the number of such rounds is limited.
+    /// A table is full, so the coordinator retries after a short pause, a limited number of times.
     Briefly,
-    /// The chain waits for another process, which may take long.
+    /// The chain waits for another coordinator or a resolver, so the pause grows exponentially.
     Patiently,
 }
 
-/// The reason why a chain did not happen: the event that broke it, and its status.
+/// The reason why a chain failed: the index of the failed event, and its status.
 type Reason = (usize, u32);
 
 /// The state that a chain with retries takes from one attempt to the next.
 struct Retries {
     fingerprint: u64,
     attempts: u32,
-    /// No request of this attempt has been sent yet, so its decider can still be chosen.
+    /// True until the attempt sends its first request. Until then its decider can still be chosen.
     is_new: bool,
-    /// The part whose ids were held in the last attempt. It is reserved before all others, so that
-    /// the chain holds nothing while it waits.
+    /// The part whose ids another transaction held during the previous attempt. It is reserved
+    /// before all others, so that the chain holds nothing while it waits.
     contended: Option<usize>,
 }
 
-/// A chain in progress.
+/// The coordinator's state for the current attempt of one chain.
 pub(crate) struct Running {
     number: u128,
     events: Vec<Transfer>,
     across: Option<Across>,
     parts: Vec<Part>,
-    /// The first part in the client's region.
+    /// The index in `parts` of the gate, which is the first group in the client's region.
     gate: usize,
-    /// The part that decides.
+    /// The index in `parts` of the deciding group.
     decider: usize,
-    /// The groups have recorded another decider than this coordinator has chosen.
+    /// True if the groups have recorded a different decider than this coordinator chose.
     is_redirected: bool,
-    /// The decider did not answer when it was asked to decide.
+    /// True if the decider did not respond to the request to decide.
     is_decider_silent: bool,
     step: Step,
-    /// `None` as long as no group refuses.
+    /// The reason for aborting the chain, or `None` while it can still be posted.
     broken: Option<Reason>,
     busy: u32,
     held_rounds: u32,
@@ -101,7 +107,7 @@ pub(crate) struct Running {
 }
 
 impl Running {
-    /// A chain; `groups` has the group of each event.
+    /// Creates the first attempt of a chain. `groups` has the group of each event.
     pub(crate) fn new(
         number: u128,
         events: Vec<Transfer>,
@@ -148,7 +154,8 @@ impl Running {
         });
     }
 
-    /// Gives an attempt that has not begun the preferred one of these decision clusters.
+    /// Assigns the first of `deciders` to a cross-region attempt with retries, if the attempt has
+    /// not sent any request yet.
     pub(crate) fn begin(&mut self, deciders: &[u64]) {
         let is_new =
             (self.retries.as_mut()).is_some_and(|retries| std::mem::take(&mut retries.is_new));
@@ -158,7 +165,8 @@ impl Running {
         }
     }
 
-    /// Returns the next attempt, if this one has ended in favour of it.
+    /// Returns the next attempt, if this one ended with a restart and the limit on attempts has not
+    /// been reached.
     pub(crate) fn next_attempt(&self) -> Option<Self> {
         let retries = self.retries.as_ref()?;
         let is_restarted = self.is_done() && self.parts[self.gate].status() == RESTARTED;
@@ -184,7 +192,8 @@ impl Running {
         })
     }
 
-    /// Makes this group the decider: one with a part in the chain, or one that only records decisions.
+    /// Makes this group the decider. If it has no events in the chain, it is added as a part that
+    /// only records the decision.
     fn decides(&mut self, group: u64) {
         let known = self.parts.iter().position(|part| part.group == group);
         self.decider = known.unwrap_or_else(|| {
@@ -212,7 +221,7 @@ impl Running {
         matches!(self.step, Step::Reserve | Step::ReserveAbroad)
     }
 
-    /// Takes the answer of a part, and returns how long a repeated request should wait.
+    /// Records the answer of the part with index `at`, and returns the backoff for the next round.
     pub(crate) fn answered(&mut self, at: usize, answer: Answer) -> Result<Wait, Garbled> {
         let state = State::from_number(answer.state.get()).ok_or(Garbled)?;
         let (step, is_reserving) = (self.step, self.is_reserving());
@@ -227,9 +236,10 @@ impl Running {
         part.answer = Some(answer);
         if state == State::Unknown {
             match step {
-                // The answer does not fit the request.
+                // "Unknown" is not a valid answer to a reserve request, so it is treated as no
+                // answer.
                 Step::ReserveAbroad => self.unheard(at, &mut Vec::new()),
-                // The group has lost its reservation with its data, so it can neither post nor follow.
+                // The group has lost its data, including the reservation, so it can no longer post.
                 Step::Gate | Step::Decide => drop(self.broken.get_or_insert((0, GIVEN_UP))),
                 Step::Follow => part.is_left = true,
                 Step::Reserve | Step::Done => {}
@@ -238,7 +248,8 @@ impl Running {
         Ok(Wait::No)
     }
 
-    /// Counts an answer "busy", and gives the chain up after too many.
+    /// Counts a "busy" answer and returns the backoff. After too many such answers, it aborts or
+    /// restarts the attempt.
     fn busy(&mut self, at: usize) -> Wait {
         if !self.is_reserving() {
             return Wait::Patiently;
@@ -246,7 +257,8 @@ impl Running {
         let part = &mut self.parts[at];
         self.busy += u32::from(!part.is_held);
         let status = match (part.is_held, part.is_abroad) {
-            // The holder may be the same chain, so a refusal could be untrue.
+            // The ids may be held by a retry of this same chain, which may yet be posted. Reporting
+            // a failure could then be wrong, so the chain keeps waiting.
             (true, false) => is_planted(Mutant::HolderNotAwaited).then_some(GIVEN_UP),
             (true, true) => (self.held_rounds > HELD_ROUNDS_MAX).then_some(RESTARTED),
             (false, false) => (self.busy > BUSY_MAX).then_some(GIVEN_UP),
@@ -262,8 +274,10 @@ impl Running {
         }
     }
 
-    /// A group of another region did not answer. If it has reserved, its reservation ends with the decision.
-    /// A silent decider is removed from `deciders`, which the request's later attempts choose from.
+    /// Handles a remote group that did not respond, which aborts an attempt that is still
+    /// reserving. If the group did reserve, the decision will release that reservation. An
+    /// unresponsive decider is removed from `deciders`, so that later attempts of this request
+    /// choose another.
     pub(crate) fn unheard(&mut self, at: usize, deciders: &mut Vec<u64>) {
         self.is_decider_silent |= self.step == Step::Decide;
         if self.step != Step::ReserveAbroad {
@@ -281,27 +295,31 @@ impl Running {
                 status = RESTARTED;
             }
         }
-        // Another decider does not help if a region with events is silent too.
+        // A restart with another decider is pointless if a region with events is unresponsive too,
+        // so that failure takes precedence.
         if self.broken.is_none_or(|(_, status)| status == RESTARTED) {
             self.broken = Some((part.first_place(), status));
         }
     }
 
-    /// All requests of this step are answered, some of them with "busy": chooses the next step.
+    /// Chooses the next step after all answers of a round have arrived. The step stays the same if
+    /// a group was busy.
     pub(crate) fn advance(&mut self) {
         let next = match self.step {
             Step::Reserve => self.after_home(),
             Step::ReserveAbroad => self.after_abroad(),
             Step::Gate => self.after_gate(),
             Step::Decide => self.outcome_at(self.decider).or_else(|| {
-                // A resolver with a way to the decider may have brought the outcome to the gate.
+                // If this coordinator cannot reach the decider, a resolver that can may already
+                // have applied the outcome at the gate.
                 self.retries.as_ref()?;
                 self.outcome_at(self.gate)
             }),
             Step::Follow | Step::Done => None,
         };
         if next == Some(Step::Gate) {
-            // Only a new answer shows that the gate has taken the request.
+            // Discard the gate's earlier answer, because only a new one proves that it has
+            // processed the delegation or withdrawal.
             self.parts[self.gate].answer = None;
         }
         self.step = next.unwrap_or(self.step);
@@ -313,7 +331,8 @@ impl Running {
         }
     }
 
-    /// Returns the step after the groups at home were asked to reserve; `None` to ask them again.
+    /// Returns the step that follows the local groups' answers to the reserve requests, or `None`
+    /// to ask them again.
     fn after_home(&mut self) -> Option<Step> {
         if self.at_home().any(|part| part.answer.is_none()) {
             let held = self.gives_way()?;
@@ -330,17 +349,19 @@ impl Running {
             self.broken.get_or_insert((part.first_place(), status));
         }
         if self.across.is_some() && self.broken.is_none() && self.at_home().all(Part::is_reserved) {
-            // Other regions have limits of their own.
+            // The counters restart, because remote regions have separate retry limits.
             (self.busy, self.held_rounds) = (0, 0);
             return Some(Step::ReserveAbroad);
         }
         Some(self.after_reserving())
     }
 
-    /// Returns the first event of a held part, if this attempt has to release its reservations.
+    /// Returns the first event of a part whose ids another transaction holds, if this attempt must
+    /// release its reservations and restart.
     ///
-    /// Two requests for the same ids may each have reserved in another group. To avoid a deadlock, an
-    /// attempt waits only for groups above all those in which it has reserved (wait-die).
+    /// Two requests for the same ids may each have reserved in a different group. To avoid a
+    /// deadlock, an attempt waits only for groups with higher addresses than all groups in which it
+    /// has reserved (wait-die).
     fn gives_way(&mut self) -> Option<usize> {
         let held = self.at_home().filter(|part| part.is_held);
         let (group, place) = held.map(|part| (part.group, part.first_place())).min()?;
@@ -350,7 +371,8 @@ impl Running {
         (highest > group || self.held_rounds > HELD_ROUNDS_MAX).then_some(place)
     }
 
-    /// Returns the step after other regions were asked to reserve; `None` to ask them again.
+    /// Returns the step that follows the remote groups' answers to the reserve requests, or `None`
+    /// to ask them again.
     fn after_abroad(&mut self) -> Option<Step> {
         let mut asked = self.parts.iter().filter(|part| !part.is_left);
         if asked.any(|part| part.answer.is_none()) {
@@ -362,7 +384,8 @@ impl Running {
         Some(self.after_reserving())
     }
 
-    /// Returns the step after the gate was asked to delegate or to withdraw; `None` to ask it again.
+    /// Returns the step after the gate was asked to delegate or to withdraw; `None` to ask it
+    /// again.
     fn after_gate(&mut self) -> Option<Step> {
         if !self.parts[self.gate].is_reserved() {
             return self.outcome_at(self.gate);
@@ -371,7 +394,8 @@ impl Running {
         Some(Step::Decide)
     }
 
-    /// Takes the outcome from a part that has ended, whatever the request to it was.
+    /// Adopts the outcome that a part has recorded, whatever this coordinator requested. Returns
+    /// `None` if the part has not ended.
     fn outcome_at(&mut self, at: usize) -> Option<Step> {
         self.broken = match self.parts[at].state()? {
             State::Posted => None,
@@ -381,9 +405,10 @@ impl Running {
         Some(Step::Follow)
     }
 
-    /// Returns the step that brings about the decision, or follows it if it exists already.
+    /// Returns the step after the reserve phase: one that obtains the decision, or `Follow` if the
+    /// outcome is already known.
     fn after_reserving(&mut self) -> Step {
-        // Of other regions, only the answer of one that decides counts.
+        // A remote group's outcome is trusted only if that group is the decider.
         let counts = |at: usize, part: &Part| !part.is_abroad || at == self.decider;
         let parts = self.parts.iter().enumerate();
         let ended = parts.filter(|(at, part)| counts(*at, part) && part.has_ended());
@@ -393,16 +418,19 @@ impl Running {
         }
         let (gate, decider) = (&self.parts[self.gate], &self.parts[self.decider]);
         let step = match (&self.retries, gate.state(), decider.state()) {
-            // The record at the gate is that of another chain, and says nothing about the other parts.
+            // The gate's record belongs to a different chain with the same number, so it says
+            // nothing about the other parts.
             (Some(_), Some(State::Refused), _) if gate.status() == RESTARTED => Step::Done,
             (Some(_), ..) if gate.has_ended() => Step::Follow,
             (Some(_), Some(State::Reserved), _) if self.decider == self.gate => Step::Decide,
             (Some(_), ..) => Step::Gate,
             (None, _, Some(State::Reserved | State::Unknown)) => Step::Decide,
-            // A peering port refuses by its own map, and records nothing.
+            // A peering port may have refused because of its own map, which records nothing. The
+            // decider must still be asked to void.
             (None, _, Some(State::Refused)) if decider.is_abroad => Step::Decide,
-            // The decider was not asked. A group that has ended the transaction keeps it from ever
-            // being posted, unless another map has sent the events to other groups.
+            // The decider has not been asked yet. It can be skipped if a group has already ended
+            // the transaction, which then can never be posted. That does not hold if a coordinator
+            // with another map sent the events to other groups.
             (None, _, None) if ended.is_empty() || self.is_redirected => Step::Decide,
             (None, ..) => Step::Follow,
         };
@@ -412,8 +440,11 @@ impl Running {
         step
     }
 
-    /// A group keeps the first decider that it is given, perhaps by another process with another map,
-    /// and only that decider may end the transaction. If groups have different ones, it cannot happen.
+    /// Adopts the decider that the groups have recorded, and aborts the attempt if they disagree.
+    ///
+    /// A group keeps the first decider that it is given, which may come from another coordinator
+    /// with a different map. Only that decider may end the transaction, so a transaction whose
+    /// groups recorded different deciders cannot be posted.
     fn agree(&mut self) {
         let first = self.at_home().find(|part| part.is_reserved());
         let recorded = first.and_then(Part::decider);
@@ -431,7 +462,8 @@ impl Running {
         let mut differs = (address::cluster(recorded) != 0) != self.across.is_some();
         for part in &mut self.parts {
             if part.is_reserved() && part.decider() != Some(recorded) {
-                // Without a gate this part may be left only to the decider that it has recorded.
+                // Without retries there is no gate that could withdraw the transaction, so this
+                // part is left to the decider that it recorded.
                 part.is_left = !has_retries;
                 differs = true;
             }
@@ -442,7 +474,8 @@ impl Running {
         }
     }
 
-    /// Returns the address of a group as this chain has it: one at home may omit its cluster.
+    /// Returns a group's address in the form that this chain uses. A local group's address may be
+    /// written with or without its cluster.
     fn own_name_of(&self, group: u64) -> u64 {
         let is_at_home = [0, address::owner(self.number)].contains(&address::cluster(group));
         let is_it =
@@ -450,7 +483,8 @@ impl Running {
         self.at_home().find(is_it).map_or(group, |part| part.group)
     }
 
-    /// The first event that a group refused, or for which the chain was voided.
+    /// Returns the earliest event that a group reported as the cause of a refusal or a void, with
+    /// its status.
     fn reason(&self) -> Option<Reason> {
         let reasons = self.parts.iter().enumerate().filter_map(|(at, part)| {
             let event = part.answer?.event.get() as usize;
@@ -459,7 +493,7 @@ impl Running {
                     let place = part.places.get(event).copied();
                     Some((place.unwrap_or(part.first_place()), part.status()))
                 }
-                // Another region speaks for its own events only, unless it decides.
+                // A remote region that does not decide may blame only its own events.
                 State::Void
                     if part.is_abroad && at != self.decider && !part.places.contains(&event) =>
                 {
@@ -473,7 +507,8 @@ impl Running {
         Some((event.min(self.events.len() - 1), status))
     }
 
-    /// A result for each event, in order. Those of other regions have the timestamp of the decision.
+    /// Returns a result for each event, in order. Events in remote regions get timestamps based on
+    /// the gate's, because remote clocks are not used.
     pub(crate) fn results(&self) -> Vec<CreateResult> {
         let mut results = vec![CreateResult::new(0, 0); self.events.len()];
         let moment = |part: &Part| part.answer.map_or(0, |answer| answer.timestamp.get());

@@ -1,20 +1,24 @@
-//! Which chains of a request may be in progress together.
+//! Divides the chains of a request into conflict batches (waves), whose chains can run
+//! concurrently.
 //!
-//! Transfers of a request happen in order. What is reserved cannot be spent again, and what it brings can be spent only once it
-//! is decided; so a chain waits for an earlier one that moves an account the other way, or names the same transfer.
+//! The transfers of a request must take effect in order. A reserved debit counts immediately, but a
+//! reserved credit can be spent only after it is posted. A chain therefore waits for any earlier
+//! chain that uses one of its accounts in the opposite direction, or that has one of its transfer
+//! ids.
 
 use std::collections::BTreeMap;
 
 use ledger::transfer::Transfer;
 
-/// The latest waves that touched an account on either side.
+/// The latest wave that debited an account, and the latest wave that credited it.
 #[derive(Clone, Copy, Default)]
 struct Touched {
     debited: u32,
     credited: u32,
 }
 
-/// The wave of each chain, from 1 on.
+/// Returns the wave of each chain, counted from 1. A wave may start once all lower waves have
+/// ended.
 #[must_use]
 pub fn of_chains<'a>(chains: impl Iterator<Item = &'a [Transfer]>) -> Vec<u32> {
     let mut accounts: BTreeMap<u128, Touched> = BTreeMap::new();

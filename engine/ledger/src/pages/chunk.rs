@@ -1,4 +1,5 @@
-//! One mapping of a table, seen as rows without a check at each access.
+//! One memory mapping of a table, viewed as a slice of rows whose length and alignment are checked
+//! only once.
 #![expect(
     unsafe_code,
     reason = "length and alignment are checked once instead of ten times for each transfer"
@@ -11,7 +12,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 
 use super::CHUNK_BYTES;
 
-/// [`CHUNK_BYTES`] of rows.
+/// A mapping of [`CHUNK_BYTES`] bytes that holds rows of type `T`.
 pub(super) struct Chunk<T> {
     map: MmapMut,
     rows: PhantomData<T>,
@@ -33,13 +34,15 @@ impl<T: FromBytes + IntoBytes + Immutable + KnownLayout> Chunk<T> {
 
     #[inline(always)]
     pub(super) fn rows(&self) -> &[T] {
-        // SAFETY: `of` checked length and alignment, a mapping never moves, and any bytes are a `T`.
+        // SAFETY: `of` checked the length and the alignment, a mapping never moves, and every bit
+        // pattern is a valid `T`.
         unsafe { core::slice::from_raw_parts(self.map.as_ptr().cast(), Self::ROWS) }
     }
 
     #[inline(always)]
     pub(super) fn rows_mut(&mut self) -> &mut [T] {
-        // SAFETY: as in `rows`; the mapping is borrowed exclusively, and a `T` has no padding.
+        // SAFETY: The conditions of `rows` hold here too. In addition, the mapping is borrowed
+        // exclusively, and `T` has no padding.
         unsafe { core::slice::from_raw_parts_mut(self.map.as_mut_ptr().cast(), Self::ROWS) }
     }
 }

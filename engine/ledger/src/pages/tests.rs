@@ -1,4 +1,4 @@
-//! Rows across chunks, and chunks that serve again.
+//! Tests that rows survive across chunk boundaries, and that freed chunks are reused.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;

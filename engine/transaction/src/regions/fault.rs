@@ -1,10 +1,10 @@
-//! The errors in a map of regions, each with its value and what to write.
+//! The errors in a region map, each with the offending value and a suggested fix.
 
 /// The first error in a map.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}: {fault}")]
 pub struct MapError {
-    /// The line, from 1.
+    /// The line number, counted from 1.
     pub line: usize,
     /// The error in that line.
     pub fault: Fault,
@@ -13,40 +13,40 @@ pub struct MapError {
 /// An error in a map of regions.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Fault {
-    /// Neither UTF-8 nor UTF-16.
+    /// The file is neither valid UTF-8 nor valid UTF-16.
     #[error("a character is not UTF-8")]
     NotText,
-    /// Longer than [`MAP_BYTES_MAX`](super::MAP_BYTES_MAX).
+    /// The file is larger than [`MAP_BYTES_MAX`](super::MAP_BYTES_MAX).
     #[error("the file is longer than {0} bytes")]
     TooLong(usize),
-    /// The quotation marks are those of a text program.
+    /// The line has the curly quotation marks that word processors insert.
     #[error("quotation marks are curly")]
     CurlyQuotes,
-    /// It is not TOML.
+    /// The file is not valid TOML.
     #[error("{0}")]
     Syntax(String),
-    /// An unknown key.
+    /// The file has a key that is not allowed at this position.
     #[error("unknown key `{key}`")]
     UnknownKey {
-        /// The key.
+        /// The unknown key.
         key: String,
-        /// The known keys.
+        /// A list of the keys that are allowed here.
         known: &'static str,
     },
-    /// An invalid value.
+    /// A key has an invalid value.
     #[error("{key} is {value}")]
     WrongValue {
-        /// The key.
+        /// The key whose value is invalid.
         key: &'static str,
         /// The value in the file.
         value: String,
-        /// What is valid.
+        /// An example and a description of the valid values.
         expected: &'static str,
     },
     /// A region lacks a key.
     #[error("region {region} has no {key}")]
     Missing {
-        /// The region, by name or place.
+        /// The region's name or, if it has none, its position in the file.
         region: String,
         /// The missing key.
         key: &'static str,
@@ -54,58 +54,58 @@ pub enum Fault {
     /// The map has no region.
     #[error("there is no region")]
     Empty,
-    /// Too many of something.
+    /// A list has more entries than are allowed.
     #[error("there are {count} {what}, and at most {most} are allowed")]
     TooMany {
-        /// What there are too many of.
+        /// The key of the list.
         what: &'static str,
-        /// Their number.
+        /// The number of entries in the list.
         count: usize,
-        /// The maximum.
+        /// The maximum number of entries.
         most: usize,
     },
-    /// Two regions have the same value.
+    /// A name, cluster number or peering address that must be unique occurs twice.
     #[error("{key} {value} is also that of region {other}")]
     Twice {
-        /// The key.
+        /// The key whose value is repeated.
         key: &'static str,
-        /// Its value.
+        /// The repeated value.
         value: String,
-        /// The region that had the value before.
+        /// The region in which the value first occurs.
         other: String,
     },
     /// Two regions keep the same ledger.
     #[error("ledgers {ledgers} are also kept by region {other}")]
     Overlap {
-        /// The ledgers.
+        /// The range of ledgers that overlaps an earlier range.
         ledgers: String,
-        /// The region that had them before.
+        /// The region that has the earlier range.
         other: String,
     },
     /// `accounts_of` names an unknown region.
     #[error("accounts_of names region {name}, which the map does not have")]
     UnknownRegion {
-        /// The name.
+        /// The name that no region has.
         name: String,
     },
-    /// `lost` names the cluster of a region.
+    /// `lost` lists the cluster of a region that is still in the map.
     #[error("lost names the cluster of region {region}, which the map still has")]
     NotLost {
-        /// The region.
+        /// The name of the region that is listed as lost.
         region: String,
     },
-    /// A region that decides must not have ledgers of its own.
+    /// A decision cluster has `ledgers` or `accounts_of`, which is not allowed.
     #[error("region {region} decides, and has {key} too")]
     DecidesAndKeeps {
-        /// The region.
+        /// The name of the decision cluster's region.
         region: String,
-        /// The key that it must not have.
+        /// The key that a decision cluster must not have.
         key: &'static str,
     },
 }
 
 impl Fault {
-    /// What to do about it.
+    /// Returns advice on how to fix the error.
     #[must_use]
     pub fn remedy(&self) -> String {
         match self {

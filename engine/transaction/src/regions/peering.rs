@@ -3,18 +3,20 @@
 use std::fmt;
 use std::net::SocketAddr;
 
-/// Longest name that can be looked up.
+/// The maximum length of a DNS name in bytes.
 const NAME_BYTES_MAX: usize = 253;
 
-/// `HOST:PORT`, in one spelling.
+/// The address of a peering port as `HOST:PORT`, normalized so that equal addresses have equal
+/// text.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Peering(String);
 
 impl Peering {
-    /// `None` if nobody could connect to this.
+    /// Parses and normalizes an address. Returns `None` if it is malformed or cannot be connected
+    /// to, such as port 0.
     pub(super) fn parse(text: &str) -> Option<Self> {
         if let Ok(address) = text.parse::<SocketAddr>() {
-            // Scope and flow label have a meaning only on this machine.
+            // Drop the IPv6 scope and flow label, which are meaningful only on this machine.
             let address = SocketAddr::new(address.ip(), address.port());
             let is_usable = address.port() > 0 && !address.ip().is_unspecified();
             return is_usable.then(|| Self(address.to_string()));
@@ -22,7 +24,7 @@ impl Peering {
         let text = text.to_ascii_lowercase();
         let (name, port) = text.rsplit_once(':')?;
         let port = port.parse::<u16>().ok().filter(|port| *port > 0)?;
-        // Without a letter it is an IP address with a typing error.
+        // A host name without any letter is really a mistyped IP address.
         let is_name = name.len() <= NAME_BYTES_MAX
             && name.contains(char::is_alphabetic)
             && name
@@ -38,7 +40,8 @@ impl fmt::Display for Peering {
     }
 }
 
-/// As that of a socket address: the map's digest is made of it, and compared between versions.
+/// Prints the address without quotes, as `SocketAddr` does. The map's digest hashes this text, and
+/// must be equal between versions.
 impl fmt::Debug for Peering {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)

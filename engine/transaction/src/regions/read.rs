@@ -1,4 +1,4 @@
-//! Parses a map of regions and reports errors with their place.
+//! The parser for region maps, which reports each error with its line.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -11,28 +11,29 @@ use crate::regions::peering::Peering;
 use crate::regions::text::decode;
 use crate::regions::{PATIENCE_NS_DEFAULT, REGIONS_MAX, Regions};
 
-/// Maximum entries of a list; there may be an account for each currency.
+/// The maximum number of entries in a list. Lists of accounts have the larger limit below, because
+/// a region may need an account for each currency.
 const ENTRIES_MAX: usize = 128;
 const ACCOUNTS_MAX: usize = 1024;
 /// Maximum number of groups of a cluster.
 const GROUPS_MAX: u64 = 1 << 20;
 const NAME_BYTES_MAX: usize = 40;
-/// Maximum `rate`: one transfer a nanosecond.
+/// The maximum value of `rate`, which is one transfer per nanosecond.
 const RATE_MAX: u64 = 1_000_000_000;
 const SECOND: u64 = 1_000_000_000;
 const KEYS: &str = "patience, rate, lost, region";
 const KEYS_OF_REGION: &str = "name, cluster, groups, ledgers, peering, accounts_of, decides";
 
 type Value<'i> = Spanned<DeValue<'i>>;
-/// Entries of a list, each with its place in the text.
+/// The entries of a list, each with its byte offset in the text.
 type Placed<T> = Vec<(T, usize)>;
 
-/// The text, with the positions of its lines.
+/// The text of a map, from which errors get their line numbers and quotations.
 pub(super) struct Source<'a> {
     text: &'a str,
 }
 
-/// A region, with the positions of its values.
+/// A region that has been parsed but not yet validated, with the byte offsets of its values.
 #[derive(Default)]
 pub(super) struct Draft {
     pub(super) at: usize,
@@ -122,7 +123,7 @@ impl Source<'_> {
         self.fail(span.start, Fault::UnknownKey { key, known })
     }
 
-    /// The error for an invalid value, quoted as it is in the file.
+    /// Builds the error for an invalid value, and quotes the value as it appears in the file.
     fn wrong(&self, value: &Value<'_>, key: &'static str, expected: &'static str) -> MapError {
         let written = self.text.get(value.span()).unwrap_or_default();
         let short: String = written
@@ -179,7 +180,8 @@ impl Source<'_> {
             DeValue::String(text) => parse(text.trim()),
             _ => None,
         };
-        // A shorter time than a round trip around the world would cancel payments in progress.
+        // The minimum is one second, because a timeout shorter than a round trip around the world
+        // would cancel payments in progress.
         let fits = found.filter(|patience| (SECOND..=3_600 * SECOND).contains(patience));
         fits.ok_or_else(|| self.wrong(value, "patience", "\"10s\", from \"1s\" to \"60min\""))
     }
@@ -192,7 +194,7 @@ impl Source<'_> {
         }
     }
 
-    /// A number up to this maximum, whose lower half is not 0.
+    /// Parses a number that is at most `most` and whose lower 32 bits are not all zero.
     fn bounded(
         &self,
         value: &Value<'_>,

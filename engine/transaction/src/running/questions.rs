@@ -10,7 +10,8 @@ use crate::mutants::{Mutant, is_planted};
 use crate::part::Part;
 use crate::running::{Running, Step};
 
-/// A request for this chain: the part that it concerns, and its bytes.
+/// A sub-request from one chain to one of its groups. The coordinator batches it with those of
+/// other chains.
 pub(crate) struct Question {
     pub(crate) part: usize,
     pub(crate) group: u64,
@@ -19,7 +20,7 @@ pub(crate) struct Question {
 }
 
 impl Running {
-    /// The next requests; `after` is the latest timestamp seen.
+    /// Returns the sub-requests for the current step. `after` is the latest timestamp seen.
     pub(crate) fn questions(&self, after: u64) -> Vec<Question> {
         let contended = self.retries.as_ref().and_then(|retries| retries.contended);
         let only = contended.filter(|at| self.parts[*at].is_open());
@@ -46,10 +47,11 @@ impl Running {
         self.parts.iter().enumerate().filter_map(question).collect()
     }
 
-    /// Notifications for groups of other regions after the chain has ended. A group that does not get them asks the
-    /// decider.
+    /// Returns the notifications that report the outcome to remote groups after the chain has
+    /// ended. They may be lost, because a group's resolver then asks the decider.
     pub(crate) fn news(&self) -> Vec<Question> {
-        // A coordinator that finds the chain posted cannot know whether the first one sent its news.
+        // A coordinator that finds the chain already posted cannot know whether the remote groups
+        // were notified, so it notifies all of them.
         let tells_all = self.broken.is_none() && self.retries.is_some();
         let parts = self.parts.iter().enumerate();
         let told = parts.filter(|(_, part)| {
@@ -61,7 +63,7 @@ impl Running {
             .collect()
     }
 
-    /// Returns the action that posts or voids, as the chain stands.
+    /// Returns the resolve action for the chain's current state: 1 to post, or 0 to void.
     fn outcome(&self) -> u32 {
         u32::from(self.broken.is_none())
     }
@@ -104,7 +106,8 @@ impl Running {
         if self.across.is_some() {
             context.gate.set(self.parts[self.gate].group);
         }
-        // A record has room for one partner. With several, the number picks one, so that each gets a turn.
+        // A record can store only one partner. If there are several, the transaction number selects
+        // one, so that each partner is recorded by some transactions.
         let partners = || {
             self.parts
                 .iter()
