@@ -1,14 +1,20 @@
-//! The interface to files that never change: made in pieces, durable once finished, read in place, removed.
+//! The archive: the interface to immutable files, such as snapshots and chapters.
 //!
-//! - A file has its name only when all of it is durable, its entry in the folder included: half a file is never seen.
-//! - If any step fails, the last flush included, the file is discarded and must be written again from its first piece.
-//! - Submit, then poll; no call waits. Queued bytes are bounded; beyond the limit the answer is "not now".
-//! - Calls that end in `now` wait for the disk; use them only before the first turn.
+//! A file is written in pieces, becomes durable when it is finished, is read in place, and is
+//! eventually removed.
 //!
-//! | implementation | where the bytes are |
+//! - A file gets its name only when all of it is durable, and is reported as finished only when its
+//!   directory entry is durable too. A partial file is never visible.
+//! - If any step fails, including the last flush, the file is discarded and must be written again
+//!   from its first piece.
+//! - The caller submits work and polls for completions. The queue is bounded, and work beyond the
+//!   limit is refused (backpressure).
+//! - Functions whose names end in `now` block on the disk. Use them only before the first turn.
+//!
+//! | implementation | where the files are |
 //! |---|---|
-//! | [`folder`] | a folder per core, made, written and read by two side threads of the node, mapped into memory |
-//! | [`memory`] | memory, with a clock, crashes and faults, for tests and the simulator |
+//! | [`folder`] | one folder per core, served by background threads and mapped into memory |
+//! | [`memory`] | in memory, with simulated time, crashes and faults, for tests |
 
 pub mod encrypting;
 pub mod folder;
@@ -27,30 +33,33 @@ use bytes::Bytes;
 use crate::device::Errno;
 use crate::shortage::Shortage;
 
-/// Bytes of pieces that may wait to be written; one piece always may.
+/// The limit on bytes that are queued for writing. An empty queue always accepts one piece.
 pub const QUEUE_BYTES_MAX: usize = 4 << 20;
 
-/// Largest number of reads that may wait.
+/// The maximum number of queued reads.
 pub const READS_MAX: usize = 32;
 
-/// Largest piece, written or read, in bytes.
+/// The maximum size in bytes of a piece that is written or read.
 pub const PIECE_BYTES_MAX: usize = 1 << 20;
 
-/// What a file holds; the archive itself does not look into it. Encrypted files store the variant's number.
+/// The kind of a file's content, which the archive does not interpret. Encrypted files store the
+/// variant's number, so the order must not change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum FileKind {
-    /// The list of everything that makes up a group's state at an index; its number is that index.
+    /// The list of the files that make up a group's state at a log index. The file's number is that
+    /// index.
     Manifest,
-    /// A group's state at an index, without what is in chapters; its number is that index.
+    /// A group's state at a log index, except for the parts in chapters. The file's number is that
+    /// index.
     Snapshot,
-    /// A finished part of a group's state; chapters are numbered from 0.
+    /// A finished part of a group's state, such as old transfers. Chapters are numbered from 0.
     Chapter,
-    /// A sealed segment of a group's log; its number is its first index.
+    /// A sealed segment of a group's log. The file's number is the index of its first entry.
     Sealed,
 }
 
 impl FileKind {
-    /// All of them.
+    /// All kinds of files.
     pub const ALL: [Self; 4] = [Self::Manifest, Self::Snapshot, Self::Chapter, Self::Sealed];
 
     const fn word(self) -> &'static str {
@@ -63,14 +72,14 @@ impl FileKind {
     }
 }
 
-/// Which file.
+/// The name of a file in the archive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Name {
     /// The group that the file belongs to.
     pub group: u64,
-    /// What it holds.
+    /// The kind of the file's content.
     pub kind: FileKind,
-    /// Which one of its kind.
+    /// The number that distinguishes the file from the group's other files of this kind.
     pub number: u64,
 }
 
@@ -82,7 +91,7 @@ impl fmt::Display for Name {
 }
 
 impl Name {
-    /// Reads a file's name; `None` when it is none of the archive's.
+    /// Parses a file name. Returns `None` if it is not the name of an archive file.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let mut parts = text.split('-');
@@ -93,18 +102,20 @@ impl Name {
             kind,
             number: number.parse().ok()?,
         };
-        // Each file has one valid name: other spellings are foreign files.
+        // Only the canonical spelling counts. A file with any other spelling is not ours.
         (parts.next().is_none() && name.to_string() == text).then_some(name)
     }
 }
 
-/// A file's bytes, read in place. They stay valid while a reader holds them, even if the file is removed.
+/// A file's bytes, read in place. They stay valid while a reader holds them, even if the file is
+/// removed.
 pub type Contents = Arc<dyn AsRef<[u8]> + Send + Sync>;
 
-/// Why something was not done.
+/// The reason why an archive operation failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ArchiveError {
-    /// No space is left. It may be tried again later, a file from its first piece.
+    /// The disk is full. The operation may be retried later, and a file must then be written from
+    /// its first piece.
     #[error("the disk is full")]
     Full,
     /// There is no such file, or it is shorter than the range that was requested.
@@ -130,16 +141,17 @@ fn cause(errno: Errno) -> String {
     Shortage::of(errno).map_or_else(|| "the disk failed".to_owned(), |lack| lack.to_string())
 }
 
-/// Something ended.
+/// The outcome of an operation that was submitted to the archive.
 #[derive(Clone)]
 pub enum Completion {
     /// The file is durable and has its name.
     Finished(Name, Contents),
-    /// The file was discarded. If an earlier file had its name, one of the two still has it.
+    /// The file could not be written and was discarded. If the name belonged to an earlier file, it
+    /// still refers to either the earlier or the new file.
     Failed(Name, ArchiveError),
-    /// The file is gone.
+    /// The removal of the file has ended with this result.
     Removed(Name, Result<(), ArchiveError>),
-    /// A read, named by its token.
+    /// The read with this token has ended with this result.
     Read(u64, Result<Bytes, ArchiveError>),
 }
 
@@ -163,37 +175,39 @@ impl fmt::Debug for Completion {
     }
 }
 
-/// Makes a file: appends the next piece, of at most [`PIECE_BYTES_MAX`]; true when it was the last.
+/// A function that produces a file's content. Each call appends the next piece, of at most
+/// [`PIECE_BYTES_MAX`], and returns true if that piece was the last.
 pub type Maker = Box<dyn FnMut(&mut Vec<u8>) -> bool + Send>;
 
-/// Where a piece is in its file.
+/// The position of a piece in its file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Place {
-    /// The file begins with it: what was written under this name and not finished is forgotten.
+    /// True if the piece starts the file. Any unfinished file with the same name is discarded.
     pub is_first: bool,
-    /// The file ends with it: it is made durable and gets its name.
+    /// True if the piece ends the file, which is then made durable and gets its name.
     pub is_last: bool,
 }
 
-/// The files of one core.
+/// The immutable files of one core.
 pub trait Archive {
-    /// Every finished file with its length in bytes, in order; what is left of unfinished ones is removed.
+    /// Returns the name and length in bytes of every finished file, sorted by name. Removes the
+    /// remains of unfinished files.
     ///
     /// # Errors
-    /// When the folder cannot be read.
+    /// Fails if the folder cannot be read.
     fn list_now(&mut self) -> Result<Vec<(Name, u64)>, ArchiveError>;
 
-    /// A finished file's bytes.
+    /// Returns the contents of a finished file.
     ///
     /// # Errors
-    /// When it is not there or cannot be read.
+    /// Fails if the file does not exist or cannot be read.
     fn open_now(&mut self, name: Name) -> Result<Contents, ArchiveError>;
 
-    /// As [`Archive::open_now`]; calls `has_read` now and then with the number of bytes read since, so that the caller can
-    /// show progress.
+    /// Opens a file like [`Archive::open_now`]. Calls `has_read` periodically with the number of
+    /// bytes read since the previous call, so that the caller can show progress.
     ///
     /// # Errors
-    /// As `open_now`.
+    /// The same as for `open_now`.
     fn open_reading(
         &mut self,
         name: Name,
@@ -204,43 +218,45 @@ pub trait Archive {
         Ok(contents)
     }
 
-    /// A chapter's bytes, if its file has not been written to since all of it was last found sound, so that it need not be
-    /// read to verify it.
+    /// Returns the contents of a chapter if its file has not changed since it was last verified
+    /// completely. The caller can then skip the verification.
     fn open_unchanged(&mut self, name: Name) -> Option<Contents> {
         let _ = name;
         None
     }
 
-    /// Reports whether a chapter, of which every byte was compared, is intact.
+    /// Records whether a chapter was found intact when the caller verified it.
     fn judge(&mut self, name: Name, is_sound: bool) {
         let _ = (name, is_sound);
     }
 
-    /// The chapter that was not verified for the longest time, as far as that is known.
+    /// Returns the chapter whose last verification is the oldest, as far as the archive knows.
     fn longest_unread(&mut self) -> Option<Name> {
         None
     }
 
-    /// Removes a file; it is gone when this returns, or comes back after a crash.
+    /// Removes a file before it returns. The removal is not durable, so the file may reappear after
+    /// a crash.
     ///
     /// # Errors
-    /// When it is there and cannot be removed.
+    /// Fails if the file exists and cannot be removed.
     fn remove_now(&mut self, name: Name) -> Result<(), ArchiveError>;
 
     /// Moves a file out of the archive without deleting it, so that an operator can still get it.
-    /// The default leaves the file where it is.
+    /// The default implementation leaves the file where it is.
     ///
     /// # Errors
-    /// When it is there and cannot be moved.
+    /// Fails if the file exists and cannot be moved.
     fn set_aside_now(&mut self, name: Name) -> Result<(), ArchiveError> {
         let _ = name;
         Ok(())
     }
 
-    /// Takes the next piece of a file, of at most [`PIECE_BYTES_MAX`]; `Finished` follows the last one, `Failed` any of them.
+    /// Queues the next piece of a file, of at most [`PIECE_BYTES_MAX`]. The completion `Finished`
+    /// follows the last piece, and `Failed` may follow any piece.
     ///
     /// # Errors
-    /// The piece, when too many bytes wait already: offer it again later.
+    /// Returns the piece if the queue is full. Offer it again later.
     fn write(
         &mut self,
         now_ns: u64,
@@ -249,10 +265,11 @@ pub trait Archive {
         place: Place,
     ) -> Result<(), Vec<u8>>;
 
-    /// The same for a piece that can wait for an idle processor, see [`Archive::hurry`].
+    /// Queues a piece like `write`, but at low priority: it may wait for an idle processor. See
+    /// [`Archive::hurry`].
     ///
     /// # Errors
-    /// As for [`Archive::write`].
+    /// The same as for [`Archive::write`].
     fn write_at_leisure(
         &mut self,
         now_ns: u64,
@@ -263,33 +280,37 @@ pub trait Archive {
         self.write(now_ns, name, piece, place)
     }
 
-    /// Has a file made where the caller need not wait for it; `Finished` or `Failed` follows.
+    /// Produces and writes a file in the background by calling `maker`. The completion `Finished`
+    /// or `Failed` follows.
     fn make(&mut self, now_ns: u64, name: Name, maker: Maker);
 
-    /// Whether files are to be made even if that takes processors from requests.
+    /// Sets whether background work is urgent. Urgent work runs even if it takes processor time
+    /// from requests.
     fn hurry(&mut self, _hurries: bool) {}
 
-    /// Discards a file that was begun. A `Finished` may still come.
+    /// Discards an unfinished file. If its last piece was already queued, the completion `Finished`
+    /// may still arrive.
     fn abandon(&mut self, now_ns: u64, name: Name);
 
-    /// Removes a finished file; `Removed` follows.
+    /// Starts to remove a finished file. The completion `Removed` follows.
     fn remove(&mut self, now_ns: u64, name: Name);
 
-    /// Reads part of a finished file; false when too many reads wait already.
+    /// Starts to read a part of a finished file. Returns false if too many reads are queued or the
+    /// part is too large.
     fn read(&mut self, now_ns: u64, name: Name, offset: u64, bytes: usize, token: u64) -> bool;
 
-    /// A file that is read in place is seldom needed from now on, so its pages may leave memory.
+    /// Hints that a mapped file will rarely be read, so that its pages can be evicted from memory.
     fn cool(&mut self, now_ns: u64, name: Name) {
         let _ = (now_ns, name);
     }
 
-    /// Whether a chapter that is read in place has lost bytes, which were read as zeros. Then no decision based on them
-    /// may leave the node, and the state must be restored.
+    /// Returns whether a page of a mapped chapter was unreadable and was read as zeros. In that
+    /// case no result based on the chapter may leave the node, and the state must be restored.
     fn has_lost(&mut self) -> bool {
         false
     }
 
-    /// Appends what ended since the last call.
+    /// Appends the completions that arrived since the last call.
     fn poll(&mut self, now_ns: u64, completions: &mut Vec<Completion>);
 }
 

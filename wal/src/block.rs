@@ -1,4 +1,4 @@
-//! A block: a header with the block's place, and the records of one durable write.
+//! The format of a block, which holds a header and the records of one durable write.
 //!
 //! ```text
 //!  0  u32 magic "QBLK"     32  u64 sequence       72  u32 body_bytes
@@ -10,15 +10,21 @@
 //! 96  records, each 8-byte aligned; then zeros up to a multiple of 4,096
 //! ```
 //!
-//! - `header_crc` covers bytes 8..96 and starts from a seed of identity, birth, segment, incarnation, offset.
-//! - `records_crc` is the CRC-32 over the records' `header_crc` words in order: none can be missing.
-//! - `previous_crc` is the `header_crc` of the block before: the blocks form a chain.
-//! - `durable`: the block of that sequence and all before it were durable when this one was built.
-//! - `live`: no segment below it holds anything needed.
-//! - `origin` is this incarnation's first sequence: older incarnations end before it.
-//! - `metas` and `turns` count this block's metadata and its entries that do more than follow on, 255 for more; `_before`
-//!   count those of all blocks before it, modulo 65,536: if a block is lost, they show what kind of records it held.
-//!   Version 1 has zeros there.
+//! - `header_crc` covers bytes 8..96. It is seeded with the log's identity and creation time
+//!   (`birth`), the segment, the incarnation and the offset.
+//! - `records_crc` is the CRC-32 over the `header_crc` words of the records in order, so a missing
+//!   record is detected.
+//! - `previous_crc` is the `header_crc` of the previous block, so the blocks form a chain.
+//! - `durable` is the sequence number up to which all blocks were durable when this block was
+//!   written.
+//! - `live` is the oldest segment that was still needed.
+//! - `origin` is the sequence number of this incarnation's first block. Blocks of older
+//!   incarnations are valid only below it.
+//! - `metas` counts the block's metadata records. `turns` counts its entries that superseded other
+//!   entries or restarted their group. Both saturate at 255.
+//! - `metas_before` and `turns_before` are the same counts for all earlier blocks, modulo 65,536.
+//!   If a block is lost, they show which kinds of records it held. Version 1 has zeros in all four
+//!   counts.
 
 pub mod buffer;
 pub(crate) mod chain;
@@ -40,13 +46,13 @@ pub const BLOCK_HEADER_BYTES: usize = 96;
 /// First four bytes of a block.
 pub const BLOCK_MAGIC: [u8; 4] = *b"QBLK";
 
-/// The block format this program writes, and the newest it reads.
+/// The block format that this version writes, and the newest that it reads.
 pub const BLOCK_VERSION: u16 = 2;
 
 /// The first format, which does not count its records by kind.
 const BLOCK_VERSION_UNCOUNTED: u16 = 1;
 
-/// Start of the bytes that `header_crc` covers.
+/// The offset of the first byte that `header_crc` covers.
 const COVERED_FROM: usize = 8;
 
 /// The header of a block on disk.
@@ -83,24 +89,25 @@ const _: () = assert!(
 );
 
 impl BlockHeader {
-    /// Bytes of the block on disk, padding included.
+    /// Returns the size of the block on disk in bytes, padding included.
     pub(crate) fn block_bytes(&self) -> usize {
         (BLOCK_HEADER_BYTES + self.body_bytes.get() as usize).next_multiple_of(ALIGNMENT)
     }
 
-    /// The sequence number behind this block.
+    /// Returns the sequence number of the next block.
     pub(crate) fn next_sequence(&self) -> u64 {
         self.sequence.get().saturating_add(1)
     }
 
-    /// The log sequence number behind this block's records.
+    /// Returns the LSN that follows this block's last record.
     pub(crate) fn next_lsn(&self) -> u64 {
         self.first_lsn
             .get()
             .saturating_add(u64::from(self.records.get()))
     }
 
-    /// What all blocks before this one hold; unknown in the first format.
+    /// Returns the counts, by kind, of the records in all earlier blocks. The first format has no
+    /// counts.
     pub(crate) fn before(&self) -> Option<Tally> {
         (self.version.get() != BLOCK_VERSION_UNCOUNTED).then_some(Tally {
             metas: self.metas_before.get(),
@@ -108,7 +115,8 @@ impl BlockHeader {
         })
     }
 
-    /// What this block holds, if its header counts it.
+    /// Returns the counts, by kind, of this block's records, unless the header lacks them or they
+    /// are saturated.
     pub(crate) fn own(&self) -> Option<Tally> {
         let counts = self.version.get() != BLOCK_VERSION_UNCOUNTED
             && self.metas < u8::MAX
@@ -119,7 +127,7 @@ impl BlockHeader {
         })
     }
 
-    /// Computes `header_crc` over everything else.
+    /// Computes and stores `header_crc`.
     pub(crate) fn sign(&mut self, seeds: Seeds) {
         self.header_crc = self.crc(seeds).into();
     }
@@ -130,14 +138,15 @@ impl BlockHeader {
         hasher.finalize()
     }
 
-    /// The seeds of the segment and incarnation this header names.
+    /// Returns the checksum seeds for the segment and incarnation in this header.
     pub(crate) fn seeds(&self, life: &Life) -> Seeds {
         life.seeds(self.segment.get(), self.incarnation.get())
     }
 }
 
-/// Reads the block header at the start of `from`, which is at `offset` of a segment. `None` when it is no
-/// block of this log at this place; `room` is how many bytes are left in the segment.
+/// Parses the block header at the start of `from`, which was read at `offset` of a segment. `room`
+/// is the number of bytes left in the segment. Returns `None` unless the header is valid for this
+/// log and this offset.
 pub(crate) fn decode_header(
     from: &[u8],
     life: &Life,
@@ -159,7 +168,8 @@ pub(crate) fn decode_header(
     fits.then_some(*header)
 }
 
-/// Like [`decode_header`] for a log with an unknown birth: uses the one in the header.
+/// Parses a header like [`decode_header`] when the log's creation time is unknown, by taking it
+/// from the header.
 pub(crate) fn decode_header_unborn(
     from: &[u8],
     life: &Life,
@@ -174,30 +184,31 @@ pub(crate) fn decode_header_unborn(
     decode_header(from, &life, offset, room)
 }
 
-/// Iterates over the records of a block; ends at the first whose header fails.
+/// An iterator over the records of a block. It stops at the first record with an invalid header.
 pub(crate) struct Records<'a> {
     body: &'a [u8],
     seeds: Seeds,
     offset: u32,
     left: u32,
     chain: Chain,
-    /// All of them passed their checksums a moment ago.
+    /// True if the caller has just verified all checksums, so that they are not checked again.
     trusted: bool,
 }
 
-/// How the walk over a block's records ended.
+/// The outcome of iterating over a block's records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Walked {
-    /// Records with unreadable headers.
+    /// The number of records that the iteration did not reach because of a damaged header.
     pub(crate) lost: u32,
-    /// Whether every record header is present and matches the one with which the block was built.
+    /// True if all record headers are present and match the block's `records_crc`.
     pub(crate) whole: bool,
-    /// Offset in the segment behind the last readable record.
+    /// The offset in the segment at which the last readable record ends.
     pub(crate) offset: u32,
 }
 
 impl<'a> Records<'a> {
-    /// The records of `block`, which starts with `header` and holds at least its whole body.
+    /// Creates an iterator over the records of `block`, which must start with `header` and contain
+    /// the complete body.
     pub(crate) fn new(header: &BlockHeader, seeds: Seeds, block: &'a [u8]) -> Self {
         let end = (BLOCK_HEADER_BYTES + header.body_bytes.get() as usize).min(block.len());
         Self {
@@ -210,7 +221,7 @@ impl<'a> Records<'a> {
         }
     }
 
-    /// The same, of a block that is intact: nothing is checked again.
+    /// Creates an iterator that skips the checksums, for a block that was just found intact.
     pub(crate) fn trusting(header: &BlockHeader, seeds: Seeds, block: &'a [u8]) -> Self {
         Self {
             trusted: true,
@@ -218,8 +229,9 @@ impl<'a> Records<'a> {
         }
     }
 
-    /// After the iteration has ended at damaged record headers, continues at the next records that lead to the block's end
-    /// without a gap. Returns how many records are lost in between; `None` if no such records follow.
+    /// Resumes an iteration that stopped at a damaged record header. It searches for the next run
+    /// of valid records that reaches the end of the block. Returns the number of records skipped,
+    /// or `None` if there is no such run.
     pub(crate) fn resume(&mut self) -> Option<u32> {
         if self.left == 0 {
             return None;
@@ -243,7 +255,8 @@ impl<'a> Records<'a> {
         None
     }
 
-    /// How many fewer records than are left there are from here to the end, if they lead there without a break.
+    /// Checks that valid records lead from the current offset to the end of the block. If they do,
+    /// returns how many of the expected records are missing.
     fn lost_if_whole(mut self) -> Option<u32> {
         let left = self.left;
         let found = self.by_ref().count() as u32;
@@ -258,17 +271,17 @@ impl<'a> Records<'a> {
         self.left -= 1;
     }
 
-    /// Records not yet seen.
+    /// Returns the number of records that the iteration has not reached.
     pub(crate) const fn left(&self) -> u32 {
         self.left
     }
 
-    /// Offset in the segment of the next record.
+    /// Returns the offset of the next record in the segment.
     pub(crate) const fn offset(&self) -> u32 {
         self.offset
     }
 
-    /// Judges the walk once the iteration has ended.
+    /// Returns the outcome of an iteration that has ended.
     pub(crate) fn walked(self, header: &BlockHeader) -> Walked {
         let is_end = self.left == 0 && self.body.is_empty();
         let whole = is_end && self.chain.finalize() == header.records_crc.get();
@@ -299,7 +312,7 @@ impl<'a> Iterator for Records<'a> {
     }
 }
 
-/// Whether every record of the block is there and intact, header and payload.
+/// Returns whether all records of the block are present, with valid headers and payloads.
 pub(crate) fn is_intact(header: &BlockHeader, seeds: Seeds, block: &[u8]) -> bool {
     let mut records = Records::new(header, seeds, block);
     while records.left > 0 {
@@ -314,12 +327,12 @@ pub(crate) fn is_intact(header: &BlockHeader, seeds: Seeds, block: &[u8]) -> boo
     records.walked(header).whole
 }
 
-/// Judges arbitrary bytes as every structure of the log: the entry for fuzzing. Returns how many records of a
-/// block at their start are intact.
+/// Parses arbitrary bytes as a segment header, a record and a block. This is the entry point for
+/// fuzzing. Returns the number of intact records in the block.
 ///
 /// # Panics
-/// Never, whatever the bytes: that is what it is for. It panics when a structure that passes its checksums does
-/// not come out as the bytes it was read from.
+/// Panics only if it finds a bug, such as a valid header that does not encode to the bytes from
+/// which it was parsed.
 pub fn check(bytes: &[u8]) -> usize {
     let life = Life {
         identity: crate::identity::Identity {
@@ -342,7 +355,8 @@ pub fn check(bytes: &[u8]) -> usize {
     let Ok((header, _)) = BlockHeader::ref_from_prefix(bytes) else {
         return 0;
     };
-    // Bypasses the checksum, so that fuzzing reaches the parser; lengths and offset are limited as a segment does.
+    // Skip the header's checksum, so that the fuzzer reaches the record parser. Limit the length
+    // and the offset as a real segment does.
     let mut header = *header;
     header.offset &= u32::MAX >> 1;
     header.body_bytes = header.body_bytes.get().min(bytes.len() as u32).into();

@@ -1,9 +1,12 @@
-//! Encryption at rest: a node's data keys, and the keys of its log and files that are derived from them.
+//! Encryption at rest: a node's data keys, and the keys for its log and files that are derived from
+//! them.
 //!
-//! - A data key encrypts nothing itself. Each segment and each file has its own key, by HKDF-SHA-256 from a data key, a
-//!   salt and its place. The salt is stored beside what it encrypts.
-//! - The cipher is AES-256-GCM. Checksums cover the stored bytes, so damage is found without keys.
-//! - Who wraps data keys is not known here.
+//! - A data key encrypts nothing directly. Each segment and each file has its own key, which
+//!   HKDF-SHA-256 derives from a data key, a salt and the identity of the segment or file. The salt
+//!   is stored next to the ciphertext.
+//! - The cipher is AES-256-GCM. Checksums cover the stored bytes, so damage can be found without
+//!   keys.
+//! - This crate does not know the key provider that wraps the data keys.
 
 pub mod file;
 pub mod fuzz;
@@ -24,10 +27,10 @@ pub const KEY_BYTES: usize = 32;
 pub const SALT_BYTES: usize = 12;
 const TAG_BYTES: usize = 16;
 
-/// Names a data key without revealing it.
+/// An id that identifies a data key without revealing it.
 type KeyId = [u8; 4];
 
-/// Where a derived key comes from, as it is stored.
+/// The stored inputs from which a key is derived: the id of a data key and a salt.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned,
 )]
@@ -37,7 +40,7 @@ pub(crate) struct Derivation {
     salt: [u8; SALT_BYTES],
 }
 
-/// The data keys of a node; clones share them.
+/// The data keys of a node. Clones share them.
 #[derive(Clone)]
 pub struct DataKeys(Arc<[(KeyId, Prk)]>);
 
@@ -48,7 +51,7 @@ impl fmt::Debug for DataKeys {
 }
 
 impl DataKeys {
-    /// `newest` encrypts; all of them decrypt.
+    /// Creates a set of keys. `newest` encrypts new data, and all keys can decrypt.
     #[must_use]
     pub fn new(newest: &[u8; KEY_BYTES], older: &[[u8; KEY_BYTES]]) -> Self {
         let keys = std::iter::once(newest).chain(older).map(|key| {
@@ -76,15 +79,16 @@ fn expand<'a, L: KeyType>(key: &'a Prk, place: &'a [&'a [u8]], kind: L) -> Okm<'
     key.expand(place, kind).expect("keys are short")
 }
 
-/// The cipher of one place.
+/// Derives the AES key for one segment, file or keyring, which `place` identifies.
 fn derive(key: &Prk, place: &[&[u8]]) -> LessSafeKey {
     LessSafeKey::new(UnboundKey::from(expand(key, place, &AES_256_GCM)))
 }
 
-/// Random bytes from the kernel, which renews its generator when a virtual machine is cloned.
+/// Returns random bytes from the kernel, which reseeds its generator when a virtual machine is
+/// cloned.
 ///
 /// # Errors
-/// When the kernel gives none.
+/// Fails if the kernel provides no random bytes.
 pub fn random<const N: usize>() -> io::Result<[u8; N]> {
     let mut bytes = [0; N];
     let filled = SystemRandom::new().fill(&mut bytes);
@@ -92,7 +96,7 @@ pub fn random<const N: usize>() -> io::Result<[u8; N]> {
     Ok(bytes)
 }
 
-/// A panic prints its values in this form.
+/// Panic messages use the `Debug` form, so that form must not contain keys.
 #[test]
 fn debug_output_has_no_key() {
     let keys = DataKeys::new(&[7; KEY_BYTES], &[[8; KEY_BYTES]]);

@@ -1,43 +1,46 @@
-//! What the log found wrong: named by place, and by group and index where that can be known.
+//! Reports of damage in the log, with its location on disk and, if known, the affected group and
+//! indexes.
 
 /// Damage found on the disk. It is always reported, never skipped silently.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Damage {
-    /// Sequence number of the segment.
+    /// The sequence number of the affected segment.
     pub segment: u64,
-    /// Number of the file, when there is one.
+    /// The number of the affected file, unless the segment has no file.
     pub slot: Option<u32>,
     /// Offset in the file in bytes.
     pub offset: u64,
-    /// Bytes concerned.
+    /// The length of the damaged range in bytes.
     pub bytes: u64,
-    /// What is wrong.
+    /// The kind of damage.
     pub kind: DamageKind,
-    /// The group concerned, if known.
+    /// The affected group, if known.
     pub group: Option<u64>,
-    /// First index concerned, if known.
+    /// The first affected log index, if known.
     pub first: Option<u64>,
-    /// Last index concerned, if known.
+    /// The last affected log index, if known.
     pub last: Option<u64>,
 }
 
-/// What is wrong.
+/// The kinds of damage that a log can have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DamageKind {
-    /// A segment's header does not pass; its blocks were read all the same.
+    /// A segment's header is invalid. Its blocks were still read.
     SegmentHeader,
-    /// A whole segment is not there.
+    /// An entire segment is missing.
     SegmentMissing,
-    /// A file that the log once made is not there.
+    /// A file that the log once created is missing.
     FileMissing,
     /// One or more blocks, once durable, cannot be read.
     Block,
-    /// Records of a readable block have lost their headers.
+    /// A block is readable, but the headers of some of its records are damaged.
     Records,
     /// One entry's payload does not match its checksum; group and index are known.
     Payload,
-    /// The payload of a group's metadata does not match its checksum; an older one may have been shown.
+    /// The payload of a group's metadata does not match its checksum. Recovery may have returned
+    /// older metadata.
     Metadata,
-    /// Entries between two readable ones of a group are lost; follows from another damage.
+    /// Entries are missing between two readable entries of a group. This is a consequence of other
+    /// damage.
     Gap,
 }

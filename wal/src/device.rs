@@ -1,10 +1,14 @@
-//! The disk interface: durable writes and reads of aligned blocks, submitted and polled, never waited for.
+//! The disk interface: asynchronous durable writes and reads of aligned blocks, which the caller
+//! submits and then polls.
 //!
-//! A device holds *slots*: files of one size, numbered from zero, each holding one segment at a time.
+//! A device holds *slots*, which are files of equal size, numbered from zero. Each slot holds one
+//! segment at a time.
 //!
-//! - Functions ending in `_now` wait for the disk; the log calls them only while it is being opened.
-//! - All others return at once. Memory is lent by giving the [`Buffer`] away; it comes back with the completion.
-//! - A write that completed without an error is durable. Completions come in any order.
+//! - Functions whose names end in `_now` block on the disk. The log calls them only while it is
+//!   being opened.
+//! - Other reads and writes return at once. The device takes ownership of the [`Buffer`] and
+//!   returns it with the completion.
+//! - A write that completed without an error is durable. Completions arrive in any order.
 //! - Every offset and length is a multiple of [`ALIGNMENT`].
 
 pub mod file;
@@ -32,25 +36,26 @@ use crate::shortage::Shortage;
 /// Every offset, length and buffer address given to a device is a multiple of this many bytes.
 pub const ALIGNMENT: usize = 4096;
 
-/// Replaces unreadable bytes; differs from any record and from space that was never written.
+/// The byte that is substituted for unreadable data. A run of it looks neither like a record nor
+/// like unwritten space.
 pub const UNREADABLE: u8 = 0xEE;
 
 /// The operation that failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Action {
-    /// Open the folder or a file in it.
+    /// Opening the folder or a file in it.
     Open,
-    /// List the files.
+    /// Listing the files.
     List,
-    /// Make a file and fill it with zeros.
+    /// Creating a file and filling it with zeros.
     Create,
-    /// Read.
+    /// Reading from a file.
     Read,
-    /// Write durably.
+    /// Writing durably to a file.
     Write,
-    /// Make what was written durable.
+    /// Flushing earlier writes to the disk.
     Sync,
-    /// Set up the ring.
+    /// Setting up the io_uring instance.
     Ring,
 }
 
@@ -78,38 +83,39 @@ pub enum DeviceError {
     /// No space is left. No part of the request counts as done; it may be repeated later.
     #[error("the disk is full")]
     Full,
-    /// Another process holds the folder.
+    /// Another process has locked the folder.
     #[error("the folder is in use by another process")]
     Locked,
-    /// The machine or its rules do not allow io_uring; the file device works instead.
+    /// The kernel lacks io_uring or forbids its use. The portable `FileDevice` can be used on such
+    /// a machine.
     #[error("io_uring cannot be used here")]
     Barred(#[source] Errno),
-    /// A file of the log has another size than the device was opened with.
+    /// A file of the log does not have the segment size with which the device was opened.
     #[error("file {slot} holds {found} bytes, {expected} expected")]
     SegmentBytes {
-        /// The file.
+        /// The number of the file.
         slot: u32,
-        /// Its size.
+        /// The actual size of the file in bytes.
         found: u64,
-        /// Requested size.
+        /// The requested segment size in bytes.
         expected: u64,
     },
     /// Fewer bytes were read or written than requested.
     #[error("{action:?} of file {slot:?} ended early")]
     Short {
-        /// What was tried.
+        /// The operation that ended early.
         action: Action,
-        /// The file.
+        /// The number of the file.
         slot: Option<u32>,
     },
     /// The operating system reported an error.
     #[error("{action:?} of file {slot:?} failed")]
     Io {
-        /// What was tried.
+        /// The operation that failed.
         action: Action,
-        /// The file, when it was about one.
+        /// The number of the file, if the operation concerned a single file.
         slot: Option<u32>,
-        /// The error.
+        /// The operating system's error number.
         #[source]
         errno: Errno,
     },
@@ -119,7 +125,7 @@ const ENOSPC: i32 = 28;
 const EDQUOT: i32 = 122;
 
 impl DeviceError {
-    /// From an error number: a full disk or quota is [`DeviceError::Full`].
+    /// Converts an error number. A full disk or an exhausted quota becomes [`DeviceError::Full`].
     #[must_use]
     pub const fn from_errno(action: Action, slot: Option<u32>, errno: i32) -> Self {
         match errno {
@@ -147,60 +153,60 @@ impl DeviceError {
     }
 }
 
-/// One read or write: `bytes` of `buffer`, from its start, at `offset` of `slot`.
+/// One read or write, which transfers the first `bytes` of `buffer` at `offset` of the file `slot`.
 #[derive(Debug)]
 pub struct Operation {
-    /// The caller's name for it; comes back with the completion.
+    /// An id that the caller chooses and gets back with the completion.
     pub token: u64,
-    /// The file.
+    /// The number of the file.
     pub slot: u32,
     /// Offset in the file in bytes.
     pub offset: u64,
     /// Length in bytes.
     pub bytes: usize,
-    /// The memory; the device's until the completion.
+    /// The buffer, which the device owns until the operation completes.
     pub buffer: Buffer,
 }
 
-/// What has happened since the last poll.
+/// The outcome of an asynchronous operation of a device.
 #[derive(Debug)]
 pub enum Completion {
-    /// A write ended; without an error it is durable.
+    /// A write has ended. If there is no error, the data is durable.
     Written(Operation, Result<(), DeviceError>),
     /// A read ended.
     Read(Operation, Result<(), DeviceError>),
-    /// A file was made, or not.
+    /// The creation of the file with this number has ended.
     Created(u32, Result<(), DeviceError>),
 }
 
 /// The properties that a device found when it was opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Traits {
-    /// Short name: `uring`, `threads` or `memory`.
+    /// The short name of the implementation: `uring`, `threads` or `memory`.
     pub name: &'static str,
-    /// Files are written past the page cache.
+    /// True if the files use direct I/O, which bypasses the page cache.
     pub direct: bool,
-    /// The kernel accepted the buffers for registration.
+    /// True if the buffers are registered with io_uring.
     pub buffers_registered: bool,
-    /// The kernel accepted the files for registration.
+    /// True if the files are registered with io_uring.
     pub files_registered: bool,
 }
 
-/// What recovery needs of a disk: slots to list and to read, waiting.
+/// The read-only, blocking part of a device, which is all that recovery needs.
 pub trait Source {
-    /// Size of every slot in bytes.
+    /// Returns the size of every slot in bytes.
     fn segment_bytes(&self) -> u64;
 
-    /// Numbers of the slots that exist, ascending.
+    /// Returns the numbers of the existing slots in ascending order.
     ///
     /// # Errors
-    /// When the folder cannot be read.
+    /// Fails if the folder cannot be read.
     fn slots_now(&mut self) -> Result<Vec<u32>, DeviceError>;
 
     /// Reads into the first `bytes` of `buffer`.
     ///
     /// # Errors
-    /// When the disk cannot read there.
+    /// Fails if the disk cannot read the range.
     fn read_now(
         &mut self,
         slot: u32,
@@ -209,43 +215,45 @@ pub trait Source {
         buffer: &mut Buffer,
     ) -> Result<(), DeviceError>;
 
-    /// Begins to read while the caller does something else, a few ranges at a time. Returns the operation if that is not
-    /// possible; then it is read when it is needed.
+    /// Starts a read in the background (read-ahead). Only a few can be in flight. Returns the
+    /// operation if it cannot be started, and the caller then reads the range when it needs it.
     fn read_ahead(&mut self, operation: Operation) -> Result<(), Operation> {
         Err(operation)
     }
 
-    /// Waits for any read that was begun ahead; `None` if there is none.
+    /// Waits until any read-ahead completes. Returns `None` if none is in flight.
     fn await_ahead(&mut self) -> Option<(Operation, Result<(), DeviceError>)> {
         None
     }
 }
 
-/// The disk as the log sees it; one per core.
+/// The disk on which a log is stored. Each core has its own device.
 pub trait Device: Source {
-    /// What the device is and what it was granted.
+    /// Returns the name of the implementation and the kernel features that it uses.
     fn traits(&self) -> Traits;
 
-    /// The place for the marks of this log; called once, while opening. `None`: the device keeps none.
+    /// Returns the storage for the log's marks, or `None` if the device keeps no marks. The log
+    /// calls this once, while opening.
     fn marks(&mut self) -> Option<Box<dyn MarkStore>> {
         None
     }
 
-    /// What the log on it is encrypted with; called once, while opening. `None`: it is not encrypted.
+    /// Returns the keys of the log, or `None` if it is not encrypted. The log calls this once,
+    /// while opening.
     fn keys(&mut self) -> Option<LogKeys> {
         None
     }
 
-    /// Makes a slot filled with zeros, durably.
+    /// Creates a slot, fills it with zeros and makes it durable.
     ///
     /// # Errors
-    /// When the disk is full or fails.
+    /// Fails if the disk is full or reports an error.
     fn create_now(&mut self, slot: u32) -> Result<(), DeviceError>;
 
     /// Writes the first `bytes` of `buffer` durably.
     ///
     /// # Errors
-    /// When the write is not known to be durable.
+    /// Fails if the write is not known to be durable.
     fn write_now(
         &mut self,
         slot: u32,
@@ -254,37 +262,37 @@ pub trait Device: Source {
         buffer: &Buffer,
     ) -> Result<(), DeviceError>;
 
-    /// Makes everything written to the slot durable, also by an earlier process.
+    /// Makes all data in the slot durable, including data that an earlier process wrote.
     ///
     /// # Errors
-    /// When the data may not be durable.
+    /// Fails if the data may not be durable.
     fn sync_now(&mut self, slot: u32) -> Result<(), DeviceError>;
 
-    /// Makes the memory that reads and writes will use; called once, while opening.
+    /// Allocates the buffers for reads and writes. The log calls this once, while opening.
     fn allocate(&mut self, count: usize, bytes: usize) -> Vec<Buffer>;
 
-    /// Begins to make a slot filled with zeros; at most one at a time.
+    /// Starts to create a slot filled with zeros. At most one creation may be in flight.
     fn create(&mut self, now_ns: u64, slot: u32);
 
-    /// Begins a durable write.
+    /// Starts a durable write.
     ///
     /// # Errors
-    /// The operation itself, untouched, if the maximum number is in flight.
+    /// Returns the operation unchanged if the maximum number of operations is in flight.
     fn write(&mut self, now_ns: u64, operation: Operation) -> Result<(), Operation>;
 
-    /// Begins a read.
+    /// Starts a read.
     ///
     /// # Errors
-    /// The operation itself, untouched, if the maximum number is in flight.
+    /// Returns the operation unchanged if the maximum number of operations is in flight.
     fn read(&mut self, now_ns: u64, operation: Operation) -> Result<(), Operation>;
 
-    /// Hands what was begun to the system.
+    /// Submits the started operations to the kernel.
     fn submit(&mut self, now_ns: u64);
 
-    /// Blocks until an operation in flight has completed, if there is one, for owners with nothing else to do. A simulated
-    /// device returns at once.
+    /// Blocks until an operation completes, or returns at once if none is in flight. This is for
+    /// callers that have nothing else to do. A simulated device never blocks.
     fn wait(&mut self);
 
-    /// Appends what has happened to `completions`.
+    /// Appends the completions that arrived since the last poll.
     fn poll(&mut self, now_ns: u64, completions: &mut Vec<Completion>);
 }

@@ -1,4 +1,4 @@
-//! Errors of a log: at opening, appending and reading, and permanent failures.
+//! The errors of opening, appending to and reading a log, and its permanent failures.
 
 use thiserror::Error;
 
@@ -6,48 +6,48 @@ use crate::device::{Action, DeviceError};
 use crate::identity::Identity;
 use crate::limits::SEGMENTS_MIN;
 
-/// Why the log ended its life.
+/// The reason why a log has failed permanently.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum Failure {
-    /// A durable write failed: what the disk holds there is not known.
+    /// A durable write failed, so the content of the disk at that offset is unknown.
     #[error("a durable write failed")]
     Write(#[source] DeviceError),
 }
 
-/// Why a log could not be opened.
+/// The reason why a log could not be opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum WalError {
     /// The disk failed or is full.
     #[error("the disk could not be used")]
     Device(#[from] DeviceError),
-    /// The folder holds another log.
+    /// The folder holds a log with another identity.
     #[error("the log belongs to {found:?}, not to {expected:?}")]
     WrongIdentity {
-        /// The log's identity.
+        /// The identity that is stored in the log.
         found: Identity,
         /// The identity that was requested.
         expected: Identity,
     },
-    /// A newer program wrote this log.
+    /// A newer version wrote this log.
     #[error("file {slot} has format {found}; this program reads up to {supported}")]
     NewerFormat {
-        /// The file.
+        /// The number of the file.
         slot: u32,
-        /// Its format.
+        /// The format version of the file.
         found: u32,
-        /// The newest format this program reads.
+        /// The newest format that this version reads.
         supported: u32,
     },
-    /// Files of two logs of one identity are in one folder.
+    /// The folder mixes files of two logs that have the same identity but different creation times.
     #[error("file {slot} belongs to a log made at another time than that of the others")]
     MixedLogs {
-        /// A file that differs from the others.
+        /// The number of a file that differs from the others.
         slot: u32,
     },
-    /// No file can be read as a segment, but they hold data.
+    /// The files hold data, but none of them can be read as a segment.
     #[error("file {slot} holds data, and no file of the folder can be read as a segment")]
     Unreadable {
-        /// A file that holds data.
+        /// The number of a file that holds data.
         slot: u32,
     },
     /// The options do not fit each other or the device.
@@ -55,36 +55,38 @@ pub enum WalError {
         "segments of {segment_bytes} bytes do not fit the options: {least} to {most} bytes, at least {SEGMENTS_MIN} of them"
     )]
     Options {
-        /// Size of the device's segments.
+        /// The size of the device's segments in bytes.
         segment_bytes: u64,
-        /// The smallest size.
+        /// The smallest allowed segment size in bytes.
         least: u64,
-        /// The largest size.
+        /// The largest allowed segment size in bytes.
         most: u64,
     },
 }
 
 impl WalError {
-    /// The log has intact records whose data key was not given. Nothing was written.
+    /// The error for a log with intact records whose data key was not given. The log is left
+    /// unchanged.
     pub const KEY_MISSING: Self =
         Self::Device(DeviceError::from_errno(Action::Read, None, libc::ENOKEY));
 }
 
-/// The reasons why a record was not appended. Nothing of it was.
+/// The reason why a record was not appended. No part of the record is in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum AppendError {
-    /// All blocks are full or in flight, or the next segment is being made: try again after a poll.
+    /// All block buffers are in use, or the next segment is not ready yet. Try again after a poll.
     #[error("the log is busy")]
     Busy,
-    /// The disk, or the log's share of it, is full: release entries or make space; no restart is needed.
+    /// The disk is full, or the log has reached its maximum size. Release entries or free disk
+    /// space. No restart is needed.
     #[error("the log's storage is full")]
     StorageFull,
-    /// The record is larger than a block takes.
+    /// The record exceeds a size limit.
     #[error("a record part of {bytes} bytes, at most {most} allowed")]
     TooLarge {
-        /// Size of the part that is too large.
+        /// The size in bytes of the part that is too large.
         bytes: usize,
-        /// The largest size.
+        /// The limit in bytes.
         most: usize,
     },
     /// The log has failed and accepts nothing.
@@ -92,35 +94,35 @@ pub enum AppendError {
     Failed(#[source] Failure),
 }
 
-/// Why entries were not read.
+/// The reason why entries were not read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum ReadError {
-    /// As many reads as allowed are waiting: try again after a poll.
+    /// The queue of reads is full. Try again after a poll.
     #[error("too many reads are waiting")]
     Busy,
     /// The log holds nothing of this group.
     #[error("the log has no entries of group {group}")]
     Unknown {
-        /// The group.
+        /// The requested group.
         group: u64,
     },
-    /// The log holds other entries of this group.
+    /// The requested index is outside the range that the log holds for this group.
     #[error("the log has only entries {first} to before {end}")]
     OutOfRange {
-        /// First index held.
+        /// The first index that the log holds.
         first: u64,
-        /// Index behind the last one held.
+        /// The index after the last one that the log holds.
         end: u64,
     },
     /// The first requested entry is not durable yet.
     #[error("the entry is not durable yet")]
     NotDurable,
-    /// The entry was durable once and cannot be read: repair it from a peer.
+    /// The entry was durable but is damaged. It must be repaired from a peer.
     #[error("entry {index} of group {group} is damaged")]
     Damaged {
-        /// The group.
+        /// The group of the damaged entry.
         group: u64,
-        /// The entry.
+        /// The index of the damaged entry.
         index: u64,
     },
     /// The disk failed.

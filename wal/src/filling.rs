@@ -1,6 +1,7 @@
-//! The block being filled: records are copied into it once, then it is closed and written as it is.
+//! The block that is being filled: records are copied into it once, and the same buffer is then
+//! written to disk.
 //!
-//! Hot: no allocation, no branch that depends on anything but sizes.
+//! This is on the hot path and allocates nothing.
 
 use zerocopy::IntoBytes;
 
@@ -16,7 +17,7 @@ use crate::limits::BLOCK_FILL_BYTES;
 use crate::record::{self, Record};
 use crate::segment::{SEGMENT_HEADER_BYTES, SegmentHeader};
 
-/// Where the next block goes.
+/// The location of a block on disk, with the checksum seeds that apply there.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Place {
     pub(crate) slot: u32,
@@ -25,7 +26,7 @@ pub(crate) struct Place {
     pub(crate) seeds: Seeds,
 }
 
-/// What a block's header records about the log at the time of the write.
+/// The state of the log that a block's header records at the time of the write.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Facts {
     pub(crate) birth: u64,
@@ -37,37 +38,38 @@ pub(crate) struct Facts {
     pub(crate) previous_crc: u32,
 }
 
-/// A block with room for records.
+/// An open block to which records can be added.
 pub(crate) struct Filling {
     buffer: Buffer,
-    /// The header of the segment that this block begins.
+    /// The segment header, if this is the first block of its segment.
     prefix: Option<SegmentHeader>,
     pub(crate) place: Place,
-    /// Bytes in front of the block in the buffer: the segment's header, or none.
+    /// The offset of the block in the buffer, which is the size of the segment header or zero.
     base: usize,
     cursor: usize,
     limit: usize,
-    /// Target size of the block; a record that is alone in it may exceed it, up to the limit.
+    /// The buffer offset up to which the block is normally filled. A single large record may go
+    /// beyond it, up to `limit`.
     goal: usize,
     first_lsn: u64,
     pub(crate) records: u32,
-    /// What all blocks before this one hold.
+    /// The counts, by kind, of the records in all earlier blocks.
     before: Tally,
     chain: Chain,
 }
 
-/// A block as it will be written.
+/// A closed block that waits to be written.
 #[derive(Debug)]
 pub(crate) struct Closed {
     buffer: Option<Buffer>,
     pub(crate) slot: u32,
     /// Offset of the write in the file.
     pub(crate) offset: u64,
-    /// Length of the write.
+    /// The length of the write in bytes.
     pub(crate) bytes: usize,
     pub(crate) records: u32,
     pub(crate) first_lsn: u64,
-    /// Everything up to its last record, by kind.
+    /// The counts, by kind, of all records up to the end of this block.
     pub(crate) upto: Tally,
     prefix: Option<SegmentHeader>,
     header: BlockHeader,
@@ -75,7 +77,8 @@ pub(crate) struct Closed {
 }
 
 impl Filling {
-    /// A block at `place`, at most `room` bytes long; with the segment's header in front when it is the first.
+    /// Starts a block of at most `room` bytes at `place`. `prefix` is the segment header if this is
+    /// the first block of its segment.
     pub(crate) fn new(
         buffer: Buffer,
         place: Place,
@@ -106,7 +109,7 @@ impl Filling {
         }
     }
 
-    /// Whether a record of this many bytes still fits.
+    /// Returns whether a record of this size still fits.
     pub(crate) const fn fits(&self, bytes: usize) -> bool {
         let limit = if self.records == 0 {
             self.limit
@@ -116,18 +119,22 @@ impl Filling {
         self.cursor + bytes <= limit
     }
 
-    /// From here on everything that there is room for is one block.
+    /// Lets the block grow beyond its normal size, up to its limit, so that the next records stay
+    /// in one block.
     pub(crate) const fn keep_together(&mut self) {
         self.goal = self.limit;
     }
 
-    /// Whether the next record is the first of its segment.
+    /// Returns whether the next record will be the first of its segment.
     pub(crate) const fn begins_segment(&self) -> bool {
         self.prefix.is_some() && self.records == 0
     }
 
-    /// Copies a record into the block. Inlined: a place that comes back through memory is stored in three parts and loaded
-    /// in two, which waits until all that was copied has left the processor's store buffer.
+    /// Copies a record into the block and returns its position.
+    ///
+    /// It is inlined to avoid a store-forwarding stall. A `Position` that is returned through
+    /// memory is stored in three parts and loaded in two, and that load waits until the copied
+    /// payload has left the processor's store buffer.
     #[inline(always)]
     pub(crate) fn push(
         &mut self,
@@ -154,7 +161,8 @@ impl Filling {
         }
     }
 
-    /// Ends the block; returns it and the place behind it. `upto` counts everything up to its last record.
+    /// Closes the block, and returns it with the location of the next block. `upto` counts all
+    /// records up to the end of this block.
     pub(crate) fn close(mut self, upto: Tally) -> (Closed, Place) {
         let end = self.cursor.next_multiple_of(ALIGNMENT);
         self.buffer[self.cursor..end].fill(0);
@@ -205,7 +213,8 @@ impl Filling {
 }
 
 impl Closed {
-    /// Writes the headers with the newest facts, right before the block leaves; returns its `header_crc`.
+    /// Writes the headers into the buffer with the log's latest state, just before the write
+    /// starts. Returns the block's `header_crc`.
     pub(crate) fn sign(&mut self, facts: &Facts) -> u32 {
         let mut base = 0;
         if let Some(mut prefix) = self.prefix {
@@ -230,17 +239,17 @@ impl Closed {
         header.header_crc.get()
     }
 
-    /// The memory, to be lent to the device.
+    /// Takes the buffer out, so that it can be passed to the device.
     pub(crate) fn take_buffer(&mut self) -> Buffer {
         self.buffer.take().expect("a block is written once")
     }
 
-    /// The memory back, when the device took no more.
+    /// Puts the buffer back after the device has refused the write.
     pub(crate) fn put_buffer(&mut self, buffer: Buffer) {
         self.buffer = Some(buffer);
     }
 
-    /// Segment and offset behind the block.
+    /// Returns the segment and offset at which the block ends.
     pub(crate) fn end(&self) -> (u64, u32) {
         (
             self.header.segment.get(),
@@ -248,7 +257,8 @@ impl Closed {
         )
     }
 
-    /// The log sequence number of the last record; that of the one before when it holds none.
+    /// Returns the LSN of the block's last record. For an empty block, that is the last LSN before
+    /// it.
     pub(crate) fn last_lsn(&self) -> u64 {
         self.first_lsn + u64::from(self.records) - 1
     }

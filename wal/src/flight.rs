@@ -1,7 +1,10 @@
-//! The blocks being written, in the order of the log, until all before them are durable.
+//! Tracks the blocks that are being written, in log order, until they and all earlier blocks are
+//! durable.
 //!
-//! - Writes complete in any order; a block leaves only from the front, so durability is in order.
-//! - A block that a full disk refused stays in its place with its memory, and is written again whole.
+//! - Writes complete in any order, but blocks leave only from the front of the queue. Durability is
+//!   therefore reported in order.
+//! - A block that a full disk refused keeps its position and its buffer, and is later written again
+//!   completely.
 
 use std::collections::VecDeque;
 
@@ -11,15 +14,15 @@ use crate::device::{Device, DeviceError, Operation};
 use crate::limits::FULL_WRITE_RETRY_NS;
 use crate::mutants::{Mutant, is_planted};
 
-/// What becomes true when a block is durable.
+/// The state of the log that takes effect when a block and all earlier blocks are durable.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Landing {
     pub(crate) last_lsn: u64,
     /// The oldest segment needed, as of this block.
     pub(crate) live: u64,
-    /// Segment and offset behind the block.
+    /// The segment and offset at which the block ends.
     pub(crate) end: (u64, u32),
-    /// All records up to its last one, by kind.
+    /// The counts, by kind, of all records up to the end of the block.
     pub(crate) tally: Tally,
 }
 
@@ -37,28 +40,28 @@ struct Block {
     state: WriteState,
 }
 
-/// What a completion means.
+/// The outcome of a block's write.
 pub(crate) enum Written {
-    /// The block is durable; its memory, and how long it took in nanoseconds.
+    /// The block is durable. The fields are its buffer and the write's latency in nanoseconds.
     Durable(Buffer, u64),
-    /// It will be written again.
+    /// The disk was full or the write was short, so the block will be written again.
     Refused,
     /// The disk failed.
     Failed(Buffer, DeviceError),
 }
 
-/// Blocks in flight.
+/// The queue of blocks in flight.
 #[derive(Debug)]
 pub(crate) struct Flight {
     blocks: VecDeque<Block>,
-    /// Sequence of the first of them.
+    /// The sequence number of the first block in the queue.
     first: u64,
     writing: usize,
     retry_ns: Option<u64>,
 }
 
 impl Flight {
-    /// Nothing in flight; the next block has this sequence.
+    /// Creates an empty queue. `first` is the sequence number of the next block.
     pub(crate) fn new(first: u64, capacity: usize) -> Self {
         Self {
             blocks: VecDeque::with_capacity(capacity),
@@ -68,22 +71,22 @@ impl Flight {
         }
     }
 
-    /// Blocks not yet durable in order.
+    /// Returns whether all blocks have become durable and have left the queue.
     pub(crate) fn is_empty(&self) -> bool {
         self.blocks.is_empty()
     }
 
-    /// Writes the device has not completed.
+    /// Returns the number of writes that the device has not completed.
     pub(crate) const fn writing(&self) -> usize {
         self.writing
     }
 
-    /// Whether a block that a full disk refused still has to be written.
+    /// Returns whether a block that a full disk refused waits to be written again.
     pub(crate) const fn is_refused(&self) -> bool {
         self.retry_ns.is_some()
     }
 
-    /// The next block's write was begun.
+    /// Records that the write of the next block has started.
     pub(crate) fn begun(&mut self, landing: Landing, now_ns: u64) {
         self.blocks.push_back(Block {
             landing,
@@ -93,7 +96,7 @@ impl Flight {
         self.writing += 1;
     }
 
-    /// A write has ended.
+    /// Records the completion of a write, and returns what it means for the block.
     pub(crate) fn written(
         &mut self,
         operation: Operation,
@@ -109,7 +112,7 @@ impl Flight {
                 block.state = WriteState::Durable;
                 Written::Durable(operation.buffer, now_ns.saturating_sub(block.begun_ns))
             }
-            // The memory still has the whole block, so it can be written again like the first time.
+            // The buffer still holds the complete block, so the same write can be repeated.
             Err(DeviceError::Full | DeviceError::Short { .. }) => {
                 block.state = WriteState::Refused(operation);
                 self.retry_ns = Some(now_ns.saturating_add(FULL_WRITE_RETRY_NS));
@@ -123,7 +126,8 @@ impl Flight {
         }
     }
 
-    /// Begins again what a full disk refused, after a pause. Returns how many writes were begun.
+    /// Restarts the writes that a full disk refused, once the retry delay has passed. Returns the
+    /// number of writes started.
     pub(crate) fn retry(&mut self, device: &mut impl Device, now_ns: u64) -> usize {
         let mut begun = 0;
         if self.retry_ns.is_none_or(|due_ns| now_ns < due_ns) {
@@ -150,7 +154,8 @@ impl Flight {
         begun
     }
 
-    /// The next block that is durable with all before it.
+    /// Removes the first block from the queue if it is durable, and returns the state that it
+    /// establishes.
     pub(crate) fn next_landed(&mut self) -> Option<Landing> {
         let block = self
             .blocks

@@ -1,32 +1,35 @@
-//! A log's identity, and the seeds that bind the checksums of blocks and records to their place.
+//! A log's identity, and the seeds that bind the checksums of blocks and records to their location.
 //!
-//! - Two logs, two segments or two uses of one file never share a seed by design.
-//! - Within a segment the offset is mixed in one to one: a block read at a wrong place always fails.
+//! - Different logs, segments and uses of a file have different seeds, except for chance collisions
+//!   of the CRC.
+//! - Within a segment, each offset gives a different seed. A block that is read at a wrong offset
+//!   therefore always fails its checksum.
 
 use crc32fast::Hasher;
 
-/// Names one log among all logs of all clusters.
+/// The identity that distinguishes a log from the logs of all other cores, nodes and clusters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Identity {
     /// The cluster's id.
     pub cluster: u128,
     /// The node's id in its cluster.
     pub node: u64,
-    /// Which log of the node: the number of its core.
+    /// The number of the core that owns the log.
     pub log: u32,
 }
 
-/// One log from its making to its end: its identity and the moment it was made.
+/// One particular instance of a log: its identity and its creation time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Life {
     /// The log's identity.
     pub identity: Identity,
-    /// When the log was made, in nanoseconds of its maker's clock; distinguishes two logs with one identity.
+    /// The creation time of the log in nanoseconds. It distinguishes two logs that have the same
+    /// identity.
     pub birth: u64,
 }
 
 impl Life {
-    /// The seeds of one segment in one incarnation of the log.
+    /// Returns the checksum seeds for one segment in one incarnation of the log.
     #[must_use]
     pub fn seeds(&self, segment: u64, incarnation: u32) -> Seeds {
         let mut hasher = Hasher::new();
@@ -40,23 +43,23 @@ impl Life {
     }
 }
 
-/// Where checksums of one segment and incarnation start from.
+/// The initial CRC values for the blocks and records of one segment and incarnation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Seeds(u32);
 
 impl Seeds {
-    /// Arbitrary seeds, for parsing arbitrary bytes.
+    /// Returns arbitrary seeds, for fuzzing the parsers.
     pub(crate) const fn of(seed: u32) -> Self {
         Self(seed)
     }
 
-    /// Start of the checksum of a block header at this offset of the segment.
+    /// Returns the initial CRC value for a block header at this offset of the segment.
     #[must_use]
     pub const fn block(self, offset: u32) -> u32 {
         self.0 ^ offset
     }
 
-    /// Start of the checksum of a record header at this offset of the segment.
+    /// Returns the initial CRC value for a record header at this offset of the segment.
     #[must_use]
     pub const fn record(self, offset: u32) -> u32 {
         !self.0 ^ offset

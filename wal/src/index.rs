@@ -1,8 +1,11 @@
-//! The places of live records: for each group its entries by index, and its newest metadata.
+//! The in-memory index of live records, which maps each group's entries and newest metadata to
+//! their positions on disk.
 //!
-//! - A group's entries are contiguous from `first`; a place lost to damage is kept as [`Position::LOST`].
-//! - Twelve bytes an entry. Rebuilt when the log is opened.
-//! - Every position that stops being live is reported to the caller once; the accounting of space depends on it.
+//! - A group's entries are contiguous from `first`. An entry that was lost to damage has the
+//!   position [`Position::LOST`].
+//! - The index takes twelve bytes per entry, and is rebuilt when the log is opened.
+//! - Every position that stops being live is reported to the caller exactly once. The accounting of
+//!   space depends on this.
 
 use std::collections::VecDeque;
 
@@ -10,10 +13,11 @@ use rustc_hash::FxHashMap;
 
 use crate::record::{Kind, Record};
 
-/// Place of a record: the low half of its segment's number, offset and length in that segment.
+/// The position of a record on disk: its segment, offset and length.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Position {
-    /// Low 32 bits of the segment's sequence number; live segments are far fewer.
+    /// The low 32 bits of the segment's sequence number, which are enough to distinguish the live
+    /// segments.
     pub segment: u32,
     /// Offset in the segment in bytes.
     pub offset: u32,
@@ -22,7 +26,7 @@ pub struct Position {
 }
 
 impl Position {
-    /// The place of an entry that damage took.
+    /// The position of an entry that was lost to damage.
     pub const LOST: Self = Self {
         segment: 0,
         offset: 0,
@@ -35,7 +39,7 @@ const _: () = assert!(
     "the index costs 12 bytes an entry"
 );
 
-/// The newest metadata of a group: its place and content.
+/// The position and content of a group's newest metadata record.
 #[derive(Debug)]
 pub(crate) struct Meta {
     pub(crate) position: Position,
@@ -50,29 +54,30 @@ pub(crate) struct Meta {
 #[derive(Debug)]
 pub(crate) struct Group {
     pub(crate) id: u64,
-    /// Whether it ever held an entry: `first` means nothing before.
+    /// True if the group has had an entry since it was created or restarted. Otherwise `first` has
+    /// no meaning.
     begun: bool,
-    /// Index of the first position.
+    /// The log index of the first entry in `positions`.
     pub(crate) first: u64,
     pub(crate) positions: VecDeque<Position>,
     pub(crate) meta: Option<Meta>,
-    /// Bytes of live records.
+    /// The total size of the group's live records in bytes.
     pub(crate) bytes: u64,
 }
 
 impl Group {
-    /// The index behind the last entry.
+    /// Returns the index after the last entry.
     pub(crate) fn end(&self) -> u64 {
         self.first.saturating_add(self.positions.len() as u64)
     }
 
-    /// Place of an entry; `None` outside of what is held.
+    /// Returns the position of an entry, or `None` if the index is outside the held range.
     pub(crate) fn position(&self, index: u64) -> Option<Position> {
         let nth = usize::try_from(index.checked_sub(self.first)?).ok()?;
         self.positions.get(nth).copied()
     }
 
-    /// Judges an entry before it is put.
+    /// Returns how a new entry at `index` relates to the entries that the group holds.
     pub(crate) fn fit(&self, index: u64) -> Fit {
         if !self.begun || index < self.first {
             Fit::Restarts
@@ -83,8 +88,10 @@ impl Group {
         }
     }
 
-    /// Records the place of an entry. Calls `killed` for each entry that it supersedes: all of the group if it begins the
-    /// group anew. Inlined because of the position, as [`crate::filling::Filling::push`].
+    /// Records the position of an entry. Calls `killed` for each entry that it supersedes, which is
+    /// every entry if it restarts the group.
+    ///
+    /// It is inlined for the same reason as [`crate::filling::Filling::push`].
     #[inline(always)]
     pub(crate) fn put_entry(
         &mut self,
@@ -103,7 +110,7 @@ impl Group {
         self.positions.push_back(position);
     }
 
-    /// Records that the entries from the group's end up to before `index` are lost.
+    /// Marks the entries from the group's end up to, but excluding, `index` as lost.
     pub(crate) fn put_gap(&mut self, index: u64) {
         while self.end() < index {
             self.positions.push_back(Position::LOST);
@@ -126,18 +133,18 @@ impl Group {
 #[derive(Debug, Default)]
 pub(crate) struct Index {
     numbers: FxHashMap<u64, u32>,
-    /// In the order the groups were first seen.
+    /// The groups in the order in which the log first saw them.
     groups: Vec<Group>,
 }
 
-/// How an entry relates to what its group holds.
+/// The relation of a new entry to the entries that its group holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fit {
-    /// It is the next one, or supersedes some.
+    /// The entry follows the last entry, or supersedes a suffix of the entries.
     Follows,
-    /// It begins the group anew.
+    /// The group has no entries yet, or the entry precedes all of them, so it restarts the group.
     Restarts,
-    /// Entries from the first number to before its own index are missing.
+    /// The entry leaves a gap, which starts at this index.
     Skips(u64),
 }
 
@@ -152,7 +159,7 @@ impl Index {
         &self.groups
     }
 
-    /// A group, known from here on.
+    /// Returns the group with this id, and adds it if it is unknown.
     pub(crate) fn group_mut(&mut self, id: u64) -> &mut Group {
         let number = *self.numbers.entry(id).or_insert_with(|| {
             let group = Group {
@@ -169,7 +176,8 @@ impl Index {
         &mut self.groups[number as usize]
     }
 
-    /// Records the place of the newest metadata; calls `killed` for the one that it replaces.
+    /// Records a group's newest metadata. Calls `killed` with the position of the metadata that it
+    /// replaces.
     pub(crate) fn put_meta(
         &mut self,
         record: &Record<'_>,
@@ -202,8 +210,9 @@ impl Index {
         meta.payload.extend_from_slice(record.payload);
     }
 
-    /// Takes the bytes of a group's metadata for a while, to append them again: putting the record anew or
-    /// [`Index::return_meta`] brings them back.
+    /// Moves the head and payload of a group's metadata out of the index, so that they can be
+    /// appended again. A successful append stores them again. After a failed append, call
+    /// [`Index::return_meta`].
     pub(crate) fn lend_meta(&mut self, number: u32) -> Option<(Vec<u8>, Vec<u8>)> {
         let meta = self.groups[number as usize].meta.as_mut()?;
         Some((
@@ -212,14 +221,14 @@ impl Index {
         ))
     }
 
-    /// Brings back what [`Index::lend_meta`] took.
+    /// Puts back the bytes that [`Index::lend_meta`] took.
     pub(crate) fn return_meta(&mut self, number: u32, head: Vec<u8>, payload: Vec<u8>) {
         if let Some(meta) = self.groups[number as usize].meta.as_mut() {
             (meta.head, meta.payload) = (head, payload);
         }
     }
 
-    /// Forgets the entries of a group up to and with `upto`.
+    /// Removes the entries of a group up to and including `upto`, and calls `killed` for each.
     pub(crate) fn release(&mut self, id: u64, upto: u64, killed: &mut impl FnMut(Position)) {
         let Some(&number) = self.numbers.get(&id) else {
             return;
@@ -235,7 +244,7 @@ impl Index {
         }
     }
 
-    /// Forgets all entries of a group: the next one begins it anew.
+    /// Removes all entries of a group, so that its next entry restarts it.
     pub(crate) fn restart(&mut self, id: u64, killed: &mut impl FnMut(Position)) {
         if let Some(&number) = self.numbers.get(&id) {
             let group = &mut self.groups[number as usize];
@@ -244,7 +253,8 @@ impl Index {
         }
     }
 
-    /// Removes everything of a group; calls the second function for its metadata.
+    /// Removes all records of a group. Calls `killed` for each entry and `meta_killed` for the
+    /// metadata.
     pub(crate) fn forget(
         &mut self,
         id: u64,

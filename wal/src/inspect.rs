@@ -1,6 +1,7 @@
-//! Examines a stopped log without writing: its files, its records, and what opening would report.
+//! Examines a stopped log without writing to it, and reports its files, its records and any damage.
 //!
-//! It uses the code that opens a log, so the result is what opening would do. Encrypted payloads are shown as stored.
+//! It runs the same recovery code as opening the log, but does not read the marks. Encrypted
+//! payloads are returned as they are stored.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -18,13 +19,13 @@ use crate::marks::Marks;
 use crate::recovery::{self, Opening, Recovered, ShownOnly};
 use crate::segment::{self, Read, SEGMENT_HEADER_BYTES};
 
-/// Why a folder could not be inspected.
+/// The reason why a folder could not be inspected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum InspectError {
     /// The folder could not be read, or a process is using it.
     #[error("the folder could not be read")]
     Device(#[from] DeviceError),
-    /// What it holds is not a log that this program can read.
+    /// The folder does not hold a log that this version can read.
     #[error("the log could not be read")]
     Wal(#[from] WalError),
     /// No file of the folder has a readable header, so the log's identity is unknown.
@@ -35,24 +36,24 @@ pub enum InspectError {
 /// The state of a file's header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FileStatus {
-    /// Made, never used.
+    /// The file was preallocated and never used.
     Blank,
-    /// Its header passes.
+    /// The header is valid.
     Sound {
         /// The log's identity.
         identity: Identity,
         /// Sequence number of the segment.
         segment: u64,
-        /// Which opening of the log began it.
+        /// The incarnation of the log that started the segment.
         incarnation: u32,
-        /// Sequence of its first block.
+        /// The sequence number of the segment's first block.
         first_block: u64,
-        /// Number of its first record.
+        /// The LSN of the segment's first record.
         first_lsn: u64,
-        /// When it was begun, in nanoseconds of the writer's clock.
+        /// The time at which the segment was started, in nanoseconds of the writer's clock.
         created_ns: u64,
     },
-    /// A newer program wrote it.
+    /// A newer version wrote the file in this format.
     Newer(u32),
     /// Its header is invalid, or belongs to a file with another number or size.
     Damaged,
@@ -61,13 +62,13 @@ pub enum FileStatus {
 /// One file of a log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FileInfo {
-    /// Where it is.
+    /// The path of the file.
     pub path: PathBuf,
-    /// Its number.
+    /// The number of the file.
     pub slot: u32,
-    /// Its size in bytes.
+    /// The size of the file in bytes.
     pub bytes: u64,
-    /// State of its header.
+    /// The state of the file's header.
     pub status: FileStatus,
 }
 
@@ -161,26 +162,26 @@ impl Source for ReadOnly {
     }
 }
 
-/// What the file of this number is called, be it there or not.
+/// Returns the name of the segment file with this number, whether or not it exists.
 #[must_use]
 pub fn file_name(slot: u32) -> String {
     folder::file_name(slot)
 }
 
-/// The files of a stopped log, by number.
+/// Returns the files of a stopped log, sorted by number.
 ///
 /// # Errors
-/// When the folder cannot be read or is in use.
+/// Fails if the folder cannot be read or is in use.
 pub fn files(path: &Path) -> Result<Vec<FileInfo>, InspectError> {
     let (_, infos) = ReadOnly::open(path)?;
     Ok(infos)
 }
 
-/// Calls `visit` for every record that opening would return, with its place, and returns what opening would report. Takes
-/// the log's identity from the first readable header.
+/// Calls `visit` for every record that opening the log would return, and returns the report that
+/// opening would give. The log's identity is taken from the first readable header.
 ///
 /// # Errors
-/// When the folder cannot be read, is in use, or holds no log that this program can read.
+/// Fails if the folder cannot be read, is in use, or holds no log that this version can read.
 pub fn records(
     path: &Path,
     visit: &mut dyn FnMut(&Recovered<'_>),
@@ -210,10 +211,10 @@ pub fn records(
     shown(source, identity.ok_or(InspectError::NoHeader)?, visit)
 }
 
-/// The same of a log that should be this one's.
+/// Reads the records like `records`, for a log that must have the given identity.
 ///
 /// # Errors
-/// As [`records`], and when it is another's.
+/// Fails like [`records`], and also if the log has another identity.
 pub fn records_of(
     path: &Path,
     identity: Identity,

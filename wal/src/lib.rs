@@ -1,31 +1,35 @@
-//! The log: makes records durable, one log for all groups of a core, and finds them again.
+//! The write-ahead log, which makes the records of all Raft groups of a core durable and recovers
+//! them after a restart.
 //!
-//! A *record* is one entry (or the newest metadata) of one group. Records that arrive while writes are in flight are
-//! collected in a *block*, which is one durable write. Blocks fill *segments*, files of equal size that are filled with
-//! zeros before use and then recycled. Opening reads the segments, returns every record that survived, cuts an incomplete
-//! end and reports damage.
+//! A *record* is one entry, or the newest metadata, of one group. Records that arrive while writes
+//! are in flight are collected in a *block*, which is one durable write (group commit). Blocks fill
+//! *segments*, which are files of equal size that are filled with zeros before their first use and
+//! later recycled. The number of a segment's file is its *slot*.
 //!
-//! | file | holds |
+//! Opening the log reads the segments, returns every record that survived, truncates a torn tail
+//! and reports damage. Each opening starts a new *incarnation* of the log.
+//!
+//! | module | purpose |
 //! |---|---|
-//! | `limits` | every bound, with the relations between them |
-//! | `identity` | the log's identity, and the seeds that bind checksums to their place |
-//! | `record`, `block`, `segment` | the three formats, drawn in docs/formats.md |
-//! | `index` | the places of live records, per group |
-//! | `space` | which segments are used, retired, free or being made |
-//! | `wal` | append, submit, poll |
-//! | `filling`, `flight` | the block being filled, the blocks being written |
-//! | `reading` | reading entries for a follower that lags |
-//! | `recovery`, `damage` | opening: what survived, what was cut, what is damaged |
-//! | `marks` | how far the log was durable, kept apart from it |
-//! | `scrub`, `inspect` | finding corruption in a running log; examining a stopped one |
-//! | `repair` | rewriting corrupt blocks in place |
-//! | `device` | the disk interface and its three implementations: io_uring, plain threads, memory |
-//! | `archive` | the interface to immutable files beside the log: snapshots, chapters, sealed segments |
-//! | `cipher` | encryption of records and files, and the keyring |
-//! | `mapping` | files read in place on disks that may fail |
-//! | `shortage` | errors that come from the limits or rights of the process |
+//! | `limits` | all limits, and the relations between them |
+//! | `identity` | the log's identity, and the seeds that bind checksums to a location |
+//! | `record`, `block`, `segment` | the three formats, which docs/formats.md also describes |
+//! | `index` | the positions of each group's live records |
+//! | `space` | tracks which segments are used, retired, free or being created |
+//! | `wal` | append, submit and poll |
+//! | `filling`, `flight` | the block being filled, and the blocks being written |
+//! | `reading` | reads entries for a follower that lags |
+//! | `recovery`, `damage` | opens a log, and reports what survived and what is damaged |
+//! | `marks` | a separate file that records how far the log was durable |
+//! | `scrub`, `inspect` | find corruption in a running log and in a stopped log |
+//! | `repair` | rewrites corrupt blocks in place |
+//! | `device` | the disk interface, implemented with io_uring, with threads and in memory |
+//! | `archive` | immutable files next to the log: snapshots, chapters and sealed segments |
+//! | `cipher` | the encryption of records and files, and the keyring |
+//! | `mapping` | memory-mapped files that tolerate disk errors |
+//! | `shortage` | errors that come from the limits or permissions of the process |
 //!
-//! The log knows nothing of Raft, the network or the meaning of a group.
+//! The log knows nothing about Raft's rules, the network or the meaning of a payload.
 
 pub mod archive;
 pub mod block;

@@ -1,4 +1,4 @@
-//! Every bound of the log, and the relations between the bounds.
+//! The limits and options of the log, and the relations between them.
 
 use crate::block::BLOCK_HEADER_BYTES;
 use crate::cipher::log::OVERHEAD_BYTES;
@@ -7,45 +7,50 @@ use crate::identity::Identity;
 use crate::record::RECORD_HEADER_BYTES;
 use crate::segment::SEGMENT_HEADER_BYTES;
 
-/// Largest payload of one record in bytes: a batch of 1 MiB and room for its envelope.
+/// The largest payload of one record in bytes: a batch of 1 MiB plus space for its framing.
 pub const RECORD_PAYLOAD_MAX: usize = (1 << 20) + (64 << 10);
 
 /// Largest head of one record in bytes.
 pub const HEAD_BYTES_MAX: usize = 256;
 
-/// Largest payload of a [`crate::Kind::Meta`] record in bytes. The newest of each group is kept in memory,
-/// so that the log can move it out of a segment that is otherwise free.
+/// Largest payload of a [`crate::Kind::Meta`] record in bytes. The newest of each group is kept in
+/// memory, so that the log can move it out of a segment that is otherwise free.
 pub const META_BYTES_MAX: usize = 4096;
 
-/// Default size of a block's memory in bytes: one largest record with everything around it.
+/// The default size of a block's buffer in bytes. It holds the largest record with all headers.
 pub const BLOCK_BYTES_MAX: usize = (1 << 20) + (128 << 10);
 
-/// A block that holds this many bytes of records is closed; only one record alone may make a larger one. Several writes of
-/// this size at once pass through a disk faster than few of twice the size, and those behind them wait less.
+/// The size in bytes at which a block is closed. A single record or a relocation may form a larger
+/// block. A disk completes several concurrent writes of this size faster than a few of twice the
+/// size, and later writes wait less.
 pub(crate) const BLOCK_FILL_BYTES: usize = 512 << 10;
 
-/// Fewest segments of a log: one being filled, one ready, two kept back for relief and for opening.
+/// The minimum number of segments: one that is being filled, one that is ready, and two that are
+/// reserved for freeing a full log and for opening.
 pub const SEGMENTS_MIN: u32 = 4;
 
 /// Default size of a segment file in bytes.
 pub const SEGMENT_BYTES: u64 = 64 << 20;
 
-/// Largest segment in bytes: offsets in blocks are 32 bits wide.
+/// The largest segment size in bytes. Offsets within a segment must fit into 32 bits.
 pub const SEGMENT_BYTES_MAX: u64 = 1 << 31;
 
-/// Write latencies kept between two calls of [`crate::Wal::take_write_latencies`]; later ones are counted as dropped.
+/// The number of write latencies that are kept between two calls of
+/// [`crate::Wal::take_write_latencies`]. Further ones are counted as dropped.
 pub const LATENCY_SAMPLES_MAX: usize = 4096;
 
-/// Newest metadata records moved out of the oldest segment in one [`crate::Wal::submit`].
+/// The maximum number of metadata records that one [`crate::Wal::submit`] moves out of the oldest
+/// segment.
 pub(crate) const RELOCATIONS_PER_SUBMIT_MAX: usize = 64;
 
 /// Pause before a write refused by a full disk is tried again, in nanoseconds.
 pub(crate) const FULL_WRITE_RETRY_NS: u64 = 10_000_000;
 
-/// Pause before the making of a segment refused by a full disk is tried again, in nanoseconds.
+/// The delay in nanoseconds before a failed creation of a segment file is tried again.
 pub(crate) const FULL_CREATE_RETRY_NS: u64 = 100_000_000;
 
-/// Longer damaged ranges of one group are reported, but their indexes are not kept one by one.
+/// The longest run of lost entries that the index tracks one by one. A longer gap is reported, and
+/// the group restarts after it.
 pub(crate) const GAP_ENTRIES_MAX: u64 = 1 << 24;
 
 const _: () = assert!(
@@ -61,38 +66,40 @@ const _: () = assert!(
 const _: () = assert!(SEGMENT_BYTES <= SEGMENT_BYTES_MAX, "offsets fit 32 bits");
 const _: () = assert!(META_BYTES_MAX <= RECORD_PAYLOAD_MAX, "metadata is a record");
 
-/// Bytes of a block that holds one record of this size alone, padded to the alignment.
+/// Returns the size in bytes of a block that holds only one record of this size, padding included.
 pub(crate) const fn record_block_bytes(head: usize, payload: usize) -> usize {
     let record = RECORD_HEADER_BYTES + head.next_multiple_of(8) + payload.next_multiple_of(8);
     (BLOCK_HEADER_BYTES + record).next_multiple_of(ALIGNMENT)
 }
 
-/// What one log is opened with.
+/// The options with which a log is opened.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Options {
-    /// Identity of the log; a log with another one is refused.
+    /// The identity of the log. Opening fails if the stored identity differs.
     pub identity: Identity,
-    /// Memory of one block in bytes, a multiple of 4,096; bounds the largest record.
+    /// The size of a block's buffer in bytes. It must be a multiple of 4,096, and it limits the
+    /// size of a record.
     pub block_bytes_max: usize,
-    /// Blocks in memory, filling, waiting or in flight.
+    /// The number of block buffers, for blocks that are being filled, are queued or are in flight.
     pub blocks: usize,
-    /// Durable writes in flight at once: as many as it takes to have some mebibytes on their way to a disk while blocks close at
-    /// 512 KiB.
+    /// The maximum number of durable writes in flight. Blocks close at 512 KiB, so several writes
+    /// are needed to keep a few mebibytes in flight.
     pub writes_in_flight_max: usize,
-    /// Reads in flight at once.
+    /// The maximum number of reads in flight on the device.
     pub reads_in_flight_max: usize,
-    /// Reads accepted and not yet answered; more are refused as busy.
+    /// The maximum number of read requests whose results have not been collected. Further requests
+    /// are refused as busy.
     pub reads_queued_max: usize,
-    /// Segments that exist, filled with zeros, when opening returns.
+    /// The number of segment files that opening preallocates and fills with zeros.
     pub preallocate_segments: u32,
-    /// Segments the log may ever have; with all of them in use an append answers "storage full".
+    /// The maximum number of segments. When all are in use, appends fail with `StorageFull`.
     pub segments_max: u32,
     /// Bytes read per second by the scrubber; 0 turns it off.
     pub scrub_bytes_per_second: u64,
 }
 
 impl Options {
-    /// Options for production, for the log of this identity.
+    /// Returns the production options for the log with this identity.
     #[must_use]
     pub const fn new(identity: Identity) -> Self {
         Self {
@@ -108,26 +115,29 @@ impl Options {
         }
     }
 
-    /// Small blocks for tests and the simulator: a record may hold `record_bytes` of payload.
+    /// Returns options with small blocks, for tests and the simulator. A record may hold
+    /// `record_bytes` of payload.
     #[must_use]
     pub const fn small(identity: Identity, record_bytes: usize) -> Self {
         let mut options = Self::new(identity);
         options.block_bytes_max =
             record_block_bytes(HEAD_BYTES_MAX, record_bytes) + SEGMENT_HEADER_BYTES;
         options.segments_max = 16;
-        // Fewer ways in which writes in flight may end: tests look at all of them.
+        // Tests try every outcome of the writes in flight, so their number must be small.
         options.blocks = 6;
         options.writes_in_flight_max = 4;
         options
     }
 
-    /// Smallest segment in bytes that these options work with: its header, one largest block, one reserve block.
+    /// Returns the smallest segment size in bytes for these options: the header, the largest block
+    /// and one reserved empty block.
     #[must_use]
     pub const fn segment_bytes_min(&self) -> u64 {
         (self.block_bytes_max + ALIGNMENT) as u64
     }
 
-    /// Largest payload in bytes of an entry under these options, with a head of the largest size.
+    /// Returns the largest payload in bytes that an entry with the largest head can have under
+    /// these options.
     #[must_use]
     pub fn payload_bytes_max(&self) -> usize {
         let around =

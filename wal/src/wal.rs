@@ -1,9 +1,13 @@
-//! The log of one core: append copies, submit writes, poll reports what is durable.
+//! The write-ahead log of one core: `append` copies a record, `submit` starts writes, and `poll`
+//! reports which records are durable.
 //!
-//! - Records become durable in the order they were appended: `durable` never passes one that is not.
-//! - Records appended while writes are in flight share the next write; there is no timer.
-//! - After a failed durable write, nothing later is ever reported as durable.
-//! - Hot: append, submit and poll allocate nothing in steady state and never wait.
+//! - Records become durable in the order in which they were appended: `durable` never moves past a
+//!   record that is not durable.
+//! - Records that are appended while writes are in flight share the next write (group commit).
+//!   There is no timer.
+//! - After a durable write has failed, no later record is ever reported as durable.
+//! - `append`, `submit` and `poll` are on the hot path: they allocate nothing in steady state and
+//!   never block.
 
 use std::collections::VecDeque;
 
@@ -33,11 +37,12 @@ use crate::segment::{SEGMENT_HEADER_BYTES, SegmentHeader};
 use crate::space::{NO_SLOT, Segment, Space};
 use crate::stats::{Progress, Stats};
 
-/// Log sequence number: strictly increasing in the order of appending. Zero is before all records.
+/// A log sequence number (LSN), which increases strictly in the order of appending. Zero comes
+/// before all records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Lsn(pub u64);
 
-/// One log; one per core.
+/// The write-ahead log that all Raft groups of one core share.
 pub struct Wal<D: Device> {
     pub(crate) device: D,
     pub(crate) options: Options,
@@ -57,31 +62,32 @@ pub struct Wal<D: Device> {
     free: Vec<Buffer>,
     next_block: u64,
     next_lsn: u64,
-    /// Everything appended, by kind.
+    /// The counts, by kind, of all records that were appended.
     tally: Tally,
     previous_crc: u32,
     durable: Lsn,
-    /// Sequence of the last block of which all before are durable too.
+    /// The sequence number of the last block that is durable together with all blocks before it.
     durable_block: u64,
     /// The oldest needed segment, according to the last durable block.
     confirmed_live: u64,
     failed: Option<Failure>,
     starved: bool,
-    /// The last block written holds records: only a later block can confirm that it was durable.
+    /// True if the last block that was written holds records. Only a later block can prove to
+    /// recovery that this block was durable.
     lacks_end_marker: bool,
-    /// Segment and offset behind the last durable block.
+    /// The segment and offset at which the last durable block ends.
     durable_end: (u64, u32),
     now_ns: u64,
     latencies: Vec<u64>,
     completions: Vec<Completion>,
     relocating: Vec<u32>,
     marks: Marks,
-    /// Everything durable, by kind.
+    /// The counts, by kind, of all durable records.
     durable_tally: Tally,
     pub(crate) stats: Stats,
 }
 
-/// Checks whether segments of this size are possible.
+/// Checks that the segment size, the block size and the number of segments fit each other.
 fn check_sizes(segment_bytes: u64, options: &Options) -> Result<(), WalError> {
     let (least, most) = (options.segment_bytes_min(), SEGMENT_BYTES_MAX);
     let aligned = segment_bytes.is_multiple_of(ALIGNMENT as u64)
@@ -101,12 +107,15 @@ fn check_sizes(segment_bytes: u64, options: &Options) -> Result<(), WalError> {
 }
 
 impl<D: Device> Wal<D> {
-    /// Opens the log on this device and shows every record that survived to `visit`, in log order, payloads
-    /// verified. Of one group, a later record at an index not above that of an earlier one supersedes that one
-    /// and everything after it; one marked `restart` drops all before it. The log is ready when this returns.
+    /// Opens the log on this device and calls `visit` for every record that survived, in log order
+    /// and with its payload verified. The log accepts appends when this returns.
+    ///
+    /// An entry supersedes all earlier entries of its group that have the same or a higher index.
+    /// An entry that is marked `restart` drops all earlier entries of its group.
     ///
     /// # Errors
-    /// When the disk fails, what it holds is not this log, or its keys are missing. Damage is no error: it is in the report.
+    /// Fails if the disk fails, if the device holds another log, or if a data key is missing.
+    /// Damage is not an error: it is listed in the returned report.
     pub fn open(
         device: D,
         options: Options,
@@ -116,10 +125,11 @@ impl<D: Device> Wal<D> {
         Self::open_with(device, options, now_ns, &mut ShownOnly(visit))
     }
 
-    /// Like [`Wal::open`], for a visitor that also receives losses, at their place in the order.
+    /// Opens the log like [`Wal::open`], and also reports each loss to the visitor at its position
+    /// in the log order.
     ///
     /// # Errors
-    /// As [`Wal::open`].
+    /// The same as for [`Wal::open`].
     pub fn open_with(
         mut device: D,
         options: Options,
@@ -136,7 +146,8 @@ impl<D: Device> Wal<D> {
         Self::continue_from(recovered, device, options, marks, now_ns)
     }
 
-    /// Makes the log ready behind what was recovered.
+    /// Builds the log from the recovered state, so that appends continue after the last recovered
+    /// block.
     fn continue_from(
         recovered: Recovery,
         mut device: D,
@@ -200,8 +211,8 @@ impl<D: Device> Wal<D> {
         Ok((wal, recovered.opening))
     }
 
-    /// Writes the first block of this incarnation and waits for it: from here on, whatever an earlier one left
-    /// behind this place is void.
+    /// Writes the first block of this incarnation and waits until it is durable. That block
+    /// invalidates everything that earlier incarnations left after its position.
     fn resume(&mut self, tail_is_sound: bool) -> Result<(), WalError> {
         let missing = self
             .options
@@ -212,7 +223,7 @@ impl<D: Device> Wal<D> {
             let slot = self.space.next_slot();
             match self.device.create_now(slot) {
                 Ok(()) => self.space.add_file(slot),
-                // A log that exists opens on a full disk, too.
+                // An existing log must open even on a full disk.
                 Err(DeviceError::Full) if !self.space.used.is_empty() => break,
                 Err(error) => return Err(error.into()),
             }
@@ -271,8 +282,9 @@ impl<D: Device> Wal<D> {
         Ok(())
     }
 
-    /// A file for the first block of this incarnation. One start after the other may have found the end damaged and taken what is
-    /// kept back: then this one goes beyond the limit.
+    /// Returns a free file for the first block of this incarnation. Repeated starts that each found
+    /// a damaged end can use up the reserved files. In that case this creates a file beyond the
+    /// configured limit.
     fn slot_to_open(&mut self) -> Result<u32, DeviceError> {
         if let Some(slot) = self.space.take_free(true) {
             return Ok(slot);
@@ -295,7 +307,8 @@ impl<D: Device> Wal<D> {
         }
     }
 
-    /// Begins the next segment in the file of `slot` with a block that carries its header.
+    /// Starts the next segment in the file of `slot`. Returns its first block, which is written
+    /// together with the segment header.
     fn begin_segment(&mut self, buffer: Buffer, slot: u32, previous_end: u32) -> Filling {
         let sequence = self.place.segment + 1;
         let segment_bytes = self.device.segment_bytes();
@@ -345,18 +358,22 @@ impl<D: Device> Wal<D> {
         )
     }
 
-    /// Bytes left for blocks in the current segment; the last 4 KiB are kept for an empty block.
+    /// Returns the bytes left for blocks in the current segment. The last 4 KiB are reserved for an
+    /// empty block.
     fn room(&self) -> usize {
         (self.device.segment_bytes() - u64::from(self.place.offset))
             .saturating_sub(ALIGNMENT as u64) as usize
     }
 
-    /// Appends a record: copies it into the block being filled. Durable once [`Wal::durable`] has reached the
-    /// number returned. An entry at an index its group holds supersedes that one and all after it; one beyond
-    /// the group's end begins the group anew.
+    /// Appends a record by copying it into the block that is being filled. The record is durable
+    /// once [`Wal::durable`] has reached the returned LSN.
+    ///
+    /// If the group already has an entry at this index, the new entry supersedes that entry and all
+    /// later ones. If the entry would leave a gap after the group's last entry, it restarts the
+    /// group, which drops all earlier entries.
     ///
     /// # Errors
-    /// See [`AppendError`]; nothing was appended then.
+    /// See [`AppendError`]. Nothing is appended in case of an error.
     pub fn append(&mut self, record: &Record<'_>) -> Result<Lsn, AppendError> {
         debug_assert_eq!(
             crc32fast::hash(record.payload),
@@ -366,28 +383,32 @@ impl<D: Device> Wal<D> {
         self.append_one(record, false)
     }
 
-    /// Appends metadata even when the log is full, into reserved space: for a record that allows entries to be released,
-    /// so that a full log can be relieved.
+    /// Appends metadata even when the log is full, by using reserved space. This is meant for a
+    /// record that allows entries to be released, so that a full log can free space.
     ///
     /// # Errors
-    /// See [`AppendError`]; nothing was appended then.
+    /// See [`AppendError`]. Nothing is appended in case of an error.
     ///
     /// # Panics
-    /// When the record is an entry: entries wait until there is room.
+    /// Panics if the record is an entry, because entries must wait for free space.
     pub fn append_relief(&mut self, record: &Record<'_>) -> Result<Lsn, AppendError> {
         assert_eq!(record.kind, Kind::Meta, "only metadata relieves a log");
         self.append_one(record, true)
     }
 
-    /// Appends all entries that a group holds once more, unchanged and in one block, so that the segments they are in
-    /// may go: after a crash the old ones are there or the new ones, all of them. Even when the log is full, into what
-    /// is kept back to relieve it. For more than an ordinary block holds, one is made that is as large as it takes.
+    /// Relocates a group: appends all its entries again, unchanged, so that their old segments can
+    /// be recycled.
+    ///
+    /// The entries go into one block, so a crash leaves either all old copies or all new copies. If
+    /// they exceed an ordinary block, a larger block is allocated. The call may use reserved space
+    /// when the log is full.
     ///
     /// # Errors
-    /// See [`AppendError`]; nothing was appended then. `TooLarge` when they do not fit one segment.
+    /// See [`AppendError`]. Nothing is appended in case of an error. The error is `TooLarge` if the
+    /// entries do not fit into one segment.
     ///
     /// # Panics
-    /// When they are not all that the group holds.
+    /// Panics if `entries` are not exactly the entries that the log holds for the group.
     pub fn append_again(&mut self, entries: &[Record<'_>]) -> Result<Lsn, AppendError> {
         let first = entries.first().expect("there is something to append");
         assert_eq!(
@@ -398,10 +419,11 @@ impl<D: Device> Wal<D> {
         self.append_at_once(entries)
     }
 
-    /// As [`Wal::append_again`], for the last entries of a group only.
+    /// Appends entries in one block like [`Wal::append_again`], but accepts a suffix of the group's
+    /// entries.
     ///
     /// # Errors
-    /// The same.
+    /// The same as for `append_again`.
     pub fn append_at_once(&mut self, entries: &[Record<'_>]) -> Result<Lsn, AppendError> {
         if let Some(failure) = self.failed {
             return Err(AppendError::Failed(failure));
@@ -421,7 +443,7 @@ impl<D: Device> Wal<D> {
             self.make_large_room(bytes)?;
         } else if self.filling.as_ref().is_none_or(|it| !it.fits(bytes)) {
             self.close_filling();
-            // One of the files kept back stays.
+            // At least one of the reserved files must stay free.
             if !self.space.has_reserve() && bytes + BLOCK_HEADER_BYTES > self.room() {
                 return Err(AppendError::StorageFull);
             }
@@ -443,24 +465,27 @@ impl<D: Device> Wal<D> {
         Ok(lsn)
     }
 
-    /// Bytes of records that fit the largest ordinary block.
+    /// Returns how many bytes of records fit into the largest ordinary block.
     fn block_room(&self) -> usize {
         self.options.block_bytes_max - BLOCK_HEADER_BYTES - SEGMENT_HEADER_BYTES
     }
 
-    /// Bytes of records that [`Wal::append_again`] takes at once: those that fit a segment behind its empty first block.
+    /// Returns how many bytes of records [`Wal::append_again`] accepts in one call: as many as fit
+    /// into a segment after an empty first block.
     pub fn again_room(&self) -> usize {
         let around = SEGMENT_HEADER_BYTES + 2 * ALIGNMENT + BLOCK_HEADER_BYTES;
         self.device.segment_bytes() as usize - around
     }
 
-    /// Begins a block in memory of its own. It is never the first of its segment: where a segment's first write was lost,
-    /// a reader looks for the second one no further than an ordinary block behind it.
+    /// Starts an oversized block in a buffer of its own.
+    ///
+    /// Such a block is never the first of its segment. If the first write of a segment is lost,
+    /// recovery searches for the second block only within the length of an ordinary block.
     fn make_large_room(&mut self, bytes: usize) -> Result<(), AppendError> {
         self.close_filling();
         let needed = BLOCK_HEADER_BYTES + bytes;
         if needed > self.room() {
-            // One of the files kept back stays.
+            // At least one of the reserved files must stay free.
             if !self.space.has_reserve() {
                 return Err(AppendError::StorageFull);
             }
@@ -481,7 +506,8 @@ impl<D: Device> Wal<D> {
         Ok(())
     }
 
-    /// Takes back the memory of a block that was written; that of a large one goes.
+    /// Returns the buffer of a written block to the pool. The buffer of an oversized block is
+    /// freed.
     fn take_back(&mut self, buffer: Buffer) {
         if buffer.len() <= self.options.block_bytes_max {
             self.free.push(buffer);
@@ -582,7 +608,7 @@ impl<D: Device> Wal<D> {
         Ok(Lsn(lsn))
     }
 
-    /// Closes the block being filled and begins one with room for a record.
+    /// Closes the block that is being filled and starts a block with space for a record of `bytes`.
     fn make_room(&mut self, bytes: usize, may_use_reserve: bool) -> Result<(), AppendError> {
         self.close_filling();
         let Some(buffer) = self.free.pop() else {
@@ -611,7 +637,8 @@ impl<D: Device> Wal<D> {
         Ok(())
     }
 
-    /// The answer when no segment can be begun.
+    /// Returns the error for an append that finds no free segment: `Busy` if a segment will soon be
+    /// free, and `StorageFull` otherwise.
     fn refuse(&mut self) -> AppendError {
         self.starved = true;
         if self.space.has_some_soon() {
@@ -631,7 +658,8 @@ impl<D: Device> Wal<D> {
         self.ready.push_back(closed);
     }
 
-    /// Begins as many writes as slots allow and hands them to the system. Returns how many were begun.
+    /// Starts as many writes as the limit on writes in flight allows, and submits them to the
+    /// device together with any reads. Returns the number of writes started.
     pub fn submit(&mut self, now_ns: u64) -> usize {
         if self.failed.is_some() {
             return 0;
@@ -664,12 +692,13 @@ impl<D: Device> Wal<D> {
         begun
     }
 
-    /// Whether the scrubber runs: a little in every turn.
+    /// Returns whether the scrubber is enabled. It does a little work in every call of `submit`.
     pub const fn scrubs(&self) -> bool {
         self.options.scrub_bytes_per_second > 0
     }
 
-    /// Begins to write the first block that is ready; false when the device takes no more.
+    /// Starts the write of the oldest closed block. Returns false if there is none or the device's
+    /// queue is full.
     fn begin_write(&mut self, now_ns: u64) -> bool {
         let facts = self.facts();
         let Some(mut closed) = self.ready.pop_front() else {
@@ -707,14 +736,16 @@ impl<D: Device> Wal<D> {
         true
     }
 
-    /// A log that waits for a retired file while nothing is in flight writes an end marker.
+    /// Queues an end marker if appends wait for a retired file and no write is in flight. The file
+    /// can be reused only after a durable block has declared it unneeded.
     fn close_end_marker(&mut self) -> bool {
         let waits =
             self.starved && self.flight.is_empty() && self.confirmed_live < self.space.oldest();
         waits && self.end_marker_room(true)
     }
 
-    /// Makes an empty block ready, with what is kept back if need be.
+    /// Queues an empty block, in reserved space if that is allowed and necessary. Returns false if
+    /// there is no buffer or no space.
     fn end_marker_room(&mut self, may_use_reserve: bool) -> bool {
         let Some(buffer) = self.free.pop() else {
             return false;
@@ -741,17 +772,22 @@ impl<D: Device> Wal<D> {
         true
     }
 
-    /// Writes an end marker, an empty block that says how far the log is durable, if the last one does not. Call it when
-    /// the log has become idle: corruption in its last block can then be distinguished from an incomplete write.
+    /// Queues an end marker, unless the last block is already empty. An end marker is an empty
+    /// block that records how far the log is durable.
+    ///
+    /// Call this when the log has become idle. Recovery can then distinguish corruption of the last
+    /// records from a torn write.
     pub fn write_end_marker(&mut self) {
         let is_quiet = self.flight.is_empty() && self.ready.is_empty() && self.filling.is_none();
         if is_quiet && self.lacks_end_marker && self.failed.is_none() {
-            // Without memory or space there is no end marker; the next block has the same information.
+            // Without a buffer or space the marker is skipped. The next block carries the same
+            // information.
             let _ = self.end_marker_room(false);
         }
     }
 
-    /// Moves newest metadata out of the oldest segment when nothing else holds it.
+    /// Appends the current metadata records of the oldest segment again, if they alone keep that
+    /// segment in use.
     fn relocate(&mut self) {
         if !self.space.oldest_holds_only_metadata() || self.flight.is_refused() {
             return;
@@ -804,7 +840,8 @@ impl<D: Device> Wal<D> {
         self.relocating = moving;
     }
 
-    /// Collects completions. Call it after a wake-up, and before checking what is durable.
+    /// Collects the device's completions. Call it after a wake-up, and before checking which
+    /// records are durable.
     pub fn poll(&mut self, now_ns: u64) -> Progress {
         let mut completions = std::mem::take(&mut self.completions);
         self.device.poll(now_ns, &mut completions);
@@ -838,8 +875,8 @@ impl<D: Device> Wal<D> {
         }
     }
 
-    /// Sleeps until something that was submitted has completed, if anything was: for owners that wait for nothing
-    /// else. Poll afterwards.
+    /// Blocks until a submitted operation has completed, or returns at once if none is in flight.
+    /// This is for callers that have nothing else to wait for. Call `poll` afterwards.
     pub fn wait(&mut self) {
         self.device.wait();
     }
@@ -863,7 +900,8 @@ impl<D: Device> Wal<D> {
         }
     }
 
-    /// Moves the watermark over every block that is durable with all before it.
+    /// Advances the durable LSN over every block that is durable together with all blocks before
+    /// it, and frees the segments that this makes unneeded.
     fn advance(&mut self) {
         if self.failed.is_some() {
             return;
@@ -884,7 +922,7 @@ impl<D: Device> Wal<D> {
         self.space.confirmed(self.confirmed_live);
     }
 
-    /// All records up to this one are durable.
+    /// Returns the LSN up to which all records are durable.
     pub fn durable(&self) -> Lsn {
         if is_planted(Mutant::DurableWhenAppended) {
             return self.appended();
@@ -892,74 +930,82 @@ impl<D: Device> Wal<D> {
         self.durable
     }
 
-    /// The last record appended.
+    /// Returns the LSN of the last record that was appended.
     pub const fn appended(&self) -> Lsn {
         Lsn(self.next_lsn - 1)
     }
 
-    /// When this log was made: no other log of this node has the same number.
+    /// Returns the creation time of this log, which distinguishes it from earlier logs with the
+    /// same identity.
     pub const fn birth(&self) -> u64 {
         self.life.birth
     }
 
-    /// Allocates marks for this many groups.
+    /// Reserves space in the marks file for this many groups.
     pub fn reserve_marks(&mut self, groups: usize) {
         self.marks.reserve_groups(groups);
     }
 
-    /// The marks of a group when the log was opened; its marks are at this place among all groups'.
+    /// Returns the mark that was found for a group when the log was opened. `place` is the group's
+    /// index in the marks file.
     #[must_use]
     pub fn marked(&self, place: usize, group: u64) -> Option<GroupMark> {
         self.marks.group(place, group)
     }
 
-    /// What other nodes had reported about their logs when this one was opened.
+    /// Returns what other nodes had reported about their logs, as found in the marks when this log
+    /// was opened.
     pub fn marked_peers(&self) -> impl Iterator<Item = PeerMark> + '_ {
         self.marks.peers()
     }
 
-    /// Whether the owner once confirmed that this log held everything that had been promised.
+    /// Returns whether it was ever confirmed that this log held all acknowledged records, for
+    /// example by `adopt_marks`.
     #[must_use]
     pub const fn was_settled(&self) -> bool {
         self.marks.was_settled()
     }
 
-    /// Frees the marks that were found at the start, after the owner has read them.
+    /// Frees the copy of the marks that was loaded at opening. Call it after reading them.
     pub fn forget_marks(&mut self) {
         self.marks.forget_found();
     }
 
-    /// Marks what a group must not forget. Call [`Wal::settle_marks`] before anything is acknowledged.
+    /// Stores the state that a group must not forget, at index `place` of the marks file. Call
+    /// [`Wal::settle_marks`] before anything is acknowledged.
     #[inline]
     pub fn mark(&mut self, place: usize, mark: &GroupMark) {
         self.marks.put_group(place, mark);
     }
 
-    /// Marks what another node reports about its log, at this place among all nodes.
+    /// Stores what another node reports about its log. `place` is that node's index in the marks
+    /// file.
     pub fn mark_peer(&mut self, place: usize, mark: &PeerMark) {
         self.marks.put_peer(place, mark);
     }
 
-    /// What was marked outlives this process.
+    /// Makes the stored marks survive a crash of this process. They survive a power failure only a
+    /// little later.
     #[inline]
     pub fn settle_marks(&mut self) {
         self.marks.settle();
     }
 
-    /// Confirms that the log holds everything that was promised. The next process need not ask, and a log and marks that
-    /// were copied here count as originals.
+    /// Records that the log holds all acknowledged records, so that the next start need not check
+    /// this with the peers. If the log and its marks are copies, they count as the originals
+    /// afterwards.
     pub fn adopt_marks(&mut self) {
         self.marks.adopt();
         (self.marks).put_log(self.durable_block, self.durable.0 + 1, self.durable_tally);
         self.marks.settle();
     }
 
-    /// Why the log has failed, if it has.
+    /// Returns why the log has failed, if it has.
     pub const fn failed(&self) -> Option<Failure> {
         self.failed
     }
 
-    /// Nothing is waiting to be written and nothing is in flight.
+    /// Returns whether no write, read or repair is queued or in flight.
     #[must_use]
     pub fn idle(&self) -> bool {
         self.filling.is_none()
@@ -969,8 +1015,9 @@ impl<D: Device> Wal<D> {
             && self.repair.is_idle()
     }
 
-    /// Releases the entries of a group up to and including `upto`. Files in which all records are released or superseded
-    /// are recycled. After a reopening, released entries may be returned again.
+    /// Releases the entries of a group up to and including `upto`. A segment file is recycled once
+    /// all its records are released or superseded. Releases are not persisted, so the next opening
+    /// may return released entries again.
     pub fn release(&mut self, group: u64, upto: u64) {
         let lsn = self.next_lsn - 1;
         let space = &mut self.space;
@@ -980,8 +1027,9 @@ impl<D: Device> Wal<D> {
         self.advance();
     }
 
-    /// Releases all entries of a group; the next one appended begins the group anew, which is also recorded in the log.
-    /// Until that one is durable, a reopening may return the old ones.
+    /// Releases all entries of a group. The next entry that is appended restarts the group and is
+    /// flagged accordingly on disk. Until that entry is durable, the next opening may return the
+    /// old entries.
     pub fn restart(&mut self, group: u64) {
         let lsn = self.next_lsn - 1;
         let space = &mut self.space;
@@ -990,7 +1038,7 @@ impl<D: Device> Wal<D> {
         self.advance();
     }
 
-    /// Releases everything of a group, including its metadata.
+    /// Releases all records of a group, including its metadata.
     pub fn forget(&mut self, group: u64) {
         let lsn = self.next_lsn - 1;
         let space = &mut self.space;
@@ -1008,8 +1056,9 @@ impl<D: Device> Wal<D> {
         self.advance();
     }
 
-    /// Which groups hold the oldest segment, each with the first index it still needs there: release these to
-    /// make space. In the order the groups were first seen.
+    /// Calls `found` for each group that keeps the oldest segment in use, with the group's id and
+    /// its first index. Release those entries to free space. Groups come in the order in which the
+    /// log first saw them.
     pub fn holding(&self, found: &mut dyn FnMut(u64, u64)) {
         let oldest = self.space.oldest() as u32;
         for group in self.index.groups() {
@@ -1023,7 +1072,8 @@ impl<D: Device> Wal<D> {
         }
     }
 
-    /// The groups that hold the oldest segment, each with the first and the last index that are in it.
+    /// Calls `found` for each group that has entries in the oldest segment, with the group's id and
+    /// its first and last index in that segment.
     pub fn oldest(&self, found: &mut dyn FnMut(u64, u64, u64)) {
         let oldest = self.space.oldest() as u32;
         for group in self.index.groups() {
@@ -1043,28 +1093,29 @@ impl<D: Device> Wal<D> {
         self.space.shortage()
     }
 
-    /// Segments in use, and how many there may be.
+    /// Returns the number of segments in use and the maximum number.
     pub fn segments(&self) -> (usize, usize) {
         (self.space.used.len(), self.options.segments_max as usize)
     }
 
-    /// The disk is full, and so is the log except for files made ahead: postpone what can wait.
+    /// Returns whether the disk is full and the log has only its preallocated files left. The
+    /// caller should then postpone writes that can wait.
     pub fn is_tight(&self) -> bool {
         self.space.is_tight()
     }
 
-    /// Bytes of a segment.
+    /// Returns the size of a segment in bytes.
     pub fn segment_bytes(&self) -> u64 {
         self.device.segment_bytes()
     }
 
-    /// Bytes of a group's live records, headers included.
+    /// Returns the size in bytes of a group's live records, headers included.
     #[must_use]
     pub fn group_bytes(&self, group: u64) -> u64 {
         self.index.group(group).map_or(0, |group| group.bytes)
     }
 
-    /// Bytes of a group's entries from this index on, headers included.
+    /// Returns the size in bytes of a group's entries from `index` on, headers included.
     #[must_use]
     pub fn bytes_from(&self, group: u64, index: u64) -> u64 {
         let Some(group) = self.index.group(group) else {
@@ -1075,14 +1126,15 @@ impl<D: Device> Wal<D> {
         positions.map(|position| u64::from(position.bytes)).sum()
     }
 
-    /// First index and number of the entries held for a group.
+    /// Returns the first index and the number of the entries that the log holds for a group.
     #[must_use]
     pub fn entries(&self, group: u64) -> Option<(u64, u64)> {
         let group = self.index.group(group)?;
         (!group.positions.is_empty()).then_some((group.first, group.positions.len() as u64))
     }
 
-    /// The place of an entry's record on the disk: file, offset, bytes. For tests that damage it.
+    /// Returns the slot, offset and length of an entry's record on disk. Tests use this to damage
+    /// the record.
     #[must_use]
     pub fn place_of(&self, group: u64, index: u64) -> Option<(u32, u64, u64)> {
         let position = self.index.group(group)?.position(index)?;
@@ -1092,14 +1144,14 @@ impl<D: Device> Wal<D> {
         Some((segment.slot, u64::from(offset), u64::from(bytes)))
     }
 
-    /// Whether the log holds the entry, as far as is known: found damage has not destroyed it.
+    /// Returns whether the log holds the entry and did not find it damaged at opening.
     #[must_use]
     pub fn holds(&self, group: u64, index: u64) -> bool {
         let position = self.index.group(group).and_then(|one| one.position(index));
         position.is_some_and(|at| at != Position::LOST)
     }
 
-    /// Counters and state.
+    /// Returns the log's counters and current state.
     #[must_use]
     pub fn stats(&self) -> Stats {
         let (segments_free, segments_retired) = self.space.free_and_retired();
@@ -1119,16 +1171,18 @@ impl<D: Device> Wal<D> {
         }
     }
 
-    /// Hands over the latency of every durable write completed since the last call, in nanoseconds.
+    /// Calls `found` with the latency, in nanoseconds, of every durable write that completed since
+    /// the last call.
     pub fn take_write_latencies(&mut self, found: &mut dyn FnMut(u64)) {
         self.latencies.drain(..).for_each(found);
     }
 
-    /// Requests the entries `first..=last` of a group, at most `bytes_max` of payload but at least one entry. The result,
-    /// identified by `token`, comes through [`Wal::next_read`] after polls and submits; it may end early.
+    /// Requests the entries `first..=last` of a group, limited to `bytes_max` of payload but at
+    /// least one entry. After further calls of `submit` and `poll`, [`Wal::next_read`] returns the
+    /// result with `token`. The result may end before `last`.
     ///
     /// # Errors
-    /// When the request cannot be served; see [`ReadError`].
+    /// Fails if the request cannot be served. See [`ReadError`].
     pub fn read(
         &mut self,
         group: u64,
@@ -1154,14 +1208,15 @@ impl<D: Device> Wal<D> {
         self.reading.accept(group, first, last, bytes_max, token)
     }
 
-    /// The next thing the scrubber found wrong. The entries it names are still counted as held: repair their blocks, see
-    /// [`Wal::next_corrupt`], or release them.
+    /// Returns the next damage that the scrubber found. The affected entries still count as held,
+    /// so the caller must repair their blocks (see [`Wal::next_corrupt`]) or release them.
     pub fn next_damage(&mut self) -> Option<Damage> {
         self.scrub.next_found()
     }
 
-    /// The next block that can be made whole where it lies, and what this log itself can give for that: the newest
-    /// metadata of groups. The entries that it names are for the owner to find.
+    /// Returns the next corrupt block that can be repaired in place, together with the metadata
+    /// records that the log can restore from memory. The caller must obtain copies of the entries
+    /// that the block lists.
     pub fn next_corrupt(&mut self) -> Option<(CorruptBlock, Vec<OwnedRecord>)> {
         while let Some(seen) = self.repair.seen.pop_front() {
             if let Some(corrupt) = repair::name(&seen, &self.index) {
@@ -1171,21 +1226,25 @@ impl<D: Device> Wal<D> {
         None
     }
 
-    /// Makes a block whole with these records: those that it names, and what came with it. The outcome comes through
-    /// [`Wal::next_repaired`] after polls and submits. False while another block is worked on.
+    /// Starts to repair a block in place. `records` are the entries that the block lists and the
+    /// metadata that was returned with it. After further calls of `submit` and `poll`,
+    /// [`Wal::next_repaired`] returns the outcome.
+    ///
+    /// Returns false while another repair is under way, or if the log has failed.
     #[must_use]
     pub fn repair(&mut self, corrupt: &CorruptBlock, records: &[OwnedRecord]) -> bool {
         let (corrupt, records) = (corrupt.clone(), records.to_vec());
         self.failed.is_none() && self.repair.accept(corrupt, records, &mut self.space)
     }
 
-    /// The result of a repair: the block, and whether every record of it is intact on the disk.
+    /// Returns the outcome of a repair: the block, and whether all its records are intact on disk.
     pub fn next_repaired(&mut self) -> Option<(CorruptBlock, bool)> {
         self.repair.next_done()
     }
 
-    /// Whether an entry that a read found damaged will be looked at by the scrubber: the log lost sight of others when it
-    /// was opened.
+    /// Returns whether the scrubber can lead to the repair of an entry that a read found damaged.
+    /// It cannot if it is disabled, or if the entry was already lost at opening, because the index
+    /// has no position for such an entry.
     #[must_use]
     pub fn may_be_repaired(&self, group: u64, index: u64) -> bool {
         let position = self.index.group(group).and_then(|one| one.position(index));
@@ -1210,13 +1269,14 @@ impl<D: Device> Wal<D> {
             life: &self.life,
             buffers: &mut self.reading.buffers,
         };
-        // The system may report an error of a file only once, to any of its writers.
+        // The kernel may report a file's write error only once, to any writer, so this error can
+        // also concern an ordinary block.
         if let Err(error) = self.repair.written(operation, result, &mut sight) {
             self.failed.get_or_insert(Failure::Write(error));
         }
     }
 
-    /// The next answered read.
+    /// Returns the token and the result of the next completed read.
     pub fn next_read(&mut self) -> Option<(u64, Result<Vec<OwnedRecord>, ReadError>)> {
         self.reading.next_answer()
     }

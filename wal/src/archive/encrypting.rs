@@ -1,6 +1,6 @@
-//! Encrypts the files that an archive's folder had before its node got keys.
+//! Encrypts the existing files of an archive when encryption is enabled on a node.
 //!
-//! - A file is replaced whole, by a rename. Work that was interrupted is simply repeated.
+//! Each file is replaced atomically by a rename, so an interrupted run can simply be repeated.
 
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -11,10 +11,11 @@ use crate::archive::{Name, PIECE_BYTES_MAX};
 use crate::cipher::DataKeys;
 use crate::cipher::file::{EncryptedFile, Encryptor};
 
-/// The finished files of an archive's folder, in order; none if there is no folder yet.
+/// Returns the finished files in an archive's folder, sorted by name. The list is empty if the
+/// folder does not exist.
 ///
 /// # Errors
-/// When the folder cannot be read.
+/// Fails if the folder cannot be read.
 pub fn files(folder: &Path) -> io::Result<Vec<(Name, PathBuf)>> {
     let mut found = Vec::new();
     if folder.try_exists()? {
@@ -28,13 +29,15 @@ pub fn files(folder: &Path) -> io::Result<Vec<(Name, PathBuf)>> {
     Ok(found)
 }
 
-/// Encrypts a file unless these keys did so before. Sync its folder afterwards.
+/// Encrypts a file, unless it is already encrypted with these keys. The caller must sync the folder
+/// afterwards.
 ///
 /// # Errors
-/// The disk's; the file is as it was then.
+/// Returns the disk's error. The file is unchanged in that case.
 pub fn encrypt(path: &Path, name: Name, keys: &DataKeys) -> io::Result<()> {
     let mut clear = File::open(path)?;
-    // Clients choose the first bytes of a chapter, but cannot know the id of a key that is younger than the file.
+    // Clients control the first bytes of a chapter. They cannot make a plaintext file look
+    // encrypted, because they cannot know the id of a key that was created after the file.
     match EncryptedFile::open(clear.try_clone()?, Some(name)).and_then(|it| it.with_keys(keys)) {
         Err(error) if matches!(error.raw_os_error(), Some(libc::EBADMSG | libc::ENOKEY)) => {}
         other => return other.map(drop),

@@ -1,18 +1,24 @@
-//! The archive of production: a folder for each core, and side threads that serve all of a node: one makes files
-//! (`folder/making.rs`), one has the disk, and each leaves what can wait to one of idle priority (`folder/idle.rs`).
+//! The archive that is used in production: one folder per core, and background threads that all
+//! cores of a node share.
 //!
-//! - A file is written as `NAME.partial`, flushed, renamed, and its folder flushed, before anybody hears of it.
-//! - A step that fails removes the new file: whether a failed flush wrote anything cannot be known.
-//!   A failure never leaves a name without a file that had one before.
-//! - Finished files are mapped read-only and never changed; removing one leaves its bytes to those who hold them.
-//! - Before the first turn the disk is asked for all of what a group's state is made of: what it does not give is an error of
-//!   that file. What it fails to give later, the group's core learns before anything leaves that was decided by it (`mapping.rs`).
-//! - Chapters that nobody has written to since they were last found sound are left out of that, where they are read again all the
-//!   time (`unchanged.rs`).
-//! - The disk is asked for little at a time, both to write and to give back (`leaving.rs`): what clients wait
-//!   for goes to the same disk.
-//! - With keys every file is encrypted; callers see clear bytes and clear lengths.
-//! - The threads end when the last folder and the last handle are gone.
+//! One thread produces the contents of files, and another does the disk I/O. Each passes work that
+//! can wait to a worker with idle priority.
+//!
+//! - A file is written as `NAME.partial`, flushed and renamed, and its folder is flushed, before it
+//!   is reported as finished.
+//! - If a step fails, the new file is removed, because nobody can know what a failed flush wrote. A
+//!   name that referred to a file before the failure still refers to a file afterwards.
+//! - Finished files are mapped read-only and never change. Readers keep the bytes of a removed
+//!   file.
+//! - Before the first turn, the files of a group's state are read completely, and an unreadable
+//!   part is an error of that file. If a page becomes unreadable later, the core detects this
+//!   before it sends any result that depends on the page.
+//! - If the scrubber is enabled, that first read skips chapters that have not changed since their
+//!   last verification.
+//! - Files are written and deleted in small steps, because the log writes that clients wait for go
+//!   to the same disk.
+//! - With keys, every file is encrypted. Callers see plaintext bytes and lengths.
+//! - The threads end when the last archive and the last handle are dropped.
 
 mod idle;
 mod making;
@@ -45,20 +51,23 @@ use crate::device::file::Waker;
 use crate::mapping::{self, Mapping, Watch};
 use crate::shortage::Shortage;
 
-/// How the name of a file ends that is not finished; the next start removes what is left of it.
+/// The extension of an unfinished file. The next start removes all files with this extension.
 pub const UNFINISHED: &str = "partial";
 /// The subfolder for files that are set aside. The node never reads or removes them.
 const SET_ASIDE: &str = "set-aside";
-/// Written bytes are handed to the disk in steps of this size: what waits in the device's cache delays the next durable
-/// write of the log, which empties it.
+/// The number of bytes after which written data is pushed to the disk. Small steps keep the
+/// device's cache nearly empty, which matters because the log's next durable write must flush that
+/// cache.
 const FLUSH_BYTES: u64 = 256 << 10;
-/// Bytes that may wait where none is in a hurry: all other work of the disk's thread waits behind them.
+/// The limit on queued bytes for low-priority writes. It is small because all other jobs of the I/O
+/// thread wait behind these writes.
 const LEISURE_BYTES_MAX: usize = 512 << 10;
-/// Steps of half a millisecond so get a tenth of a busy processor.
+/// The longest pause before a step of producing a file while processors are busy. Steps of half a
+/// millisecond thus use a tenth of a busy processor.
 const MAKING_PAUSE_MAX: Duration = Duration::from_millis(5);
-/// Pause between two cuts of files that leave, while nothing else is to be done.
+/// The pause between two truncation steps of deleted files while the I/O thread has no other job.
 const CUT_PAUSE: Duration = Duration::from_millis(1);
-/// Pause while all files that leave are still read.
+/// The pause before the next check when all deleted files still have readers.
 const READERS_PAUSE: Duration = Duration::from_millis(200);
 
 fn fault(error: &io::Error) -> ArchiveError {
@@ -73,7 +82,8 @@ fn fault(error: &io::Error) -> ArchiveError {
     }
 }
 
-/// The threads that make, write and read files for the archives of all cores; clones share them.
+/// A handle to the threads that produce, write and read files for the archives of all cores. Clones
+/// share the threads.
 #[derive(Clone, Debug)]
 pub struct ArchiveThread(Arc<ThreadHandle>);
 
@@ -90,10 +100,11 @@ impl std::fmt::Debug for ThreadHandle {
 }
 
 impl ArchiveThread {
-    /// Starts the threads, which call `first` before all else.
+    /// Starts the threads. The producer thread and the I/O thread call `first` before they do
+    /// anything else.
     ///
     /// # Errors
-    /// When the system has no thread left.
+    /// Fails if a thread cannot be created.
     pub fn start(first: fn()) -> io::Result<Self> {
         let (jobs, commands) = channel();
         let (orders, ordered) = channel();
@@ -122,26 +133,26 @@ impl Drop for ThreadHandle {
     fn drop(&mut self) {
         drop((self.orders.take(), self.jobs.take()));
         for thread in self.threads.drain(..) {
-            // A panic there has been printed already; there is nothing left to undo.
+            // If the thread panicked, the panic has been printed, and there is nothing to undo.
             let _ = thread.join();
         }
     }
 }
 
-/// What the threads know of a folder.
+/// The state of one archive that its core shares with the background threads.
 struct FolderState {
     path: PathBuf,
-    /// Bytes of pieces that wait.
+    /// The total size in bytes of the queued pieces.
     waiting: AtomicUsize,
-    /// See [`Archive::hurry`].
+    /// True while background work is urgent. See [`Archive::hurry`].
     hurries: AtomicBool,
     answers: Sender<Completion>,
     wake: Option<Waker>,
-    /// Files that are read in place, or were.
+    /// The mappings of files by name. An entry may outlive its mapping.
     read: Mutex<FxHashMap<Name, Weak<Mapping>>>,
-    /// Numbers the names of files that leave.
+    /// A counter that makes the temporary names of deleted files unique.
     gone: AtomicU64,
-    /// The core that is notified when a chapter can no longer be read.
+    /// The id of the `Watch` that is notified when a page of a chapter cannot be read.
     owner: usize,
     unchanged: Mutex<Unchanged>,
     keys: Option<DataKeys>,
@@ -164,7 +175,8 @@ impl FolderState {
         self.hurries.load(Ordering::Relaxed)
     }
 
-    /// Counts a piece as waiting, unless more than `most` bytes would.
+    /// Counts a piece as queued. Returns it as an error if the queue is not empty and would exceed
+    /// `most` bytes.
     fn admit(&self, piece: Vec<u8>, most: usize) -> Result<Vec<u8>, Vec<u8>> {
         debug_assert!(piece.len() <= PIECE_BYTES_MAX, "a piece is bounded");
         let waiting = self.waiting.load(Ordering::Acquire);
@@ -182,7 +194,7 @@ impl FolderState {
     /// Sends the completion, if there is one, to the core and wakes it.
     fn tell(&self, answer: Option<Completion>) {
         if let Some(answer) = answer {
-            // A core that has ended does not listen.
+            // The send fails only if the core has ended.
             let _ = self.answers.send(answer);
         }
         if let Some(wake) = &self.wake {
@@ -190,13 +202,14 @@ impl FolderState {
         }
     }
 
-    /// A temporary name for a file that is being removed: the next start removes files with such names.
+    /// Returns a temporary name for a file that is being removed. The next start removes files with
+    /// such names.
     fn way_out(&self, name: Name) -> PathBuf {
         let number = self.gone.fetch_add(1, Ordering::Relaxed);
         self.path.join(format!("{name}-{number}.{UNFINISHED}"))
     }
 
-    /// Opens the file if the folder is encrypted.
+    /// Opens the file for decryption. Returns `None` if the folder is not encrypted.
     fn decryptor(&self, name: Name) -> io::Result<Option<Decryptor>> {
         let open = |keys| {
             EncryptedFile::open(File::open(self.path_of(name))?, Some(name))?.with_keys(keys)
@@ -217,7 +230,7 @@ impl FolderState {
 
     /// Maps the file at `path`, which has this name or is about to get it.
     fn map(&self, path: &Path, name: Name) -> io::Result<Arc<Mapping>> {
-        // Readers of the other kinds verify what they read, each time.
+        // Only chapters are watched for lost pages. Readers of other files verify every read.
         let owner = (name.kind == FileKind::Chapter).then_some(self.owner);
         let file = File::open(path)?;
         Ok(Arc::new(match &self.keys {
@@ -233,15 +246,15 @@ impl FolderState {
 enum Command {
     Write(Name, Vec<u8>, Place),
     WriteAtLeisure(Name, Vec<u8>, Place),
-    /// The next piece of a file that the other thread makes.
+    /// Writes the next piece of a file that the producer thread generates.
     Made(Name, Piece, Place),
     Abandon(Name),
-    /// The same for a file that the other thread made.
+    /// Discards an unfinished file that the producer thread was generating.
     AbandonMade(Name),
     Remove(Name),
     Cool(Name),
     Read(Name, u64, usize, u64),
-    /// All of it was read, and was what it should be, or not.
+    /// Records whether a chapter passed its verification.
     Judge(Name, bool),
 }
 
@@ -250,7 +263,7 @@ struct Job {
     command: Command,
 }
 
-/// One core's folder.
+/// The archive of one core, stored in a folder.
 pub struct FolderArchive {
     archive_thread: ArchiveThread,
     state: Arc<FolderState>,
@@ -267,10 +280,10 @@ impl std::fmt::Debug for FolderArchive {
 }
 
 impl FolderArchive {
-    /// Opens or makes the folder. `wake` is called from the thread when something has ended.
+    /// Opens or creates the folder. The I/O thread calls `wake` when an operation has ended.
     ///
     /// # Errors
-    /// When the folder cannot be made.
+    /// Fails if the folder cannot be created.
     pub fn open(
         path: &Path,
         archive_thread: ArchiveThread,
@@ -279,10 +292,10 @@ impl FolderArchive {
         Self::open_with_keys(path, archive_thread, wake, None)
     }
 
-    /// The same for a folder whose files are all encrypted, if there are keys.
+    /// Opens the folder like `open`. If `keys` are given, all files in the folder are encrypted.
     ///
     /// # Errors
-    /// When the folder cannot be made.
+    /// Fails if the folder cannot be created.
     pub fn open_with_keys(
         path: &Path,
         archive_thread: ArchiveThread,
@@ -319,7 +332,8 @@ impl FolderArchive {
         })
     }
 
-    /// With a scrubber, chapters that nobody has written to need not be read at the start.
+    /// Sets whether a start may skip the verification of unchanged chapters. Enable this only if a
+    /// scrubber verifies them later.
     #[must_use]
     pub const fn trusting_unchanged(mut self, trusts: bool) -> Self {
         self.trusts_unchanged = trusts;
@@ -382,7 +396,7 @@ impl Archive for FolderArchive {
     ) -> Result<Contents, ArchiveError> {
         let failed = |error: io::Error| fault(&error);
         if name.kind == FileKind::Manifest {
-            // It is small, and read once.
+            // A manifest is small and is read only once, so it is not mapped.
             let bytes = match self.state.decryptor(name).map_err(failed)? {
                 Some(file) => file.read(0, file.bytes() as usize),
                 None => fs::read(self.state.path_of(name)),
@@ -444,7 +458,7 @@ impl Archive for FolderArchive {
         piece: Vec<u8>,
         place: Place,
     ) -> Result<(), Vec<u8>> {
-        // Small files are spared the way to another thread.
+        // A last piece, which is all of a small file, is not worth passing to the idle worker.
         if self.state.hurries() || place.is_last {
             return self.write(now_ns, name, piece, place);
         }
@@ -486,7 +500,7 @@ impl Archive for FolderArchive {
     fn has_lost(&mut self) -> bool {
         let has_lost = self.watch.has_lost();
         if has_lost {
-            // The next start finds out which one it is.
+            // The damaged chapter is unknown, so the next start must verify all chapters.
             self.state.unchanged().clear();
         }
         has_lost
@@ -500,14 +514,14 @@ impl Archive for FolderArchive {
     }
 }
 
-/// A file being made.
+/// A file that is being written.
 struct Partial {
     file: File,
     encryptor: Option<Encryptor>,
     written: u64,
-    /// Of it, not handed to the disk yet.
+    /// The number of written bytes that have not been pushed to the disk yet.
     unflushed: u64,
-    /// The other thread makes it.
+    /// True if the pieces come from the producer thread, and false if they come from a core.
     is_made: bool,
 }
 
@@ -527,10 +541,10 @@ impl Partial {
     }
 }
 
-/// Files being made, by the path of their folder.
+/// The unfinished files, keyed by the address of their `FolderState` and by their name.
 type Partials = FxHashMap<(usize, Name), Partial>;
 
-/// The disk's thread: runs jobs in order until the channel closes.
+/// Runs the I/O thread: performs jobs in order until the channel closes.
 fn work(commands: &Receiver<Job>, idle: &mut Idle) {
     let mut partials = Partials::default();
     let mut leaving = Departures::default();
@@ -562,7 +576,7 @@ fn work(commands: &Receiver<Job>, idle: &mut Idle) {
     }
 }
 
-/// Has `append` write a piece; returns the completion if the file is finished or failed.
+/// Writes a piece through `append`. Returns a completion if the file is finished or has failed.
 fn written(
     state: &Arc<FolderState>,
     partials: &mut Partials,
@@ -573,7 +587,7 @@ fn written(
     let key = (Arc::as_ptr(state) as usize, name);
     let partial = match (place.is_first, partials.remove(&key)) {
         (true, _) => begin(state, name, is_made),
-        // Without one the file was discarded, and its writer has been told or did it.
+        // If the entry is missing, the file was abandoned or its failure was already reported.
         (false, partial) => Ok(partial?),
     };
     let finished = match partial.and_then(append) {
@@ -634,7 +648,7 @@ fn perform(
             None
         }
         Command::Cool(name) => {
-            // Only a hint: without it the system drops the pages later.
+            // This is only a hint. If it fails, the kernel evicts the pages later.
             let _ = cool(state, name);
             None
         }
@@ -659,7 +673,7 @@ fn judge(state: &FolderState, name: Name, is_sound: bool) {
     }
 }
 
-/// Gives the pages of a file back to the system, those that are mapped first.
+/// Evicts a file's pages from memory: first from its mapping, and then from the page cache.
 fn cool(state: &FolderState, name: Name) -> io::Result<()> {
     if let Some(map) = state.readers().get(&name).and_then(Weak::upgrade) {
         map.cool()?;
@@ -673,7 +687,7 @@ fn partial_path(state: &FolderState, name: Name) -> PathBuf {
     state.path.join(format!("{name}.{UNFINISHED}"))
 }
 
-/// A new file.
+/// Creates a file under its temporary name.
 fn begin(state: &FolderState, name: Name, is_made: bool) -> io::Result<Partial> {
     let encryptor = state.keys.as_ref().map(|keys| Encryptor::new(keys, name));
     Ok(Partial {
@@ -699,7 +713,8 @@ fn finish(
     let map = state.map(&partial, name)?;
     let folder = File::open(&state.path)?;
     let is_replacing = path.try_exists()?;
-    // The second name lets the earlier file shrink in slices. Without one it is removed whole.
+    // A hard link keeps the replaced file, so that it can be truncated in small steps. Without the
+    // link, the rename frees it at once.
     let out = state.way_out(name);
     let has_second_name = fs::hard_link(&path, &out).is_ok();
     let named = rename(state, name, &map).and_then(|held| folder.sync_all().map(|()| held));
@@ -742,9 +757,11 @@ fn set_aside(state: &FolderState, name: Name) -> io::Result<()> {
     sync_dir(&state.path)
 }
 
-/// Starts writing these bytes and waits until the disk took them; a later flush makes them durable.
+/// Starts the write-back of a range and waits until the disk has accepted it. A later flush makes
+/// the range durable.
 ///
-/// The system may report an error only once, so one here counts as the flush's.
+/// The kernel may report a write error only once, so an error here must be treated as a failed
+/// flush.
 #[cfg(target_os = "linux")]
 #[expect(unsafe_code, reason = "the call has no safe form")]
 fn hand_over(file: &File, offset: u64, bytes: u64) -> io::Result<()> {
@@ -773,7 +790,7 @@ fn hand_over(file: &File, _offset: u64, _bytes: u64) -> io::Result<()> {
 
 /// Removes an unfinished file.
 fn give_up(state: &FolderState, name: Name) {
-    // The next start removes what could not be removed.
+    // If the removal fails, the next start removes the file.
     let _ = fs::remove_file(partial_path(state, name));
 }
 
@@ -787,7 +804,7 @@ fn remove(state: &FolderState, leaving: &mut Departures, name: Name) -> Result<(
     unless_missing(renamed)
 }
 
-/// What is not there need not be removed.
+/// Converts the result of a removal, and treats a missing file as success.
 fn unless_missing(removed: io::Result<()>) -> Result<(), ArchiveError> {
     match removed {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(fault(&error)),
@@ -831,7 +848,7 @@ mod tests {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let (sender, woken) = mpsc::channel();
         let wake: Waker = Arc::new(move || {
-            // A test that has ended does not listen.
+            // The send fails only if the test has ended.
             let _ = sender.send(());
         });
         let archive_thread = ArchiveThread::start(|| ()).expect("a thread");
@@ -852,7 +869,7 @@ mod tests {
                 .expect("room");
         }
 
-        /// Waits for the ends of so many orders.
+        /// Waits until this many commands have been performed, and returns their completions.
         fn ends(&mut self, commands: usize) -> Vec<Completion> {
             (0..commands).for_each(|_| self.woken.recv().expect("the thread wakes us"));
             let mut found = Vec::new();
@@ -946,7 +963,7 @@ mod tests {
         let [Completion::Finished(NAME, new)] = &ends[..] else {
             panic!("{ends:?}")
         };
-        // Were it cut while it is mapped, this would end the process.
+        // This read would fail if the old file had been truncated while it is mapped.
         assert_eq!(old.as_ref().as_ref(), &older[..]);
         assert_eq!(new.as_ref().as_ref(), b"newer");
         let again = bench.archive.open_now(NAME).expect("it is there");
@@ -981,7 +998,7 @@ mod tests {
             open(&mut bench.archive, NAME),
             open(&mut bench.archive, chapter),
         );
-        // Cut under their mappings, files fail as they do where a sector cannot be read.
+        // Truncating a mapped file causes the same fault as an unreadable sector.
         cut(NAME, 64 << 10);
         cut(chapter, 64 << 10);
         let again = bench.archive.open_now(NAME).map(drop);
@@ -1091,7 +1108,7 @@ mod tests {
             is_first,
             is_last: false,
         };
-        // The thread may keep up; then every piece is taken, and what waits stays below the bound all the same.
+        // If the I/O thread keeps up, every piece is accepted. The bound must hold in either case.
         for _ in 0..64 {
             let piece = vec![7; PIECE_BYTES_MAX];
             taken += usize::from(

@@ -1,12 +1,13 @@
 //! Deletes files in small steps, so that no client's write waits behind a large deletion.
 //!
-//! - A file is first renamed to a name that the next start removes, so that it can no longer be found.
-//! - Once nobody reads it in place, it is truncated from its end, slice by slice.
-//! - A file that cannot be truncated is removed whole.
+//! - A file is first renamed to a temporary name, which hides it and makes the next start remove
+//!   it.
+//! - Once no reader has the file mapped, it is truncated from its end, slice by slice.
+//! - A file that cannot be truncated is removed in one step.
 //!
-//! Why: a file system that reports freed space (ext4 with `discard`) does so while the file is truncated, and a device
-//! that frees twenty megabytes at once stalls for some milliseconds
-//! ([decision 56](../../../docs/decisions/storage.md#56-background-writes)).
+//! The reason is that some file systems, such as ext4 with `discard`, report freed space to the
+//! device during the truncation. A device that frees twenty megabytes at once stalls for several
+//! milliseconds ([decision 56](../../../docs/decisions/storage.md#56-background-writes)).
 
 use std::collections::VecDeque;
 use std::fs::{self, File};
@@ -15,21 +16,22 @@ use std::sync::Weak;
 
 use crate::mapping::Mapping;
 
-/// Bytes returned at once.
+/// The number of bytes that one truncation step frees.
 const CUT_BYTES: u64 = 256 << 10;
 
-/// A file that has lost its name.
+/// A file that has its temporary name and is being deleted.
 #[derive(Debug)]
 struct Leaving {
     path: PathBuf,
-    /// Open for writing; `None` where that was refused.
+    /// The file, opened for writing, or `None` if it could not be opened.
     file: Option<File>,
     length: u64,
-    /// Set while somebody reads the file in place.
+    /// The file's mapping, which stays alive while the file has readers.
     readers: Weak<Mapping>,
 }
 
-/// What leaves, in its order; one per thread that removes. Dropping it removes what is left.
+/// The queue of files that one thread is deleting. Dropping the queue removes the remaining files
+/// at once.
 #[derive(Debug, Default)]
 pub(crate) struct Departures {
     queue: VecDeque<Leaving>,
@@ -52,7 +54,8 @@ impl Departures {
         self.queue.is_empty()
     }
 
-    /// Returns one slice; false when all that are left are still read.
+    /// Truncates one file by one slice, or removes its rest. Returns false if all remaining files
+    /// still have readers.
     pub(crate) fn cut(&mut self) -> bool {
         for _ in 0..self.queue.len() {
             let Some(mut leaving) = self.queue.pop_front() else {
@@ -65,7 +68,7 @@ impl Departures {
             if leaving.shorten() {
                 self.queue.push_front(leaving);
             } else {
-                // The next start removes what could not be removed.
+                // If the removal fails, the next start removes the file.
                 let _ = fs::remove_file(&leaving.path);
             }
             return true;
@@ -75,7 +78,7 @@ impl Departures {
 }
 
 impl Leaving {
-    /// Cuts a slice off; false when what is left may go whole.
+    /// Truncates the file by one slice. Returns false if the rest should be removed in one step.
     fn shorten(&mut self) -> bool {
         let Some(file) = self.file.as_ref().filter(|_| self.length > CUT_BYTES) else {
             return false;
@@ -88,7 +91,7 @@ impl Leaving {
 impl Drop for Departures {
     fn drop(&mut self) {
         for leaving in self.queue.drain(..) {
-            // Readers keep its bytes; if removing fails, the next start does it.
+            // Readers keep their mappings. If the removal fails, the next start removes the file.
             let _ = fs::remove_file(&leaving.path);
         }
     }

@@ -1,8 +1,9 @@
-//! An archive in memory, with a clock, crashes and faults, for the simulator and tests.
+//! An in-memory archive with simulated time, crashes and faults, for the simulator and for tests.
 //!
-//! - A crash leaves each step that was not completed and reported either done or undone, as its seed decides.
-//! - The store outlives its archives: opening again shows what survived.
-//! - The calls and a seed decide everything.
+//! - Each write of a piece, removal or read is one *step*. After a crash, a seed decides which of
+//!   the pending steps took effect.
+//! - The store outlives its archives, so a new archive sees the files that survived.
+//! - The behaviour is deterministic: it depends only on the calls and the seeds.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -18,7 +19,7 @@ use crate::shortage::Shortage;
 
 const EIO: i32 = 5;
 
-/// What waits for its time.
+/// A step that is queued until its simulated completion time.
 #[derive(Debug)]
 enum Pending {
     Piece(Name, Vec<u8>, Place),
@@ -38,15 +39,15 @@ impl Pending {
 
 #[derive(Debug, Default)]
 struct Inner {
-    /// Shared with open readers: a change makes a copy.
+    /// The finished files. Readers share their bytes, so a change makes a copy (copy-on-write).
     files: BTreeMap<Name, Arc<Vec<u8>>>,
-    /// Piece by piece.
+    /// The unfinished files, each as a list of its pieces.
     partials: BTreeMap<Name, Vec<Vec<u8>>>,
     pending: VecDeque<(u64, Pending)>,
     latency_ns: (u64, u64),
     random: u64,
     life: u64,
-    /// Steps ever taken: pieces written, files removed, parts read.
+    /// The number of steps performed so far: pieces written, files removed and parts read.
     steps: u64,
     faults: BTreeSet<u64>,
     full: bool,
@@ -57,11 +58,11 @@ struct Inner {
     read_bytes: u64,
 }
 
-/// The files; clones share them.
+/// The simulated disk that holds the files. Clones share it.
 #[derive(Debug, Clone, Default)]
 pub struct MemoryStore(Arc<Mutex<Inner>>);
 
-/// An archive on a store.
+/// An archive that keeps its files in a `MemoryStore`.
 #[derive(Debug)]
 pub struct MemoryArchive {
     store: MemoryStore,
@@ -69,7 +70,7 @@ pub struct MemoryArchive {
 }
 
 impl MemoryStore {
-    /// An empty store, with a seed for latencies and crashes.
+    /// Creates an empty store. The seed determines the latencies.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         let store = Self::default();
@@ -81,7 +82,7 @@ impl MemoryStore {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// An archive on this store. Earlier ones stop working.
+    /// Opens an archive on this store. Archives that were opened earlier stop working.
     #[must_use]
     pub fn archive(&self) -> MemoryArchive {
         let mut inner = self.lock();
@@ -94,12 +95,13 @@ impl MemoryStore {
         }
     }
 
-    /// Each step takes a time between these, in nanoseconds, by the seed. Zero at first.
+    /// Sets the range, in nanoseconds, from which each step's latency is drawn. The default is
+    /// zero.
     pub fn set_latency_ns(&self, least: u64, most: u64) {
         self.lock().latency_ns = (least, most.max(least));
     }
 
-    /// Sets whether the disk has space for anything more.
+    /// Sets whether the disk is full, which makes all writes fail.
     pub fn set_full(&self, full: bool) {
         self.lock().full = full;
     }
@@ -123,33 +125,34 @@ impl MemoryStore {
         self.lock().set_aside.clone()
     }
 
-    /// The step after this many more fails with an input/output error.
+    /// Lets `after` more steps succeed, and makes the next one fail with an I/O error.
     pub fn fail_step(&self, after: u64) {
         let mut inner = self.lock();
         let step = inner.steps + after;
         inner.faults.insert(step);
     }
 
-    /// Steps ever taken, for tests that crash at each of them.
+    /// Returns the number of steps performed so far, for tests that crash at each step.
     #[must_use]
     pub fn steps(&self) -> u64 {
         self.lock().steps
     }
 
-    /// Bytes ever written and ever read by [`Archive::read`].
+    /// Returns the total bytes written and the total bytes read by [`Archive::read`].
     #[must_use]
     pub fn moved_bytes(&self) -> (u64, u64) {
         let inner = self.lock();
         (inner.written_bytes, inner.read_bytes)
     }
 
-    /// When the next step ends, for a simulator's clock.
+    /// Returns when the next step completes, so that a simulator can advance its clock.
     #[must_use]
     pub fn next_completion_ns(&self) -> Option<u64> {
         self.lock().pending.front().map(|&(due_ns, _)| due_ns)
     }
 
-    /// A power failure. Of the steps that were not reported yet, those up to one drawn from the seed happened.
+    /// Simulates a power failure. A prefix of the pending steps, whose length is drawn from the
+    /// seed, takes effect.
     pub fn crash(&self, seed: u64) {
         let mut inner = self.lock();
         inner.life += 1;
@@ -165,13 +168,14 @@ impl MemoryStore {
         inner.partials.clear();
     }
 
-    /// Steps that wait for their time: pieces, removals, reads.
+    /// Returns the number of pending steps: writes of pieces, removals and reads.
     #[must_use]
     pub fn steps_waiting(&self) -> usize {
         self.lock().pending.len()
     }
 
-    /// What a crash would leave of which the first so many waiting steps happened, in another store.
+    /// Returns a copy of the store as a crash would leave it if the first `happened` pending steps
+    /// took effect.
     #[must_use]
     pub fn after_crash(&self, happened: usize) -> Self {
         let (files, partials, pending) = {
@@ -190,7 +194,7 @@ impl MemoryStore {
         copy
     }
 
-    /// All files are gone: a new disk.
+    /// Removes all files, as if the disk were replaced by an empty one.
     pub fn wipe(&self) {
         let mut inner = self.lock();
         inner.life += 1;
@@ -199,13 +203,13 @@ impl MemoryStore {
         inner.pending.clear();
     }
 
-    /// The names of the finished files, in order.
+    /// Returns the names of the finished files in sorted order.
     #[must_use]
     pub fn names(&self) -> Vec<Name> {
         self.lock().files.keys().copied().collect()
     }
 
-    /// Bytes of all finished files.
+    /// Returns the total size of the finished files in bytes.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.lock()
@@ -215,19 +219,19 @@ impl MemoryStore {
             .sum()
     }
 
-    /// Changes a finished file at will; false when it is not there.
+    /// Lets `change` modify a finished file. Returns false if the file does not exist.
     pub fn edit(&self, name: Name, change: impl FnOnce(&mut Vec<u8>)) -> bool {
         let mut inner = self.lock();
         let file = inner.files.get_mut(&name).map(Arc::make_mut);
         file.map(change).is_some()
     }
 
-    /// Takes a finished file away.
+    /// Removes a finished file without the archive's knowledge. Returns whether the file existed.
     pub fn lose(&self, name: Name) -> bool {
         self.lock().files.remove(&name).is_some()
     }
 
-    /// Replaces the store's contents by the other one's, as if the disk was exchanged. Nothing may be in flight.
+    /// Replaces the files by those of `other`, as if the disk were swapped. No step may be pending.
     pub fn exchange(&self, other: &Self) {
         let files = other.lock().files.clone();
         let mut inner = self.lock();
@@ -235,7 +239,7 @@ impl MemoryStore {
         inner.partials.clear();
     }
 
-    /// Everything as it is, in another store: a disk copied.
+    /// Returns a new store with the same finished files, like a copy of the disk.
     #[must_use]
     pub fn copy(&self) -> Self {
         let copy = Self::new(0);
@@ -273,7 +277,7 @@ impl Inner {
         Ok(())
     }
 
-    /// One step of the disk.
+    /// Performs one step, and returns its completion if it has one.
     fn happen(&mut self, pending: Pending) -> Option<Completion> {
         let step = self.steps;
         self.steps += 1;
@@ -324,7 +328,7 @@ impl Inner {
     }
 }
 
-/// A file of these pieces, in no more memory than it takes.
+/// Joins pieces into a file without spare capacity.
 fn whole(mut pieces: Vec<Vec<u8>>) -> Vec<u8> {
     match &mut pieces[..] {
         [one] => {
@@ -344,7 +348,7 @@ fn next_random(state: &mut u64) -> u64 {
 }
 
 impl MemoryArchive {
-    /// The store, unless a later archive or a crash has replaced it.
+    /// Locks the store. Returns `None` if a crash or a newer archive has ended this archive.
     fn alive(&self) -> Option<MutexGuard<'_, Inner>> {
         let inner = self.store.lock();
         (inner.life == self.life).then_some(inner)

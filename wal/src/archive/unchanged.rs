@@ -1,18 +1,19 @@
-//! The list of chapters that a start need not read: those that were sound at the last full read and were not written to
-//! since.
+//! The list of chapters that a start need not verify, because they have not changed since their
+//! last verification.
 //!
 //! ```text
 //! boot id: 36 bytes of text, 8 zeros | CRC-32                                          the first 48 bytes
 //! group u64 | number u64 | length u64 | inode u64 | changed: i64 s, u32 ns | CRC-32    48 for each chapter
 //! ```
 //!
-//! - The file only saves time: without it, or if anything in it is doubtful, chapters are read before they are used.
-//! - Writing, copying or restoring a file changes its inode or its change time, which cannot be set. Corruption by the
-//!   disk is found by the scrubber, as in a running node.
-//! - The last record for a chapter counts. Records are in the order of the reads, so a new process continues where the
-//!   last one was.
-//! - After a restart of the machine the last gigabyte counts as unread: more than a disk's volatile cache, which may have
-//!   been lost.
+//! - The file is only an optimisation. A chapter without a valid record is verified before it is
+//!   used.
+//! - Writing, copying or restoring a file changes its inode or its change time (`ctime`), which
+//!   programs cannot set. Corruption by the disk is found by the scrubber, as in a running node.
+//! - The last record of a chapter counts. Records are in the order of the verifications, so a new
+//!   process continues scrubbing where the previous one stopped.
+//! - After a reboot, the newest gigabyte of chapters counts as unverified. That is more than a
+//!   disk's volatile cache, whose content may have been lost.
 
 use std::fs::{self, File, Metadata, OpenOptions};
 use std::io::{self, Write};
@@ -26,9 +27,10 @@ use crate::archive::{FileKind, Name};
 const FILE: &str = "unchanged";
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 const RECORD: usize = 48;
-/// Bytes that a disk may lose in a power failure although it called them durable.
+/// An upper bound on the bytes that a disk may lose in a power failure although it reported them as
+/// durable.
 const FORGOTTEN_BYTES: u64 = 1 << 30;
-/// This many records beyond two for each chapter, and the file is written anew.
+/// The file is compacted when it has this many records more than two per chapter.
 const SPARE_RECORDS: usize = 4_096;
 
 /// Identifies a file and its last change.
@@ -49,20 +51,20 @@ impl Identity {
     }
 }
 
-/// The chapters of one folder.
+/// The verified chapters of one folder.
 #[derive(Debug)]
 pub(super) struct Unchanged {
     path: PathBuf,
     boot: Option<[u8; RECORD]>,
     known: FxHashMap<Name, (Identity, u64)>,
-    /// Records that were read and written: the place in their order.
+    /// The number of records processed so far, which orders the verifications.
     order: u64,
-    /// Of them, in the file.
+    /// The number of records in the file.
     records: usize,
 }
 
 impl Unchanged {
-    /// Reads what is known of the chapters in this folder.
+    /// Loads the list of this folder.
     pub(super) fn of(folder: &Path) -> Self {
         let boot = fs::read_to_string(BOOT_ID).ok();
         Self::since(folder, boot.as_deref().map(str::trim))
@@ -94,29 +96,29 @@ impl Unchanged {
         unchanged
     }
 
-    /// Is it the file that was found sound, as it was then?
+    /// Returns whether the chapter was verified and its file has not changed since.
     pub(super) fn has(&self, name: Name, file: &Metadata) -> bool {
         let known = self.known.get(&name);
         self.boot.is_some() && known.is_some_and(|known| known.0 == Identity::of(file))
     }
 
-    /// All of this file was found sound.
+    /// Records that the chapter passed its verification.
     pub(super) fn add(&mut self, name: Name, file: &Metadata) {
         self.note(name, Some(Identity::of(file)));
     }
 
-    /// This one was not.
+    /// Records that the chapter failed its verification.
     pub(super) fn remove(&mut self, name: Name) {
         self.note(name, None);
     }
 
-    /// Forgets all records: some file is damaged, and it is unknown which.
+    /// Forgets all records. This is used when a chapter is damaged and it is unknown which one.
     pub(super) fn clear(&mut self) {
         self.known.clear();
         self.write_anew();
     }
 
-    /// The chapter that was read the longest ago.
+    /// Returns the chapter whose last verification is the oldest.
     pub(super) fn oldest(&self) -> Option<Name> {
         let oldest = self.known.iter().min_by_key(|(_, known)| known.1);
         oldest.map(|(name, _)| *name)
@@ -132,7 +134,8 @@ impl Unchanged {
         let appended = OpenOptions::new().append(true).open(&self.path);
         let appended = appended.and_then(|mut file| file.write_all(&record(name, identity)));
         if appended.is_err() {
-            // It is the first one; or one is missing now, and an older one must not count.
+            // Either the file does not exist yet, or this record is missing from it and an older
+            // record must not count.
             self.write_anew();
         }
     }
@@ -153,7 +156,7 @@ impl Unchanged {
     }
 
     fn forget_the_last(&mut self) {
-        // By the time of their making, not of their reading.
+        // The newest files are those that were written last, regardless of when they were verified.
         let mut known = self.in_order();
         known.sort_by_key(|(_, identity)| identity.changed);
         let mut bytes = 0;
@@ -166,7 +169,8 @@ impl Unchanged {
         }
     }
 
-    /// Writes the file anew; without it every chapter is verified at the next start.
+    /// Rewrites the file. If that fails, the file is removed, so that the next start verifies every
+    /// chapter.
     fn write_anew(&mut self) {
         let known = self.in_order();
         self.records = known.len();
@@ -181,13 +185,14 @@ impl Unchanged {
         };
         let is_written = self.boot.as_ref().map(write);
         if !matches!(is_written, Some(Ok(()))) {
-            // If it cannot be removed, it can hardly be written to either, and its records describe the files as they are.
+            // If even the removal fails, the folder is probably read-only, so the records still
+            // describe its files.
             let _ = fs::remove_file(&self.path);
         }
     }
 }
 
-/// This many bytes with their checksum at the end.
+/// Pads the bytes to the size of a record and puts their checksum at the end.
 fn guarded(bytes: &[u8]) -> [u8; RECORD] {
     let mut record = [0; RECORD];
     let (body, sum) = record.split_at_mut(RECORD - 4);
@@ -197,7 +202,7 @@ fn guarded(bytes: &[u8]) -> [u8; RECORD] {
     record
 }
 
-/// `None` means that the chapter was not found sound.
+/// Encodes a record. An `identity` of `None` means that the chapter failed its verification.
 fn record(name: Name, identity: Option<Identity>) -> [u8; RECORD] {
     let Identity {
         length,
@@ -220,7 +225,8 @@ fn record(name: Name, identity: Option<Identity>) -> [u8; RECORD] {
     guarded(&bytes)
 }
 
-/// For the fuzz target: any bytes behind a right checksum are read, and mean the same when they are written again.
+/// Checks, for the fuzz target, that any bytes with a correct checksum can be parsed and survive a
+/// round trip.
 #[doc(hidden)]
 pub fn check_unchanged(bytes: &[u8]) {
     let (name, identity) = parse(&guarded(bytes)).expect("the checksum is right");
@@ -293,10 +299,10 @@ mod tests {
         };
         assert_eq!(known(&again), [true, true, false, true]);
         assert_eq!(again.oldest(), Some(name(1)), "the first was read again");
-        // The same bytes, and the time of the last writing put back.
+        // Write the same bytes again and restore the modification time.
         let before = metadata(&files[1]);
         let times = fs::FileTimes::new().set_modified(before.modified().expect("it has one"));
-        // Its clock ticks some hundred times a second.
+        // The clock of `ctime` ticks only a few hundred times per second.
         while metadata(&files[1]).ctime_nsec() == before.ctime_nsec() {
             files[1].write_all_at(&[7], 50).expect("room");
             files[1].set_times(times).expect("it is ours");

@@ -1,13 +1,13 @@
-//! Memory with an address and size for direct I/O, which bypasses the page cache.
+//! Aligned buffers for direct I/O, which bypasses the page cache.
 #![expect(
     unsafe_code,
     reason = "aligned memory is asked of the allocator by hand, or cut out of a mapping"
 )]
 //!
-//! - The address never changes while the buffer lives, also when the buffer is moved.
-//! - All bytes are initialised: the memory starts as zeros.
-//! - Buffers of one device share a mapping of huge pages where the system has them: a write is then one range of physical
-//!   memory for the disk, not one for every 4 KiB.
+//! - The memory stays at its address while the buffer lives, even if the `Buffer` value is moved.
+//! - All bytes are initialised, because the memory starts as zeros.
+//! - The buffers of one device share a mapping of huge pages if the system has them. The disk then
+//!   sees a write as one range of physical memory, and not as one range per 4 KiB.
 
 use std::alloc::{Layout, alloc_zeroed, dealloc, handle_alloc_error};
 use std::fmt;
@@ -25,16 +25,18 @@ const LARGE_PAGE_BYTES: usize = 2 << 20;
 /// The allocation that the memory came from, which decides how it is freed.
 enum Owner {
     Allocator(Layout),
-    /// The buffers beside it have parts of their own of the same mapping; the last one unmaps it.
+    /// The buffer is a part of a mapping that it shares with other buffers. The last of them unmaps
+    /// it.
     Mapping(#[expect(dead_code, reason = "held, not read")] Arc<MmapMut>),
 }
 
-/// Bytes at an address that is a multiple of 4,096; lent to a device by giving it away.
+/// A buffer whose address is a multiple of 4,096. A device takes ownership of it for the duration
+/// of an operation.
 pub struct Buffer {
     address: NonNull<u8>,
     bytes: usize,
     owner: Owner,
-    /// The number under which a device registered this memory.
+    /// The index under which the buffer is registered with io_uring, if it is.
     pub(crate) registered: Option<u16>,
 }
 
@@ -44,10 +46,11 @@ unsafe impl Send for Buffer {}
 unsafe impl Sync for Buffer {}
 
 impl Buffer {
-    /// Zeroed memory of this many bytes, rounded up to the alignment; at least one unit.
+    /// Allocates a zeroed buffer. The size is rounded up to a multiple of 4,096, and is at least
+    /// 4,096.
     ///
     /// # Panics
-    /// When the size overflows the address space.
+    /// Panics if the size overflows the address space.
     #[must_use]
     pub fn new(bytes: usize) -> Self {
         let bytes = bytes.max(1).next_multiple_of(ALIGNMENT);
@@ -66,16 +69,16 @@ impl Buffer {
         }
     }
 
-    /// As many buffers of this many bytes, like [`Buffer::new`] each, in large pages where the system gives them.
+    /// Allocates `count` buffers like [`Buffer::new`], in huge pages if the system provides them.
     ///
     /// # Panics
-    /// When the sizes overflow the address space.
+    /// Panics if the total size overflows the address space.
     #[must_use]
     pub fn row(count: usize, bytes: usize) -> Vec<Self> {
         let bytes = bytes.max(1).next_multiple_of(ALIGNMENT);
         let needed = count * bytes;
         let large = needed.next_multiple_of(LARGE_PAGE_BYTES);
-        // For less than a large page it is not worth one.
+        // Buffers that need less than one huge page in total come from the allocator.
         let mapping = (needed >= LARGE_PAGE_BYTES)
             .then(|| MmapMut::map_anon(large + LARGE_PAGE_BYTES).ok())
             .flatten();
@@ -83,13 +86,13 @@ impl Buffer {
             return (0..count).map(|_| Self::new(bytes)).collect();
         };
         let skipped = mapping.as_ptr().align_offset(LARGE_PAGE_BYTES);
-        // Without huge pages, normal ones are used.
+        // If the kernel refuses huge pages, the mapping uses normal pages.
         #[cfg(target_os = "linux")]
         let _ = mapping.advise_range(memmap2::Advice::HugePage, skipped, large);
         let start = mapping[skipped..skipped + large].as_mut_ptr();
         let mapping = Arc::new(mapping);
         let cut = |nth: usize| {
-            // SAFETY: the mapping holds `count` times `bytes` behind `start`.
+            // SAFETY: the mapping has at least `count * bytes` bytes from `start` on.
             let address = unsafe { start.add(nth * bytes) };
             Self {
                 address: NonNull::new(address).expect("a mapping is not at zero"),
@@ -121,7 +124,7 @@ impl DerefMut for Buffer {
 impl Drop for Buffer {
     fn drop(&mut self) {
         if let Owner::Allocator(layout) = self.owner {
-            // SAFETY: allocated in `new` with this layout, freed once.
+            // SAFETY: `new` allocated the memory with this layout, and it is freed only here.
             unsafe { dealloc(self.address.as_ptr(), layout) }
         }
     }
@@ -143,7 +146,7 @@ mod tests {
 
     #[test]
     fn buffers_of_a_row_are_zero_aligned_and_apart() {
-        // With large pages, and too few bytes for one.
+        // The first case uses huge pages. The others are too small for one.
         for (count, bytes) in [(3, (1 << 20) + 1), (5, 4096), (0, 4096)] {
             let mut row = Buffer::row(count, bytes);
             assert_eq!(row.len(), count, "{bytes}");
@@ -153,7 +156,7 @@ mod tests {
                 assert!(buffer.iter().all(|&byte| byte == 0), "{nth} of {bytes}");
                 buffer.fill(nth as u8 + 1);
             }
-            // Each keeps its own, also when the others are gone.
+            // Each buffer keeps its content after the other buffers are dropped.
             while let Some(buffer) = row.pop() {
                 let own = row.len() as u8 + 1;
                 assert!(buffer.iter().all(|&byte| byte == own), "{own} of {bytes}");

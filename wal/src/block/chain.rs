@@ -1,13 +1,14 @@
-//! The CRC-32 over the records' `header_crc` words in order, stored in a block's header.
+//! Computes a block's `records_crc`, the CRC-32 over the `header_crc` words of its records.
 //!
-//! Hot: words are gathered before they are hashed, since a call for four bytes costs as much as one for many.
+//! This is on the hot path. The words are buffered before they are hashed, because a call for four
+//! bytes costs about as much as a call for many.
 
 use crc32fast::Hasher;
 
-/// Bytes hashed at once.
+/// The number of bytes that are buffered for one call of the hasher.
 const GATHERED_BYTES: usize = 64;
 
-/// The words so far.
+/// The running checksum over the words added so far.
 #[derive(Clone)]
 pub(crate) struct Chain {
     hasher: Hasher,
@@ -24,7 +25,7 @@ impl Chain {
         }
     }
 
-    /// The next record's word.
+    /// Adds the header checksum of the next record.
     #[inline]
     pub(crate) fn add(&mut self, header_crc: u32) {
         self.gathered[self.bytes..self.bytes + 4].copy_from_slice(&header_crc.to_le_bytes());
@@ -35,7 +36,7 @@ impl Chain {
         }
     }
 
-    /// The checksum over all of them.
+    /// Returns the checksum over all words.
     pub(crate) fn finalize(mut self) -> u32 {
         self.hasher.update(&self.gathered[..self.bytes]);
         self.hasher.finalize()

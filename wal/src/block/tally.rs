@@ -1,24 +1,26 @@
-//! How many records of each kind came before: what kind of records is missing when a block is lost.
+//! Counts of records by kind, from which recovery deduces which kinds of records a lost block held.
 
 use crate::record::Kind;
 
-/// Records counted by what their loss would mean, modulo 65,536.
+/// The counts, modulo 65,536, of the two kinds of records whose loss would make older records look
+/// current.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Tally {
-    /// Metadata.
+    /// The number of metadata records.
     pub(crate) metas: u16,
-    /// Entries that superseded others or began their group anew.
+    /// The number of entries that superseded other entries or restarted their group.
     pub(crate) turns: u16,
 }
 
 impl Tally {
-    /// One more record.
+    /// Counts one record. `is_turn` is true for an entry that supersedes others or restarts its
+    /// group.
     pub(crate) fn count(&mut self, kind: Kind, is_turn: bool) {
         self.metas = self.metas.wrapping_add(u16::from(kind == Kind::Meta));
         self.turns = self.turns.wrapping_add(u16::from(is_turn));
     }
 
-    /// What both counted.
+    /// Returns the sum of both counts.
     pub(crate) fn plus(self, other: Self) -> Self {
         Self {
             metas: self.metas.wrapping_add(other.metas),
@@ -26,7 +28,7 @@ impl Tally {
         }
     }
 
-    /// What was counted since `before`.
+    /// Returns the counts of the records that were added since `before`.
     pub(crate) fn since(self, before: Self) -> Self {
         Self {
             metas: self.metas.wrapping_sub(before.metas),

@@ -5,9 +5,11 @@
 //! chunk    up to 65,536 B, encrypted | 12 B random nonce | 16 B tag | u32 CRC-32 of all that
 //! ```
 //!
-//! - The key is derived from the header, and a tag covers its chunk's number: nothing passes in another file or place.
-//! - Only the last chunk is shorter than 65,536 bytes, and it is there even if empty: a file cannot be cut unnoticed.
-//! - A chunk's checksum starts from the header's, xor its number.
+//! - The key is derived from the header, and each tag covers its chunk's number. A chunk therefore
+//!   fails authentication in another file or at another position.
+//! - Only the last chunk is shorter than 65,536 bytes, and it exists even if it is empty.
+//!   Truncation is therefore always detected.
+//! - A chunk's checksum is seeded with the header's checksum XOR the chunk's number.
 
 use std::fs::File;
 use std::io;
@@ -20,11 +22,11 @@ use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligne
 use crate::archive::Name;
 use crate::cipher::{DataKeys, Derivation, TAG_BYTES, derive, random};
 
-/// Clear bytes of a chunk: a multiple of every page size.
+/// The plaintext size of a chunk in bytes. It is a multiple of every page size.
 pub const CHUNK_BYTES: usize = 64 << 10;
 /// Bytes of a file's header.
 pub const HEADER_BYTES: usize = size_of::<Header>();
-/// Bytes of a whole chunk as it is stored.
+/// The stored size of a full chunk in bytes, including its nonce, tag and checksum.
 pub const STORED_CHUNK_BYTES: usize = CHUNK_BYTES + size_of::<Trailer>();
 
 const MAGIC: [u8; 8] = *b"QRTCIPH1";
@@ -78,12 +80,14 @@ impl Header {
     }
 }
 
-/// The error for bytes that are not those that were written. It allocates nothing.
+/// Returns the error for damaged or forged bytes. It does not allocate, so a signal handler may
+/// call it.
 fn damaged() -> io::Error {
     io::Error::from_raw_os_error(libc::EBADMSG)
 }
 
-/// The clear length of a file of this stored length; `None` if no file has it.
+/// Returns the plaintext length of a file with this stored length, or `None` if the stored length
+/// is impossible.
 #[must_use]
 pub fn clear_bytes(stored: u64) -> Option<u64> {
     let (body, chunk) = (
@@ -99,17 +103,18 @@ pub struct Encryptor {
     header: Header,
     cipher: LessSafeKey,
     chunks: u64,
-    /// Stored bytes that were not written yet, then the clear beginning of a chunk.
+    /// The encrypted bytes that have not been written yet, followed by the plaintext of the
+    /// incomplete chunk.
     pending: Vec<u8>,
-    /// Where that chunk begins.
+    /// The offset in `pending` at which the incomplete chunk starts.
     ready: usize,
 }
 
 impl Encryptor {
-    /// For a new file of this name.
+    /// Creates the encryptor for a new file with this name.
     ///
     /// # Errors
-    /// Without random bytes.
+    /// Fails if the kernel provides no random bytes.
     pub fn new(keys: &DataKeys, name: Name) -> io::Result<Self> {
         let header = Header::new(keys.newest(random()?), name);
         Ok(Self {
@@ -121,10 +126,12 @@ impl Encryptor {
         })
     }
 
-    /// Takes the next piece and writes the chunks that it completes; returns the number of bytes written.
+    /// Takes the next piece and writes the chunks that it completes. Returns the number of bytes
+    /// written.
     ///
     /// # Errors
-    /// Those of `to`; the file must be begun anew then.
+    /// Returns the errors of `to` and of the random generator. The file must then be written again
+    /// from the start.
     pub fn write(
         &mut self,
         mut piece: &[u8],
@@ -163,7 +170,7 @@ impl Encryptor {
     }
 }
 
-/// An encrypted file, as far as it can be read without keys.
+/// An encrypted file that is opened without keys. Its header and checksums can be verified.
 pub struct EncryptedFile {
     file: File,
     header: Header,
@@ -171,10 +178,10 @@ pub struct EncryptedFile {
 }
 
 impl EncryptedFile {
-    /// Reads the header, which must be that of `name` if one is given.
+    /// Reads the header. If `name` is given, the header must belong to a file of that name.
     ///
     /// # Errors
-    /// The disk's, and `EBADMSG` for a wrong header or length.
+    /// Returns the disk's error, or `EBADMSG` if the header or the length is invalid.
     pub fn open(file: File, name: Option<Name>) -> io::Result<Self> {
         let bytes = clear_bytes(file.metadata()?.len()).ok_or_else(damaged)?;
         let mut header = Header::new_zeroed();
@@ -194,7 +201,7 @@ impl EncryptedFile {
         self.bytes / CHUNK_BYTES as u64 + 1
     }
 
-    /// Reads a chunk as it is stored.
+    /// Reads a chunk's ciphertext and trailer without checking them.
     fn read<'a>(&self, number: u64, room: &'a mut [u8]) -> io::Result<(&'a mut [u8], Trailer)> {
         let left = self.bytes.checked_sub(number * CHUNK_BYTES as u64);
         let bytes = left.ok_or_else(damaged)?.min(CHUNK_BYTES as u64);
@@ -204,7 +211,7 @@ impl EncryptedFile {
         Ok((secret, trailer))
     }
 
-    /// The offsets of the chunks that cannot be read or fail their checksums.
+    /// Returns the offsets of the chunks that cannot be read or fail their checksums.
     #[must_use]
     pub fn damage(&self) -> Vec<u64> {
         let mut room = vec![0; CHUNK_BYTES];
@@ -219,10 +226,10 @@ impl EncryptedFile {
             .collect()
     }
 
-    /// Makes it readable.
+    /// Derives the file's key and returns a decryptor.
     ///
     /// # Errors
-    /// `ENOKEY` if its data key is not among these.
+    /// Returns `ENOKEY` if the file's data key is not among `keys`.
     pub fn with_keys(self, keys: &DataKeys) -> io::Result<Decryptor> {
         let cipher = self.header.cipher(keys);
         let cipher = cipher.ok_or_else(|| io::Error::from_raw_os_error(libc::ENOKEY))?;
@@ -237,23 +244,25 @@ const fn offset_of(chunk: u64) -> u64 {
     HEADER_BYTES as u64 + chunk * STORED_CHUNK_BYTES as u64
 }
 
-/// Reads the clear bytes of an encrypted file.
+/// A reader of the plaintext of an encrypted file.
 pub struct Decryptor {
     stored: EncryptedFile,
     cipher: LessSafeKey,
 }
 
 impl Decryptor {
-    /// The file's clear length.
+    /// Returns the length of the plaintext in bytes.
     #[must_use]
     pub const fn bytes(&self) -> u64 {
         self.stored.bytes
     }
 
-    /// Decrypts a chunk into `room`, which holds [`CHUNK_BYTES`]. Allocates nothing.
+    /// Decrypts a chunk into the buffer `room`, which must hold [`CHUNK_BYTES`]. It does not
+    /// allocate.
     pub(crate) fn chunk<'a>(&self, number: u64, room: &'a mut [u8]) -> io::Result<&'a mut [u8]> {
         let (secret, trailer) = self.stored.read(number, room)?;
-        // The tag says more; but what `inspect` calls damaged, a node must find and repair.
+        // The tag is the stronger check, but `inspect` has only the checksum. A node must detect
+        // and repair all damage that `inspect` reports.
         if trailer.crc != self.stored.header.chunk_checksum(number, secret, &trailer) {
             return Err(damaged());
         }
@@ -263,10 +272,10 @@ impl Decryptor {
         clear.map_err(|_| damaged())
     }
 
-    /// Decrypts every chunk and keeps none; calls `has_read` with the size of each.
+    /// Verifies the file by decrypting every chunk. Calls `has_read` with the size of each chunk.
     ///
     /// # Errors
-    /// The disk's, and `EBADMSG` for a chunk that is damaged or forged.
+    /// Returns the disk's error, or `EBADMSG` for a chunk that is damaged or forged.
     pub fn verify(&self, has_read: &mut dyn FnMut(u64)) -> io::Result<()> {
         let mut room = vec![0; CHUNK_BYTES];
         for number in 0..self.stored.chunks() {
@@ -275,17 +284,17 @@ impl Decryptor {
         Ok(())
     }
 
-    /// The clear bytes of a range.
+    /// Returns the plaintext of a range.
     ///
     /// # Errors
-    /// As `verify`, and `UnexpectedEof` beyond the end.
+    /// Fails like `verify`, and with `UnexpectedEof` if the range exceeds the file.
     pub fn read(&self, offset: u64, bytes: usize) -> io::Result<Vec<u8>> {
         let end = offset
             .checked_add(bytes as u64)
             .filter(|end| *end <= self.bytes());
         let end = end.ok_or(io::ErrorKind::UnexpectedEof)?;
         let chunk = CHUNK_BYTES as u64;
-        // Only the last chunk, even an empty one, vouches for the end.
+        // Only the last chunk, even if it is empty, proves that the file was not truncated.
         let chunks = if end == self.bytes() {
             self.stored.chunks()
         } else {

@@ -1,4 +1,7 @@
-//! The entry for fuzzing and property tests: encrypted records, files and keyrings, changed behind right checksums.
+//! The entry point for fuzzing and property tests of encrypted records, files and keyrings.
+//!
+//! It tampers with the stored bytes and then corrects the checksums, so that only authentication
+//! can detect the change.
 
 use std::fs::File;
 use std::io::Write;
@@ -15,11 +18,12 @@ use crate::record::{self, Kind, Record};
 
 const KEY: [u8; 32] = [7; 32];
 
-/// Encrypts `clear` in each format, xors bytes at the places of `edits`, cuts `cut` bytes off, makes the checksums right
-/// and reads the result. Also reads `clear` itself as each format.
+/// Encrypts `clear` in each format, tampers with the result and reads it back. It XORs the bytes at
+/// the offsets in `edits`, removes `cut` bytes from the end and corrects the checksums. It also
+/// parses `clear` itself as each format.
 ///
 /// # Panics
-/// If something unchanged is refused, or anything is read but what was written.
+/// Panics if unchanged data is rejected, or if a read returns anything other than the original.
 pub fn check(clear: &[u8], edits: &[(u32, u8)], cut: u8) {
     let change = |stored: &[u8]| {
         let mut changed = stored.to_vec();
@@ -68,7 +72,7 @@ fn check_record(clear: &[u8], change: Change<'_>) {
     let _ = read(clear, 1, 8);
 }
 
-/// Makes the checksum in the last four bytes right, and returns it.
+/// Recomputes the checksum in the last four bytes, and returns it.
 fn reseal(bytes: &mut [u8], seed: u32) -> u32 {
     let Some((covered, end)) = bytes.split_last_chunk_mut() else {
         return 0;
@@ -79,7 +83,7 @@ fn reseal(bytes: &mut [u8], seed: u32) -> u32 {
     u32::from_le_bytes(*end)
 }
 
-/// Makes all checksums of an encrypted file right.
+/// Recomputes all checksums of an encrypted file.
 pub fn reseal_file(bytes: &mut [u8]) {
     if let Some((header, chunks)) = bytes.split_at_mut_checked(HEADER_BYTES) {
         let seed = reseal(header, 0);

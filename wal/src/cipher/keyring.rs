@@ -1,12 +1,14 @@
-//! The keyring: all data keys of a node as they are stored, the newest wrapped by a key provider, the others by the newest.
+//! The keyring, which stores all data keys of a node (envelope encryption).
+//!
+//! A key provider wraps the newest key, and the newest key encrypts the older ones.
 //!
 //! ```text
 //! 0 "QRTKEYS1" | 8 u64 edition | 16 12 B nonce | 28 u32 bytes of the wrapped key | 32 the wrapped key
 //! encrypted: u8 stage, the older keys | 16 B tag | u32 CRC-32 of all before
 //! ```
 //!
-//! - It names no file, so writing and removing data never changes it.
-//! - It opens only for the cluster and node that it was made for.
+//! - The keyring lists no files, so writing or removing data never changes it.
+//! - The keyring can be opened only for the cluster and node for which it was written.
 
 use ring::aead::{Aad, LessSafeKey, NONCE_LEN, Nonce};
 use zerocopy::little_endian::{U32, U64};
@@ -25,21 +27,23 @@ struct Header {
     wrapped_bytes: U32,
 }
 
-/// What a node still accepts in clear. It is under the keyring's tag, so nobody without keys can set it back.
+/// The progress of a node's migration to encryption, which decides what plaintext the node still
+/// accepts. The keyring's tag covers the stage, so nobody can change it without the keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Stage {
-    /// Files are being encrypted.
+    /// Existing files are still being encrypted.
     ClearFiles,
-    /// All files are encrypted; logs may begin with clear records.
+    /// All files are encrypted, but logs may still begin with plaintext records.
     ClearRecords,
-    /// Nothing.
+    /// All data is encrypted, and no plaintext is accepted.
     Encrypted,
 }
 
-/// An open keyring.
+/// A decrypted keyring.
 #[derive(Clone)]
 pub struct Keyring {
-    /// Rises with each change: of two copies the higher one counts.
+    /// A version number that rises with each change. Of two copies, the one with the higher edition
+    /// is current.
     edition: u64,
     stage: Stage,
     wrapped: Vec<u8>,
@@ -59,7 +63,8 @@ fn cipher(newest: &[u8; KEY_BYTES], (cluster, node): (u64, u32)) -> LessSafeKey 
 }
 
 impl Keyring {
-    /// With a first key, open and wrapped.
+    /// Creates a keyring from its first key, given both in plaintext and wrapped by the key
+    /// provider.
     #[must_use]
     pub const fn new(newest: [u8; KEY_BYTES], wrapped: Vec<u8>) -> Self {
         Self {
@@ -71,7 +76,8 @@ impl Keyring {
         }
     }
 
-    /// Makes this key the newest. False, and nothing changes, if another one has its id.
+    /// Adds a key as the newest. Returns false and changes nothing if an existing key has the same
+    /// id.
     #[must_use]
     pub fn add(&mut self, key: [u8; KEY_BYTES], wrapped: Vec<u8>) -> bool {
         let derivation = DataKeys::new(&key, &[]).newest([0; _]);
@@ -83,33 +89,35 @@ impl Keyring {
         true
     }
 
-    /// Moves on to a later stage.
+    /// Advances to `stage`. The stage never goes back.
     pub fn reach(&mut self, stage: Stage) {
         (self.stage, self.edition) = (self.stage.max(stage), self.edition + 1);
     }
 
-    /// What is still accepted in clear.
+    /// Returns the stage, which decides what plaintext is still accepted.
     #[must_use]
     pub const fn stage(&self) -> Stage {
         self.stage
     }
 
-    /// Its keys.
+    /// Returns all data keys of the keyring.
     #[must_use]
     pub fn keys(&self) -> DataKeys {
         DataKeys::new(&self.newest, &self.older)
     }
 
-    /// Opens another edition, unless that has another newest key.
+    /// Decrypts another edition with this keyring's newest key. Returns `None` if that edition has
+    /// a different newest key.
     #[must_use]
     pub fn reopen(&self, stored: &StoredKeyring<'_>, owner: (u64, u32)) -> Option<Self> {
         stored.open(self.newest, owner)
     }
 
-    /// Its bytes for this cluster and node; `nonce` is random.
+    /// Encrypts and encodes the keyring for `owner`, a pair of cluster and node. `nonce` must be
+    /// random.
     ///
     /// # Panics
-    /// With gigabytes of keys.
+    /// Panics if the keys take many gigabytes, which exceeds the cipher's limit.
     #[must_use]
     pub fn encode(&self, owner: (u64, u32), nonce: [u8; NONCE_LEN]) -> Vec<u8> {
         let header = Header {
@@ -130,7 +138,7 @@ impl Keyring {
     }
 }
 
-/// A keyring that has passed its checksum.
+/// A stored keyring whose checksum is valid, but which is not decrypted yet.
 pub struct StoredKeyring<'a> {
     header: &'a Header,
     /// The header and the wrapped key.
@@ -139,7 +147,7 @@ pub struct StoredKeyring<'a> {
 }
 
 impl<'a> StoredKeyring<'a> {
-    /// `None` if it is damaged.
+    /// Parses a stored keyring. Returns `None` if it is damaged.
     #[must_use]
     pub fn parse(bytes: &'a [u8]) -> Option<Self> {
         let (bytes, crc) = bytes.split_last_chunk()?;
@@ -154,19 +162,20 @@ impl<'a> StoredKeyring<'a> {
         })
     }
 
-    /// Of two copies the one with the higher edition counts.
+    /// Returns the edition. Of two copies, the one with the higher edition is current.
     #[must_use]
     pub const fn edition(&self) -> u64 {
         self.header.edition.get()
     }
 
-    /// The newest key, for the key provider to open.
+    /// Returns the wrapped newest key, which the key provider can unwrap.
     #[must_use]
     pub fn wrapped(&self) -> &'a [u8] {
         &self.front[size_of::<Header>()..]
     }
 
-    /// `None` if the key is another one, or the keyring is forged or of another node.
+    /// Decrypts the keyring. Returns `None` if the key is wrong, or if the keyring is forged or
+    /// belongs to another node.
     #[must_use]
     pub fn open(&self, newest: [u8; KEY_BYTES], owner: (u64, u32)) -> Option<Keyring> {
         let mut secret = self.secret.to_vec();

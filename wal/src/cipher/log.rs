@@ -1,15 +1,18 @@
-//! Encrypts the payloads of a log, each by itself: a flipped bit costs one record, as without keys.
+//! Encrypts each payload of a log separately, so that a flipped bit destroys only one record, as in
+//! a plaintext log.
 //!
 //! ```text
 //! stored payload   payload and its u32 CRC-32, encrypted | 4 B key id | 12 B salt | 12 B nonce | 16 B tag
 //! ```
 //!
-//! - The key is of one segment and one opening, whose salt is new: a place that is written anew after a crash, in a restored
-//!   image or in a copy has another key.
+//! - A key serves one segment during one opening of the log, and each opening has a new salt. An
+//!   offset that is written again after a crash, in a restored image or in a copy therefore uses a
+//!   different key.
 //! - The tag also covers the record's offset, header and head.
-//! - The nonce is an HMAC of those and of the payload's checksum. So a repair makes the same bytes again, and clones of a
-//!   running process that write different records to one place use different nonces.
-//! - Hot: nothing is allocated for an append.
+//! - The nonce is an HMAC of those fields and of the payload's checksum. A repair therefore
+//!   reproduces the same bytes. Clones of a running process that write different records at the
+//!   same offset use different nonces.
+//! - An append allocates nothing, because it is on the hot path.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -38,17 +41,19 @@ struct Trailer {
     tag: [u8; TAG_BYTES],
 }
 
-/// What one opening of a log encrypts with.
+/// The keys and the salt for one opening of a log.
 #[derive(Debug, Clone)]
 pub struct LogKeys {
     keys: DataKeys,
     own: Derivation,
-    /// Counts records from before encryption, if they are accepted.
+    /// The counter of plaintext records that predate encryption. It is `None` if such records are
+    /// not accepted.
     clear: Option<Arc<AtomicU64>>,
 }
 
 impl LogKeys {
-    /// `salt` is random and serves one opening. Records that are not encrypted count as damaged.
+    /// Creates the keys for one opening. `salt` must be random and must not be reused. Plaintext
+    /// records count as damaged.
     #[must_use]
     pub fn new(keys: DataKeys, salt: [u8; SALT_BYTES]) -> Self {
         Self {
@@ -58,7 +63,8 @@ impl LogKeys {
         }
     }
 
-    /// Accepts clear records before the first encrypted one, and adds their number to `count`.
+    /// Accepts plaintext records that precede the first encrypted record, and adds their number to
+    /// `count`.
     #[must_use]
     pub fn accepting_clear(mut self, count: Arc<AtomicU64>) -> Self {
         self.clear = Some(count);
@@ -66,7 +72,7 @@ impl LogKeys {
     }
 }
 
-/// The key of one segment in one opening.
+/// The derived keys for one segment during one opening of the log.
 pub(crate) struct SegmentKey {
     segment: u64,
     derivation: Derivation,
@@ -74,7 +80,7 @@ pub(crate) struct SegmentKey {
     nonces: hmac::Key,
 }
 
-/// What a record's tag covers beside its payload.
+/// Builds the associated data of a record, which the tag authenticates in addition to the payload.
 fn associated<'a>(
     record: &Record<'_>,
     flags: u8,
@@ -92,7 +98,7 @@ fn associated<'a>(
 }
 
 impl SegmentKey {
-    /// `None` without the data key.
+    /// Derives the keys of a segment. Returns `None` if the data key is missing.
     fn new(keys: &DataKeys, life: &Life, segment: u64, derivation: Derivation) -> Option<Self> {
         let key = keys.find(&derivation)?;
         let mut place: [&[u8]; 7] = [
@@ -114,7 +120,7 @@ impl SegmentKey {
         })
     }
 
-    /// As [`record::encode`], with the payload encrypted where it was copied to.
+    /// Encodes a record like [`record::encode`], and encrypts the payload in place in `into`.
     #[inline(never)]
     pub(crate) fn encode(
         &self,
@@ -156,17 +162,18 @@ impl SegmentKey {
     }
 }
 
-/// Encrypts and decrypts for one open log. Without keys it shows records as they are stored.
+/// The encryption state of one open log. Without keys, it returns records as they are stored.
 pub(crate) struct LogCipher {
     keys: Option<LogKeys>,
     life: Life,
     writing: Option<Box<SegmentKey>>,
     reading: Option<Box<SegmentKey>>,
-    /// From which segment and offset on records have which derivation, one for each opening, in order.
+    /// The key derivation of each opening, with the segment and offset from which it applies, in
+    /// log order.
     openings: Vec<((u64, u32), Derivation)>,
-    /// The payload that was decrypted last.
+    /// The buffer that holds the most recently decrypted payload.
     payload: Vec<u8>,
-    /// An intact record was found whose data key is not here.
+    /// True if an intact record was found whose data key is missing.
     pub(crate) lacks_key: bool,
 }
 
@@ -183,7 +190,7 @@ impl LogCipher {
         }
     }
 
-    /// Bytes that each appended record takes more.
+    /// Returns the number of bytes that encryption adds to each appended record.
     #[inline]
     pub(crate) const fn overhead(&self) -> usize {
         if self.keys.is_some() {
@@ -193,13 +200,13 @@ impl LogCipher {
         }
     }
 
-    /// This opening appends from here on.
+    /// Records that this opening appends from the given segment and offset on.
     pub(crate) fn begin(&mut self, segment: u64, offset: u32) {
         let own = self.keys.as_ref().map(|keys| ((segment, offset), keys.own));
         self.openings.extend(own);
     }
 
-    /// The key for appends to this segment.
+    /// Returns the key for appends to this segment, or `None` if the log is not encrypted.
     #[inline]
     pub(crate) fn writing(&mut self, segment: u64) -> Option<&SegmentKey> {
         let keys = self.keys.as_ref()?;
@@ -215,13 +222,15 @@ impl LogCipher {
         found.map(|(_, derivation)| *derivation)
     }
 
-    /// The key that the record at this place was written with; `None` if it is clear.
+    /// Returns the key with which the record at this offset was written, or `None` for a plaintext
+    /// record.
     pub(crate) fn written(&self, segment: u64, offset: u32) -> Option<SegmentKey> {
         let derivation = self.derivation_at((segment, offset))?;
         SegmentKey::new(&self.keys.as_ref()?.keys, &self.life, segment, derivation)
     }
 
-    /// The record as it was appended; `None` if it is damaged or forged. `stored` begins with it.
+    /// Returns the record as it was appended, or `None` if it is damaged or forged. `stored` must
+    /// start with the record's stored bytes.
     #[inline]
     pub(crate) fn open<'a>(
         &'a mut self,
@@ -265,7 +274,8 @@ impl LogCipher {
             self.openings.push((place, derivation));
         }
         let payload_crc = u32::from_le_bytes(*crc);
-        // The author's checksum also covers the way from the client to the cipher.
+        // The original checksum also detects corruption that happened between the client and the
+        // encryption.
         (crc32fast::hash(payload) == payload_crc).then_some(Record {
             payload,
             payload_crc,

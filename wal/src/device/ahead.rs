@@ -1,14 +1,14 @@
-//! Waiting for reads that were begun ahead while a log is opened.
+//! Waits for the read-ahead operations that recovery starts, on any device that supports them.
 
 use crate::device::{Completion, Device, DeviceError, Operation};
 
-/// A device that reads ahead while its owner processes earlier bytes.
+/// A device that reads ahead while the caller processes earlier bytes.
 pub(crate) trait Ahead: Device {
-    /// Whether anything is in flight.
+    /// Returns whether any operation is in flight.
     fn has_begun(&self) -> bool;
 }
 
-/// Waits for a read in flight, if there is one.
+/// Waits for the next read to complete. Returns `None` if no read is in flight.
 pub(crate) fn take<D: Ahead>(
     device: &mut D,
     landed: impl Fn(&mut D) -> &mut Vec<Completion>,

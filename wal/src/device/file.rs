@@ -1,7 +1,9 @@
-//! The portable device: a few threads that write durably and read, for machines without io_uring.
+//! The portable device, which uses a small thread pool for blocking I/O on machines without
+//! io_uring.
 //!
-//! - Works on any Unix; on Linux a write and its sync are one call, elsewhere two.
-//! - The threads own the buffers while they work; nothing is shared but two queues.
+//! - It works on any Unix. A write and its sync are one system call on Linux, and two elsewhere.
+//! - A worker owns the buffer while it performs an operation. The threads share only the queues of
+//!   jobs and completions.
 
 use std::collections::VecDeque;
 use std::path::Path;
@@ -17,7 +19,7 @@ use crate::device::folder::{self, Folder};
 use crate::device::{Action, Completion, Device, DeviceError, Operation, Source, Traits};
 use crate::marks::MarkStore;
 
-/// Operations taken at once before the device gives them back.
+/// The maximum number of operations in flight. The device refuses further ones.
 const QUEUED_MAX: usize = 64;
 
 struct Job {
@@ -46,31 +48,31 @@ impl Shared {
     }
 }
 
-/// A folder of segment files, read and written by threads of its own.
+/// A folder of segment files that a pool of worker threads reads and writes.
 pub struct FileDevice {
     folder: Folder,
     shared: Arc<Shared>,
     threads: Vec<JoinHandle<()>>,
     filler: Filler,
     taken: usize,
-    /// Completed reads ahead that were not requested yet.
+    /// Completed read-ahead operations that the caller has not collected yet.
     landed: Vec<Completion>,
     keys: Option<LogKeys>,
 }
 
 impl FileDevice {
-    /// The log on it is encrypted, if there are keys.
+    /// Sets the keys with which the log on this device is encrypted. `None` means no encryption.
     #[must_use]
     pub fn with_keys(mut self, keys: Option<LogKeys>) -> Self {
         self.keys = keys;
         self
     }
 
-    /// Opens or makes the folder with segments of this size, `threads` workers, and a function to call
-    /// from another thread when something has completed.
+    /// Opens or creates the folder for segments of this size, and starts `threads` workers. A
+    /// background thread calls `waker` whenever an operation has completed.
     ///
     /// # Errors
-    /// When the folder cannot be opened, is in use, or holds files of another size.
+    /// Fails if the folder cannot be opened, is in use, or holds files of another size.
     pub fn open(
         path: &Path,
         segment_bytes: u64,
@@ -126,7 +128,7 @@ impl FileDevice {
     }
 }
 
-/// One worker: takes jobs until the device is dropped.
+/// Runs one worker, which performs jobs until the device is dropped.
 fn work(shared: &Shared, waker: Option<&Waker>) {
     loop {
         let job = {
@@ -282,7 +284,7 @@ impl Drop for FileDevice {
         self.shared.lock().closed = true;
         self.shared.arrived.notify_all();
         for thread in self.threads.drain(..) {
-            // The panic was already printed, and there is nothing to undo.
+            // If the thread panicked, the panic has been printed, and there is nothing to undo.
             let _ = thread.join();
         }
     }

@@ -1,4 +1,5 @@
-//! Makes segment files ahead of need on a thread of its own, so that the core never waits for zeros.
+//! Preallocates segment files on a background thread, so that a core never waits while a file is
+//! filled with zeros.
 
 use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, Sender};
@@ -7,10 +8,10 @@ use std::thread::{self, JoinHandle};
 use crate::device::DeviceError;
 use crate::device::folder::Maker;
 
-/// Called on another thread when something has completed.
+/// A function that a background thread calls when an operation has completed.
 pub type Waker = Arc<dyn Fn() + Send + Sync>;
 
-/// One thread that makes one file at a time; it ends with its owner.
+/// A thread that creates one file at a time. It ends when this handle is dropped.
 #[derive(Debug)]
 pub(crate) struct Filler {
     orders: Option<Sender<u32>>,
@@ -19,7 +20,7 @@ pub(crate) struct Filler {
 }
 
 impl Filler {
-    /// Starts the thread; it waits for orders.
+    /// Starts the thread, which then waits for requests.
     pub(crate) fn start(maker: Maker, waker: Option<Waker>) -> std::io::Result<Self> {
         let (orders, ordered) = mpsc::channel::<u32>();
         let (report, made) = mpsc::channel();
@@ -42,7 +43,7 @@ impl Filler {
         })
     }
 
-    /// Begins to make the file of a slot.
+    /// Requests the creation of the file for `slot`.
     pub(crate) fn order(&self, slot: u32) {
         let orders = self.orders.as_ref().expect("taken only by drop");
         orders
@@ -50,7 +51,7 @@ impl Filler {
             .expect("the thread lives as long as its orders can be sent");
     }
 
-    /// The next file made, if any.
+    /// Returns the slot and the result of the next creation that has ended, if any.
     pub(crate) fn next_made(&self) -> Option<(u32, Result<(), DeviceError>)> {
         self.made.try_recv().ok()
     }
@@ -60,7 +61,7 @@ impl Drop for Filler {
     fn drop(&mut self) {
         drop(self.orders.take());
         if let Some(thread) = self.thread.take() {
-            // The panic was already printed, and there is nothing to undo.
+            // If the thread panicked, the panic has been printed, and there is nothing to undo.
             let _ = thread.join();
         }
     }

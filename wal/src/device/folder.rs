@@ -1,6 +1,8 @@
-//! The folder of a log: its files by number, opened once, held by one process.
+//! The folder of a log, with its numbered segment files, which one process opens once and keeps
+//! open.
 //!
-//! - A file gets its final name only when it is full of durable zeros: a half-made one is never seen.
+//! - A file gets its final name only after it is durably filled with zeros, so a partial file is
+//!   never visible.
 //! - The folder is locked as long as it is open.
 
 use std::fs::{self, File};
@@ -19,23 +21,24 @@ use crate::device::{Action, DeviceError, UNREADABLE};
 use crate::marks::MarkStore;
 use crate::shortage::Shortage;
 
-/// Bytes of zeros per write when a new file is filled while the log is idle.
+/// The size in bytes of each write of zeros when a new file is filled while the log is idle.
 const FILL_BYTES: usize = 1 << 20;
 
-/// The same beside a log that is written to. Each slice is durable before the next one: a durable write of the log waits for all
-/// that the device has in its cache.
+/// The size in bytes of each write of zeros while the log is in use. Each slice is made durable
+/// before the next, because a durable write of the log must wait for everything in the device's
+/// cache.
 const FILL_SLICE_BYTES: usize = 256 << 10;
 
 /// Name of the file that is locked while the folder is in use.
 pub(crate) const LOCK_NAME: &str = "lock";
 const UNFINISHED: &str = "unfinished";
 
-/// Name of a slot's file in the folder.
+/// Returns the name of a slot's file.
 pub(crate) fn file_name(slot: u32) -> String {
     format!("segment-{slot:08}.log")
 }
 
-/// The number in a slot's file name.
+/// Returns the slot number in a file name, or `None` if it is not the name of a segment file.
 pub(crate) fn slot_of(name: &str) -> Option<u32> {
     let digits = name.strip_prefix("segment-")?.strip_suffix(".log")?;
     (digits.len() == 8).then(|| digits.parse().ok())?
@@ -45,11 +48,11 @@ pub(crate) fn slot_of(name: &str) -> Option<u32> {
 pub(crate) struct Folder {
     path: PathBuf,
     segment_bytes: u64,
-    /// Whether files are opened past the page cache.
+    /// True if files are opened for direct I/O, which bypasses the page cache.
     pub(crate) direct: bool,
     files: Vec<Option<Arc<File>>>,
     lock: File,
-    /// The marks, until the log takes them.
+    /// The storage for the marks, until the log takes it.
     marks: Option<Box<dyn MarkStore>>,
 }
 
@@ -60,12 +63,13 @@ impl std::fmt::Debug for Folder {
 }
 
 impl Folder {
-    /// The locked file, for a ring that must hold the lock as long as it writes.
+    /// Returns the descriptor of the lock file, so that io_uring can hold the lock while its writes
+    /// are in flight.
     pub(crate) fn lock_fd(&self) -> RawFd {
         self.lock.as_raw_fd()
     }
 
-    /// Opens or makes the folder, locks it, opens its files and removes half-made ones.
+    /// Opens or creates the folder, locks it, opens its files and removes unfinished ones.
     pub(crate) fn open(path: &Path, segment_bytes: u64, direct: bool) -> Result<Self, DeviceError> {
         let open = |error: io::Error| DeviceError::from_io(Action::Open, None, &error);
         fs::create_dir_all(path).map_err(open)?;
@@ -93,14 +97,15 @@ impl Folder {
             folder.open_slot(slot)?;
         }
         folder.marks = match open_marks(path) {
-            // A log can do without its marks, but must not give them up for a passing shortage.
+            // A log can work without its marks, but a temporary shortage must not make it lose
+            // them.
             Err(error) if Shortage::of_io(&error).is_some() => return Err(open(error)),
             opened => opened.ok(),
         };
         Ok(folder)
     }
 
-    /// Size of every file in bytes.
+    /// Returns the size of every segment file in bytes.
     pub(crate) const fn segment_bytes(&self) -> u64 {
         self.segment_bytes
     }
@@ -122,8 +127,9 @@ impl Folder {
         Ok(slots)
     }
 
-    /// Restores the size of truncated files. The new bytes are neither a record nor unused space, so the log reports
-    /// damage there. If no file has the expected size, none was truncated.
+    /// Extends truncated files to the segment size. The added bytes look neither like a record nor
+    /// like unused space, so the log reports them as damage. If no file has the expected size, the
+    /// requested size is probably wrong, and nothing is changed.
     fn restore_sizes(&self, slots: &[u32]) -> Result<(), DeviceError> {
         let path = |slot: u32| self.path.join(file_name(slot));
         let size = |slot: &u32| fs::metadata(path(*slot)).map_or(0, |found| found.len());
@@ -145,19 +151,19 @@ impl Folder {
         Ok(())
     }
 
-    /// Numbers of the open files, ascending.
+    /// Returns the numbers of the open files in ascending order.
     pub(crate) fn slots(&self) -> Vec<u32> {
         (0..self.files.len() as u32)
             .filter(|&slot| self.files[slot as usize].is_some())
             .collect()
     }
 
-    /// The file of a slot.
+    /// Returns the open file of a slot.
     pub(crate) fn file(&self, slot: u32) -> Option<&Arc<File>> {
         self.files.get(slot as usize)?.as_ref()
     }
 
-    /// Opens the file of a slot and keeps it.
+    /// Opens the file of a slot, checks its size and keeps it open.
     pub(crate) fn open_slot(&mut self, slot: u32) -> Result<&Arc<File>, DeviceError> {
         let path = self.path.join(file_name(slot));
         let (file, direct) = open_file(&path, OFlags::RDWR, self.direct)
@@ -180,12 +186,12 @@ impl Folder {
         Ok(self.files[slot as usize].insert(Arc::new(file)))
     }
 
-    /// Takes the marks of the log in this folder; `None` where no file can be had for them.
+    /// Takes the storage for the log's marks. Returns `None` if the marks file could not be opened.
     pub(crate) fn marks(&mut self) -> Option<Box<dyn MarkStore>> {
         self.marks.take()
     }
 
-    /// What the making of a file needs, apart from this folder.
+    /// Returns a value with which another thread can create segment files in this folder.
     pub(crate) fn maker(&self) -> Maker {
         Maker {
             path: self.path.clone(),
@@ -205,7 +211,7 @@ fn open_marks(_path: &Path) -> io::Result<Box<dyn MarkStore>> {
     Err(io::ErrorKind::Unsupported.into())
 }
 
-/// Makes files of zeros; may do so on another thread.
+/// Creates segment files filled with zeros. It can be moved to another thread.
 #[derive(Debug, Clone)]
 pub(crate) struct Maker {
     path: PathBuf,
@@ -214,7 +220,8 @@ pub(crate) struct Maker {
 }
 
 impl Maker {
-    /// Makes the file of a slot: written with zeros, durable, then named. `beside`: the log is written to meanwhile.
+    /// Creates the file of a slot: fills it with zeros, makes it durable and then renames it.
+    /// `beside` is true if the log is being written at the same time.
     pub(crate) fn make(&self, slot: u32, beside: bool) -> Result<(), DeviceError> {
         let unfinished = self.path.join(format!("{}.{UNFINISHED}", file_name(slot)));
         let made = self.fill(&unfinished, beside).and_then(|()| {
@@ -239,7 +246,7 @@ impl Maker {
             self.segment_bytes,
         );
         match allocated {
-            // Where the file system cannot reserve, the writes below find out whether there is space.
+            // If the file system cannot preallocate, the writes below detect a lack of space.
             Ok(()) | Err(rustix::io::Errno::OPNOTSUPP | rustix::io::Errno::NOSYS) => {}
             Err(errno) => return Err(errno.into()),
         }
@@ -259,8 +266,8 @@ impl Maker {
     }
 }
 
-/// Asks a copy-on-write file system (btrfs) to overwrite this file in place: its space is allocated once, and blocks have
-/// their own checksums. Other file systems ignore the request.
+/// Asks a copy-on-write file system (btrfs) to overwrite this file in place: its space is allocated
+/// once, and blocks have their own checksums. Other file systems ignore the request.
 fn keep_in_place(file: &File) {
     #[cfg(target_os = "linux")]
     let _ = rustix::fs::ioctl_getflags(file)
@@ -269,7 +276,8 @@ fn keep_in_place(file: &File) {
     let _ = file;
 }
 
-/// Opens a file, for direct I/O if `direct` is set and the file system supports it; returns whether it does.
+/// Opens a file, for direct I/O if `direct` is set and the file system supports it; returns whether
+/// it does.
 fn open_file(path: &Path, flags: OFlags, direct: bool) -> io::Result<(File, bool)> {
     let flags = flags | OFlags::CLOEXEC;
     let mode = Mode::RUSR | Mode::WUSR | Mode::RGRP;

@@ -1,12 +1,12 @@
-//! The marks of a log in a folder: one file, mapped, so that storing a mark is a store in memory.
+//! Stores the marks of a log in a memory-mapped file, so that storing a mark needs no system call.
 #![expect(
     unsafe_code,
     reason = "a mapping and the handing over of a range have no safe form"
 )]
 //!
-//! - On a copy-on-write file system a full disk would kill the process at a store to mapped memory, so the file is written
-//!   there instead.
-//! - The file holds its own inode and creation time, which reveals a copy.
+//! - On a copy-on-write file system, a store to mapped memory raises SIGBUS when the disk is full.
+//!   There the file is updated with ordinary writes.
+//! - The file contains its own inode number and creation time, so that a copy can be recognised.
 
 use std::fs::File;
 use std::io;
@@ -23,16 +23,16 @@ use crate::marks::MarkStore;
 
 /// Name of the file in the log's folder.
 const FILE_NAME: &str = "marks";
-/// Offset of the file's identity.
+/// The offset at which the file stores its own inode number and creation time.
 const IDENTITY_AT: usize = 16;
 const IDENTITY_BYTES: usize = 24;
-/// File systems that write every page to a new place: btrfs, ZFS, bcachefs.
+/// The magic numbers of the copy-on-write file systems btrfs, ZFS and bcachefs.
 const COPY_ON_WRITE: [u64; 3] = [0x9123_683E, 0x2FC1_2FC1, 0xCA45_1A4E];
 
-/// How a file's bytes are kept.
+/// The way in which the file's content is accessed.
 enum Kept {
     Mapped(MmapMut),
-    /// Bytes in memory, and which of them the file does not have yet.
+    /// A copy of the content in memory, and the ranges that have not been written to the file yet.
     Written(Vec<u8>, Vec<(usize, usize)>),
 }
 
@@ -45,7 +45,7 @@ pub(crate) struct FolderMarks {
     is_original: bool,
 }
 
-/// Inode and creation time of a file, where the file system has both.
+/// Returns the inode number and creation time of a file, if the file system reports both.
 fn identity_of(file: &File) -> Option<[u8; IDENTITY_BYTES]> {
     let wanted = StatxFlags::INO | StatxFlags::BTIME;
     let found = statx(file, "", AtFlags::EMPTY_PATH, wanted).ok()?;
@@ -56,12 +56,12 @@ fn identity_of(file: &File) -> Option<[u8; IDENTITY_BYTES]> {
     identity[..8].copy_from_slice(&found.stx_ino.to_le_bytes());
     identity[8..16].copy_from_slice(&found.stx_btime.tv_sec.to_le_bytes());
     identity[16..20].copy_from_slice(&found.stx_btime.tv_nsec.to_le_bytes());
-    // All zeros mean that the file has no identity yet.
+    // This byte distinguishes an identity from all zeros, which mean that none was stored yet.
     identity[20] = 1;
     Some(identity)
 }
 
-/// The kernel's id of this start of the machine; 0 if unknown.
+/// Returns the kernel's boot id, or 0 if it is unknown.
 fn epoch() -> u128 {
     let text = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
     let digits: String = text.chars().filter(char::is_ascii_hexdigit).collect();
@@ -69,7 +69,7 @@ fn epoch() -> u128 {
 }
 
 impl FolderMarks {
-    /// Opens or makes the file of marks in a log's folder.
+    /// Opens or creates the marks file in a log's folder.
     pub(crate) fn open(folder: &Path) -> io::Result<Self> {
         let file = File::options()
             .create(true)
@@ -106,10 +106,11 @@ impl FolderMarks {
     }
 
     fn map(&self) -> io::Result<MmapMut> {
-        // SAFETY: the folder's lock keeps our other processes from the file; bytes changed by other programs are checked
-        // before use. Only this process changes its length, and only upwards.
+        // SAFETY: the folder's lock keeps our other processes from the file; bytes changed by other
+        // programs are checked before use. Only this process changes its length, and only upwards.
         let map = unsafe { MmapMut::map_mut(&self.file) }?;
-        // A mark on a bad sector is no mark.
+        // An unreadable page then reads as zeros, so its marks fail their checksums and are
+        // ignored.
         mapping::guard_checked(&map);
         Ok(map)
     }
@@ -131,7 +132,7 @@ impl FolderMarks {
         ) {
             Ok(()) => {}
             Err(rustix::io::Errno::OPNOTSUPP | rustix::io::Errno::NOSYS) => {
-                // Written, so that the space is there.
+                // Without `fallocate`, writing zeros reserves the space.
                 let zeros = vec![0; bytes - length];
                 self.file.write_all_at(&zeros, length as u64)?;
             }
@@ -172,7 +173,7 @@ impl MarkStore for FolderMarks {
     fn settle(&mut self) {
         if let Kept::Written(held, dirty) = &mut self.kept {
             for (from, until) in dirty.drain(..) {
-                // A mark that a full disk refuses is missing: then the log is read without it.
+                // If a full disk refuses the write, the next opening manages without this mark.
                 let _ = self.file.write_all_at(&held[from..until], from as u64);
             }
         }
@@ -191,7 +192,7 @@ impl MarkStore for FolderMarks {
     }
 
     fn birth(&self, now_ns: u64) -> u64 {
-        // The file of marks is made with the log.
+        // The marks file is created together with the log, so its creation time is the log's.
         let metadata = self.file.metadata();
         let made = metadata.and_then(|found| found.created().or_else(|_| found.modified()));
         let since = made

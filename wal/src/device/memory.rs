@@ -1,9 +1,12 @@
-//! A disk in memory that can crash and fail on command, for the simulator and tests.
+//! An in-memory disk that can crash and fail on command, for the simulator and for tests.
 //!
-//! - A write takes effect when a poll takes its completion; until then a crash decides what is left of it.
-//! - The plan and a seed decide everything: two runs with the same calls end with the same bytes.
-//! - The disk outlives its devices: opening again shows what survived.
-//! - It remembers what its latest durable writes replaced, so that tests can lose or misdirect one.
+//! - A write takes effect when a poll collects its completion. If a crash comes first, the crash
+//!   rule decides which sectors survive.
+//! - The disk is deterministic: two runs with the same seed and the same calls end with the same
+//!   bytes.
+//! - The disk outlives its devices, so a new device sees the data that survived.
+//! - The disk remembers what its latest durable writes overwrote, so that tests can simulate a lost
+//!   or misdirected write afterwards.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -17,37 +20,38 @@ use crate::device::{
 use crate::marks::MarkStore;
 use crate::shortage::Shortage;
 
-/// Bytes that a disk writes whole or not at all.
+/// The size in bytes of a sector, the unit that a disk writes atomically.
 pub const SECTOR_BYTES: usize = 512;
 
 const EIO: i32 = 5;
 
-/// Durable writes that the disk remembers for later damage.
+/// The number of durable writes that the disk remembers, so that tests can damage them later.
 const WRITTEN_MAX: usize = 4096;
 
-/// What remains of the writes in flight after a power failure.
+/// The rule that decides which writes in flight survive a power failure. Writes are counted in the
+/// order in which they were started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Crash {
-    /// None of them.
+    /// No write survives.
     Nothing,
-    /// All of them.
+    /// All writes survive.
     Everything,
-    /// The first so many, in the order they were begun.
+    /// The first `n` writes survive.
     Prefix(usize),
-    /// Those with a set bit, counted in the order they were begun.
+    /// The writes whose bit is set survive.
     Subset(u64),
-    /// Those before the first number, and of that one the first this many sectors.
+    /// For `Torn(n, k)`, the first `n` writes survive, and the first `k` sectors of the next write.
     Torn(usize, usize),
-    /// All but one, and of that one all sectors but the first so many: torn from the front.
+    /// For `TornFront(n, k)`, everything survives except the first `k` sectors of write `n`.
     TornFront(usize, usize),
-    /// Each sector of each write by a random bit from this seed.
+    /// Each sector of each write survives at random, as drawn from this seed.
     Seeded(u64),
 }
 
-/// How the disk misbehaves.
+/// A fault that is injected into one write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
-    /// The write fails with an input/output error; half of it may have been written.
+    /// The write fails with an I/O error after half of it was written.
     Eio,
     /// The write fails because the disk is full; nothing of it is written.
     Enospc,
@@ -72,16 +76,17 @@ struct Written {
     slot: u32,
     offset: u64,
     bytes: u64,
-    /// Which of all operations it was, and how many had been begun when it was durable.
+    /// `order` is the write's number among all operations. `begun` is the number of operations that
+    /// had been started when it became durable.
     order: u64,
     begun: u64,
-    /// How many were durable with it.
+    /// The number of durable writes up to and including this one.
     nth: u64,
-    /// The pages that it touched, as they were before, each without the zeros at its end.
+    /// The previous content of each page that the write touched, without trailing zeros.
     before: Vec<Box<[u8]>>,
 }
 
-/// Slot, offset and bytes.
+/// A range on the disk: slot, offset and length in bytes.
 type Range = (u32, u64, u64);
 
 fn overlap((slot, offset, bytes): Range, (other, from, length): Range) -> bool {
@@ -93,7 +98,7 @@ impl Written {
         (self.slot, self.offset, self.bytes)
     }
 
-    /// What lay before where it was written.
+    /// Returns the bytes that this write overwrote.
     fn before(&self) -> Vec<u8> {
         let inside = self.offset as usize % ALIGNMENT;
         let mut bytes = Vec::with_capacity(inside + self.bytes as usize);
@@ -110,7 +115,8 @@ impl Written {
 struct Inner {
     segment_bytes: u64,
     slots: BTreeMap<u32, Sparse>,
-    /// When the first of what follows is due that is not held; `u64::MAX`: never.
+    /// The time at which the next operation completes, ignoring held writes, or `u64::MAX` if there
+    /// is none.
     next_due_ns: u64,
     pending: Vec<Pending>,
     creating: Vec<(u32, u64)>,
@@ -124,40 +130,41 @@ struct Inner {
     shortage: Option<Shortage>,
     faults: BTreeMap<u64, Fault>,
     unreadable: Vec<Range>,
-    /// Reads of these places return earlier bytes.
+    /// The ranges whose reads return stale data: slot, offset and the stale bytes.
     stale: Vec<(u32, u64, Vec<u8>)>,
     writes_failed: u64,
     durable_writes: u64,
-    /// When the newest log was made here.
+    /// The creation time of the newest log on this disk.
     newest_birth: u64,
     /// The latest writes that are durable, oldest first.
     written: VecDeque<Written>,
     random: u64,
     life: u64,
     writes_max: usize,
-    /// What each write wrote, when recording.
+    /// The slot, offset and data of each write, while recording is on.
     recording: Option<Vec<(u32, u64, Vec<u8>)>>,
     marks: Marks,
 }
 
-/// The marks beside a log: as the process sees them, and as the disk has them.
+/// The simulated marks file: its content in the page cache (`seen`) and on the disk.
 #[derive(Debug, Clone, Default)]
 struct Marks {
     seen: Vec<u8>,
     on_disk: Vec<u8>,
-    /// How many writes were durable when the process, and when the disk had them last.
+    /// The number of log writes that were durable when the marks were last settled, for the cached
+    /// and for the on-disk content.
     seen_upto: u64,
     on_disk_upto: u64,
     power_losses: u32,
     is_copy: bool,
 }
 
-/// The disk; clones share it.
+/// A simulated disk. Clones share its state.
 #[derive(Debug, Clone)]
 pub struct MemoryDisk(Arc<Mutex<Inner>>);
 
 impl MemoryDisk {
-    /// An empty disk with segments of this size and a seed for latencies.
+    /// Creates an empty disk with segments of this size. The seed determines the latencies.
     #[must_use]
     pub fn new(segment_bytes: u64, seed: u64) -> Self {
         let inner = Inner {
@@ -174,7 +181,7 @@ impl MemoryDisk {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A device on this disk. Earlier devices see no more completions.
+    /// Opens a device on this disk. Devices that were opened earlier get no more completions.
     #[must_use]
     pub fn device(&self) -> MemoryDevice {
         let mut inner = self.lock();
@@ -190,19 +197,22 @@ impl MemoryDisk {
         }
     }
 
-    /// Operations take a time between these, in nanoseconds, by the seed. Zero at first.
+    /// Sets the range, in nanoseconds, from which each operation's latency is drawn. The default is
+    /// zero.
     pub fn set_latency_ns(&self, least: u64, most: u64) {
         self.lock().latency_ns = (least, most.max(least));
     }
 
-    /// While held, writes complete only by [`MemoryDisk::release_write`].
+    /// Sets whether writes are held. A held write completes only after
+    /// [`MemoryDisk::release_write`].
     pub fn hold(&self, held: bool) {
         let mut inner = self.lock();
         inner.held = held;
         inner.look_ahead();
     }
 
-    /// Completes the `nth` of the held writes in flight, in the order they were begun. Returns whether there is one.
+    /// Lets the `nth` held write complete, counted in the order in which they were started. Returns
+    /// whether there is such a write.
     pub fn release_write(&self, nth: usize) -> bool {
         let mut inner = self.lock();
         let held = |inner: &Inner, pending: &Pending| {
@@ -219,7 +229,7 @@ impl MemoryDisk {
         order.is_some()
     }
 
-    /// Writes begun and not completed.
+    /// Returns the number of writes that were started and have not completed.
     #[must_use]
     pub fn writes_in_flight(&self) -> usize {
         self.lock()
@@ -229,7 +239,8 @@ impl MemoryDisk {
             .count()
     }
 
-    /// Sectors of each write in flight, in the order they were begun.
+    /// Returns the number of sectors of each write in flight, in the order in which they were
+    /// started.
     #[must_use]
     pub fn sectors_in_flight(&self) -> Vec<usize> {
         let inner = self.lock();
@@ -239,19 +250,20 @@ impl MemoryDisk {
             .collect()
     }
 
-    /// Writes ever begun.
+    /// Returns the total number of writes started.
     #[must_use]
     pub fn writes_begun(&self) -> u64 {
         self.lock().writes_begun
     }
 
-    /// When the next operation completes, for a simulator's clock.
+    /// Returns when the next operation completes, so that a simulator can advance its clock.
     #[must_use]
     pub fn next_completion_ns(&self) -> Option<u64> {
         self.outlook().1
     }
 
-    /// Returns the number of writes reported as failed for good and the time of the next completion.
+    /// Returns the number of writes that failed with an I/O error, and the time of the next
+    /// completion.
     #[must_use]
     pub fn outlook(&self) -> (u64, Option<u64>) {
         let inner = self.lock();
@@ -259,7 +271,8 @@ impl MemoryDisk {
         (inner.writes_failed, next)
     }
 
-    /// A power failure: the rule decides what is left of writes in flight; other operations in flight are lost.
+    /// Simulates a crash. The rule decides which writes in flight survive, and all other operations
+    /// in flight are lost.
     pub fn crash(&self, rule: Crash) {
         let mut inner = self.lock();
         inner.life += 1;
@@ -270,7 +283,8 @@ impl MemoryDisk {
         leave(&mut inner.slots, &pending, rule);
     }
 
-    /// The machine loses power: only the marks that the disk had remain. Call it beside [`MemoryDisk::crash`].
+    /// Simulates a power failure for the marks: only those that were written back remain. Call it
+    /// together with [`MemoryDisk::crash`].
     pub fn lose_power(&self) {
         let marks = &mut self.lock().marks;
         marks.power_losses += 1;
@@ -278,13 +292,13 @@ impl MemoryDisk {
         marks.seen_upto = marks.on_disk_upto;
     }
 
-    /// The marks as the process sees them.
+    /// Returns the content of the marks file as the process sees it.
     #[must_use]
     pub fn marks(&self) -> Vec<u8> {
         self.lock().marks.seen.clone()
     }
 
-    /// A copy of this disk as it would be after a crash; this one continues.
+    /// Returns a copy of this disk as a crash would leave it. This disk is not affected.
     #[must_use]
     pub fn after_crash(&self, rule: Crash) -> Self {
         let inner = self.lock();
@@ -297,12 +311,12 @@ impl MemoryDisk {
         disk
     }
 
-    /// Sets whether the disk has space for new files.
+    /// Sets whether the disk is too full for new files.
     pub fn set_full(&self, full: bool) {
         self.lock().full = full;
     }
 
-    /// The disk has space for this many files at most.
+    /// Limits the number of files that fit on the disk.
     pub fn set_slots_max(&self, slots_max: Option<u32>) {
         self.lock().slots_max = slots_max;
     }
@@ -312,26 +326,29 @@ impl MemoryDisk {
         self.lock().shortage = shortage;
     }
 
-    /// Makes the write begun after `after` more writes misbehave.
+    /// Injects a fault into the write that starts after `after` more writes.
     pub fn fault_write(&self, after: u64, fault: Fault) {
         let mut inner = self.lock();
         let number = inner.writes_begun + after;
         inner.faults.insert(number, fault);
     }
 
-    /// Reads that touch this range fail with an input/output error, until it is written again.
+    /// Makes reads that overlap this range fail with an I/O error, until the range is written
+    /// again.
     pub fn fail_reads(&self, slot: u32, offset: u64, bytes: u64) {
         self.lock().unreadable.push((slot, offset, bytes));
     }
 
-    /// Reads return the bytes from before this durable write, until the place is written again.
+    /// Makes reads of this range return what its last durable write overwrote, until the range is
+    /// written again.
     pub fn stale_reads(&self, slot: u32, offset: u64, bytes: u64) {
         let before = self.before(slot, offset, bytes);
         self.lock().stale.push((slot, offset, before));
     }
 
-    /// What was on the disk before the latest durable write of just this range: of another use of the file, of a life that
-    /// was cut off, or zeros where nothing was; zeros too when that write is not remembered.
+    /// Returns the bytes that the latest durable write of exactly this range overwrote. They may
+    /// stem from an earlier use of the file or from a truncated incarnation. Returns zeros if the
+    /// disk does not remember such a write.
     #[must_use]
     pub fn before(&self, slot: u32, offset: u64, bytes: u64) -> Vec<u8> {
         let inner = self.lock();
@@ -341,7 +358,7 @@ impl MemoryDisk {
         written.map_or_else(|| vec![0; bytes as usize], Written::before)
     }
 
-    /// Reads work everywhere again.
+    /// Ends all injected read errors and stale reads.
     pub fn heal_reads(&self) {
         let mut inner = self.lock();
         inner.unreadable.clear();
@@ -353,9 +370,12 @@ impl MemoryDisk {
         self.edit(slot, |bytes| bytes[offset as usize] ^= 1 << (bit & 7));
     }
 
-    /// Slot, offset and bytes of a durable write that later ones have left as it was and that at least two of them
-    /// vouch for: they were begun when it was durable already, with all before it. Chosen by the roll of a die; `None`
-    /// where there is none.
+    /// Picks, by the random number `roll`, a durable write whose damage recovery cannot mistake for
+    /// a torn tail. Returns its slot, offset and length, or `None` if the picked write does not
+    /// qualify.
+    ///
+    /// A write qualifies if it was not overwritten, and at least two later writes were started
+    /// after it and all earlier writes had become durable.
     #[must_use]
     pub fn settled_write(&self, roll: u64) -> Option<(u32, u64, u64)> {
         let inner = self.lock();
@@ -380,12 +400,12 @@ impl MemoryDisk {
         is_settled.then_some(chosen.range())
     }
 
-    /// Ends all planned faults of writes.
+    /// Cancels all write faults that have not happened yet.
     pub fn heal_writes(&self) {
         self.lock().faults.clear();
     }
 
-    /// Changes the bytes of a slot at will.
+    /// Lets `change` modify the bytes of a slot.
     pub fn edit(&self, slot: u32, change: impl FnOnce(&mut Vec<u8>)) {
         if let Some(file) = self.lock().slots.get_mut(&slot) {
             let mut bytes = file.to_vec();
@@ -394,8 +414,9 @@ impl MemoryDisk {
         }
     }
 
-    /// Slot and offset of a durable write: the newest, or so many before it as long as they are remembered and are in the same
-    /// file.
+    /// Returns the slot and offset of the `back`-th newest durable write, where 1 is the newest and
+    /// 0 gives `None`. The search stops early at the oldest remembered write, or where the writes
+    /// change to another file.
     #[must_use]
     pub fn written_before(&self, back: u64) -> Option<(u32, u64)> {
         let inner = self.lock();
@@ -409,8 +430,8 @@ impl MemoryDisk {
         older.last().map(|one| (one.slot, one.offset))
     }
 
-    /// What was durable when the write at this place was: whether the marks include it now, and whether they still would
-    /// after a power failure.
+    /// Returns whether the marks cover the durable write at this offset, and whether they would
+    /// still cover it after a power failure.
     #[must_use]
     pub fn is_marked(&self, slot: u32, offset: u64) -> (bool, bool) {
         let inner = self.lock();
@@ -422,8 +443,11 @@ impl MemoryDisk {
         (nth <= marks.seen_upto, nth <= marks.on_disk_upto)
     }
 
-    /// These files hold what they held once; files that were not there then stay as they are. False, and nothing has changed, when
-    /// there is no room for them, or another log was begun since. Nothing may be in flight.
+    /// Restores files to an earlier content, and leaves all other files as they are. `begun` is the
+    /// value of `newest_birth` at the time of the copy. No operation may be in flight.
+    ///
+    /// Returns false and changes nothing if the files do not fit, or if a new log was created since
+    /// the copy.
     pub fn put_back(&self, slots: BTreeMap<u32, Vec<u8>>, begun: u64) -> bool {
         let mut inner = self.lock();
         let new = slots.keys().filter(|slot| !inner.slots.contains_key(slot));
@@ -437,7 +461,7 @@ impl MemoryDisk {
         true
     }
 
-    /// When the newest log was made here.
+    /// Returns the creation time of the newest log on this disk.
     #[must_use]
     pub fn newest_birth(&self) -> u64 {
         self.lock().newest_birth
@@ -448,7 +472,7 @@ impl MemoryDisk {
         self.lock().slots.remove(&slot);
     }
 
-    /// A copy of the slots as they would be found after the power went and nothing in flight was left.
+    /// Returns a copy of all slots without the writes that are in flight.
     #[must_use]
     pub fn image(&self) -> BTreeMap<u32, Vec<u8>> {
         let inner = self.lock();
@@ -456,7 +480,7 @@ impl MemoryDisk {
         slots.map(|(slot, file)| (*slot, file.to_vec())).collect()
     }
 
-    /// A new disk with these slots.
+    /// Creates a disk that holds these slots.
     #[must_use]
     pub fn from_image(segment_bytes: u64, image: BTreeMap<u32, Vec<u8>>) -> Self {
         let disk = Self::new(segment_bytes, 0);
@@ -464,19 +488,20 @@ impl MemoryDisk {
         disk
     }
 
-    /// Whether some reads fail or return earlier bytes.
+    /// Returns whether read errors or stale reads are injected anywhere.
     #[must_use]
     pub fn has_bad_reads(&self) -> bool {
         let inner = self.lock();
         !inner.unreadable.is_empty() || !inner.stale.is_empty()
     }
 
-    /// Replaces the disk's contents by another one's, or by nothing, as if it was exchanged. Nothing may be in flight.
+    /// Replaces all slots and clears the marks, as if the disk were swapped. No operation may be in
+    /// flight.
     pub fn exchange(&self, slots: BTreeMap<u32, Vec<u8>>) {
         self.exchange_all(slots, Vec::new());
     }
 
-    /// The same, with the copied marks of the other one.
+    /// Replaces all slots like `exchange`, and installs `marks` as a copy of another disk's marks.
     pub fn exchange_all(&self, slots: BTreeMap<u32, Vec<u8>>, marks: Vec<u8>) {
         let mut inner = self.lock();
         inner.slots = sparse(&slots);
@@ -485,12 +510,13 @@ impl MemoryDisk {
         (inner.marks.seen, inner.marks.on_disk) = (marks.clone(), marks);
     }
 
-    /// Remembers from here on what each write writes; see [`MemoryDisk::recorded`].
+    /// Starts to record the data of each write. See [`MemoryDisk::recorded`].
     pub fn record(&self) {
         self.lock().recording = Some(Vec::new());
     }
 
-    /// Slot, offset and bytes of each write begun since [`MemoryDisk::record`].
+    /// Returns the slot, offset and data of each write that was started since
+    /// [`MemoryDisk::record`].
     #[must_use]
     pub fn recorded(&self) -> Vec<(u32, u64, Vec<u8>)> {
         self.lock().recording.clone().unwrap_or_default()
@@ -504,7 +530,7 @@ fn sparse(image: &BTreeMap<u32, Vec<u8>>) -> BTreeMap<u32, Sparse> {
         .collect()
 }
 
-/// Applies the rule to the writes in flight.
+/// Applies those sectors of the writes in flight that survive under the crash rule.
 fn leave(slots: &mut BTreeMap<u32, Sparse>, pending: &[Pending], rule: Crash) {
     let mut coins = match rule {
         Crash::Seeded(seed) => seed,
@@ -547,7 +573,7 @@ fn apply(
         return;
     };
     let at = (operation.offset + shift) as usize + from;
-    // What goes astray behind the end is nowhere.
+    // A write that is misdirected beyond the end of the file is lost.
     slot.write(at, &operation.buffer[from..from + bytes]);
 }
 
@@ -556,7 +582,7 @@ impl Inner {
         self.held && pending.is_write && !self.released.contains(&pending.order)
     }
 
-    /// Sees anew when the next operation completes.
+    /// Recomputes the time at which the next operation completes.
     fn look_ahead(&mut self) {
         let operations = self.pending.iter();
         let operations = operations.filter(|pending| !self.is_held(pending));
@@ -620,7 +646,8 @@ impl Inner {
         });
     }
 
-    /// Writing a sector repairs it: earlier read errors there are over.
+    /// Clears the read errors and stale reads that overlap a written range, because writing a
+    /// sector repairs it.
     fn mend(&mut self, written: Range) {
         self.unreadable.retain(|&bad| !overlap(bad, written));
         self.stale
@@ -690,7 +717,7 @@ impl Inner {
     }
 }
 
-/// The next number of a small generator (splitmix64), good enough for random bits.
+/// Returns the next number of the generator splitmix64.
 fn next_random(state: &mut u64) -> u64 {
     *state = state.wrapping_add(0x9E37_79B9_7F4A_7C15);
     let mut mixed = *state;
@@ -699,7 +726,7 @@ fn next_random(state: &mut u64) -> u64 {
     mixed ^ (mixed >> 31)
 }
 
-/// One life of a device on a [`MemoryDisk`], from an opening to a crash.
+/// A device on a [`MemoryDisk`]. It works until the disk crashes or another device is opened.
 #[derive(Debug)]
 pub struct MemoryDevice {
     disk: MemoryDisk,
@@ -709,7 +736,7 @@ pub struct MemoryDevice {
 }
 
 impl MemoryDevice {
-    /// The log on it is encrypted, if there are keys.
+    /// Sets the keys with which the log on this device is encrypted. `None` means no encryption.
     #[must_use]
     pub fn with_keys(mut self, keys: Option<LogKeys>) -> Self {
         self.keys = keys;
@@ -754,14 +781,14 @@ impl MemoryDevice {
     }
 }
 
-/// The marks of one life of a device.
+/// The access of one `MemoryDevice` to the simulated marks file.
 struct MemoryMarks {
     disk: MemoryDisk,
     life: u64,
 }
 
 impl MemoryMarks {
-    /// Changes from an earlier device are ignored.
+    /// Applies a change to the marks, unless a crash or a newer device has ended this device.
     fn change(&self, change: impl FnOnce(&mut Marks)) {
         let mut inner = self.disk.lock();
         if inner.life == self.life {

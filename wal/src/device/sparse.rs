@@ -1,20 +1,22 @@
-//! A file in memory that uses memory only for what was written to it.
+//! A sparse in-memory file, which uses memory only for the data that was written to it.
 //!
 //! - Unwritten parts read as zeros.
-//! - A page keeps its bytes up to the last that is not zero: blocks are padded to pages, and most are far shorter.
+//! - A page is stored without its trailing zeros. Blocks are padded to full pages, and most blocks
+//!   are much shorter than a page.
 
 use crate::device::ALIGNMENT;
 
-/// A file of one size.
+/// A sparse file of fixed length.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Sparse {
     len: usize,
-    /// Page by page, without the zeros at its end; behind the last there are zeros only.
+    /// The content of each page without its trailing zeros. Pages beyond the end of the list are
+    /// all zeros.
     pages: Vec<Box<[u8]>>,
 }
 
 impl Sparse {
-    /// This many zeros.
+    /// Creates a file of `len` zeros.
     pub(crate) const fn zeros(len: usize) -> Self {
         Self {
             len,
@@ -22,7 +24,7 @@ impl Sparse {
         }
     }
 
-    /// These bytes.
+    /// Creates a file with this content.
     pub(crate) fn of(bytes: &[u8]) -> Self {
         let mut file = Self::zeros(bytes.len());
         let is_written = file.write(0, bytes);
@@ -30,7 +32,7 @@ impl Sparse {
         file
     }
 
-    /// All bytes, zeros included.
+    /// Returns the complete content, zeros included.
     pub(crate) fn to_vec(&self) -> Vec<u8> {
         let mut bytes = vec![0; self.len];
         for (page, into) in self.pages.iter().zip(bytes.chunks_mut(ALIGNMENT)) {
@@ -39,7 +41,7 @@ impl Sparse {
         bytes
     }
 
-    /// Reads from `offset` on; false, and nothing is read, when the file ends before.
+    /// Reads at `offset`. Returns false and reads nothing if the range exceeds the file.
     pub(crate) fn read(&self, offset: usize, into: &mut [u8]) -> bool {
         if !self.holds(offset, into.len()) {
             return false;
@@ -60,12 +62,13 @@ impl Sparse {
         true
     }
 
-    /// Writes from `offset` on; false, and nothing is written, when the file ends before.
+    /// Writes at `offset`. Returns false and writes nothing if the range exceeds the file.
     pub(crate) fn write(&mut self, offset: usize, bytes: &[u8]) -> bool {
         self.exchange(offset, bytes, |_| {})
     }
 
-    /// The same; reports the earlier content of each page that it touches, without the zeros at its end.
+    /// Writes like `write`, and passes the previous content of each touched page, without trailing
+    /// zeros, to `before`.
     pub(crate) fn exchange(
         &mut self,
         offset: usize,
@@ -114,7 +117,7 @@ impl Sparse {
     }
 }
 
-/// The bytes up to the last that is not zero.
+/// Returns the bytes without their trailing zeros.
 fn without_zeros(bytes: &[u8]) -> &[u8] {
     let mut end = bytes.len();
     while end >= 16 && bytes[end - 16..end] == [0; 16] {

@@ -1,13 +1,17 @@
-//! The fast device: a ring of its own, files past the page cache, durable writes from registered memory.
+//! The fast device, which uses its own io_uring instance, direct I/O and durable writes from
+//! registered buffers.
 #![expect(
     unsafe_code,
     reason = "the ring is shared memory with the kernel, which reads and writes our buffers"
 )]
 //!
-//! - A buffer handed to the kernel stays in `flight` until its completion was seen; dropping the device waits.
-//! - Each operation has a hard link to a write of one byte to the notify socket, which happens after its completion was
-//!   posted, also after a failure. So the thread that waits on the socket is always woken.
-//! - Files and buffers that the kernel refuses to register are used unregistered, and [`Traits`] reports it.
+//! - A buffer that the kernel uses stays in `flight` until its completion was seen. Dropping the
+//!   device waits for all completions.
+//! - Each operation is linked (`IOSQE_IO_HARDLINK`) to a send of one byte on the notify socket. The
+//!   send happens after the completion is posted, even if the operation failed, so a thread that
+//!   waits on the socket always wakes up.
+//! - If the kernel refuses to register files or buffers, they are used unregistered, and [`Traits`]
+//!   reports this.
 
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
@@ -25,13 +29,15 @@ use crate::device::folder::{self, Folder};
 use crate::device::{Action, Completion, Device, DeviceError, Errno, Operation, Source, Traits};
 use crate::marks::MarkStore;
 
-/// Operations in the kernel at once.
+/// The maximum number of operations in flight.
 const FLIGHT_MAX: usize = 32;
-/// Each operation takes two entries: itself and its notification.
+/// The size of the submission queue. Each operation takes one entry for itself and one for its
+/// notification.
 const RING_ENTRIES: u32 = 2 * FLIGHT_MAX as u32;
-/// Files the ring can hold registered, the lock's among them; segments beyond are used by descriptor.
+/// The maximum number of registered files, including the lock file. Further segment files are
+/// accessed by descriptor.
 const FILES_MAX: u32 = 1024;
-/// Where the lock's file is among them. The segment of slot `n` follows as number `n + 1`.
+/// The index of the lock file among the registered files. The file of slot `n` has index `n + 1`.
 const LOCK: u32 = 0;
 const NOTIFICATION: u64 = u64::MAX;
 static NOTIFY_BYTE: u8 = 1;
@@ -41,7 +47,7 @@ struct InFlight {
     is_write: bool,
 }
 
-/// A folder of segment files, read and written through a ring of its own.
+/// A folder of segment files that is read and written through its own io_uring instance.
 pub struct UringDevice {
     ring: IoUring,
     folder: Folder,
@@ -50,11 +56,11 @@ pub struct UringDevice {
     flight: Vec<Option<InFlight>>,
     free: Vec<usize>,
     begun: usize,
-    /// Places for registered files; at least that of the lock.
+    /// The size of the table of registered files. It is at least 1, for the lock file.
     places: u32,
     files_registered: bool,
     buffers_registered: bool,
-    /// Completed reads ahead that were not requested yet.
+    /// Completed read-ahead operations that the caller has not collected yet.
     landed: Vec<Completion>,
     keys: Option<LogKeys>,
 }
@@ -63,13 +69,17 @@ fn barred(error: &io::Error) -> DeviceError {
     DeviceError::Barred(Errno(error.raw_os_error().unwrap_or(0)))
 }
 
-/// A plain ring: completions interrupt the thread, so that one that spins sees them as soon as one that sleeps.
+/// Creates a ring with default flags. Completions then interrupt the thread, so a thread that spins
+/// sees them as early as one that sleeps.
 fn new_ring() -> Result<IoUring, DeviceError> {
     IoUring::new(RING_ENTRIES).map_err(|error| barred(&error))
 }
 
-/// Registers the lock's file, and as many places for segments as the kernel allows: no more than the process may have open
-/// files, empty places only since 5.19, and tables with some empty places since 5.5.
+/// Registers the lock file and empty table entries for segment files, and returns the size of the
+/// table.
+///
+/// The table may not exceed the process's limit of open files. Linux accepts partly empty tables
+/// since 5.5. If the kernel refuses the table, only the lock file is registered.
 fn register_places(ring: &IoUring, lock: RawFd) -> io::Result<u32> {
     const NOBODY: RawFd = -1;
     let allowed = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
@@ -86,19 +96,20 @@ fn register_places(ring: &IoUring, lock: RawFd) -> io::Result<u32> {
 }
 
 impl UringDevice {
-    /// The log on it is encrypted, if there are keys.
+    /// Sets the keys with which the log on this device is encrypted. `None` means no encryption.
     #[must_use]
     pub fn with_keys(mut self, keys: Option<LogKeys>) -> Self {
         self.keys = keys;
         self
     }
 
-    /// Opens or makes the folder with segments of this size. One byte is sent on `notify`, one end of a
-    /// socket pair, after each completion; its reader may sleep until then.
+    /// Opens or creates the folder for segments of this size. `notify` is one end of a socket pair.
+    /// The device sends one byte on it after each completion, so that the reader can sleep until
+    /// then.
     ///
     /// # Errors
-    /// [`DeviceError::Barred`] where io_uring is not allowed; else when the folder cannot be opened, is in
-    /// use, or holds files of another size.
+    /// Returns [`DeviceError::Barred`] if io_uring is not allowed. Also fails if the folder cannot
+    /// be opened, is in use, or holds files of another size.
     pub fn open(
         path: &Path,
         segment_bytes: u64,
@@ -110,7 +121,7 @@ impl UringDevice {
         let waker = notify.as_ref().map(|socket| {
             let socket = Arc::clone(socket);
             let wake: Waker = Arc::new(move || {
-                // A full socket has unread bytes: its reader wakes in any case.
+                // If the socket is full, it has unread bytes, so its reader wakes up anyway.
                 let flags = rustix::net::SendFlags::DONTWAIT | rustix::net::SendFlags::NOSIGNAL;
                 let _ = rustix::net::send(&*socket, &[NOTIFY_BYTE], flags);
             });
@@ -118,8 +129,8 @@ impl UringDevice {
         });
         let filler = Filler::start(folder.maker(), waker);
         let filler = filler.map_err(|error| DeviceError::from_io(Action::Open, None, &error))?;
-        // After a kill, the ring lives until its writes have ended, and holds this reference to the lock. So nobody can
-        // open the log while one of our writes may still land in it.
+        // If the process is killed, the ring keeps the lock file open until its writes have ended.
+        // So nobody can open the log while one of our writes may still land in it.
         let places = register_places(&ring, folder.lock_fd())
             .map_err(|error| DeviceError::from_io(Action::Ring, None, &error))?;
         let mut device = Self {
@@ -185,8 +196,9 @@ impl UringDevice {
             is_write,
         });
         let mut queue = self.ring.submission();
-        // SAFETY: the buffer is kept in `flight`, unmoved in memory and untouched, until its completion was
-        // seen; the file and the socket live as long as the ring; the byte sent is static.
+        // SAFETY: the buffer is kept in `flight`, unmoved in memory and untouched, until its
+        // completion was seen; the file and the socket live as long as the ring; the byte sent is
+        // static.
         let pushed = unsafe {
             queue.push(&entry).and_then(|()| {
                 notification
@@ -252,7 +264,7 @@ impl UringDevice {
     }
 }
 
-/// The ring entry of an operation on a registered or a plain file.
+/// Builds the submission entry for an operation on a registered or an unregistered file.
 fn entry_on(
     file: impl io_uring_file::File,
     operation: &mut Operation,
@@ -261,7 +273,7 @@ fn entry_on(
     file.entry(operation, is_write)
 }
 
-/// Registered and plain files take the same operations.
+/// Builds submission entries in the same way for registered files and for plain descriptors.
 mod io_uring_file {
     use io_uring::{opcode, squeue, types};
 
@@ -388,8 +400,8 @@ impl Device for UringDevice {
                 iov_len: buffer.len(),
             })
             .collect();
-        // SAFETY: the kernel pins the pages and touches them only for operations begun above, which keep
-        // their buffer; memory freed after its last completion is never named again.
+        // SAFETY: the kernel pins the pages and touches them only for operations begun above, which
+        // keep their buffer; memory freed after its last completion is never named again.
         let registered = unsafe { self.ring.submitter().register_buffers(&vectors) };
         self.buffers_registered = registered.is_ok();
         if self.buffers_registered {
@@ -416,7 +428,7 @@ impl Device for UringDevice {
         if self.begun == 0 {
             return;
         }
-        // A ring that is short of resources or interrupted keeps its entries: they leave with the next call.
+        // If the call is interrupted or lacks resources, the entries stay queued for the next call.
         if self.ring.submit().is_ok() && self.ring.submission().is_empty() {
             self.begun = 0;
         }
@@ -464,7 +476,7 @@ impl Drop for UringDevice {
                 }
             }
         }
-        // Nothing is in flight: the lock need not wait until the kernel has taken the ring apart.
+        // No write is in flight, so release the lock without waiting for the ring's teardown.
         let _ = self.ring.submitter().register_files_update(LOCK, &[-1]);
     }
 }
@@ -479,7 +491,7 @@ fn the_ring_holds_the_lock_however_few_files_the_process_may_have() {
     };
     let file = tempfile::tempfile().expect("a temporary file");
     let before = getrlimit(Resource::Nofile);
-    // The default limit of most systems, enough for all tests that run beside this one.
+    // This is the default limit of most systems, and enough for the tests that run in parallel.
     let usual = Rlimit {
         current: Some(1024),
         ..before

@@ -1,9 +1,12 @@
-//! Runs steps of background work on a thread that gets only idle processors, so that no request waits behind them.
+//! A worker thread that runs background steps only on idle processors, so that requests never wait
+//! for them.
 //!
-//! - Without privileges a thread cannot leave that policy. So the caller keeps its own, and takes the steps itself while they
-//!   are urgent or processors are short, and for a while after that.
-//! - A step that has begun cannot be taken back. If the cores come to wait for it, their processors are idle.
-//! - Where the system refuses the policy, it is an ordinary thread.
+//! - The worker runs under `SCHED_IDLE`, which an unprivileged thread cannot leave. The caller
+//!   therefore keeps its normal priority. It runs a step itself when the step is urgent or the
+//!   worker is starved, and then also runs the next 64.
+//! - A step that the worker has started cannot be taken back. If the cores end up waiting for that
+//!   step, their processors become idle and the worker can finish it.
+//! - If the system refuses `SCHED_IDLE`, the worker is an ordinary thread.
 #![expect(unsafe_code, reason = "attributes of a thread have no safe call")]
 
 use std::io;
@@ -12,29 +15,34 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
-/// What a step may take on the mean, with its waits for the disk and for bursts of requests.
+/// The time that a step may take on average, including waits for the disk and for bursts of
+/// requests.
 const ALLOWED: Duration = Duration::from_millis(10);
 
-/// Processors are short once steps are late by so many times that.
+/// The accumulated delay, in multiples of `ALLOWED`, at which the worker counts as starved.
 const PATIENCE: u32 = 50;
 
-/// What is left of it for the next try: processors may stay short.
+/// The delay, in multiples of `ALLOWED`, that is tolerated when a starved worker is tried again. It
+/// is short because the processors may still be busy.
 const PATIENCE_AGAIN: u32 = 5;
 
-/// Steps that the caller then takes itself: up to a second of heavy load.
+/// The number of steps that the caller runs itself after an urgent step or a starved worker. They
+/// cover up to a second of heavy load.
 const OWN_STEPS: u32 = 64;
 
-/// Its thread ends with it.
+/// The handle of an idle-priority worker. The worker ends when the handle is dropped.
 pub(super) struct Idle {
     steps: Sender<Box<dyn FnOnce() + Send>>,
     own_steps: u32,
-    /// How often [`ALLOWED`] has passed without a step, less the steps since.
+    /// The accumulated delay. It rises whenever [`ALLOWED`] passes without a result, and falls with
+    /// each step that the worker completes.
     late: u32,
     pause_max: Duration,
 }
 
 impl Idle {
-    /// Before a step of its own that is not urgent, the caller waits up to `pause_max` for an idle processor.
+    /// Starts the worker. When the caller has to run a step itself that is not urgent, it first
+    /// waits up to `pause_max` for an idle processor.
     pub(super) fn start(name: &str, pause_max: Duration) -> io::Result<Self> {
         let (steps, offered) = channel::<Box<dyn FnOnce() + Send>>();
         thread::Builder::new().name(name.to_owned()).spawn(|| {
@@ -49,7 +57,7 @@ impl Idle {
         })
     }
 
-    /// Runs the step once, there or here.
+    /// Runs the step exactly once, on the worker or on the calling thread, and returns its result.
     pub(super) fn run<T: Send + 'static>(
         &mut self,
         is_urgent: impl Fn() -> bool,
@@ -62,7 +70,7 @@ impl Idle {
         if self.own_steps > 0 {
             self.own_steps -= 1;
             if !self.pause_max.is_zero() {
-                // Either way it is time.
+                // The step runs next, whether a processor became idle or the pause ran out.
                 let _ = self.offer(|| ()).recv_timeout(self.pause_max);
             }
             return step();
@@ -102,11 +110,12 @@ fn claim<S>(step: &Mutex<Option<S>>) -> Option<S> {
 fn run_when_idle() {
     #[cfg(target_os = "linux")]
     {
-        // SAFETY: a structure of integers, for which zeros are values.
+        // SAFETY: the structure holds only integers, for which zero is a valid value.
         let mut wanted: libc::sched_attr = unsafe { std::mem::zeroed() };
         wanted.size = size_of::<libc::sched_attr>() as u32;
         wanted.sched_policy = libc::SCHED_IDLE.cast_unsigned();
-        // SAFETY: thread 0 is the calling one; the kernel reads as many bytes as the size field says, all of them initialised.
+        // SAFETY: thread 0 is the calling one; the kernel reads as many bytes as the size field
+        // says, all of them initialised.
         let _ = unsafe { libc::syscall(libc::SYS_sched_setattr, 0, &raw const wanted, 0) };
     }
 }
@@ -118,7 +127,7 @@ mod tests {
     fn policy() -> i32 {
         let stat = std::fs::read_to_string("/proc/thread-self/stat").expect("Linux tells");
         let (_, fields) = stat.rsplit_once(") ").expect("behind the name");
-        // Field 41; these begin with the third.
+        // The policy is field 41, and `fields` starts at field 3.
         let policy = fields.split(' ').nth(38).expect("it has so many");
         policy.parse().expect("a number")
     }
@@ -129,7 +138,7 @@ mod tests {
         assert_eq!(idle.offer(policy).recv(), Ok(libc::SCHED_IDLE));
         assert_eq!(idle.run(|| true, policy), own);
         assert!((0..OWN_STEPS).all(|_| idle.run(|| false, policy) == own));
-        // On a busy machine it may take some tries.
+        // On a busy machine, the worker may need several tries to get a processor.
         assert!((0..1_000_000).any(|_| idle.run(|| false, policy) == libc::SCHED_IDLE));
     }
 

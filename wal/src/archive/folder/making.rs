@@ -1,9 +1,12 @@
-//! A thread that makes files, a piece at a time, while another one writes to the disk what was made before.
+//! The producer thread, which generates the contents of files piece by piece while the I/O thread
+//! writes earlier pieces.
 //!
-//! - Groups take turns; the files of a group are made one after the other.
-//! - Steps take idle processors, unless a core is in a hurry: requests come first.
-//! - A few pieces are on their way at most; their memory is used again.
-//! - A file that is not wanted any more is given up behind its last piece, so that none comes after that.
+//! - Groups are served round-robin. The files of one group are produced one after the other.
+//! - Steps run only on idle processors, so that requests come first, unless a core has declared its
+//!   work urgent.
+//! - Only a few pieces are in flight at a time, and their buffers are reused.
+//! - The command to discard a file is queued after the file's last produced piece, so that no piece
+//!   arrives after it.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -13,20 +16,20 @@ use super::idle::Idle;
 use super::{Command, FolderState, Job};
 use crate::archive::{Maker, Name, PIECE_BYTES_MAX, Place};
 
-/// Bytes of every piece but the last. Aligned pieces of this size cost the system less than half of what others do: it keeps
-/// each in one large page.
+/// The size in bytes of every piece except the last. The kernel keeps an aligned piece of this size
+/// in one large page, which more than halves its cost.
 const PIECE_BYTES: usize = PIECE_BYTES_MAX;
 
-/// Pieces that are on their way to the disk.
+/// The maximum number of pieces in flight to the disk.
 const PIECES: usize = 3;
 
-/// What the thread is asked for.
+/// A request to the producer thread.
 pub(super) enum Order {
     Make(Arc<FolderState>, Name, Maker),
     Abandon(Arc<FolderState>, Name),
 }
 
-/// A piece, and where its memory goes when it is written.
+/// A piece of a file. Dropping it returns its buffer to the producer thread.
 pub(super) struct Piece {
     pub(super) bytes: Vec<u8>,
     back: Sender<Vec<u8>>,
@@ -34,24 +37,24 @@ pub(super) struct Piece {
 
 impl Drop for Piece {
     fn drop(&mut self) {
-        // Whoever made it may have ended.
+        // The producer thread may have ended.
         let _ = self.back.send(std::mem::take(&mut self.bytes));
     }
 }
 
-/// A file in the making.
+/// A file that is being produced.
 struct Making {
     state: Arc<FolderState>,
     name: Name,
     maker: Maker,
     has_begun: bool,
     is_made: bool,
-    /// Made, and in no piece yet.
+    /// Bytes that were produced but did not fit into the previous piece.
     rest: Vec<u8>,
 }
 
 impl Making {
-    /// Fills the next piece; true if it is the last.
+    /// Fills the next piece. Returns true if it is the last piece of the file.
     fn fill(&mut self, piece: &mut Vec<u8>, idle: &mut Idle, others: &Lanes) -> bool {
         piece.clear();
         piece.append(&mut self.rest);
@@ -74,7 +77,7 @@ impl Making {
     }
 }
 
-/// Files by group, each group's in their order.
+/// The files to produce, with one FIFO queue per group.
 #[derive(Default)]
 struct Lanes(VecDeque<VecDeque<Making>>);
 
@@ -103,13 +106,13 @@ impl Lanes {
                 }
                 self.0.retain(|lane| !lane.is_empty());
                 let command = Command::AbandonMade(name);
-                // The disk's thread ends after this one.
+                // The send cannot fail, because the I/O thread outlives this thread.
                 let _ = disk.send(Job { state, command });
             }
         }
     }
 
-    /// Makes the next piece.
+    /// Produces one piece for the next group and sends it to the I/O thread.
     fn go_on(
         &mut self,
         mut bytes: Vec<u8>,
@@ -130,7 +133,7 @@ impl Lanes {
         let back = back.clone();
         let command = Command::Made(making.name, Piece { bytes, back }, place);
         let state = Arc::clone(&making.state);
-        // The disk's thread ends after this one.
+        // The send cannot fail, because the I/O thread outlives this thread.
         let _ = disk.send(Job { state, command });
         if is_last {
             lane.pop_front();
@@ -141,11 +144,11 @@ impl Lanes {
     }
 }
 
-/// The thread's loop; it ends when the channel closes.
+/// Runs the producer thread until the channel of requests closes.
 pub(super) fn work(orders: &Receiver<Order>, disk: &Sender<Job>, idle: &mut Idle) {
     let (back, free) = channel();
     for _ in 0..PIECES {
-        // Its other end is here.
+        // The send cannot fail, because this function holds the receiver.
         let _ = back.send(Vec::with_capacity(PIECE_BYTES));
     }
     let mut lanes = Lanes::default();
@@ -165,7 +168,7 @@ pub(super) fn work(orders: &Receiver<Order>, disk: &Sender<Job>, idle: &mut Idle
             }
         }
         if lanes.0.is_empty() {
-            // Nothing is wanted any more.
+            // All files were abandoned, so the buffer goes back unused.
             let _ = back.send(bytes);
         } else {
             lanes.go_on(bytes, &back, disk, idle);
