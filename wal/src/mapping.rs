@@ -1,14 +1,19 @@
-//! Memory-mapped files on disks that may fail: an unreadable page is replaced by memory, and the process continues.
+//! Memory-mapped files that tolerate disk errors: a page that faults is replaced by memory, and the
+//! process continues.
 //!
-//! - If a mapped page cannot be read (a bad sector, a truncated file) or has no space to be written (a copy-on-write file
-//!   system), the kernel sends SIGBUS, which would end the process. A handler maps a page of memory there.
-//! - A page that can still be read is copied first: nothing is lost, and it is in memory from then on ([`pages_moved`]).
-//! - A page that cannot be read is filled with zeros, and its mapping counts as damaged. Callers check this before a
-//!   decision based on mapped data leaves the node ([`Watch::has_lost`]), unless the data has its own checksum.
-//! - The same handler brings in the pages of encrypted files ([`decrypted`]).
-//! - A SIGBUS for another address goes to the handler that was there before.
+//! - The kernel sends SIGBUS if a mapped page cannot be read (a bad sector or a truncated file) or
+//!   has no space to be written (a full copy-on-write file system). That would end the process, so
+//!   a handler maps a page of memory at the address.
+//! - If the page is still readable, it is copied first. No data is lost, and the page stays in
+//!   memory ([`pages_moved`]).
+//! - If the page is unreadable, it is replaced by zeros, and its mapping counts as damaged. Unless
+//!   the data has its own checksum, callers must check for this ([`Watch::has_lost`]) before a
+//!   result based on mapped data leaves the node.
+//! - The same handler decrypts the pages of encrypted files on demand ([`decrypted`]).
+//! - A SIGBUS for any other address is passed to the previously installed handler.
 //!
-//! Only Linux reports the cause and address reliably; on other systems a failed page ends the process.
+//! Only Linux reports the cause and the address reliably. On other systems a failed page ends the
+//! process.
 #![expect(unsafe_code, reason = "mappings and signal handlers have no safe form")]
 
 pub mod decrypted;
@@ -26,14 +31,16 @@ use memmap2::{Mmap, MmapMut};
 
 use crate::cipher::file::Decryptor;
 
-/// Mappings of one row of the register.
+/// The number of mappings in one row of the registry.
 const ROW: usize = 128;
-/// The owner of writable mappings: all watches are notified of their losses.
+/// The owner id of writable mappings. Every `Watch` is notified when such a mapping loses a page.
 const ANYBODY: usize = 0;
 
-/// Where a mapping lies. Changed under the lock of `FREE` alone, and read by the handler at any moment.
+/// The address range of a registered mapping. It is changed only under the lock of `FREE`, but the
+/// signal handler may read it at any moment.
 struct MappedRange {
-    /// 0: free. Set last and cleared first, so that a reader that sees the same start twice has read the matching end.
+    /// The start address, or 0 if the entry is free. It is set last and cleared first, so a reader
+    /// that sees the same start twice has read the matching end.
     start: AtomicUsize,
     end: AtomicUsize,
     owner: AtomicUsize,
@@ -41,7 +48,8 @@ struct MappedRange {
     has_lost: AtomicBool,
 }
 
-/// A row of the register: it grows, never moves, and is never returned.
+/// A row of the registry of mappings. Rows are added but never moved or freed, so the signal
+/// handler can read them without a lock.
 struct Row {
     places: [MappedRange; ROW],
     next: OnceLock<Box<Self>>,
@@ -49,10 +57,11 @@ struct Row {
 
 static REGISTER: Row = Row::new();
 static FREE: Mutex<Vec<&'static MappedRange>> = Mutex::new(Vec::new());
-/// How SIGBUS was handled before.
+/// The SIGBUS action that was installed before ours.
 static BEFORE: OnceLock<libc::sigaction> = OnceLock::new();
 static PAGE_BYTES: AtomicUsize = AtomicUsize::new(4096);
-/// A file in memory for copied pages, its requested size, and the number of pages in it.
+/// The descriptor of the in-memory file that holds copied pages. The next two statics are the
+/// file's allocated size and its number of pages.
 static COPIES: AtomicI32 = AtomicI32::new(-1);
 static COPIES_END: AtomicU64 = AtomicU64::new(0);
 static MOVED: AtomicU64 = AtomicU64::new(0);
@@ -83,14 +92,16 @@ fn places() -> impl Iterator<Item = &'static MappedRange> {
 }
 
 impl MappedRange {
-    /// Whether it contains this address. Safe to call while it changes.
+    /// Returns whether the range contains this address. It may be called while another thread
+    /// changes the entry.
     fn holds(&self, address: usize) -> bool {
         let start = self.start.load(SeqCst);
         let end = self.end.load(SeqCst);
         start != 0 && (start..end).contains(&address) && self.start.load(SeqCst) == start
     }
 
-    /// Registers a mapping. It replaces others at the same address: the end of a writable mapping is not reported.
+    /// Registers a mapping. Overlapping entries are removed, because writable mappings are not
+    /// unregistered when they are unmapped.
     fn enter(start: usize, bytes: usize, owner: usize, is_written: bool) -> &'static Self {
         install();
         let end = start + bytes;
@@ -107,7 +118,8 @@ impl MappedRange {
             while let Some(next) = last.next.get() {
                 last = next;
             }
-            // The first row is used first; it is full, or was never used.
+            // The static first row is either full or was never used. In the second case, use it
+            // before allocating a row.
             let is_first = std::ptr::eq(last, &raw const REGISTER)
                 && last.places.iter().all(|place| place.end.load(SeqCst) == 0);
             let row = if is_first {
@@ -135,13 +147,15 @@ impl MappedRange {
     }
 }
 
-/// Bytes of a mapping that are read at once: a multiple of every page.
+/// The number of bytes of a mapping that are prefetched in one call. It is a multiple of every page
+/// size.
 const PART_BYTES: usize = 8 << 20;
 
-/// A finished file, read in place.
+/// A read-only mapping of a finished file.
 pub struct Mapping {
     map: Mmap,
-    /// Of the file; the mapping of an encrypted one is longer.
+    /// The length of the file's content. The mapping of an encrypted file is longer, because it
+    /// consists of full chunks.
     bytes: usize,
     encrypted: Option<Arc<Decryptor>>,
     place: &'static MappedRange,
@@ -156,18 +170,18 @@ impl std::fmt::Debug for Mapping {
 }
 
 impl Mapping {
-    /// Reads all of it from the disk, without examining it.
+    /// Reads the entire file from the disk, to find out whether all of it is readable.
     ///
     /// # Errors
-    /// When the disk cannot return all of it. Some systems do not report this.
+    /// Fails if a part is unreadable. Some systems do not report this.
     pub fn read_through(&self) -> io::Result<()> {
         self.read_on(&mut |_| {})
     }
 
-    /// The same, part by part; calls `has_read` with the size of each.
+    /// Reads the entire file like `read_through`, and calls `has_read` with the size of each part.
     ///
     /// # Errors
-    /// As `read_through`.
+    /// The same as for `read_through`.
     pub fn read_on(&self, has_read: &mut dyn FnMut(u64)) -> io::Result<()> {
         if let Some(file) = &self.encrypted {
             return file.verify(has_read);
@@ -188,16 +202,17 @@ impl Mapping {
         Ok(())
     }
 
-    /// Drops the pages that are in memory; readers then get them from the disk again.
+    /// Drops the mapping's pages from memory. A later access loads them from the file again.
     ///
     /// # Errors
-    /// When the system refuses.
+    /// Fails if the kernel refuses the request.
     pub fn cool(&self) -> io::Result<()> {
         if self.encrypted.is_some() {
             decrypted::cool(&self.map);
             return Ok(());
         }
-        // SAFETY: the mapping is of a file, shared and never written: a dropped page comes back with the same bytes.
+        // SAFETY: the mapping is of a file, shared and never written: a dropped page comes back
+        // with the same bytes.
         unsafe {
             self.map
                 .unchecked_advise(memmap2::UncheckedAdvice::DontNeed)
@@ -220,13 +235,13 @@ impl Drop for Mapping {
     }
 }
 
-/// Notices lost pages of an owner's mappings. One per archive.
+/// Detects when the mappings of one owner lose pages. Each archive has one watch.
 #[derive(Debug)]
 pub struct Watch {
     owner: usize,
-    /// Losses of all mappings that were looked into.
+    /// The process-wide count of lost pages at the last check that found none of this owner's.
     seen: u64,
-    /// Losses of mappings that are written, from before.
+    /// The count of lost pages in writable mappings when this watch was created.
     before: u64,
 }
 
@@ -241,13 +256,14 @@ impl Default for Watch {
 }
 
 impl Watch {
-    /// The number that assigns a mapping to this owner.
+    /// Returns the owner id, which assigns a mapping to this watch when it is passed to `map`.
     #[must_use]
     pub const fn owner(&self) -> usize {
         self.owner
     }
 
-    /// Whether a live mapping of this owner, or a writable one, has lost a page. Cheap while none has.
+    /// Returns whether a live mapping of this owner, or any writable mapping, has lost a page. The
+    /// check is cheap as long as no page was lost.
     pub fn has_lost(&mut self) -> bool {
         let lost = LOST.load(SeqCst);
         if lost == self.seen {
@@ -266,22 +282,24 @@ impl Watch {
     }
 }
 
-/// Maps a finished file, which is no longer written to. `owner` is notified of lost pages ([`Watch::owner`]); pass `None`
-/// if readers verify what they read.
+/// Maps a finished file, which nobody may write to any more. `owner` ([`Watch::owner`]) is notified
+/// of lost pages. Pass `None` if readers verify what they read.
 ///
 /// # Errors
-/// When the system does not map it.
+/// Fails if the kernel cannot map the file.
 pub fn map(file: &File, owner: Option<usize>) -> io::Result<Mapping> {
-    // SAFETY: the caller's file is finished: none of our processes writes to it, and it is truncated only when no mapping
-    // is left. Damage by the disk changes bytes, which every reader expects, and never ends the process.
+    // SAFETY: the caller's file is finished: none of our processes writes to it, and it is
+    // truncated only when no mapping is left. Damage by the disk changes bytes, which every reader
+    // expects, and never ends the process.
     let map = unsafe { Mmap::map(file) }?;
     Ok(register(map.len(), map, None, owner))
 }
 
-/// As [`map`], for the clear bytes of an encrypted file. A chunk that fails its tag is lost like one that cannot be read.
+/// Maps the plaintext of an encrypted file, like [`map`]. A chunk that fails authentication is
+/// treated as unreadable.
 ///
 /// # Errors
-/// When the system does not map it.
+/// Fails if the kernel cannot create the mapping.
 pub fn map_encrypted(file: Decryptor, owner: Option<usize>) -> io::Result<Mapping> {
     let file = Arc::new(file);
     let map = decrypted::reserve(Arc::clone(&file))?;
@@ -294,7 +312,7 @@ fn register(
     encrypted: Option<Arc<Decryptor>>,
     owner: Option<usize>,
 ) -> Mapping {
-    // No owner has this number.
+    // No watch has the id `usize::MAX`, so nobody is notified.
     let owner = owner.unwrap_or(usize::MAX);
     let place = MappedRange::enter(map.as_ptr() as usize, map.len(), owner, false);
     Mapping {
@@ -305,28 +323,32 @@ fn register(
     }
 }
 
-/// Guards a writable mapping as long as it exists. All owners are notified of its losses.
+/// Protects a writable mapping against SIGBUS for as long as it exists. Every watch is notified if
+/// it loses a page.
 pub fn guard(map: &MmapMut) {
     MappedRange::enter(map.as_ptr() as usize, map.len(), ANYBODY, true);
 }
 
-/// Guards a writable mapping whose readers verify what they read: nobody is notified of its losses.
+/// Protects a writable mapping whose readers verify what they read. No watch is notified if it
+/// loses a page.
 pub fn guard_checked(map: &MmapMut) {
     MappedRange::enter(map.as_ptr() as usize, map.len(), usize::MAX, true);
 }
 
-/// Pages of guarded mappings that are in memory because their disk had no room for them.
+/// Returns the number of pages of writable mappings that were moved to memory because their disk
+/// was full.
 #[must_use]
 pub fn pages_moved() -> u64 {
     MOVED.load(SeqCst)
 }
 
-/// Has the handler called for SIGBUS from here on.
+/// Installs the SIGBUS handler, once per process.
 fn install() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
-        // SAFETY: a structure of integers and a set of signals, for which zeros are valid; the calls below fill them and
-        // get memory that outlives them. The handler has the signature that SA_SIGINFO requires.
+        // SAFETY: a structure of integers and a set of signals, for which zeros are valid; the
+        // calls below fill them and get memory that outlives them. The handler has the signature
+        // that SA_SIGINFO requires.
         unsafe {
             if let Ok(bytes) = usize::try_from(libc::sysconf(libc::_SC_PAGESIZE)) {
                 PAGE_BYTES.store(bytes, SeqCst);
@@ -345,7 +367,8 @@ fn install() {
             let mut action: libc::sigaction = zeroed();
             action.sa_sigaction =
                 on_bus_error as extern "C" fn(c_int, *mut siginfo_t, *mut c_void) as usize;
-            // On the thread's own stack: the one for signals is too small to decrypt on.
+            // The handler runs on the thread's own stack, because the signal stack is too small for
+            // decryption.
             action.sa_flags = libc::SA_SIGINFO;
             libc::sigemptyset(&raw mut action.sa_mask);
             // If the system refuses, everything works except that a failing disk ends the process.
@@ -354,10 +377,11 @@ fn install() {
     });
 }
 
-/// Runs on the thread that touched the page, at any point of its work: it allocates nothing, and takes no lock but that
-/// of [`decrypted`].
+/// Handles SIGBUS on the thread that touched the page. It can interrupt any code, so it allocates
+/// nothing and takes no lock except that of [`decrypted`].
 extern "C" fn on_bus_error(signal: c_int, info: *mut siginfo_t, context: *mut c_void) {
-    // SAFETY: the kernel hands over a valid description of the signal, with an address when it comes from the kernel itself.
+    // SAFETY: the kernel hands over a valid description of the signal, with an address when it
+    // comes from the kernel itself.
     let address = unsafe {
         if (*info).si_code > 0 {
             (*info).si_addr() as usize
@@ -378,7 +402,7 @@ extern "C" fn on_bus_error(signal: c_int, info: *mut siginfo_t, context: *mut c_
     }
 }
 
-/// Puts a page of memory where a page of this mapping cannot be had.
+/// Replaces a faulting page of this mapping by a page of memory. Returns whether that succeeded.
 fn put_memory(place: &MappedRange, address: usize) -> bool {
     let bytes = PAGE_BYTES.load(SeqCst);
     let page = (address - address % bytes) as *mut c_void;
@@ -391,8 +415,9 @@ fn put_memory(place: &MappedRange, address: usize) -> bool {
     let copies = COPIES.load(SeqCst);
     if is_written && copies >= 0 {
         let offset = COPIES_END.fetch_add(bytes as u64, SeqCst).cast_signed();
-        // SAFETY: the page is in a registered mapping, which exists because this thread is using it. The kernel copies it
-        // and reports if it cannot be read; then the same bytes replace it, in a mapping of the same size and protection.
+        // SAFETY: the page is in a registered mapping, which exists because this thread is using
+        // it. The kernel copies it and reports if it cannot be read; then the same bytes replace
+        // it, in a mapping of the same size and protection.
         let is_copied = unsafe {
             libc::pwrite(copies, page, bytes, offset) == bytes.cast_signed()
                 && libc::mmap(
@@ -410,23 +435,26 @@ fn put_memory(place: &MappedRange, address: usize) -> bool {
         }
     }
     let flags = libc::MAP_FIXED | libc::MAP_PRIVATE | libc::MAP_ANONYMOUS;
-    // Set first: a thread that reads the zeros must find the flag when it checks.
+    // The flag is set before the page is replaced, so that any thread that reads the zeros also
+    // sees the flag.
     place.has_lost.store(true, SeqCst);
     if place.owner.load(SeqCst) == ANYBODY {
         LOST_OF_ANYBODY.fetch_add(1, SeqCst);
     }
     LOST.fetch_add(1, SeqCst);
-    // SAFETY: as above; the page had no readable bytes.
+    // SAFETY: the page is in a registered mapping that this thread is using, and none of its bytes
+    // were readable.
     unsafe { libc::mmap(page, bytes, protection, flags, -1, 0) != libc::MAP_FAILED }
 }
 
-/// Calls the signal's earlier handler; by default the instruction fails once more and ends the process.
+/// Calls the previously installed handler. If there was none, it restores the default action, so
+/// that the instruction faults again and ends the process.
 fn pass_on(signal: c_int, info: *mut siginfo_t, context: *mut c_void) {
     let before = BEFORE.get().filter(|before| {
         before.sa_sigaction != libc::SIG_DFL && before.sa_sigaction != libc::SIG_IGN
     });
-    // SAFETY: the kernel reported this function as the handler, and by the flag which of the two signatures it has; a
-    // zeroed action is the default one.
+    // SAFETY: the kernel reported this function as the handler, and by the flag which of the two
+    // signatures it has; a zeroed action is the default one.
     unsafe {
         match before {
             Some(before) if before.sa_flags & libc::SA_SIGINFO != 0 => {
@@ -455,7 +483,7 @@ mod tests {
     /// A loss is reported to all watches, so tests run one at a time.
     static ONE_BY_ONE: Mutex<()> = Mutex::new(());
 
-    /// A multiple of every page there is.
+    /// A size that is a multiple of every page size.
     const PART: usize = 64 << 10;
 
     fn file_of_sevens() -> File {
@@ -472,7 +500,7 @@ mod tests {
         let map = map(&file, Some(watch.owner())).expect("a mapping");
         map.read_through().expect("all of it is there");
         assert!(!watch.has_lost());
-        // A file that is cut fails under its mapping as a bad sector does.
+        // Truncating a mapped file causes the same fault as a bad sector.
         file.set_len(PART as u64).expect("it can be cut");
         let failed = map.read_through().map_err(|error| error.raw_os_error());
         assert_eq!(failed, Err(Some(libc::EIO)));

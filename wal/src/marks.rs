@@ -1,13 +1,15 @@
-//! Marks: a separate file that records how far the log and each group in it were durable.
+//! Marks: a separate file that records how far the log, and each group in it, was durable.
 //!
 //! ```text
-//! before anything is acknowledged:  the log's write is durable -> marks stored in memory -> acknowledgements leave
+//! the log's write is durable -> the marks are stored in memory -> acknowledgements are sent
 //! ```
 //!
-//! - A log whose end was erased looks like a shorter log; its mark reveals the loss.
-//! - Marks cost a few stores in memory, and no write waits for them. The system writes them to the disk a little later. So
-//!   they survive the process at once and a power failure with a delay; a mark shows which of the two applies.
-//! - They only add evidence. Without them, or with older ones, the log is read as in version 1.
+//! - A log whose end was erased looks like a valid, shorter log. Its mark reveals the loss.
+//! - Marks cost a few stores to memory, and no write waits for them. The kernel writes them to the
+//!   disk a little later. They therefore survive a crash of the process at once, and a power
+//!   failure only after a delay. The boot id in a mark shows whether the machine has restarted
+//!   since.
+//! - Marks only add evidence. If they are missing or old, recovery relies on the log alone.
 
 mod layout;
 
@@ -18,54 +20,57 @@ use crate::block::tally::Tally;
 
 pub use self::layout::PEER_MARKS_MAX;
 
-/// How often stored marks are handed to the disk, in nanoseconds.
+/// The interval in nanoseconds at which changed marks are written back to the disk.
 const WRITE_BACK_NS: u64 = 100_000_000;
 
-/// Where marks are kept.
+/// The storage in which a log keeps its marks.
 pub trait MarkStore: Send {
-    /// All that was stored, by this process or an earlier one.
+    /// Returns all bytes that this or an earlier process stored.
     fn load(&mut self) -> Vec<u8>;
 
-    /// Makes room for this many bytes; new ones are zeros. False: there is none, and nothing beyond what there was is kept.
+    /// Grows the storage to at least this many bytes, filled with zeros. Returns false if there is
+    /// no space, in which case only the previous size is usable.
     fn reserve(&mut self, bytes: usize) -> bool;
 
-    /// Stores bytes within what was reserved.
+    /// Stores bytes at an offset within the reserved size.
     fn store(&mut self, offset: usize, bytes: &[u8]);
 
-    /// Makes everything stored since the last call survive this process. Call it before anything is acknowledged.
+    /// Makes everything stored since the last call survive this process. Call it before anything is
+    /// acknowledged.
     fn settle(&mut self) {}
 
-    /// Begins to write to the disk what was stored, and does not wait for it.
+    /// Starts to write the stored bytes to the disk, without waiting.
     fn write_back(&mut self);
 
-    /// The number of this start of the machine: stored marks are safe until it ends.
+    /// Returns the machine's boot id. Settled marks cannot be lost as long as the boot id stays the
+    /// same.
     fn epoch(&self) -> u128;
 
-    /// Names a new log by when it is made: a later one on this machine has a greater number. `now_ns` may begin anew with the
-    /// machine.
+    /// Returns the creation time for a new log. A later log on this machine must get a greater
+    /// value, although `now_ns` may start again at a reboot.
     fn birth(&self, now_ns: u64) -> u64;
 
-    /// Whether the marks are at the place where they were made. If not, they are a copy, and the log beside them may be an
-    /// old one.
+    /// Returns whether the marks are the original file. If they are a copy, the log next to them
+    /// may be outdated.
     fn is_original(&self) -> bool;
 
-    /// The copy replaces the original from here on.
+    /// Declares a copy of the marks to be the original.
     fn adopt(&mut self);
 }
 
-/// How far a log was durable.
+/// The mark that records how far a log was durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LogMark {
     pub(crate) birth: u64,
     pub(crate) incarnation: u32,
-    /// Sequence of the last durable block.
+    /// The sequence number of the last durable block.
     pub(crate) block: u64,
     pub(crate) next_lsn: u64,
-    /// All records before, by kind.
+    /// The counts, by kind, of all records before `next_lsn`.
     pub(crate) tally: Tally,
-    /// The owner had confirmed that the log has everything that was acknowledged.
+    /// True if the process that stored the mark knew that the log held all acknowledged records.
     pub(crate) is_settled: bool,
-    /// An earlier process had confirmed this for this log, whatever logs were here before.
+    /// True if this or any earlier process knew that the log held all acknowledged records.
     pub(crate) was_settled: bool,
     epoch: u128,
 }
@@ -73,11 +78,11 @@ pub(crate) struct LogMark {
 /// The state of a group as of its last durable write, which the node must not forget.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct GroupMark {
-    /// The group.
+    /// The id of the group.
     pub group: u64,
-    /// Its term.
+    /// The group's current term.
     pub term: u64,
-    /// The vote in that term; 0: none.
+    /// The node that got the vote in that term, or 0 for no vote.
     pub vote: u32,
     /// Term of the last entry.
     pub last_term: u64,
@@ -85,21 +90,22 @@ pub struct GroupMark {
     pub last_index: u64,
     /// Index up to which a snapshot replaces the log.
     pub base: u64,
-    /// What the group had lost already.
+    /// The loss that the group had already suffered and not yet repaired.
     pub loss: GroupLoss,
 }
 
-/// What a group lost through damage and has not repaired yet.
+/// The data that a group lost through damage and has not repaired yet.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum GroupLoss {
-    /// Nothing.
+    /// The group has lost nothing.
     #[default]
     Nothing,
-    /// Entries; the marked last one is where the log ended before.
+    /// The group has lost entries. The mark's last index and term are those of the log's end before
+    /// the loss.
     EntriesUptoLast,
-    /// Entries, and the log's end is unknown.
+    /// The group has lost entries, and the previous end of its log is unknown.
     Entries,
-    /// Term or vote.
+    /// The group may have lost its term or its vote.
     Votes,
 }
 
@@ -112,27 +118,29 @@ impl GroupLoss {
     ];
 }
 
-/// What another node reported about its own log.
+/// The state of another node's log, as that node reported it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PeerMark {
-    /// The node.
+    /// The id of the other node.
     pub node: u64,
-    /// When its log was made.
+    /// The creation time of that node's log.
     pub birth: u64,
-    /// How far it was durable.
+    /// The LSN up to which that node's log was durable.
     pub lsn: u64,
 }
 
-/// Whether the log still holds everything that was promised.
+/// The degree of certainty that the log still holds all records that were acknowledged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Trust {
-    /// Certain: the marks recorded every promise until the last process ended, the log agrees with them or reports what it
-    /// lacks, and that process was certain of everything before.
+    /// The log holds all acknowledged records, or reports which it lacks. The marks covered every
+    /// acknowledgement until the previous process ended, and that process had the same certainty.
     Proven,
-    /// Likely: there are marks, but they may be a little older than the last promises.
+    /// The log is probably complete, but the marks cannot prove it. For example, they may be
+    /// slightly older than the last acknowledgements.
     #[default]
     Likely,
-    /// Log and marks were copied here: they may be older than the last promises by any time.
+    /// The log and its marks are copies, so they may be arbitrarily older than the last
+    /// acknowledgements.
     Copied,
     /// There is no log yet.
     New,
@@ -142,15 +150,15 @@ pub enum Trust {
 #[derive(Default)]
 pub(crate) struct Marks {
     store: Option<Box<dyn MarkStore>>,
-    /// What was found when the log was opened.
+    /// The content of the marks file when the log was opened.
     found: Vec<u8>,
     birth: u64,
     incarnation: u32,
     epoch: u128,
     groups: usize,
-    /// Which of the log's two marks is stored next.
+    /// The copy of the log's mark that is overwritten next. The two copies alternate.
     turn: usize,
-    /// The log is known to have everything that was acknowledged.
+    /// True if the log is known to hold all acknowledged records.
     is_settled: bool,
     was_settled: bool,
     is_dirty: bool,
@@ -182,7 +190,8 @@ impl Marks {
         marks
     }
 
-    /// The newest mark of the log, whichever log that was.
+    /// Returns the newest valid log mark in the file. It may belong to another log than the one in
+    /// the folder.
     pub(crate) fn log(&self) -> Option<LogMark> {
         let at = |nth: usize| checked::<WireLog>(&self.found, LOG_AT + nth * MARK_BYTES);
         let newest = [at(0), at(1)]
@@ -204,27 +213,29 @@ impl Marks {
         })
     }
 
-    /// The log was known at some time to have everything that had been acknowledged.
+    /// Returns whether the log was ever known to hold all acknowledged records.
     pub(crate) const fn was_settled(&self) -> bool {
         self.was_settled
     }
 
-    /// The number of a log that is made now.
+    /// Returns the creation time for a new log.
     pub(crate) fn birth(&self, now_ns: u64) -> u64 {
         (self.store.as_ref()).map_or(now_ns, |store| store.birth(now_ns))
     }
 
-    /// Nothing was acknowledged since this mark was stored.
+    /// Returns whether the mark covers all acknowledgements. That is certain if the machine has not
+    /// restarted since and the marks are not a copy.
     pub(crate) fn saw_all(&self, mark: &LogMark) -> bool {
         mark.epoch == self.epoch && self.epoch != 0 && self.is_original()
     }
 
-    /// The marks are not a copy.
+    /// Returns whether the marks are the original file and not a copy.
     pub(crate) fn is_original(&self) -> bool {
         self.store.as_ref().is_none_or(|store| store.is_original())
     }
 
-    /// From here on marks are of this life of the log, which is known to be whole or not yet.
+    /// Starts to store marks for this incarnation. `is_settled` is true if the log is known to hold
+    /// all acknowledged records.
     pub(crate) fn begin(&mut self, birth: u64, incarnation: u32, is_settled: bool) {
         (self.birth, self.incarnation) = (birth, incarnation);
         self.is_settled = is_settled;
@@ -238,7 +249,7 @@ impl Marks {
         }
     }
 
-    /// The log is durable up to this block.
+    /// Records that the log is durable up to this block.
     #[inline]
     pub(crate) fn put_log(&mut self, block: u64, next_lsn: u64, tally: Tally) {
         let Some(store) = &mut self.store else {
@@ -264,7 +275,7 @@ impl Marks {
         self.is_dirty = true;
     }
 
-    /// Makes room for this many groups.
+    /// Reserves space for the marks of this many groups.
     pub(crate) fn reserve_groups(&mut self, groups: usize) {
         let bytes = GROUPS_AT + groups * MARK_BYTES;
         let has_room = |store: &mut Box<dyn MarkStore>| store.reserve(bytes);
@@ -274,7 +285,8 @@ impl Marks {
         };
     }
 
-    /// What is found at this place, if it is of this group and of this log.
+    /// Returns the group mark that was found at index `place`, if it belongs to this group and this
+    /// log.
     pub(crate) fn group(&self, place: usize, group: u64) -> Option<GroupMark> {
         let wire: WireGroup = checked(&self.found, GROUPS_AT + place * MARK_BYTES)?;
         let is_it = wire.group.get() == group && wire.birth.get() == self.birth;
@@ -315,7 +327,7 @@ impl Marks {
         self.is_dirty = true;
     }
 
-    /// What other nodes reported, as found when the log was opened.
+    /// Returns the other nodes' reports that were found when the log was opened.
     pub(crate) fn peers(&self) -> impl Iterator<Item = PeerMark> + '_ {
         (0..PEER_MARKS_MAX).filter_map(|place| {
             let wire: WirePeer = checked(&self.found, PEERS_AT + place * MARK_BYTES)?;
@@ -346,7 +358,7 @@ impl Marks {
         self.is_dirty = true;
     }
 
-    /// Everything stored outlives this process from here on.
+    /// Makes all stored marks survive a crash of this process.
     #[inline]
     pub(crate) fn settle(&mut self) {
         if let Some(store) = self.store.as_mut().filter(|_| self.is_dirty) {
@@ -354,7 +366,7 @@ impl Marks {
         }
     }
 
-    /// Hands what was stored to the disk, now and then.
+    /// Starts a write-back if marks have changed and the interval has passed.
     #[inline]
     pub(crate) fn write_back(&mut self, now_ns: u64) {
         let is_due = self.is_dirty && now_ns.saturating_sub(self.written_back_at) >= WRITE_BACK_NS;
@@ -364,7 +376,8 @@ impl Marks {
         }
     }
 
-    /// The log is known to be all that was promised, and a copy is as good as the original from here on.
+    /// Records that the log holds all acknowledged records, and declares copied marks to be the
+    /// original.
     pub(crate) fn adopt(&mut self) {
         (self.is_settled, self.was_settled) = (true, true);
         if let Some(store) = self.store.as_mut().filter(|store| !store.is_original()) {
@@ -372,7 +385,7 @@ impl Marks {
         }
     }
 
-    /// What was found is needed no more.
+    /// Frees the content that was loaded when the log was opened.
     pub(crate) fn forget_found(&mut self) {
         self.found = Vec::new();
     }

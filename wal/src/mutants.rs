@@ -1,32 +1,34 @@
-//! Faults that tests plant into the log to show that they would be noticed.
+//! Deliberate bugs that tests plant in the log, to show that the tests detect them (mutation
+//! testing).
 //!
-//! - Without the feature `mutants` the question is a constant: a production build has no such branch.
+//! Without the feature `mutants`, `is_planted` is constantly false, so a production build contains
+//! none of these branches.
 
 #![cfg_attr(
     not(feature = "mutants"),
     expect(unreachable_pub, reason = "whoever plants a fault names it")
 )]
 
-/// A known way of getting a log wrong.
+/// A bug that can be planted in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Mutant {
     /// A record is reported as durable as soon as it is appended.
     DurableWhenAppended,
-    /// Treats a write that failed for good as done.
+    /// A write that failed permanently is treated as durable.
     FailedWriteTakenAsDone,
-    /// An incomplete block is accepted as a whole one.
+    /// A torn block is accepted as complete.
     TornTailAccepted,
     /// Payloads are returned without checking their checksums.
     ChecksumNotVerified,
     /// The record that begins a segment is lost.
     LostOnRotation,
-    /// Reopens a log one page too early.
+    /// A reopened log continues one page too early and overwrites its tail.
     TailOverwritten,
     /// Damage in the middle of the log is treated as its end.
     CutsAtDamage,
-    /// A log that was copied here is accepted as the newest one.
+    /// A copy of a log is trusted to be up to date.
     CopyTrusted,
-    /// Recycles a file at once, before a durable block says that it is not needed.
+    /// A file is recycled at once, before a durable block has declared it unneeded.
     RetiredTooEarly,
 }
 
@@ -55,7 +57,7 @@ pub(crate) use planted::is_planted;
 #[cfg(feature = "mutants")]
 pub use planted::plant;
 
-/// Nothing is planted where nothing can be.
+/// Returns false, because no bug can be planted without the feature `mutants`.
 #[cfg(not(feature = "mutants"))]
 pub(crate) const fn is_planted(_mutant: Mutant) -> bool {
     false

@@ -1,8 +1,9 @@
-//! The way back: entries read from the disk for a follower that lags, a few at a time.
+//! Reads entries back from the disk in small batches, for a follower that lags.
 //!
-//! - Bounded: so many requests wait, so many are in flight; more are refused as busy.
-//! - Only durable entries are read; each is checked against its place, its group and index, and its payload.
-//! - An answer may end early; it never skips an entry.
+//! - The numbers of queued requests and of reads in flight are limited. Further requests are
+//!   refused as busy.
+//! - Only durable entries are read. Each entry's checksums, group and index are verified.
+//! - A result may end before the requested range does, but it never skips an entry.
 
 use std::collections::VecDeque;
 
@@ -18,10 +19,11 @@ use crate::space::Space;
 /// Entries closer to each other than this are read together with the bytes between them.
 const GAP_BYTES_MAX: u32 = 64 << 10;
 
-/// Tokens of reads have this bit; tokens of writes are block numbers and never reach it.
+/// The bit that is set in the tokens of reads. The tokens of writes are block numbers, which never
+/// get this large.
 const READ_BIT: u64 = 1 << 63;
 
-/// What a read needs to see of the log.
+/// The parts of the log's state that a read needs.
 pub(crate) struct Sight<'a> {
     pub(crate) index: &'a Index,
     pub(crate) space: &'a Space,
@@ -43,13 +45,13 @@ struct Request {
 struct Active {
     key: u64,
     request: Request,
-    /// Last entry of the span being read.
+    /// The index of the last entry in the range that is being read.
     upto: u64,
 }
 
 type Answer = (u64, Result<Vec<OwnedRecord>, ReadError>);
 
-/// Requests, waiting, in flight and answered.
+/// The read requests of a log: queued, in flight and completed.
 #[derive(Debug)]
 pub(crate) struct Reading {
     pub(crate) buffers: Vec<Buffer>,
@@ -60,9 +62,9 @@ pub(crate) struct Reading {
     next_key: u64,
 }
 
-/// What to do next for a request.
+/// The next step for a read request.
 enum ReadStep {
-    /// Reads this many bytes from this place, up to this entry.
+    /// Read this range of a file, which holds the entries up to index `upto`.
     Read {
         slot: u32,
         offset: u64,
@@ -84,7 +86,7 @@ impl Reading {
         }
     }
 
-    /// Requests whose results were not taken yet.
+    /// Returns the number of requests whose results have not been collected yet.
     pub(crate) fn count(&self) -> usize {
         self.waiting.len() + self.active.len() + self.answers.len()
     }
@@ -119,7 +121,7 @@ impl Reading {
         self.answers.pop_front()
     }
 
-    /// Begins as many reads as there is memory for.
+    /// Starts reads for queued requests as long as buffers are free.
     pub(crate) fn begin(&mut self, sight: &Sight<'_>, device: &mut impl Device, now_ns: u64) {
         while !self.buffers.is_empty() {
             let Some(request) = self.waiting.pop_front() else {
@@ -159,7 +161,8 @@ impl Reading {
         }
     }
 
-    /// Answers with what was gathered; an error counts only when nothing was.
+    /// Completes a request with the entries read so far. The error is returned only if there are
+    /// none.
     fn answer(&mut self, request: Request, error: Option<ReadError>) {
         let answer = match error {
             Some(error) if request.records.is_empty() => Err(error),
@@ -168,7 +171,8 @@ impl Reading {
         self.answers.push_back((request.token, answer));
     }
 
-    /// A read has ended: takes the entries out of the memory. Returns the segment in which one was found damaged.
+    /// Handles a completed read by copying the entries out of its buffer. If an entry could not be
+    /// read, returns its segment.
     pub(crate) fn have_read(
         &mut self,
         sight: &Sight<'_>,
@@ -204,7 +208,7 @@ impl Reading {
     }
 }
 
-/// Whether a record at this place is durable.
+/// Returns whether the record at this position is durable.
 fn is_durable(sight: &Sight<'_>, position: Position) -> bool {
     let Some(segment) = sight.space.segment(position.segment) else {
         return false;
@@ -267,7 +271,7 @@ fn step(sight: &Sight<'_>, request: &Request, room: usize) -> ReadStep {
     }
 }
 
-/// Takes the entries up to `upto` out of what was read.
+/// Verifies the entries up to `upto` in the read buffer and adds them to the request's result.
 fn gather(
     sight: &Sight<'_>,
     request: &mut Request,
@@ -290,7 +294,8 @@ fn gather(
         let start = u64::from(position.offset).checked_sub(operation.offset);
         let moved = segment.slot != operation.slot || position == Position::LOST;
         let Some(start) = start.filter(|&start| !moved && start < operation.bytes as u64) else {
-            // The entry was superseded while it was read; the next step reads it from its new place.
+            // The entry was superseded during the read. The next step reads it from its new
+            // position.
             return Ok(());
         };
         let incarnation = segment.incarnation(position.offset).ok_or(damaged)?;

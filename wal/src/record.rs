@@ -1,15 +1,16 @@
-//! A record: one entry, or the newest metadata, of one group, as it is in a block.
+//! The format of a record, which is one entry, or the newest metadata, of one group.
 //!
 //! ```text
 //!  0  u64 group        24  u32 payload_bytes     36  u32 header_crc (bytes 0..36 and the head,
-//!  8  u64 index        28  u32 payload_crc                seeded with the record's place)
+//!  8  u64 index        28  u32 payload_crc                seeded with the record's location)
 //! 16  u64 term         32  u16 head_bytes        40  head, padded with zeros to 8
 //!                      34  u8 kind  35  u8 flags  ..  payload, padded with zeros to 8
 //! ```
 //!
-//! - Every length is under `header_crc`, so a record that passes is framed right.
-//! - `payload_crc` is the CRC-32 (IEEE) of the payload alone, computed by the payload's author and passed on unchanged
-//!   from the client to the reader. Of an encrypted payload it is that of the stored bytes ([`crate::cipher::log`]).
+//! - `header_crc` covers both lengths, so a valid header always gives the start of the next record.
+//! - `payload_crc` is the CRC-32 (IEEE) of the payload alone. It is an end-to-end checksum: the
+//!   payload's author computes it, and it travels unchanged from the client to the reader. For an
+//!   encrypted payload, it covers the stored bytes ([`crate::cipher::log`]).
 
 use bytes::Bytes;
 use crc32fast::Hasher;
@@ -24,30 +25,31 @@ use crate::mutants::{Mutant, is_planted};
 /// Bytes of a record's fixed header.
 pub const RECORD_HEADER_BYTES: usize = 40;
 
-/// Bytes of the header that `header_crc` covers, before the head.
+/// The number of bytes of the fixed header that `header_crc` covers. It also covers the head.
 const COVERED_BYTES: usize = 36;
 
-/// Heads up to this size are checksummed together with the header.
+/// The largest head that is checksummed in one call together with the header.
 const SMALL_HEAD_BYTES: usize = 64;
 
-/// Bytes copied at once.
+/// The size in bytes of the chunks in which a payload is copied.
 const COPY_BYTES: usize = 1024;
 
-/// Flag: the group's entries begin anew here; whatever came before it was dropped on purpose.
+/// The flag of an entry that restarts its group: all earlier entries were dropped on purpose.
 pub(crate) const FLAG_RESTART: u8 = 1;
 
-/// Flag: entries of the group at this index and above were superseded by it.
+/// The flag of an entry that superseded its group's entries at the same and higher indexes.
 pub(crate) const FLAG_SUPERSEDES: u8 = 2;
 
-/// Flag: the payload is encrypted.
+/// The flag of a record whose payload is encrypted.
 pub(crate) const FLAG_ENCRYPTED: u8 = 4;
 
-/// What a record is to the log.
+/// The kind of a record, which decides when a later record replaces it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Kind {
-    /// An entry at its index; a later one at the same or a lower index supersedes it.
+    /// A log entry. A later entry of the group with the same or a lower index supersedes it.
     Entry,
-    /// The group's metadata; the newest replaces all older ones. `index` and `term` are the caller's.
+    /// The group's metadata, of which the newest record replaces all older ones. The log does not
+    /// interpret its `index` and `term`.
     Meta,
 }
 
@@ -68,37 +70,38 @@ impl Kind {
     }
 }
 
-/// A record to append; borrowed, since it is copied once into the block.
+/// A record to append. It borrows its bytes, because the log copies them into a block.
 #[derive(Debug, Clone, Copy)]
 pub struct Record<'a> {
-    /// The group it belongs to.
+    /// The group that the record belongs to.
     pub group: u64,
-    /// Its index in the group's log; the caller's own number for metadata.
+    /// The index of an entry in its group's log. For metadata, the caller may store any number.
     pub index: u64,
-    /// Its term.
+    /// The Raft term, which the log stores without interpreting it.
     pub term: u64,
-    /// Entry or metadata.
+    /// The kind of the record: entry or metadata.
     pub kind: Kind,
     /// A small opaque part of at most [`HEAD_BYTES_MAX`] bytes, under the header's checksum.
     pub head: &'a [u8],
     /// The large opaque part, at most [`RECORD_PAYLOAD_MAX`] bytes.
     pub payload: &'a [u8],
-    /// CRC-32 (IEEE) of `payload`, computed by its author. Checked when read back, not on append.
+    /// The CRC-32 (IEEE) of `payload`, computed by its author. It is verified when the record is
+    /// read back, and on append only in debug builds.
     pub payload_crc: u32,
 }
 
-/// A record read back.
+/// A record that was read back from the log and owns its bytes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OwnedRecord {
-    /// The group it belongs to.
+    /// The group that the record belongs to.
     pub group: u64,
-    /// Its index.
+    /// The index of an entry in its group's log, or the caller's number for metadata.
     pub index: u64,
-    /// Its term.
+    /// The Raft term with which the record was appended.
     pub term: u64,
-    /// Entry or metadata.
+    /// The kind of the record: entry or metadata.
     pub kind: Kind,
-    /// The small opaque part.
+    /// The small opaque part that the caller stored next to the payload.
     pub head: Bytes,
     /// The payload, verified against `payload_crc`.
     pub payload: Bytes,
@@ -107,7 +110,7 @@ pub struct OwnedRecord {
 }
 
 impl OwnedRecord {
-    /// The same record, its bytes lent.
+    /// Returns a view of this record that borrows its bytes.
     #[must_use]
     pub fn lent(&self) -> Record<'_> {
         Record {
@@ -142,12 +145,13 @@ const _: () = assert!(
     "the format is 40 bytes"
 );
 
-/// Bytes a record takes in a block.
+/// Returns the number of bytes that a record takes in a block, padding included.
 pub(crate) const fn record_bytes(head: usize, payload: usize) -> usize {
     RECORD_HEADER_BYTES + head.next_multiple_of(8) + payload.next_multiple_of(8)
 }
 
-/// Writes a record at the start of `into` and returns its `header_crc`. The one copy of the payload.
+/// Writes a record at the start of `into` and returns its `header_crc`. This is the only time that
+/// an append copies the payload.
 #[inline(always)]
 pub(crate) fn encode(
     record: &Record<'_>,
@@ -192,16 +196,16 @@ pub(crate) fn encode_header(
     crc
 }
 
-/// Whether the record at the start of `from` has an encrypted payload.
+/// Returns whether the record at the start of `from` has an encrypted payload.
 pub(crate) fn is_encrypted(from: &[u8]) -> bool {
     RecordHeader::ref_from_prefix(from).is_ok_and(|(header, _)| header.flags & FLAG_ENCRYPTED != 0)
 }
 
-/// Copies `from` and clears the padding behind it.
+/// Copies `from` to the start of `into` and zeroes the rest.
 pub(crate) fn fill(into: &mut [u8], from: &[u8]) {
     let (body, padding) = into.split_at_mut(from.len());
-    // In pieces that are copied by vector registers: the string instruction that large copies are made of crawls
-    // on some machines when source and target lie unluckily.
+    // Small chunks are copied with vector registers. A large copy would use `rep movsb`, which is
+    // very slow on some machines for certain relative addresses of source and target.
     for (into, from) in body.chunks_mut(COPY_BYTES).zip(from.chunks(COPY_BYTES)) {
         into.copy_from_slice(from);
     }
@@ -213,7 +217,7 @@ fn header_crc(header: &RecordHeader, head: &[u8], seeds: Seeds, offset: u32) -> 
     let mut hasher = Hasher::new_with_initial(seeds.record(offset));
     let fixed = &header.as_bytes()[..COVERED_BYTES];
     if head.len() <= SMALL_HEAD_BYTES {
-        // One call over a few bytes more costs less than two.
+        // Copying both parts together and hashing once is cheaper than two calls of the hasher.
         let mut covered = [0; COVERED_BYTES + SMALL_HEAD_BYTES];
         covered[..COVERED_BYTES].copy_from_slice(fixed);
         covered[COVERED_BYTES..COVERED_BYTES + head.len()].copy_from_slice(head);
@@ -225,27 +229,28 @@ fn header_crc(header: &RecordHeader, head: &[u8], seeds: Seeds, offset: u32) -> 
     hasher.finalize()
 }
 
-/// A record found in a block: its header has passed its checksum, its payload is judged by `intact`.
+/// A record that was parsed from a block. Its header is valid, and `intact` says whether its
+/// payload is.
 #[derive(Debug, Clone, Copy)]
 pub struct Found<'a> {
     /// The record as it was appended.
     pub record: Record<'a>,
-    /// Whether the payload matches `payload_crc`.
+    /// True if the payload matches `payload_crc`.
     pub intact: bool,
-    /// Whether the group's entries begin anew with it.
+    /// True if the entry restarts its group, which drops all earlier entries.
     pub restart: bool,
-    /// Whether it does more than follow on the group's last entry: begins anew, or supersedes.
+    /// True if the entry restarts its group or supersedes earlier entries.
     pub turn: bool,
     /// Offset of the record in its segment, in bytes.
     pub offset: u32,
-    /// Bytes it takes in the block.
+    /// The number of bytes that the record takes in the block.
     pub bytes: u32,
-    /// Its header's checksum.
+    /// The checksum of the record's header.
     pub header_crc: u32,
 }
 
 impl Found<'_> {
-    /// The flags that it was written with.
+    /// Returns the restart or supersede flag with which the record was written.
     pub(crate) const fn flags(&self) -> u8 {
         if self.restart {
             FLAG_RESTART
@@ -257,7 +262,8 @@ impl Found<'_> {
     }
 }
 
-/// Reads the record at the start of `from`, which is at `offset` of its segment. `None` when the header fails.
+/// Parses and verifies the record at the start of `from`, which was read at `offset` of its
+/// segment. Returns `None` if the header is invalid.
 pub(crate) fn decode(from: &[u8], seeds: Seeds, offset: u32) -> Option<Found<'_>> {
     let proof = prove(from, seeds, offset)?;
     let found = decode_trusting(from, offset)?;
@@ -267,17 +273,18 @@ pub(crate) fn decode(from: &[u8], seeds: Seeds, offset: u32) -> Option<Found<'_>
     })
 }
 
-/// Which checksums of a record are right.
+/// The result of verifying a record whose header is valid.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Proof {
-    /// Whether the payload matches `payload_crc`.
+    /// True if the payload matches `payload_crc`.
     pub(crate) intact: bool,
-    /// Bytes it takes in the block.
+    /// The number of bytes that the record takes in the block.
     pub(crate) bytes: u32,
     pub(crate) header_crc: u32,
 }
 
-/// Judges the record at the start of `from`, which is at `offset` of its segment. `None` when the header fails.
+/// Verifies the checksums of the record at the start of `from`, which was read at `offset` of its
+/// segment. Returns `None` if the header is invalid.
 #[inline]
 pub(crate) fn prove(from: &[u8], seeds: Seeds, offset: u32) -> Option<Proof> {
     let frame = Frame::read(from)?;
@@ -299,7 +306,7 @@ pub(crate) fn prove(from: &[u8], seeds: Seeds, offset: u32) -> Option<Proof> {
     })
 }
 
-/// The parts of a record of which every length fits.
+/// The parts of a record whose lengths are within bounds, but whose checksums are not verified yet.
 struct Frame<'a> {
     header: &'a RecordHeader,
     head: &'a [u8],
@@ -331,7 +338,8 @@ impl<'a> Frame<'a> {
         })
     }
 
-    /// [`header_crc`] of a small head: copies of a fixed length, where there are as many bytes, are a few instructions.
+    /// Computes [`header_crc`] for a small head. If `from` is long enough, it copies a fixed number
+    /// of bytes, which takes only a few instructions.
     #[inline]
     fn small_crc(&self, from: &[u8], seeds: Seeds, offset: u32) -> u32 {
         let rest = from.get(RECORD_HEADER_BYTES..);
@@ -347,7 +355,8 @@ impl<'a> Frame<'a> {
     }
 }
 
-/// Like [`decode`], for a record that passed all its checksums a moment ago.
+/// Parses a record like [`decode`], but skips the checksums, which the caller must have just
+/// verified.
 #[inline]
 pub(crate) fn decode_trusting(from: &[u8], offset: u32) -> Option<Found<'_>> {
     let frame = Frame::read(from)?;
@@ -373,7 +382,7 @@ pub(crate) fn decode_trusting(from: &[u8], offset: u32) -> Option<Found<'_>> {
 }
 
 impl Record<'_> {
-    /// A copy that owns its bytes.
+    /// Returns a copy that owns its bytes.
     #[must_use]
     pub fn to_owned_record(&self) -> OwnedRecord {
         OwnedRecord {

@@ -1,17 +1,23 @@
-//! Opening a log: returns every record that survived, cuts an incomplete end, and reports damage.
+//! Recovery opens a log: it returns every record that survived, truncates a torn tail and reports
+//! damage.
 //!
-//! The walk goes block by block. A missing or incomplete block is a *hole*. Evidence alone decides what it means:
+//! Recovery walks the log block by block. A missing or incomplete block is a *hole*. Only evidence
+//! on the disk decides what a hole means:
 //!
-//! | evidence | meaning | what is done |
+//! | evidence that the block was durable | meaning | action |
 //! |---|---|---|
-//! | a later block or segment says that the hole's block was durable | damage | reported; the walk continues behind it |
-//! | none | a write that never completed and was not acknowledged | the log is cut there |
+//! | in a later block or segment, or in the marks | damage | report it and continue after it |
+//! | none | a torn write that was never acknowledged | truncate the log there |
 //!
-//! - Every record returned was durable or had reached the disk whole; the order is that of appending.
-//! - Nothing that was cut comes back: the next block opens a new incarnation, and older ones end before it.
-//! - Losses are reported at their place in the order: by group and index if a header or neighbours tell them, else as a
-//!   number of records and their kind, as far as the blocks around them count them.
-//! - A later block behind a cut was not acknowledged either, since acknowledgements are made in order.
+//! - Every returned record had reached the disk completely. Records are returned in the order of
+//!   appending.
+//! - Truncated blocks never come back. The next block starts a new incarnation, which invalidates
+//!   the blocks of older incarnations from that point on.
+//! - Losses are reported at their position in the log order. They name the group and index if a
+//!   header or the neighbouring entries reveal them. Otherwise they give the number and kinds of
+//!   the records, as far as the surrounding blocks count them.
+//! - Valid blocks after a torn write were not acknowledged either, because acknowledgements are
+//!   made in order.
 
 pub(crate) mod survey;
 pub(crate) mod taker;
@@ -37,62 +43,66 @@ use crate::recovery::window::Window;
 use crate::space::Space;
 use crate::wal::Lsn;
 
-/// A record that survived, as it is shown while the log is opened.
+/// A record that survived, as the visitor receives it while the log is opened.
 #[derive(Debug, Clone, Copy)]
 pub struct Recovered<'a> {
-    /// Its place in the log's order.
+    /// The record's log sequence number.
     pub lsn: Lsn,
-    /// The record, its payload verified.
+    /// The record, whose payload has been verified.
     pub record: Record<'a>,
     /// Sequence number of its segment.
     pub segment: u64,
-    /// The file it is in.
+    /// The number of the file that holds the record.
     pub slot: u32,
     /// Its offset in the file in bytes.
     pub offset: u64,
-    /// Its group's entries begin anew with it: all before it are dropped, whatever their index.
+    /// True if the entry restarts its group: all earlier entries are dropped, whatever their index.
     pub restart: bool,
 }
 
-/// Records that were durable and cannot be read, reported at their place in the order.
+/// A loss of records that were durable but cannot be read. It is reported at its position in the
+/// log order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lost {
-    /// One entry with a readable header. What it superseded stays superseded; what follows it is returned.
+    /// An entry whose header is readable but whose payload is damaged. The entries that it
+    /// superseded stay superseded, and later entries are still returned.
     Entry {
-        /// Its group.
+        /// The group of the lost entry.
         group: u64,
-        /// Its index.
+        /// The index of the lost entry.
         index: u64,
     },
-    /// Metadata of a group with a readable header: metadata returned before is older.
+    /// A metadata record whose header is readable but whose payload is damaged. Any metadata
+    /// returned earlier for this group is outdated.
     Metadata {
-        /// Its group.
+        /// The group of the lost metadata.
         group: u64,
     },
-    /// Records of any group, their names lost with them.
+    /// Records whose headers are lost too, so that their groups and indexes are unknown.
     Unnamed {
-        /// How many, where that is known.
+        /// The number of lost records, if it is known.
         records: Option<u64>,
-        /// Whether metadata may be among them.
+        /// True if the lost records may include metadata.
         metadata: bool,
-        /// Whether an entry may be among them that superseded others or began its group anew.
+        /// True if the lost records may include an entry that superseded others or restarted its
+        /// group.
         turns: bool,
     },
-    /// The end of the log, which only its marks know. [`crate::Wal::marked`] has where groups stood, if the marks saw
-    /// every promise.
+    /// The end of the log is missing, which only the marks reveal. If the marks covered every
+    /// acknowledgement, [`crate::Wal::marked`] returns the state that each group had reached.
     End,
 }
 
 /// Receives the records while a log is opened.
 pub trait Visit {
-    /// A record survived.
+    /// Receives a record that survived.
     fn shown(&mut self, recovered: &Recovered<'_>);
 
-    /// Records did not.
+    /// Receives a report of lost records.
     fn lost(&mut self, lost: Lost);
 }
 
-/// A visitor that reads of losses in the report alone.
+/// A visitor that ignores losses, for callers that learn of them from the report of the opening.
 pub(crate) struct ShownOnly<'a>(pub(crate) &'a mut dyn FnMut(&Recovered<'_>));
 
 impl Visit for ShownOnly<'_> {
@@ -103,45 +113,46 @@ impl Visit for ShownOnly<'_> {
     fn lost(&mut self, _lost: Lost) {}
 }
 
-/// Where the log was cut: a write had not ended there.
+/// The torn tail at which the log was truncated, because a write had not completed there.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Cut {
     /// Sequence number of the segment.
     pub segment: u64,
-    /// The file.
+    /// The number of the file.
     pub slot: u32,
     /// Offset in the file in bytes.
     pub offset: u64,
-    /// Bytes of blocks, whole or torn, that were dropped there and behind.
+    /// The total size in bytes of the complete or torn blocks that were dropped.
     pub bytes: u64,
-    /// Records in them with readable headers; none was ever durable.
+    /// The number of records in the dropped blocks with readable headers. None of them was ever
+    /// reported as durable.
     pub records: u64,
 }
 
-/// What opening found.
+/// The report of what recovery found when the log was opened.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Opening {
-    /// Whether there was no log before.
+    /// True if no log existed before.
     pub is_new: bool,
-    /// Segments that hold the log.
+    /// The number of segments in use.
     pub segments: u64,
-    /// Blocks read.
+    /// The number of blocks that were recovered.
     pub blocks: u64,
-    /// Records shown.
+    /// The number of records that were passed to the visitor.
     pub records: u64,
-    /// Bytes of these blocks.
+    /// The total size of the recovered blocks in bytes.
     pub bytes: u64,
     /// Bytes read from the disk.
     pub bytes_read: u64,
     /// The torn tail, if there was one.
     pub cut: Option<Cut>,
-    /// Everything found wrong.
+    /// All damage that was found.
     pub damage: Vec<Damage>,
     /// How often this log was opened, this time included.
     pub incarnation: u32,
-    /// Whether the log still holds everything that was promised.
+    /// The degree of certainty that the log still holds all acknowledged records.
     pub trust: Trust,
-    /// The marks saw every promise until the last process ended.
+    /// True if the marks covered every acknowledgement until the previous process ended.
     pub is_marked: bool,
 }
 
@@ -152,9 +163,10 @@ pub(crate) struct Recovery {
     pub(crate) incarnation: u32,
     pub(crate) index: Index,
     pub(crate) space: Space,
-    /// Where the next block goes.
+    /// The location of the next block.
     pub(crate) tail: Place,
-    /// Whether writing may continue there; not if damage of unknown extent is in the way.
+    /// True if writing may continue at `tail`. It is false if damage of unknown extent follows
+    /// there.
     pub(crate) tail_is_sound: bool,
     pub(crate) next_block: u64,
     pub(crate) next_lsn: u64,
@@ -163,7 +175,8 @@ pub(crate) struct Recovery {
     pub(crate) opening: Opening,
 }
 
-/// Reads the log on `device`.
+/// Recovers the log on `device` without writing to it, and returns the state from which it
+/// continues.
 pub(crate) fn recover<D: Source>(
     device: &mut D,
     options: &Options,
@@ -176,7 +189,8 @@ pub(crate) fn recover<D: Source>(
     let mut window = Window::new(device);
     let survey = survey::survey(&mut window, &slots, options, mark.is_some())?;
     let life = (survey.life).unwrap_or_else(|| new_life(options, now_ns, marks));
-    // Files of two logs are here: the newer one's promises are gone.
+    // If the marks belong to another log than the segments, that log's acknowledged records are
+    // lost.
     let is_exchanged = mark.is_some_and(|mark| mark.birth != life.birth);
     let mark = mark.filter(|_| !is_exchanged);
     let mut walk = Walk {
@@ -235,7 +249,8 @@ pub(crate) fn recover<D: Source>(
     })
 }
 
-/// A log that lost everything keeps its birth, so that it is not mistaken for a new one.
+/// Returns the identity and creation time for a log without segments. A log that lost all its
+/// segments keeps the creation time in its marks, so that it is not mistaken for a new log.
 fn new_life(options: &Options, now_ns: u64, marks: &Marks) -> Life {
     let mark = marks.log();
     Life {
@@ -245,13 +260,14 @@ fn new_life(options: &Options, now_ns: u64, marks: &Marks) -> Life {
 }
 
 impl<D: Source> Walk<'_, D> {
-    /// A program that keeps no marks may have continued the log.
+    /// Distrusts marks that are older than the newest incarnation, because a version that keeps no
+    /// marks may have continued the log.
     fn doubt_earlier_marks(&mut self) {
         let newest = self.origins.newest();
         self.has_seen_all &= self.mark.is_some_and(|mark| mark.incarnation >= newest);
     }
 
-    /// Ends the reading and completes the report.
+    /// Waits for outstanding reads and completes the report.
     fn finish(&mut self, marks: &Marks) {
         self.window.finish();
         self.opening.is_marked = self.has_seen_all;
@@ -260,13 +276,13 @@ impl<D: Source> Walk<'_, D> {
         self.opening.bytes_read = self.window.bytes_read;
     }
 
-    /// No earlier life of the log had it.
+    /// Returns an incarnation number that is higher than all numbers in the log and in its marks.
     fn next_incarnation(&self) -> u32 {
         let marked = self.mark.map_or(0, |mark| mark.incarnation);
         self.origins.newest().max(marked) + 1
     }
 
-    /// Whether the log still holds everything that was promised.
+    /// Returns how certain it is that the log still holds all acknowledged records.
     fn trust(&self, marks: &Marks) -> Trust {
         match self.mark {
             _ if self.opening.is_new => Trust::New,
@@ -277,7 +293,8 @@ impl<D: Source> Walk<'_, D> {
         }
     }
 
-    /// The files that may be overwritten: free ones, and those that the log no longer needs.
+    /// Returns the files that may be overwritten: those in `free`, and those whose segments are not
+    /// needed.
     fn free_with(&self, free: Vec<u32>) -> VecDeque<u32> {
         let in_use = |slot: u32| self.space.used.iter().any(|segment| segment.slot == slot);
         let found = self.segments.iter().map(|candidate| candidate.slot);

@@ -1,11 +1,14 @@
-//! Repair: rewrites a block with corrupt records in place, from sound copies of the same records.
+//! Repairs a block with corrupt records in place, from intact copies of the same records.
 //!
-//! - No copy is trusted: the block is written only if every checksum in it is right, those of headers (which include
-//!   place, group and index), payloads, and their order.
-//! - The bytes written are those of the first write, and only corrupt ones differ. So a crash in the middle does no harm.
-//! - One block at a time, in the reader's memory, or in its own if it is larger. The segment stays in use until it is
-//!   done.
-//! - A block with a corrupt header, or with records that nobody can name, is left as it is.
+//! - The copies are not trusted. The block is written only if all its checksums match: those of the
+//!   record headers (which cover location, group and index), of the payloads, and of the records'
+//!   order.
+//! - The repair writes exactly the bytes of the original write, so only corrupt bytes change. A
+//!   crash during the repair therefore does no harm.
+//! - One block is repaired at a time, in a read buffer or, if it is larger, in a temporary buffer.
+//!   Its segment stays in use until the repair ends.
+//! - A block is left as it is if its own header is corrupt, or if a corrupt record is not in the
+//!   index.
 
 use std::collections::VecDeque;
 
@@ -18,55 +21,56 @@ use crate::index::{Index, Position};
 use crate::record::{self, FLAG_RESTART, FLAG_SUPERSEDES, Kind, OwnedRecord};
 use crate::space::Space;
 
-/// Token of a repair's reads and writes; no block and no other read has it.
+/// The token of a repair's reads and writes. No other operation uses it.
 pub(crate) const REPAIR_TOKEN: u64 = u64::MAX - 1;
 
-/// Corrupt blocks that are remembered until they are taken; the next pass finds others.
+/// The maximum number of corrupt blocks that wait to be collected. The scrubber's next pass finds
+/// the others again.
 const CORRUPT_MAX: usize = 16;
 
-/// A block that can be made whole, by the entries that it lacks.
+/// A corrupt block that can be repaired, with the list of entries that the repair needs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CorruptBlock {
     /// Sequence number of its segment.
     pub segment: u64,
-    /// Its file.
+    /// The number of the file that holds the block.
     pub(crate) slot: u32,
     /// Its offset in the file in bytes.
     pub offset: u64,
     /// Its length in bytes.
     pub bytes: u64,
-    /// Corrupt entries in it: group and index.
+    /// The group and index of each corrupt entry in the block.
     pub entries: Vec<(u64, u64)>,
 }
 
 impl CorruptBlock {
-    /// This place is in it.
+    /// Returns whether the block contains this offset of this segment.
     #[must_use]
     pub fn holds(&self, segment: u64, offset: u64) -> bool {
         segment == self.segment && (self.offset..self.offset + self.bytes).contains(&offset)
     }
 }
 
-/// A block with a sound header and corrupt records, found by the scrubber.
+/// A block with a valid header and corrupt records, as the scrubber found it.
 #[derive(Debug)]
 pub(crate) struct Seen {
     pub(crate) segment: u64,
     pub(crate) slot: u32,
     pub(crate) offset: u64,
     pub(crate) bytes: u64,
-    /// Records with sound headers: kind, group, index, offset.
+    /// The kind, group, index and offset of each record with a valid header and a corrupt payload.
     pub(crate) named: Vec<(Kind, u64, u64, u32)>,
-    /// Ranges without readable headers, and the number of records in each.
+    /// The start, end and number of records of each range without readable record headers.
     pub(crate) gaps: Vec<(u32, u32, u32)>,
 }
 
-/// A block on its way to be whole.
+/// A repair in progress.
 #[derive(Debug)]
 struct Job {
     corrupt: CorruptBlock,
     records: Vec<OwnedRecord>,
     stage: RepairStage,
-    /// The block is in memory of its own, because it is larger than the reads' buffers.
+    /// True if the block has a temporary buffer, because it is larger than the read buffers.
     is_large: bool,
 }
 
@@ -74,18 +78,18 @@ struct Job {
 enum RepairStage {
     Wanted,
     Reading,
-    /// The block is whole in memory, but the device had no room for the write.
+    /// The block is repaired in memory and waits for the device to accept the write.
     Patched(Operation),
     Writing,
 }
 
-/// Repairs of a log.
+/// The repair state of one log.
 #[derive(Debug, Default)]
 pub(crate) struct Repair {
     pub(crate) seen: VecDeque<Seen>,
     job: Option<Job>,
     done: Option<(CorruptBlock, bool)>,
-    /// Blocks made whole.
+    /// The number of blocks that were repaired.
     pub(crate) repaired: u64,
 }
 
@@ -94,7 +98,7 @@ impl Repair {
         self.job.is_none()
     }
 
-    /// What was worked on, and whether it is whole.
+    /// Returns the block of the last finished repair, and whether it is intact.
     pub(crate) fn next_done(&mut self) -> Option<(CorruptBlock, bool)> {
         self.done.take()
     }
@@ -105,7 +109,9 @@ impl Repair {
         }
     }
 
-    /// Takes a block and the records that it lacks; false while another one is worked on, or when its segment is gone.
+    /// Accepts a corrupt block and copies of its damaged records. Returns false while another
+    /// repair is under way or its outcome has not been collected. If the segment is gone, the
+    /// repair fails at once.
     pub(crate) fn accept(
         &mut self,
         corrupt: CorruptBlock,
@@ -128,7 +134,7 @@ impl Repair {
         true
     }
 
-    /// Begins the next read or write; `buffer` lends memory.
+    /// Starts the repair's next read or write. The read borrows one of `buffers`.
     pub(crate) fn begin(
         &mut self,
         buffers: &mut Vec<Buffer>,
@@ -171,7 +177,8 @@ impl Repair {
         }
     }
 
-    /// The block was read, or could not be.
+    /// Handles the completed read of the block, and patches the block in memory if the read
+    /// succeeded.
     pub(crate) fn have_read(
         &mut self,
         mut operation: Operation,
@@ -188,7 +195,8 @@ impl Repair {
         }
     }
 
-    /// The write has ended; an error after which nothing is known of the file is handed back.
+    /// Handles the completed write. Returns the error if it leaves the file's content unknown,
+    /// which must fail the log.
     pub(crate) fn written(
         &mut self,
         operation: Operation,
@@ -213,7 +221,7 @@ impl Repair {
     }
 }
 
-/// What a repair needs of the log.
+/// The parts of the log's state that a repair needs.
 pub(crate) struct Sight<'a> {
     pub(crate) index: &'a Index,
     pub(crate) space: &'a mut Space,
@@ -226,7 +234,7 @@ enum Patched {
     IsWhole,
 }
 
-/// Puts the records into the block; `None` if it is still incomplete.
+/// Encodes the records into the block in memory. Returns `None` if the block is still not intact.
 fn patch(job: &Job, bytes: &mut [u8], sight: &Sight<'_>, cipher: &LogCipher) -> Option<Patched> {
     let corrupt = &job.corrupt;
     let header = block::decode_header(bytes, sight.life, corrupt.offset as u32, usize::MAX)?;
@@ -237,7 +245,7 @@ fn patch(job: &Job, bytes: &mut [u8], sight: &Sight<'_>, cipher: &LogCipher) -> 
     if block::is_intact(&header, seeds, bytes) {
         return Some(Patched::WasWhole);
     }
-    // One opening wrote all of a block.
+    // All records of a block were written during one opening, so they share one key.
     let key = cipher.written(corrupt.segment, (corrupt.offset + corrupt.bytes - 1) as u32);
     let overhead = key.as_ref().map_or(0, |_| OVERHEAD_BYTES);
     let mut places = Vec::with_capacity(job.records.len());
@@ -247,7 +255,8 @@ fn patch(job: &Job, bytes: &mut [u8], sight: &Sight<'_>, cipher: &LogCipher) -> 
         let known = record::decode(&bytes[from..], seeds, offset).map(|found| found.flags());
         places.push((record, offset, from, known));
     }
-    // It is unknown whether a record with a lost header superseded others: at most the first of them did.
+    // The flags of records with lost headers are unknown. Only the first of them is assumed to have
+    // a flag, and each value is tried.
     let nameless = places.iter().position(|(.., known)| known.is_none());
     for first in [0, FLAG_SUPERSEDES, FLAG_RESTART] {
         for (nth, &(record, offset, from, known)) in places.iter().enumerate() {
@@ -269,7 +278,8 @@ fn patch(job: &Job, bytes: &mut [u8], sight: &Sight<'_>, cipher: &LogCipher) -> 
     None
 }
 
-/// The offset of a record that is in this block and is as long as this one.
+/// Returns the record's offset according to the index, if the record lies in this block and has the
+/// indexed length.
 fn place(
     record: &OwnedRecord,
     overhead: usize,
@@ -289,8 +299,9 @@ fn place(
     (is_there && is_inside && position.bytes as usize == needed).then_some(position.offset)
 }
 
-/// Names what a block lacks: entries that are held and are there, and newest metadata, which is in memory. `None` when
-/// something in it cannot be named.
+/// Identifies the damaged records of a block through the index. Returns the block with its damaged
+/// entries, and copies of its damaged metadata from memory. Returns `None` if a damaged record is
+/// not live and so cannot be restored.
 pub(crate) fn name(seen: &Seen, index: &Index) -> Option<(CorruptBlock, Vec<OwnedRecord>)> {
     let mut corrupt = CorruptBlock {
         segment: seen.segment,

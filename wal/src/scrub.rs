@@ -1,10 +1,12 @@
-//! The scrubber: reads durable blocks again at a bounded rate, so that corruption is found while peers can repair it.
+//! The scrubber, which rereads durable blocks at a limited rate, so that corruption is found while
+//! peers can still repair it.
 //!
-//! - It walks from the oldest segment to the newest and begins again; never beyond what is durable.
-//! - An allowance that grows with time limits the bytes read.
-//! - It reports damage once per pass, by group and index if a record's header is readable.
-//! - A segment in which a reader found damage comes next, once a pass.
-//! - A block that does not fit its buffer is read into temporary memory.
+//! - Each pass goes from the oldest segment to the last durable block, and then the next pass
+//!   begins.
+//! - A token bucket limits the bytes read.
+//! - Damage is reported once per pass, with group and index if the record's header is readable.
+//! - If a read finds damage in a segment, the scrubber jumps to that segment.
+//! - A block that does not fit into the scrubber's buffer is read into a temporary buffer.
 
 use std::collections::VecDeque;
 
@@ -18,34 +20,35 @@ use crate::repair::{Repair, Seen};
 use crate::segment::{self, Read, SEGMENT_HEADER_BYTES};
 use crate::space::{NO_SLOT, Segment, Space};
 
-/// Token of the scrubber's reads; no block and no other read has it.
+/// The token of the scrubber's reads. No other operation uses it.
 pub(crate) const SCRUB_TOKEN: u64 = u64::MAX;
 
-/// Findings that are remembered until they are taken; more are only counted.
+/// The maximum number of damage reports that wait to be collected. Further ones are only counted.
 const FOUND_MAX: usize = 1024;
 
 /// The scrubber of a log.
 #[derive(Debug)]
 pub(crate) struct Scrub {
     buffer: Option<Buffer>,
-    /// The same, while a large block is read.
+    /// The regular buffer, which is parked here while an oversized block is read into a temporary
+    /// one.
     kept: Option<Buffer>,
-    /// Bytes of the block that it is at, if that is larger than its memory.
+    /// The size in bytes of the next block if it did not fit into the last read, and 0 otherwise.
     large: usize,
     bytes_per_second: u64,
     allowance: u64,
     refilled_ns: Option<u64>,
-    /// Where it is: a segment and the offset of a block in it.
+    /// The segment that is being scrubbed. `offset` is the position of the next block in it.
     segment: u64,
     offset: u64,
     /// The last segment that was read out of order in this pass.
     hurried: u64,
     found: VecDeque<Damage>,
-    /// Bytes read.
+    /// The total number of bytes read.
     pub(crate) bytes: u64,
-    /// Times it came to the end of the log.
+    /// The number of completed passes over the log.
     pub(crate) passes: u64,
-    /// Damage that found no room.
+    /// The number of damage reports that were dropped because the queue was full.
     pub(crate) dropped: u64,
 }
 
@@ -68,19 +71,20 @@ impl Scrub {
         }
     }
 
-    /// Whether it ever looks at anything.
+    /// Returns whether scrubbing is enabled.
     pub(crate) const fn is_on(&self) -> bool {
         self.bytes_per_second > 0
     }
 
-    /// Continues in this segment, where damage was found.
+    /// Jumps to the start of a segment in which a read found damage, unless the scrubber is there
+    /// or has just jumped there.
     pub(crate) fn hurry(&mut self, segment: u64) {
         if self.hurried != segment && self.segment != segment {
             (self.segment, self.offset, self.hurried) = (segment, 0, segment);
         }
     }
 
-    /// The next thing found wrong.
+    /// Returns the next damage report.
     pub(crate) fn next_found(&mut self) -> Option<Damage> {
         self.found.pop_front()
     }
@@ -95,7 +99,7 @@ impl Scrub {
         }
     }
 
-    /// Begins the next piece if the allowance pays for it.
+    /// Starts the next read if the rate limit allows it.
     pub(crate) fn begin(
         &mut self,
         space: &Space,
@@ -137,7 +141,8 @@ impl Scrub {
         self.buffer = Some(self.kept.take().unwrap_or(buffer));
     }
 
-    /// The file to read and where its durable blocks end; goes to the next segment when this one is done.
+    /// Returns the file to read and the offset at which its durable blocks end. Moves to the next
+    /// segment when the current one is finished, and returns `None` at the end of a pass.
     fn place(&mut self, space: &Space, durable_end: (u64, u32)) -> Option<(u32, u64)> {
         let is_there =
             |segment: &&Segment| segment.slot != NO_SLOT && segment.sequence <= durable_end.0;
@@ -159,7 +164,8 @@ impl Scrub {
         None
     }
 
-    /// A piece was read, or could not be.
+    /// Handles a completed read: verifies its blocks, or reports the range as damaged if the read
+    /// failed.
     pub(crate) fn have_read(
         &mut self,
         space: &Space,
@@ -173,7 +179,8 @@ impl Scrub {
             .iter()
             .find(|segment| segment.sequence == self.segment);
         let bytes = &operation.buffer[..operation.bytes];
-        // A result for a file that was retired meanwhile is ignored; the next step continues behind it.
+        // If the file was retired during the read, the result is ignored and the next segment
+        // follows.
         if holder.is_some_and(|segment| segment.slot == operation.slot) {
             self.bytes += bytes.len() as u64;
             if is_read {
@@ -192,7 +199,8 @@ impl Scrub {
         self.put_back(operation.buffer);
     }
 
-    /// Checks the blocks in a piece; returns how many bytes are done with.
+    /// Verifies the blocks that were read, and returns the number of bytes by which the scrubber
+    /// advances.
     fn judge(&mut self, life: &Life, slot: u32, bytes: &[u8], repair: &mut Repair) -> u64 {
         let was_large = std::mem::take(&mut self.large) > 0;
         let mut at = 0;
@@ -213,7 +221,8 @@ impl Scrub {
                 continue;
             };
             if header.block_bytes() > bytes.len() - at {
-                // The rest of this block comes with the next piece, which is as large as it takes.
+                // The block is incomplete here. The next read starts at it and is enlarged if
+                // necessary.
                 if at == 0 && was_large {
                     return header.block_bytes() as u64;
                 }
@@ -228,7 +237,7 @@ impl Scrub {
         at as u64
     }
 
-    /// Reports what is wrong in a block; what of it may be repaired is handed back.
+    /// Reports the damage in a block. Returns a description for the repair if there is any damage.
     fn judge_block(
         &mut self,
         life: &Life,

@@ -1,4 +1,5 @@
-//! A segment: a part of the log in a file of fixed size, whose first 4 KiB identify it.
+//! The format of a segment, a part of the log in a file of fixed size whose first 4 KiB identify
+//! it.
 //!
 //! ```text
 //!   0  "QUORLOG\0"          56  u64 segment          104  u64 durable
@@ -11,10 +12,12 @@
 //!  48  u64 birth
 //! ```
 //!
-//! - The first 16 bytes keep their meaning in every version, so that a newer format is recognised as such.
-//! - `slot` is the number of the file: it reveals a file with another's name.
+//! - The first 16 bytes keep their meaning in every version, so that a newer format is recognised
+//!   as such.
+//! - `slot` is the number of the file. It reveals a file that was renamed, or a misdirected write.
 //! - The header and the segment's first block, at offset 4,096, are one write.
-//! - `previous_end` is where the segment before it ended; what is behind that is void.
+//! - `previous_end` is the offset at which the previous segment ended. Data after that offset is
+//!   not part of the log.
 
 use zerocopy::little_endian::{U32, U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -27,7 +30,7 @@ pub const SEGMENT_HEADER_BYTES: usize = 4096;
 /// First eight bytes of a segment.
 pub const SEGMENT_MAGIC: [u8; 8] = *b"QUORLOG\0";
 
-/// The segment format this program writes, and the newest it reads.
+/// The segment format that this version writes, and the newest that it reads.
 pub const SEGMENT_VERSION: u32 = 1;
 
 const PREFIX_BYTES: usize = 12;
@@ -68,16 +71,16 @@ const _: () = assert!(size_of::<SegmentHeader>() == 136, "the format is 136 byte
 pub(crate) enum Read {
     /// A header that passes its checksums.
     Header(SegmentHeader),
-    /// A format that a newer program wrote.
+    /// A header in this newer format, which a later version wrote.
     Newer(u32),
-    /// Zeros: made, never used.
+    /// Only zeros: the file was preallocated and never used.
     Blank,
-    /// Neither: torn or damaged.
+    /// A torn or damaged header.
     Damaged,
 }
 
 impl SegmentHeader {
-    /// The log this segment belongs to.
+    /// Returns the identity and creation time of the log that this segment belongs to.
     pub(crate) fn life(&self) -> Life {
         let identity = Identity {
             cluster: self.cluster.get(),
@@ -103,7 +106,7 @@ impl SegmentHeader {
     }
 }
 
-/// Reads the first 4 KiB of a file.
+/// Parses the first 4 KiB of a file as a segment header.
 pub(crate) fn decode_header(page: &[u8]) -> Read {
     let Some(page) = page.get(..SEGMENT_HEADER_BYTES) else {
         return Read::Damaged;

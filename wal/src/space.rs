@@ -1,10 +1,11 @@
-//! Tracks which segment files are in use, retired, free or being made.
+//! Tracks which segment files are in use, retired, free or being created.
 //!
-//! - Used segments are contiguous in sequence, oldest first; only the oldest is ever retired, so a record that supersedes
-//!   another never leaves before it.
-//! - A retired file is written again only when a durable block says that nothing below its successor is needed.
-//! - Two free files are reserved, for relocating metadata and for opening: so a full log can be opened, and relieved by
-//!   releasing entries. While one of the two is missing, entries are refused.
+//! - The segments in use have consecutive sequence numbers. Only the oldest is ever retired, so a
+//!   record never disappears before a record that it superseded.
+//! - A retired file is reused only after a durable block has declared its segment unneeded.
+//! - Two free files are reserved, for relocations and for opening. A full log can therefore be
+//!   opened, and can free space by releasing entries. Ordinary appends are refused while the
+//!   reserve is incomplete.
 
 use std::collections::VecDeque;
 
@@ -14,9 +15,10 @@ use crate::limits::FULL_CREATE_RETRY_NS;
 use crate::mutants::{Mutant, is_planted};
 use crate::shortage::Shortage;
 
-/// Files kept back: one for moving metadata out of the oldest segment, one for opening after a crash.
+/// The number of reserved files: one for relocating records out of the oldest segment, and one for
+/// opening after a crash.
 const RESERVED: usize = 2;
-/// Files kept ready for the segment after the current one.
+/// The number of files that are preallocated for the next segment, in addition to the reserve.
 const READY: usize = 1;
 
 /// The slot of a missing segment.
@@ -27,16 +29,18 @@ pub(crate) const NO_SLOT: u32 = u32::MAX;
 pub(crate) struct Segment {
     pub(crate) sequence: u64,
     pub(crate) slot: u32,
-    /// Where its blocks end; of the last one, where they ended when the log was opened.
+    /// The offset at which the segment's blocks end. For the newest segment, this is not updated by
+    /// appends.
     pub(crate) end: u32,
-    /// Live entries and newest metadata records in it.
+    /// The number of live entries in the segment. `metas` is the number of live metadata records.
     pub(crate) entries: u64,
     pub(crate) metas: u64,
-    /// Bytes of both.
+    /// The total size of the live records in bytes.
     pub(crate) bytes: u64,
-    /// The last record appended before something in this segment became unneeded: that counts once this record is durable.
+    /// The log's LSN when a record of this segment last became unneeded. The segment can be retired
+    /// only after that LSN is durable.
     pub(crate) last_death: u64,
-    /// From which offset on which incarnation of the log wrote it.
+    /// The incarnations that wrote to the segment, as pairs of start offset and incarnation.
     pub(crate) incarnations: Vec<(u32, u32)>,
 }
 
@@ -54,7 +58,7 @@ impl Segment {
         }
     }
 
-    /// The incarnation that wrote at this offset.
+    /// Returns the incarnation that wrote the data at this offset.
     pub(crate) fn incarnation(&self, offset: u32) -> Option<u32> {
         self.incarnations
             .iter()
@@ -70,9 +74,9 @@ pub(crate) struct Space {
     pub(crate) used: VecDeque<Segment>,
     retired: VecDeque<(u64, u32)>,
     free: VecDeque<u32>,
-    /// Files that exist.
+    /// The number of existing segment files.
     files: u32,
-    /// Number of the next file to make.
+    /// The number that the next new file gets.
     next_slot: u32,
     segments_max: u32,
     creating: bool,
@@ -112,22 +116,22 @@ impl Space {
         }
     }
 
-    /// The oldest segment in use: nothing below it is needed.
+    /// Returns the sequence number of the oldest segment in use, or 0 if there is none.
     pub(crate) fn oldest(&self) -> u64 {
         self.used.front().map_or(0, |segment| segment.sequence)
     }
 
-    /// Files that exist.
+    /// Returns the number of existing segment files.
     pub(crate) const fn files(&self) -> u32 {
         self.files
     }
 
-    /// Files free to be begun, and files on their way to it.
+    /// Returns the number of free files, and the number of retired files that will become free.
     pub(crate) fn free_and_retired(&self) -> (usize, usize) {
         (self.free.len(), self.retired.len())
     }
 
-    /// The used segment with this number.
+    /// Returns the segment in use whose sequence number has these low 32 bits.
     pub(crate) fn segment(&self, low: u32) -> Option<&Segment> {
         self.used
             .get(low.wrapping_sub(self.oldest() as u32) as usize)
@@ -165,20 +169,22 @@ impl Space {
         }
     }
 
-    /// Keeps a segment in use although nothing in it may be live; false when it is not in use, or in another file.
+    /// Pins a segment, so that it is not retired even without live records. Returns false if the
+    /// segment is not in use in this slot.
     pub(crate) fn hold(&mut self, sequence: u64, slot: u32) -> bool {
         let segment = self.used.iter_mut();
         let mut segment = segment.filter(|one| one.sequence == sequence && one.slot == slot);
         segment.next().map(|one| one.entries += 1).is_some()
     }
 
-    /// A segment that was kept in use need not be any more.
+    /// Unpins a segment that `hold` pinned.
     pub(crate) fn let_go(&mut self, sequence: u64) {
         let mut segment = self.used.iter_mut().filter(|one| one.sequence == sequence);
         segment.next().expect("what is held stays").entries -= 1;
     }
 
-    /// Whether the oldest segment is held only by metadata, which the log can move by itself.
+    /// Returns whether only metadata keeps the oldest segment in use. The log can relocate metadata
+    /// by itself.
     pub(crate) fn oldest_holds_only_metadata(&self) -> bool {
         self.used.len() > 1
             && self
@@ -187,12 +193,13 @@ impl Space {
                 .is_some_and(|oldest| oldest.entries == 0 && oldest.metas > 0)
     }
 
-    /// Whether the oldest segment will be retired without further releases.
+    /// Returns whether the oldest segment will be retired without further releases.
     fn oldest_is_leaving(&self) -> bool {
         self.used.len() > 1 && self.used.front().is_some_and(|oldest| oldest.entries == 0)
     }
 
-    /// Takes a file for the next segment; one of those kept back only to relieve or to open the log.
+    /// Takes a free file for the next segment. Reserved files may be taken only to free space or to
+    /// open the log.
     pub(crate) fn take_free(&mut self, may_use_reserve: bool) -> Option<u32> {
         let kept = if may_use_reserve { 0 } else { RESERVED };
         if self.free.len() > kept {
@@ -202,18 +209,19 @@ impl Space {
         }
     }
 
-    /// Whether a file will become free without further releases.
+    /// Returns whether a file will become available without further releases.
     pub(crate) fn has_some_soon(&self) -> bool {
         let may_grow = self.files < self.segments_max && self.refused_ns.is_none();
         self.creating || may_grow || !self.retired.is_empty() || self.oldest_is_leaving()
     }
 
-    /// The disk gives no more files, and at most the one that was made ahead is free.
+    /// Returns whether the last creation of a file failed, and at most one file is free beyond the
+    /// reserve.
     pub(crate) fn is_tight(&self) -> bool {
         self.is_refused() && self.free.len() <= RESERVED + READY
     }
 
-    /// Whether all reserved files are there; checked before every append.
+    /// Returns whether all reserved files are free. Every ordinary append checks this.
     pub(crate) fn has_reserve(&self) -> bool {
         self.free.len() >= RESERVED
     }
@@ -233,7 +241,8 @@ impl Space {
         }
     }
 
-    /// Call it when a durable block declares everything below `live` unneeded.
+    /// Frees the retired files below `live`. Call it when a durable block has declared those
+    /// segments unneeded.
     pub(crate) fn confirmed(&mut self, live: u64) {
         let early = is_planted(Mutant::RetiredTooEarly);
         while self
@@ -243,7 +252,7 @@ impl Space {
         {
             let (_, slot) = self.retired.pop_front().expect("there is a front");
             if early {
-                // The next segment begins in it.
+                // The planted bug makes the very next segment reuse this file.
                 self.free.push_front(slot);
             } else {
                 self.free.push_back(slot);
@@ -251,7 +260,7 @@ impl Space {
         }
     }
 
-    /// Begins to make a file ahead of need.
+    /// Starts to preallocate a file if too few are free and the limit allows it.
     pub(crate) fn grow(&mut self, device: &mut impl Device, now_ns: u64) {
         let ready = self.free.len() + self.retired.len();
         if self.creating || ready >= READY + RESERVED || self.files >= self.segments_max {
@@ -267,7 +276,7 @@ impl Space {
         device.create(now_ns, self.next_slot);
     }
 
-    /// A file was made, or not.
+    /// Handles the result of creating a file.
     pub(crate) fn made(&mut self, slot: u32, result: Result<(), DeviceError>, now_ns: u64) {
         self.creating = false;
         self.shortage = result.err().and_then(DeviceError::shortage);
@@ -277,7 +286,7 @@ impl Space {
         }
     }
 
-    /// A file exists and is free.
+    /// Adds a newly created file to the free files.
     pub(crate) fn add_file(&mut self, slot: u32) {
         self.free.push_back(slot);
         self.files += 1;
@@ -286,7 +295,7 @@ impl Space {
         self.refused_ns = None;
     }
 
-    /// Number of the next file to make.
+    /// Returns the number that the next new file gets.
     pub(crate) const fn next_slot(&self) -> u32 {
         self.next_slot
     }
@@ -297,7 +306,7 @@ impl Space {
         self.shortage.filter(|_| ready < READY + RESERVED)
     }
 
-    /// Whether the last attempt to make a file was refused.
+    /// Returns whether the last attempt to create a file failed.
     pub(crate) const fn is_refused(&self) -> bool {
         self.refused_ns.is_some()
     }

@@ -1,67 +1,70 @@
-//! The progress of a poll, and the log's counters.
+//! The result of a poll, and the log's counters.
 
 use crate::device::Traits;
 use crate::error::Failure;
 use crate::wal::Lsn;
 
-/// What a poll found.
+/// The state of the log after a poll.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Progress {
-    /// All records up to here are durable.
+    /// The LSN up to which all records are durable.
     pub durable: Lsn,
-    /// The log has failed; stop promising anything.
+    /// The reason why the log has failed, if it has. The caller must then acknowledge nothing more.
     pub failed: Option<Failure>,
-    /// The disk was full at a write or a new file; the log keeps trying.
+    /// True if the disk refused a write or a new file. The log keeps retrying.
     pub storage_full: bool,
-    /// This many operations of the device have ended since the last poll.
+    /// The number of device operations that completed since the last poll.
     pub completed: usize,
 }
 
-/// Counters since opening, and the state of the moment.
+/// The log's counters since it was opened, and its current state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Stats {
-    /// Records appended.
+    /// The number of records appended.
     pub records: u64,
     /// Bytes of records appended, headers included.
     pub record_bytes: u64,
-    /// Writes begun.
+    /// The number of block writes started.
     pub writes: u64,
-    /// Writes completed, each durable.
+    /// The number of block writes that became durable.
     pub syncs: u64,
     /// Bytes written, padding included.
     pub written_bytes: u64,
-    /// Writes in flight.
+    /// The number of writes in flight.
     pub writes_in_flight: usize,
-    /// Appends answered "busy".
+    /// The number of appends that were refused with `Busy`.
     pub busy: u64,
-    /// Appends answered "storage full".
+    /// The number of appends that were refused with `StorageFull`.
     pub storage_full: u64,
-    /// Writes that a full disk refused and that were begun again.
+    /// The number of writes that were retried after a full disk had refused them.
     pub refused_writes: u64,
-    /// Newest metadata records, and entries, written again so that an old segment could go.
+    /// The number of metadata records and entries that were appended again, so that an old segment
+    /// could be recycled.
     pub relocations: u64,
-    /// Segments in use.
+    /// The number of segments in use.
     pub segments_used: usize,
-    /// Segments that may be begun at once.
+    /// The number of free files, in which new segments can start at once.
     pub segments_free: usize,
-    /// Unneeded segments, waiting for a durable block that says so.
+    /// The number of unneeded segments whose files become free once a durable block declares them
+    /// unneeded.
     pub segments_retired: usize,
-    /// Segments retired since opening.
+    /// The number of segments retired since opening.
     pub segments_recycled: u64,
-    /// Segment files made since opening.
+    /// The number of segment files created since opening.
     pub segments_created: u64,
-    /// Reads waiting or in flight.
+    /// The number of read requests whose results have not been collected yet.
     pub reads: usize,
     /// Bytes read by the scrubber.
     pub scrubbed_bytes: u64,
-    /// Times the scrubber came to the end of the log.
+    /// The number of passes over the log that the scrubber has completed.
     pub scrub_passes: u64,
-    /// Damage found by the scrubber and dropped because earlier findings were not taken.
+    /// The number of the scrubber's damage reports that were dropped because earlier reports had
+    /// not been collected.
     pub scrub_dropped: u64,
-    /// Blocks with corrupt records that were made whole where they lie.
+    /// The number of corrupt blocks that were repaired in place.
     pub blocks_repaired: u64,
-    /// Write latencies that were not taken in time.
+    /// The number of write latencies that were dropped because earlier ones had not been collected.
     pub latencies_dropped: u64,
-    /// What the device was granted.
+    /// The device's implementation and the kernel features that it uses.
     pub device: Traits,
 }

@@ -1,13 +1,16 @@
-//! Encrypted files that are read in place: a chunk is decrypted when it is touched, and leaves memory when others need it.
+//! Demand paging for encrypted files: a chunk is decrypted when it is first accessed, and evicted
+//! when the cache is full.
 //!
-//! The addresses of the clear bytes map an empty file, so a touch raises SIGBUS. The handler decrypts the chunk into new
-//! memory and moves that to its address in one step; to evict it, the empty file is mapped there again.
+//! The addresses of the plaintext initially map an empty file, so an access raises SIGBUS. The
+//! handler decrypts the chunk into new memory and moves that memory to the chunk's address
+//! atomically. To evict the chunk, the empty file is mapped there again.
 //!
-//! - Any thread reads the same bytes at an address at any time, as from a mapped file.
-//! - All files of the process share one bounded cache; the chunk that came first leaves first.
-//! - The signal comes only from reading a file's bytes, which no holder of the lock does: so the handler may take the lock.
-//!   It allocates nothing.
-//! - The kernel raises no signal for itself: a system call that is given these bytes may fail with `EFAULT`. Copy them first.
+//! - Every thread always reads the same bytes at an address, as with an ordinary mapped file.
+//! - All files of the process share one bounded cache with FIFO eviction.
+//! - The handler may take the cache's lock, because no code that holds the lock reads a file's
+//!   plaintext. The handler allocates nothing.
+//! - Accesses by the kernel raise no signal, so a system call that is given these bytes may fail
+//!   with `EFAULT`. Copy the bytes first.
 #![expect(unsafe_code, reason = "mappings have no safe form")]
 
 use std::collections::{BTreeMap, VecDeque};
@@ -24,9 +27,9 @@ use rustix::fs::{MemfdFlags, memfd_create};
 
 use crate::cipher::file::{CHUNK_BYTES, Decryptor};
 
-/// Chunks that may always be in memory, so that every thread gets on.
+/// The number of chunks that the cache may always hold, so that every thread makes progress.
 const CHUNKS_MIN: usize = 64;
-/// Chunks that are ever in memory: 64 GiB.
+/// The maximum number of chunks in the cache, which is 64 GiB.
 const CHUNKS_MAX: usize = 1 << 20;
 /// The usual `vm.max_map_count`.
 const MAPPINGS_USUAL: usize = 65_530;
@@ -36,11 +39,13 @@ static BYTES_MAX: AtomicUsize = AtomicUsize::new(256 << 20);
 
 struct Cache {
     empty: File,
-    /// By their first address.
+    /// The mapped files, keyed by their start address.
     files: BTreeMap<usize, Mapped>,
-    /// The chunks in memory, oldest first: the address of the file, and the number. It never grows beyond its capacity.
+    /// The cached chunks, oldest first, each as the file's address and the chunk's number. The
+    /// queue never exceeds its capacity, so it never allocates.
     resident: VecDeque<(usize, usize)>,
-    /// Our share of the mappings that a process may have. A file takes one, a chunk up to two.
+    /// The cache's share of the process's limit on mappings. A file takes one mapping, and a chunk
+    /// up to two.
     mappings_max: usize,
 }
 
@@ -76,15 +81,16 @@ impl Cache {
         self.resident.len() >= by_memory.min(by_mappings).clamp(CHUNKS_MIN, CHUNKS_MAX)
     }
 
-    /// Frees the memory of some chunks of a file; if the system refuses, they stay as they are.
+    /// Evicts a range of a file's chunks. If the kernel refuses, they stay in memory.
     fn evict(&mut self, start: usize, first: usize, count: usize) {
         let Some(mapped) = self.files.get_mut(&start) else {
             return;
         };
         mapped.is_resident[first..first + count].fill(false);
         let offset = first * CHUNK_BYTES;
-        // SAFETY: the range is within a mapping of ours, which stays while it is in `files`. Whoever reads there gets the
-        // same bytes again from the handler. With its own offset the range merges with its neighbours.
+        // SAFETY: the range is within a mapping of ours, which stays while it is in `files`.
+        // Whoever reads there gets the same bytes again from the handler. With its own offset the
+        // range merges with its neighbours.
         unsafe {
             libc::mmap(
                 (start + offset) as *mut c_void,
@@ -97,7 +103,7 @@ impl Cache {
         }
     }
 
-    /// Evicts the oldest chunk; false if there is none.
+    /// Evicts the oldest chunk. Returns false if the cache is empty.
     fn evict_oldest(&mut self) -> bool {
         let oldest = self.resident.pop_front();
         oldest
@@ -113,9 +119,10 @@ impl Cache {
         while self.is_full() && self.evict_oldest() {}
         let to = (start + chunk * CHUNK_BYTES) as *mut c_void;
         let flags = libc::MREMAP_MAYMOVE | libc::MREMAP_FIXED;
-        // SAFETY: nobody else knows the memory, and the target is a chunk of a mapping of ours that has no bytes yet.
+        // SAFETY: nobody else knows the memory, and the target is a chunk of a mapping of ours that
+        // has no bytes yet.
         while unsafe { libc::mremap(memory.0, CHUNK_BYTES, CHUNK_BYTES, flags, to) } != to {
-            // The rest of the process has more mappings than were left to it.
+            // The process has run out of mappings, so evict a chunk and try again.
             self.evict_oldest().then_some(())?;
         }
         std::mem::forget(memory);
@@ -125,7 +132,7 @@ impl Cache {
     }
 }
 
-/// Memory for one chunk.
+/// An anonymous mapping that holds one chunk.
 struct Memory(*mut c_void);
 
 impl Memory {
@@ -138,7 +145,8 @@ impl Memory {
     }
 
     fn bytes(&mut self) -> &mut [u8] {
-        // SAFETY: so many bytes are mapped and zeroed, and reached through this value alone.
+        // SAFETY: `CHUNK_BYTES` bytes are mapped and initialised, and only this value can reach
+        // them.
         unsafe { std::slice::from_raw_parts_mut(self.0.cast(), CHUNK_BYTES) }
     }
 }
@@ -150,15 +158,17 @@ impl Drop for Memory {
     }
 }
 
-/// Reserves addresses for a file's clear bytes, in whole chunks. Call [`forget`] before they are unmapped.
+/// Reserves addresses for a file's plaintext, in full chunks. Call [`forget`] before they are
+/// unmapped.
 pub(super) fn reserve(file: Arc<Decryptor>) -> io::Result<Mmap> {
     if CACHE.get().is_none() {
-        // Another thread's is as good.
+        // If another thread has created the cache meanwhile, that cache is used.
         let _ = CACHE.set(Mutex::new(Cache::new()?));
     }
     let mut cache = cache().expect("it was just made");
     let chunks = file.bytes() as usize / CHUNK_BYTES + 1;
-    // SAFETY: the file has no name and stays empty; the caller registers the range with the handler before it is read.
+    // SAFETY: the file has no name and stays empty; the caller registers the range with the handler
+    // before it is read.
     let map = unsafe {
         MmapOptions::new()
             .len(chunks * CHUNK_BYTES)
@@ -178,18 +188,20 @@ pub(super) fn cool(map: &Mmap) {
     }
 }
 
-/// The addresses of a file are about to be unmapped.
+/// Removes a file from the cache before its addresses are unmapped.
 pub(super) fn forget(map: &Mmap) {
     let start = map.as_ptr() as usize;
     let file = cache().and_then(|mut cache| {
         cache.resident.retain(|chunk| chunk.0 != start);
         cache.files.remove(&start)
     });
-    // Closing a removed file frees its blocks, which must not hold up others.
+    // Close the file outside the lock, because closing a removed file frees its blocks and can be
+    // slow.
     drop(file);
 }
 
-/// For the handler: brings in the chunk at an address. `None` if it is of no encrypted file, unreadable or forged.
+/// Decrypts the chunk at an address for the signal handler. Returns `None` if the address belongs
+/// to no encrypted file, or if the chunk is unreadable or forged.
 pub(super) fn bring(address: usize) -> Option<()> {
     let (start, chunk, file) = {
         let cache = cache()?;
@@ -198,7 +210,8 @@ pub(super) fn bring(address: usize) -> Option<()> {
         if *mapped.is_resident.get(chunk)? {
             return Some(());
         }
-        // Not the last reference: this thread is reading the mapping, which holds one.
+        // The handler never drops the last reference, because the mapping that this thread is
+        // reading holds one.
         (start, chunk, Arc::clone(&mapped.file))
     };
     let mut memory = Memory::new()?;

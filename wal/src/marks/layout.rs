@@ -1,10 +1,11 @@
-//! The layout of the file with marks.
+//! The layout of the marks file.
 //!
-//! | bytes | holds |
+//! | bytes | content |
 //! |---|---|
-//! | 0..4096 | "QMRK", u32 version 1, where the file was made; from 64 on two marks of the log, written in turn |
-//! | 4096.. | 128 places of 64 bytes: what each other node reported about its own log |
-//! | 12288.. | 64 bytes for each group |
+//! | 0..64 | "QMRK", u32 version 1, and the file's inode number and creation time |
+//! | 64..192 | two copies of the log's mark, which are written alternately |
+//! | 4096..12288 | 128 marks of 64 bytes, with what other nodes reported about their logs |
+//! | 12288.. | one mark of 64 bytes for each group |
 
 use zerocopy::little_endian::{U16, U32, U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -14,7 +15,7 @@ pub(super) const MARK_BYTES: usize = 64;
 pub(super) const LOG_AT: usize = 64;
 pub(super) const PEERS_AT: usize = 4096;
 pub(super) const GROUPS_AT: usize = 12_288;
-/// Other nodes whose reports are kept.
+/// The maximum number of other nodes whose reports are stored.
 pub const PEER_MARKS_MAX: usize = (GROUPS_AT - PEERS_AT) / MARK_BYTES;
 pub(super) const MAGIC: [u8; 8] = *b"QMRK\x01\0\0\0";
 
@@ -62,7 +63,8 @@ const _: () = assert!(size_of::<WireLog>() == MARK_BYTES);
 const _: () = assert!(size_of::<WireGroup>() == MARK_BYTES);
 const _: () = assert!(size_of::<WirePeer>() == MARK_BYTES);
 
-/// The checksum of a mark: of all bytes behind it. That of zeros is not zero.
+/// Returns the checksum over a mark's bytes after the checksum field. A mark of all zeros does not
+/// pass.
 fn crc_of(mark: &[u8]) -> u32 {
     crc32fast::hash(&mark[4..])
 }

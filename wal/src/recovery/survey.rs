@@ -1,8 +1,10 @@
-//! The first pass over a log's files: finds the segment in each, and files that are void or free.
+//! The first pass of recovery, which finds out which segment each file holds and which files are
+//! free.
 //!
 //! - A file without a readable header is identified by its first valid block.
-//! - If two files claim one segment, the one of the later incarnation counts: the other was discarded. Within one
-//!   incarnation, the one with a header counts: the other holds a misdirected block.
+//! - If two files claim the same segment, the file of the later incarnation wins, because the other
+//!   was discarded. Within one incarnation, the file with a valid header wins, because the other
+//!   holds a misdirected block.
 
 use std::collections::BTreeMap;
 
@@ -21,9 +23,9 @@ pub(crate) struct Candidate {
     pub(crate) segment: u64,
     pub(crate) incarnation: u32,
     pub(crate) first_block: u64,
-    /// `None` for a segment whose header is invalid.
+    /// The segment's header, or `None` if it is invalid.
     pub(crate) header: Option<SegmentHeader>,
-    /// Where its first readable block is.
+    /// The offset of the first readable block.
     pub(crate) first_offset: u64,
     pub(crate) first_lsn: u64,
     pub(crate) live: u64,
@@ -32,15 +34,15 @@ pub(crate) struct Candidate {
 }
 
 impl Candidate {
-    /// The lowest sequence that the segment's first block may have: each page before the first readable block may have
-    /// held one.
+    /// Returns the lowest sequence number that the segment's first block can have had. Each page
+    /// before the first readable block may have held one block.
     pub(crate) fn begins_at_least(&self) -> u64 {
         let before = (self.first_offset - SEGMENT_HEADER_BYTES as u64) / ALIGNMENT as u64;
         self.first_block.saturating_sub(before).max(1)
     }
 }
 
-/// Sequence of the first block of each incarnation known.
+/// The sequence number of the first block of each known incarnation.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Origins(BTreeMap<u32, u64>);
 
@@ -49,7 +51,8 @@ impl Origins {
         self.0.entry(incarnation).or_insert(origin);
     }
 
-    /// Whether a later incarnation took over at or before this block: then it was cut off.
+    /// Returns whether a block is invalid because a later incarnation started at or before its
+    /// sequence number.
     pub(crate) fn is_void(&self, incarnation: u32, sequence: u64) -> bool {
         self.0
             .range(incarnation.saturating_add(1)..)
@@ -61,25 +64,28 @@ impl Origins {
     }
 }
 
-/// All files of a log.
+/// The result of the first pass over all files of a log.
 #[derive(Debug)]
 pub(crate) struct Survey {
-    /// Nothing when no file has ever been used.
+    /// The log's identity and creation time, or `None` if no file holds a segment.
     pub(crate) life: Option<Life>,
-    /// Segments that count, in order.
+    /// The valid segments that may still be needed, in order.
     pub(crate) segments: Vec<Candidate>,
-    /// Files that hold nothing that counts.
+    /// The files that hold no needed segment.
     pub(crate) free: Vec<u32>,
-    /// Numbers below the highest for which there is no file.
+    /// The file numbers below the highest one for which no file exists.
     pub(crate) missing: Vec<u32>,
     pub(crate) next_slot: u32,
     pub(crate) origins: Origins,
-    /// The highest segment below which a header declares everything unneeded.
+    /// The oldest needed segment, according to the highest `live` value in any header that was
+    /// read.
     pub(crate) live: u64,
 }
 
-/// Reads the beginning of every file. `is_known` says that there is evidence of this log outside its files: then
-/// unreadable files are a log that lost everything, not another program's data.
+/// Reads the beginning of every file.
+///
+/// `is_known` is true if the marks prove that a log existed here. Unreadable files then count as a
+/// log that lost everything, and not as another program's data.
 pub(crate) fn survey<D: Source>(
     window: &mut Window<'_, D>,
     slots: &[u32],
@@ -148,8 +154,11 @@ pub(crate) fn survey<D: Source>(
     })
 }
 
-/// Finds incarnations that began behind the end that a newer segment states for the one before it. When the first write of a
-/// segment is torn, the log continues in the rest of the previous one, and the torn header must not hide that.
+/// Finds incarnations that started after the offset which the next segment's header gives as the
+/// end of a segment.
+///
+/// If the first write of a segment is torn, the next incarnation continues in the rest of the
+/// previous segment. The header of the torn segment must not hide those blocks.
 fn learn_resumed<D: Source>(
     window: &mut Window<'_, D>,
     life: &Life,
@@ -174,7 +183,7 @@ fn learn_resumed<D: Source>(
     }
 }
 
-/// Keeps the valid file of each needed segment.
+/// Returns the one valid file of each needed segment, and adds the other files to `free`.
 fn choose(
     candidates: Vec<Candidate>,
     live: u64,
@@ -205,7 +214,8 @@ fn choose(
 enum Look {
     Segment(Box<Candidate>),
     Blank,
-    /// Data that is no segment; large when it is more than one first write may leave behind.
+    /// The file holds data but no segment. `is_large` is true if there is more data than a torn
+    /// first write of an empty block can leave.
     Garbage {
         is_large: bool,
     },
@@ -268,8 +278,11 @@ fn look<D: Source>(
     Ok(salvage(window, slot, None, options))
 }
 
-/// Returns the first block of a newer segment in a file whose header is of an older one that this block calls unneeded:
-/// the file was recycled, and the disk lost the newer segment's first write. Its second begins within this range.
+/// Detects a recycled file whose first write was lost, so that it still has the header of an older
+/// segment. Returns the first block of a newer segment that declares the older one unneeded.
+///
+/// The newer segment's second write starts within the length of one block, so only that range is
+/// searched.
 fn used_again<D: Source>(
     window: &mut Window<'_, D>,
     slot: u32,
@@ -279,7 +292,7 @@ fn used_again<D: Source>(
     let segment_bytes = window.segment_bytes();
     let (life, older) = (header.life(), header.segment.get());
     let first = SEGMENT_HEADER_BYTES as u64;
-    // One read: a file has hundreds of pages here.
+    // The range has hundreds of pages, so it is fetched in one read.
     let viewed = window.view(slot, first, options.block_bytes_max + ALIGNMENT);
     let pages = viewed.chunks_exact(ALIGNMENT).zip(0_u64..);
     let mut blocks = pages.filter_map(|(page, nth)| {
@@ -294,9 +307,11 @@ fn used_again<D: Source>(
     blocks.find(|block| block.segment.get() > older && block.live.get() > older)
 }
 
-/// Looks for valid blocks in a file whose header is invalid. Of several segments the highest counts: the file was
-/// recycled, or a block of an older one was misdirected. A misdirected first write of another file (`foreign`, by its
-/// header) counts only if there is nothing else.
+/// Searches for valid blocks in a file whose header is invalid.
+///
+/// If there are blocks of several segments, the highest segment wins: the others stem from an
+/// earlier use of the file or from misdirected writes. `foreign` is the segment of a header that
+/// belongs to another file. Its block counts only if the file holds nothing else.
 fn salvage<D: Source>(
     window: &mut Window<'_, D>,
     slot: u32,
@@ -312,7 +327,7 @@ fn salvage<D: Source>(
     let (mut found, mut astray) = (None::<BlockHeader>, None);
     let mut offset = SEGMENT_HEADER_BYTES as u64;
     while offset < segment_bytes {
-        // As much as a read may be long: a file has thousands of pages.
+        // A file has thousands of pages, so read as much at a time as possible.
         let piece = window.view(slot, offset, options.block_bytes_max);
         let pages = piece.chunks_exact(ALIGNMENT);
         let end = offset + piece.len() as u64;
@@ -332,7 +347,7 @@ fn salvage<D: Source>(
     }
     let chosen = match (astray, found) {
         (Some(first), Some(found)) if found.segment != first.segment => Some(found),
-        // The file of that very segment under another name, or nothing else in it.
+        // Either the file holds that same segment and was renamed, or it holds only one candidate.
         (first, found) => first.or(found),
     };
     match chosen {
@@ -356,7 +371,8 @@ fn from_block(slot: u32, header: &BlockHeader) -> Candidate {
     }
 }
 
-/// The block header at this place of a candidate's file, if one of its segment is there.
+/// Returns the block header at this offset of a candidate's file, if it is valid and belongs to the
+/// candidate's segment.
 pub(crate) fn header_at<D: Source>(
     window: &mut Window<'_, D>,
     life: &Life,

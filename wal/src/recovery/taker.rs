@@ -1,7 +1,10 @@
-//! Handles a block's records while a log is opened: each is indexed and returned, or reported as lost.
+//! Processes a block's records during recovery: each record is either indexed and returned, or
+//! reported as lost.
 //!
-//! - An entry with a corrupt payload keeps its place in the order: what it superseded stays superseded.
-//! - Entries between two readable ones of a group are identified by their neighbours.
+//! - An entry with a corrupt payload keeps its effect on the log: the entries that it superseded
+//!   stay superseded.
+//! - Entries that are missing between two readable entries of a group are identified by the gap in
+//!   the indexes.
 
 use crate::block::tally::Tally;
 use crate::block::{BlockHeader, Records};
@@ -15,11 +18,11 @@ use crate::recovery::{Lost, Opening, Recovered, Visit};
 use crate::space::Space;
 use crate::wal::Lsn;
 
-/// The records of a block at a first glance.
+/// A summary of the readable and the lost records of a block.
 pub(crate) struct Seen {
     pub(crate) tally: Tally,
     pub(crate) lost: u32,
-    /// Every record is there, and is the one the block was built with.
+    /// True if all record headers are present and match the block's `records_crc`.
     pub(crate) whole: bool,
 }
 
@@ -41,13 +44,14 @@ impl Seen {
         Self { tally, lost, whole }
     }
 
-    /// The kinds of the lost records, if the block's header counts them.
+    /// Returns the counts, by kind, of the lost records, if the block's own counts (`own`) are
+    /// known.
     pub(crate) fn missing(&self, own: Option<Tally>) -> Option<Tally> {
         own.map(|own| own.since(self.tally))
     }
 }
 
-/// Puts the records of one block where they belong.
+/// Adds the records of one block to the index and passes them to the visitor.
 pub(crate) struct Taker<'a> {
     pub(crate) candidate: Candidate,
     pub(crate) index: &'a mut Index,
@@ -57,7 +61,7 @@ pub(crate) struct Taker<'a> {
 }
 
 impl Taker<'_> {
-    /// Takes a record of the block at this offset.
+    /// Processes one record of `block`, which starts at `offset` of its segment.
     #[inline]
     pub(crate) fn take(
         &mut self,
@@ -119,7 +123,7 @@ impl Taker<'_> {
         });
     }
 
-    /// Records between two places are lost.
+    /// Reports that the records between the offsets `from` and `until` are lost.
     pub(crate) fn lose(&mut self, from: u32, until: u32, records: u32, kinds: Option<Tally>) {
         self.opening.damage.push(Damage {
             segment: self.candidate.segment,

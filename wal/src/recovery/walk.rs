@@ -1,4 +1,5 @@
-//! The walk over the blocks of a log, from the oldest segment to the last block that counts.
+//! The second pass of recovery, which walks over the blocks from the oldest segment to the last
+//! valid block.
 
 use crate::block::tally::Tally;
 use crate::block::{self, BLOCK_HEADER_BYTES, BlockHeader, Records};
@@ -20,13 +21,13 @@ use crate::space::{NO_SLOT, Segment, Space};
 const PAGE: u64 = ALIGNMENT as u64;
 const FIRST_BLOCK_AT: u64 = SEGMENT_HEADER_BYTES as u64;
 
-/// Numbers left free for records of which not even their count is known.
+/// The number of LSNs that are skipped after a loss of an unknown number of records.
 const LOST_LSNS: u64 = 1 << 20;
 
-/// More records than this may wrap the counts by kind.
+/// The number of records at which the 16-bit counts by kind may wrap around and become useless.
 const COUNTED_RECORDS_MAX: u64 = u16::MAX as u64;
 
-/// The walk, and what it has gathered.
+/// The state of the walk, and the results that it has collected.
 pub(crate) struct Walk<'a, D: Source> {
     pub(crate) window: Window<'a, D>,
     pub(crate) life: Life,
@@ -36,46 +37,48 @@ pub(crate) struct Walk<'a, D: Source> {
     pub(crate) index: Index,
     pub(crate) space: Space,
     pub(crate) opening: Opening,
-    /// Sequence of the next block.
+    /// The sequence number that the next block must have.
     pub(crate) expected: u64,
     pub(crate) next_lsn: u64,
-    /// Everything before `next_lsn`, by kind, when that is known.
+    /// The counts, by kind, of all records before `next_lsn`, if they are known.
     pub(crate) tally: Option<Tally>,
-    /// Checksum of the block before, when that one could be read.
+    /// The header checksum of the previous block, if that block was readable.
     pub(crate) previous_crc: Option<u32>,
     pub(crate) incarnation: u32,
-    /// The highest segment below which any header declares everything unneeded.
+    /// The oldest needed segment, according to the highest `live` value in any header that was
+    /// read.
     pub(crate) live: u64,
-    /// Files of segments found not to count.
+    /// The files whose segments turned out to be unneeded.
     pub(crate) dropped: Vec<u32>,
-    /// How far the log was durable, by its marks.
+    /// The mark that records how far the log was durable, if there is one.
     pub(crate) mark: Option<LogMark>,
-    /// Nothing was promised behind that mark.
+    /// True if nothing was acknowledged after `mark` was stored.
     pub(crate) has_seen_all: bool,
     pub(crate) visit: &'a mut dyn Visit,
 }
 
-/// A place in the walk: the nth segment, the offset in it.
+/// A position in the walk: an index into `segments`, and an offset in that segment.
 type At = (usize, u64);
 
 enum NextBlock {
     Go(At),
-    /// The log ends here; whether writing may continue at this place.
+    /// The log ends at this position. The flag is true if writing may continue there.
     End(At, bool),
 }
 
-/// What is behind a hole.
+/// The evidence that was found after a hole.
 struct Ahead {
-    /// The last block that is known to be durable.
+    /// The sequence number of the last block that is known to have been durable.
     durable: u64,
-    /// The first block that counts.
+    /// The first valid block after the hole.
     next: Option<(At, BlockHeader)>,
     bytes: u64,
     records: u64,
 }
 
 impl<D: Source> Walk<'_, D> {
-    /// Walks to the end; returns the place behind the last block and whether writing may continue there.
+    /// Walks to the end of the log. Returns the location after the last block, and whether writing
+    /// may continue there.
     pub(crate) fn run(&mut self) -> (Place, bool) {
         let nowhere = Place {
             slot: 0,
@@ -95,7 +98,7 @@ impl<D: Source> Walk<'_, D> {
         if first.header.is_none()
             && self.look_ahead((0, FIRST_BLOCK_AT)).durable < first.begins_at_least()
         {
-            // The very first write of a log, torn: nothing was ever promised.
+            // The log's very first write was torn, so nothing was ever acknowledged.
             return (self.end((0, FIRST_BLOCK_AT)), true);
         }
         self.enter(0);
@@ -122,15 +125,17 @@ impl<D: Source> Walk<'_, D> {
         }
     }
 
-    /// The place to continue at. A segment without a single block is begun anew.
+    /// Returns the location at which writing continues. A segment without any valid block is
+    /// discarded and will be started again.
     fn end(&mut self, (nth, offset): At) -> Place {
         let candidate = self.segments[nth];
         let seeds = self.life.seeds(candidate.segment, self.incarnation);
         let (slot, segment, offset) = (candidate.slot, candidate.segment, offset as u32);
         let tail = self.space.used.back();
         if segment < self.live {
-            // A block that was cut declared segments unneeded, and will do so again if it is found again: the log
-            // continues where that stays true.
+            // A truncated block declared this segment unneeded, and a later recovery may find that
+            // block again. The log therefore continues with a segment that the block does not
+            // exclude.
             self.space.used.clear();
             self.index = Index::default();
             return Place {
@@ -196,13 +201,14 @@ impl<D: Source> Walk<'_, D> {
         NextBlock::Go((nth, offset + header.block_bytes() as u64))
     }
 
-    /// The segment after the nth, if it counts.
+    /// Returns the segment after the `nth`, unless a later incarnation has invalidated it.
     fn following(&self, nth: usize) -> Option<Candidate> {
         let next = self.segments.get(nth + 1)?;
         (!self.origins.is_void(next.incarnation, next.first_block)).then_some(*next)
     }
 
-    /// The end of the nth segment, if the one after it says so.
+    /// Returns the offset at which the `nth` segment ends according to the next segment's header,
+    /// or else the size of the file.
     fn end_of(&self, nth: usize) -> u64 {
         let whole = self.window.segment_bytes();
         let Some(next) = self.following(nth) else {
@@ -220,12 +226,14 @@ impl<D: Source> Walk<'_, D> {
     fn joins(&self, candidate: &Candidate, next: &Candidate) -> bool {
         let is_adjacent =
             next.segment == candidate.segment + 1 && next.first_block == self.expected;
-        // Header and first block are one write: without the one, the other is a hole.
+        // The header and the first block are one write, so without a valid header the block counts
+        // as a hole.
         let chains = |header: SegmentHeader| self.chains(header.previous_crc.get());
         is_adjacent && next.incarnation >= self.incarnation && next.header.is_some_and(chains)
     }
 
-    /// Whether a block that names this checksum may come after the last one read; zero names none.
+    /// Returns whether a block with this `previous_crc` may follow the last block read. Zero
+    /// matches any block.
     fn chains(&self, previous_crc: u32) -> bool {
         previous_crc == 0 || self.previous_crc.is_none_or(|crc| crc == previous_crc)
     }
@@ -243,7 +251,8 @@ impl<D: Source> Walk<'_, D> {
             && self.chains(header.previous_crc.get())
     }
 
-    /// Decides what a hole is; `torn` is its header if that can be read.
+    /// Decides whether a hole is a torn tail or damage, and handles it. `torn` is the block's
+    /// header if that is readable.
     fn hole(&mut self, (nth, offset): At, torn: Option<BlockHeader>) -> NextBlock {
         let behind = offset + torn.map_or(PAGE, |header| header.block_bytes() as u64);
         let ahead = self.look_ahead((nth, behind));
@@ -269,7 +278,8 @@ impl<D: Source> Walk<'_, D> {
         let end = self.end_of(nth);
         let slot = Some(candidate.slot);
         match ahead.next {
-            // Every block between was durable, so this is damage: the walk continues behind it.
+            // All blocks up to the next valid one were durable, so this is damage, and the walk
+            // continues after it.
             Some((next, header)) if header.sequence.get() <= ahead.durable + 1 => {
                 if !self.salvage((nth, offset), next, &header) {
                     self.skip((nth, offset), next);
@@ -278,7 +288,8 @@ impl<D: Source> Walk<'_, D> {
                 self.previous_crc = None;
                 NextBlock::Go(next)
             }
-            // Durable blocks are lost, and with them their end: the log continues in a new segment.
+            // Durable blocks are lost and their end is unknown, so the log continues in a new
+            // segment.
             _ => {
                 self.damage(
                     DamageKind::Block,
@@ -293,7 +304,7 @@ impl<D: Source> Walk<'_, D> {
         }
     }
 
-    /// Names everything between two places as damaged, and enters the segments on the way.
+    /// Reports everything between two positions as damaged, and enters the segments on the way.
     fn skip(&mut self, (nth, offset): At, next: At) {
         for skipped in nth..=next.0 {
             let candidate = self.segments[skipped];
@@ -329,7 +340,7 @@ impl<D: Source> Walk<'_, D> {
         }
     }
 
-    /// Looks at everything behind a hole, until what it is has been decided.
+    /// Scans the blocks after a hole until there is enough evidence to classify the hole.
     fn look_ahead(&mut self, (nth, offset): At) -> Ahead {
         let mut ahead = Ahead {
             durable: 0,
@@ -391,16 +402,19 @@ impl<D: Source> Walk<'_, D> {
         ahead
     }
 
-    /// The last durable block by the marks; 0 if they prove that no record is missing, or belong to an older incarnation.
+    /// Returns the last durable block according to the marks. Returns 0 if the marks prove that no
+    /// record is missing, or if they belong to an older incarnation.
     fn marked(&self) -> u64 {
         let newest = self.origins.newest();
-        // After a power loss even a missing block without records counts: unmarked records may have followed it.
+        // After a power failure, even a missing empty block matters, because unmarked records may
+        // have followed it.
         let may_miss = |mark: &LogMark| mark.next_lsn > self.next_lsn || !self.has_seen_all;
         let knows_more = |mark: &LogMark| mark.incarnation >= newest && may_miss(mark);
         self.mark.filter(knows_more).map_or(0, |mark| mark.block)
     }
 
-    /// The log was durable up to this block, and ends before it.
+    /// Reports that the end of the log is lost: it was durable up to block `durable`, but ends
+    /// earlier.
     fn lose_end(&mut self, durable: u64) {
         self.expected = durable + 1;
         self.previous_crc = None;
@@ -411,13 +425,14 @@ impl<D: Source> Walk<'_, D> {
             self.visit.lost(Lost::End);
             return;
         }
-        // Skipped numbers, so that the next opening sees the loss, too.
+        // Leave a gap in the LSNs, so that the next opening detects the loss too.
         let known = mark.map_or(0, |mark| mark.next_lsn);
         self.next_lsn = self.next_lsn.max(known) + LOST_LSNS;
         self.lose_unknown();
     }
 
-    /// Begins a segment, and stands in for those that are missing before it.
+    /// Adds the `nth` segment to the segments in use, with placeholders for any missing segments
+    /// before it.
     fn enter(&mut self, nth: usize) {
         let candidate = self.segments[nth];
         let from = self
@@ -449,8 +464,9 @@ impl<D: Source> Walk<'_, D> {
             .push_back(Segment::new(candidate.segment, candidate.slot));
     }
 
-    /// Finds the first needed segment, and reports missing ones before it. A file that is about to be recycled may still
-    /// look like a segment, so every block is checked for what is needed.
+    /// Finds the first needed segment, and reports missing segments before it. A file that was
+    /// waiting to be recycled still looks like a segment, so in case of doubt the `live` field of
+    /// every block is read.
     pub(crate) fn find_front(&mut self) {
         let Some(first) = self.segments.first().copied() else {
             return;
@@ -480,7 +496,8 @@ impl<D: Source> Walk<'_, D> {
         }
     }
 
-    /// Takes a block into the log: shows its records, names those that are damaged.
+    /// Accepts a block as part of the log: passes its records to the visitor and reports the
+    /// damaged ones.
     fn accept(&mut self, (nth, offset): At, header: &BlockHeader, is_intact: bool) {
         let candidate = self.segments[nth];
         self.origins
@@ -508,7 +525,8 @@ impl<D: Source> Walk<'_, D> {
             self.take_records(candidate, offset, bytes, header, seeds, own)
         };
         if seen.lost == 0 && !seen.whole {
-            // Every header passes, and yet they are not those that the block was built with.
+            // Every record header is valid, but together they do not match the block's
+            // `records_crc`.
             let slot = Some(candidate.slot);
             self.damage(
                 DamageKind::Records,
@@ -528,7 +546,8 @@ impl<D: Source> Walk<'_, D> {
         self.tally = before.zip(own).map(|(before, own)| before.plus(own));
     }
 
-    /// Shows the records of a block of which every checksum has just passed.
+    /// Passes the records of a block to the visitor. All checksums of the block have just been
+    /// verified.
     fn take_intact(
         &mut self,
         candidate: Candidate,
@@ -557,7 +576,8 @@ impl<D: Source> Walk<'_, D> {
         }
     }
 
-    /// Returns the records of a block; reports what is lost between them. `own` is what the block holds, if known.
+    /// Passes the readable records of a damaged block to the visitor, and reports the lost ones.
+    /// `own` holds the block's counts by kind, if they are known.
     fn take_records(
         &mut self,
         candidate: Candidate,
@@ -596,8 +616,11 @@ impl<D: Source> Walk<'_, D> {
         seen
     }
 
-    /// The header of one block is lost, but its neighbours are not: its records identify their own place. It was written
-    /// by the incarnation of the block before, or holds no records: an incarnation begins with an empty one.
+    /// Recovers the records of a single block whose header is lost, by deducing that header from
+    /// the neighbouring blocks. Returns false if that is impossible.
+    ///
+    /// The records are verified with the incarnation of the previous block. That is correct for
+    /// every block with records, because an incarnation starts with an empty block.
     fn salvage(&mut self, (nth, offset): At, next: At, header: &BlockHeader) -> bool {
         let candidate = self.segments[nth];
         let is_alone = header.sequence.get() == self.expected + 1 && self.incarnation > 0;
@@ -615,7 +638,7 @@ impl<D: Source> Walk<'_, D> {
         else {
             return false;
         };
-        // Files of different times leave no place for the block between them.
+        // If the files stem from different times, the neighbours may leave no space for a block.
         let bytes = end.saturating_sub(offset) as usize;
         if bytes < BLOCK_HEADER_BYTES {
             return false;
@@ -650,7 +673,7 @@ impl<D: Source> Walk<'_, D> {
         true
     }
 
-    /// Reports what is lost between the last block read and this one.
+    /// Reports the records that are missing between the last block read and this one.
     fn lose_between(&mut self, header: &BlockHeader) {
         let records = header.first_lsn.get().saturating_sub(self.next_lsn);
         if records == 0 {
@@ -677,10 +700,11 @@ impl<D: Source> Walk<'_, D> {
         });
     }
 
-    /// A file is missing and no segment is: it may have held the end of the log, or nothing.
+    /// Reports a possible loss if more files than segments are missing. Such a file may have been
+    /// free, or may have held the end of the log.
     pub(crate) fn judge_missing_files(&mut self, files: usize) {
         if self.has_seen_all && self.marked() < self.expected {
-            // The log ends where it ended.
+            // The marks prove that the end of the log is intact.
             return;
         }
         let is_segment = |damage: &&Damage| damage.kind == DamageKind::SegmentMissing;

@@ -1,9 +1,11 @@
-//! Reads the segment files ahead in large pieces, several at once; continues behind what the disk cannot read.
+//! The read-ahead buffer of recovery, which reads segment files in large pieces with several reads
+//! in flight.
 //!
-//! - Pieces follow one another in a file, and from file to file in the requested order.
-//! - A view across pieces is copied to a separate buffer; nothing is read twice.
-//! - All pieces together are small, so that they stay in the processor's cache, and because disks read faster into
-//!   recently used memory.
+//! - Pieces are read sequentially within a file, and from file to file in the requested order.
+//! - A view that spans pieces is copied to a separate buffer, so that nothing is read twice.
+//! - The buffers are small in total, so that they stay in the processor's cache. Disks also read
+//!   faster into recently used memory.
+//! - An unreadable page is replaced by filler bytes, and reading continues after it.
 
 use std::collections::VecDeque;
 
@@ -12,7 +14,7 @@ use crate::device::{ALIGNMENT, DeviceError, Operation, Source, UNREADABLE};
 
 const PIECE_BYTES: usize = 256 << 10;
 
-/// Pieces on their way into memory at once.
+/// The maximum number of read-ahead operations in flight.
 const AHEAD_MAX: usize = 8;
 
 /// A piece of one file in memory.
@@ -51,7 +53,7 @@ impl Piece {
     }
 }
 
-/// A piece on its way into memory.
+/// A piece whose read-ahead has been started.
 #[derive(Clone, Copy)]
 struct Ahead {
     token: u64,
@@ -66,17 +68,17 @@ impl Ahead {
     }
 }
 
-/// The pieces of files in memory.
+/// The pieces of the segment files that are in memory or being read.
 pub(crate) struct Window<'a, D: Source> {
     device: &'a mut D,
     front: Piece,
     joint: Piece,
-    /// In the order in which they will be looked at.
+    /// The pieces that are being read ahead, in the order in which they will be used.
     ahead: VecDeque<Ahead>,
-    /// Those of them that are there, and how it went.
+    /// The read-ahead operations that have completed, with their results.
     arrived: Vec<(Operation, Result<(), DeviceError>)>,
     spare: Vec<Buffer>,
-    /// Buffers for reading ahead that were not needed yet.
+    /// The number of read-ahead buffers that may still be allocated.
     unmade: usize,
     next_token: u64,
     /// The files in the order in which they will be read; while it is empty, nothing is read ahead.
@@ -84,7 +86,7 @@ pub(crate) struct Window<'a, D: Source> {
     segment_bytes: u64,
     /// Bytes read from the disk.
     pub(crate) bytes_read: u64,
-    /// Pieces of 4 KiB that could not be read.
+    /// The number of 4 KiB pages that could not be read.
     pub(crate) unreadable: u64,
     /// A read failed because the process lacks a resource. The bytes may be intact, so the log
     /// must not be opened without them.
@@ -115,12 +117,12 @@ impl<'a, D: Source> Window<'a, D> {
         self.segment_bytes
     }
 
-    /// From here on whole files are looked at, in this order.
+    /// Enables read-ahead by announcing the order in which the files will be read completely.
     pub(crate) fn expect(&mut self, order: Vec<u32>) {
         self.order = order;
     }
 
-    /// The bytes of a file from an aligned offset on, as many as requested or up to the file's end.
+    /// Returns `bytes` bytes of a file from an aligned offset, or fewer if the file ends earlier.
     pub(crate) fn view(&mut self, slot: u32, offset: u64, bytes: usize) -> &[u8] {
         let bytes = bytes.min((self.segment_bytes.saturating_sub(offset)) as usize);
         let is_there = self.joint.holds(slot, offset, bytes)
@@ -136,7 +138,7 @@ impl<'a, D: Source> Window<'a, D> {
         }
     }
 
-    /// Nothing is on its way any more.
+    /// Waits for all read-ahead operations and discards their data.
     pub(crate) fn finish(&mut self) {
         while let Some(ahead) = self.ahead.pop_front() {
             let landed = self.await_piece(ahead.token);
@@ -145,7 +147,7 @@ impl<'a, D: Source> Window<'a, D> {
         }
     }
 
-    /// Waits for a piece on its way.
+    /// Waits for the read-ahead with this token.
     fn await_piece(&mut self, token: u64) -> Option<(Operation, Result<(), DeviceError>)> {
         loop {
             let is_it = |(operation, _): &(Operation, _)| operation.token == token;
@@ -157,7 +159,8 @@ impl<'a, D: Source> Window<'a, D> {
         }
     }
 
-    /// Takes the next pieces that were read ahead, if these bytes are in them.
+    /// Advances to the pieces that were read ahead, if they contain the requested range. Returns
+    /// whether the range is then in memory.
     fn go_on(&mut self, slot: u32, offset: u64, bytes: usize) -> bool {
         let end = offset + bytes as u64;
         let next = self.ahead.front().copied();
@@ -173,7 +176,7 @@ impl<'a, D: Source> Window<'a, D> {
         self.front.begins_with(slot, offset) && self.join(slot, offset, bytes)
     }
 
-    /// Joins a view that begins in the front piece and continues in those behind it.
+    /// Assembles a view that starts in the current piece and continues in the following pieces.
     fn join(&mut self, slot: u32, offset: u64, bytes: usize) -> bool {
         if self.joint.buffer.len() < bytes {
             self.joint = Piece::new(bytes);
@@ -219,7 +222,7 @@ impl<'a, D: Source> Window<'a, D> {
         true
     }
 
-    /// Begins to read what will be looked at next.
+    /// Starts read-ahead operations for the next pieces, as long as buffers are free.
     fn look_ahead(&mut self) {
         while let Some((slot, from)) = self.next_place() {
             let Some(buffer) = self.spare_buffer() else {
@@ -249,7 +252,7 @@ impl<'a, D: Source> Window<'a, D> {
         }
     }
 
-    /// A buffer that is free for the next piece.
+    /// Returns a free buffer for the next piece, and allocates one if the limit allows.
     fn spare_buffer(&mut self) -> Option<Buffer> {
         if self.spare.is_empty() && self.unmade > 0 {
             self.unmade -= 1;
@@ -262,7 +265,7 @@ impl<'a, D: Source> Window<'a, D> {
         PIECE_BYTES.min(self.segment_bytes as usize)
     }
 
-    /// Where the next piece to be read begins.
+    /// Returns the slot and offset of the next piece to read ahead.
     fn next_place(&self) -> Option<(u32, u64)> {
         let (slot, end) = match self.ahead.back() {
             Some(last) => (last.slot, last.end()),
@@ -278,7 +281,7 @@ impl<'a, D: Source> Window<'a, D> {
     fn load(&mut self, slot: u32, offset: u64, bytes: usize) {
         self.finish();
         let most = (self.segment_bytes - offset) as usize;
-        // A first look at a file is a look at its first page.
+        // The first pass needs only the start of each file, so no full piece is read.
         let is_glance = self.order.is_empty() && offset == 0;
         let least = if is_glance {
             bytes
@@ -308,7 +311,8 @@ impl<'a, D: Source> Window<'a, D> {
         }
     }
 
-    /// Somewhere in there the disk cannot be read.
+    /// Reads a range page by page after a read error, and fills the unreadable pages with
+    /// `UNREADABLE`.
     fn load_by_pages(&mut self, slot: u32, offset: u64, bytes: usize) {
         let mut page = Buffer::new(ALIGNMENT);
         for start in (0..bytes).step_by(ALIGNMENT) {
