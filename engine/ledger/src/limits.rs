@@ -140,19 +140,19 @@ pub struct Limits {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum LimitsError {
     /// A table's limit is above the largest supported number of rows.
-    #[error("a limit of {asked} rows is above the largest possible, {ROWS_MAX}")]
+    #[error("the table limit of {asked} rows exceeds the maximum of {ROWS_MAX}")]
     TooManyRows {
         /// The requested limit.
         asked: usize,
     },
     /// `chapter_rows` is neither 0 nor a power of two from 16 to 65,536.
-    #[error("a chapter has a power of two from 16 to 65,536 rows, or 0 for none, not {asked}")]
+    #[error("chapter_rows is {asked}, but must be 0 or a power of two from 16 to 65,536")]
     ChapterRows {
         /// The requested number of rows per chapter.
         asked: usize,
     },
     /// `unshelved_max` is smaller than two chapters.
-    #[error("{asked} rows may wait for their chapter, but the minimum is two chapters")]
+    #[error("the limit of {asked} rows in memory is too low: it must hold two chapters")]
     FewUnshelved {
         /// The requested limit.
         asked: usize,

@@ -1,4 +1,4 @@
-//! Creating accounts: every status of `create_accounts`, and their precedence.
+//! Tests the statuses of `create_accounts` and their order of precedence.
 
 use crate::script::check;
 

@@ -1,4 +1,4 @@
-//! Balancing transfers: at most as much as the other side allows.
+//! Tests balancing transfers, which move at most the amount that an account has available.
 
 use crate::script::check;
 

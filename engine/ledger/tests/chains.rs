@@ -1,4 +1,4 @@
-//! Linked events: all of a chain, or nothing of it.
+//! Tests that a chain of linked events takes effect completely or not at all.
 
 use crate::script::check;
 

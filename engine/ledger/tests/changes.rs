@@ -1,4 +1,4 @@
-//! The stream of changes: every kind, periods, and any starting point.
+//! Tests the change stream: every kind of change, time ranges, and reading from any starting point.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,8 @@ use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
 use crate::script::{ROOMY, World, account, transfer};
 
-/// A world after commands of lines; a line that begins with `at` sets the clock.
+/// Builds a test world by applying each list of script lines as one command. A line that starts
+/// with `at` sets the clock.
 fn world(commands: &[&[&str]]) -> World {
     let mut world = World::new(ROOMY);
     for lines in commands {
@@ -57,7 +58,8 @@ fn within(min: u64, max: u64, limit: u32) -> ChangeEventsFilter {
     }
 }
 
-/// The sums of an account after an event: pending and posted debits, pending and posted credits.
+/// Returns an account's pending debits, posted debits, pending credits and posted credits after a
+/// change.
 fn sums(account: &ChangedAccount) -> [u128; 4] {
     [
         account.debits_pending.get(),
@@ -67,8 +69,8 @@ fn sums(account: &ChangedAccount) -> [u128; 4] {
     ]
 }
 
-/// After every single event of a world, those within one command included: what was debited was credited, nothing else
-/// moved, and no limit is crossed.
+/// Checks every change in a world's history: debits and credits moved by the same amount, no other
+/// balance moved, and no limit was exceeded.
 pub(crate) fn check_world(world: &World) {
     let mut known: BTreeMap<u128, [u128; 4]> = BTreeMap::new();
     let mut first = 1;
@@ -109,7 +111,7 @@ pub(crate) fn check_world(world: &World) {
     }
 }
 
-/// Nothing goes beyond the highest credit limit that the account ever had.
+/// Checks that the account is not overdrawn by more than the highest credit limit that it ever had.
 fn check_limits(world: &World, account: &ChangedAccount) {
     let limits = world.model.credit_limits(account.id.get());
     let credit = limits.map(|limit| limit.amount.get()).max().unwrap_or(0);
@@ -140,7 +142,8 @@ fn check_limits(world: &World, account: &ChangedAccount) {
     }
 }
 
-/// One change of each kind.
+/// Builds a world from commands with single-phase, pending, posting, voiding and failing transfers,
+/// and an expiry.
 fn of_each_kind() -> World {
     world(&[
         &["account 1 user_data_64=7", "account 2 history code=5"],
@@ -171,7 +174,7 @@ fn every_kind_of_change_tells_both_accounts_after_it() {
             )
         })
         .collect();
-    // Account 1 is closed from 11 on until that expires, and refuses 12 to 16.
+    // Transfer 11 closes account 1 until that transfer expires, so transfers 12 to 16 are refused.
     let expected = [
         (K::SinglePhase, 10, 100),
         (K::Pending, 11, 20),

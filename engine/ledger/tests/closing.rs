@@ -1,4 +1,4 @@
-//! Closing and reopening accounts.
+//! Tests closing and reopening accounts.
 
 use crate::script::check;
 

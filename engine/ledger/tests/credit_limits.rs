@@ -1,4 +1,4 @@
-//! How far accounts may go beyond their own money, and what is remembered of it.
+//! Tests that credit limits bound an account's overdraft, and that their changes can be queried.
 
 use ledger::credit_limit::{CreditLimit, CreditLimitFilter};
 use ledger::instruction::operation;
@@ -8,7 +8,8 @@ use zerocopy::{FromBytes, IntoBytes};
 
 use crate::script::{ROOMY, World, account, check, limit};
 
-/// Two customers and the bank.
+/// A script that creates two customer accounts with balance limits, and the bank's unlimited
+/// account.
 const BANK: &str = "account 1 debits_limited\naccount 2 credits_limited\naccount 9\n\n";
 
 #[track_caller]
@@ -31,7 +32,8 @@ fn changes(world: &World, account: u128, timestamp_max: u64, limit: u32) -> Vec<
         .collect()
 }
 
-/// Of every account all changes are told, the newest first, and those up to any of them.
+/// Checks that `get_credit_limits` returns every change of every account, newest first, and finds
+/// each change by its timestamp.
 pub(crate) fn check_world(world: &World) {
     for account in world.model.accounts() {
         let id = account.id.get();
@@ -121,7 +123,8 @@ fn a_limit_enters_the_log_when_every_program_of_the_group_knows_it() {
     assert_eq!(admit(&ledger), Ok(Admission::Write));
 }
 
-/// The version of a ledger's snapshot, behind the head of the first frame and the magic.
+/// Returns the format version of a ledger's snapshot, which follows the first frame's header and
+/// the magic bytes.
 fn version(ledger: &mut Ledger) -> u8 {
     let mut bytes = Vec::new();
     assert!(ledger.begin_snapshot());

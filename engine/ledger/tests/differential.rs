@@ -1,7 +1,8 @@
-//! Random commands, the ledger and the model side by side: every record and every balance must agree.
+//! A differential test that applies random commands to the ledger and to the reference model, and
+//! compares every result and balance.
 //!
-//! By default nearly a million events; `LEDGER_EVENTS=20000000` sets more, `LEDGER_SEED=7` another first seed. A failure
-//! names its seed, which repeats it.
+//! It runs 900,000 events by default. `LEDGER_EVENTS=20000000` sets the number of events, and
+//! `LEDGER_SEED=7` sets the first seed. A failure prints the seed that reproduces it.
 
 use std::collections::BTreeSet;
 
@@ -24,7 +25,7 @@ use crate::periods;
 use crate::script::{World, results};
 use crate::twin::{Twin, raise};
 
-/// Dice with a seed.
+/// A seeded random number generator.
 struct Dice(ChaCha8Rng);
 
 impl Dice {
@@ -32,7 +33,7 @@ impl Dice {
         self.0.next_u64() % bound
     }
 
-    /// True once in so many times.
+    /// Returns true with a probability of one in `times`.
     fn once_in(&mut self, times: u64) -> bool {
         self.below(times) == 0
     }
@@ -42,16 +43,17 @@ impl Dice {
     }
 }
 
-/// How transfer ids follow each other.
+/// The order in which the generator issues transfer ids.
 #[derive(Clone, Copy)]
 enum Order {
     Rising,
     Random,
-    /// Two clients, one with small ids and one with huge ones.
+    /// Two clients alternate, one with small ids and one with huge ids.
     TwoStreams,
 }
 
-/// What the generator remembers so that events meet each other.
+/// The event generator. It remembers recent events, so that later ones can retry, post or void
+/// them.
 struct Ended {
     dice: Dice,
     accounts: u64,
@@ -59,7 +61,7 @@ struct Ended {
     order: Order,
     recent: Vec<Transfer>,
     limits: Vec<CreditLimit>,
-    /// Imported timestamps go on from here.
+    /// The last timestamp that was given to an imported event.
     imported: u64,
 }
 
@@ -130,7 +132,7 @@ impl Ended {
     }
 
     fn transfer(&mut self, imports: bool) -> Transfer {
-        // A retry, as it was or with a difference.
+        // Sometimes retry a recent transfer, either unchanged or with one field changed.
         if !self.recent.is_empty() && self.dice.once_in(8) {
             let mut event = self.recent[self.dice.below(self.recent.len() as u64) as usize];
             if self.dice.once_in(2) {
@@ -172,7 +174,8 @@ impl Ended {
         event
     }
 
-    /// A stored transfer, as an application may have sent it before an import.
+    /// Returns a retry of a stored transfer, in the form in which an application may have sent it
+    /// before an import.
     fn repetition(&mut self, world: &World) -> Transfer {
         let nth = self
             .dice
@@ -191,7 +194,8 @@ impl Ended {
         event
     }
 
-    /// A change of a credit limit: a new one, one from before, or with another event's id.
+    /// Returns a change of a credit limit, which may be new, a retry, or one that reuses a
+    /// transfer's id.
     fn limit(&mut self) -> CreditLimit {
         if !self.limits.is_empty() && self.dice.once_in(6) {
             let mut change = self.limits[self.dice.below(self.limits.len() as u64) as usize];
@@ -312,7 +316,8 @@ impl Ended {
         event
     }
 
-    /// The next command, after `done` of so many events: how many events, which operation, and its body.
+    /// Generates the next command when `done` of `events` events have run. Returns its number of
+    /// events, its operation and its body.
     fn command(&mut self, done: usize, events: usize) -> (usize, u8, Vec<u8>) {
         let size_max = if self.dice.once_in(4) { 40 } else { 6 };
         let size = 1 + self.dice.below(size_max) as usize;
@@ -324,7 +329,8 @@ impl Ended {
             (0..size).for_each(|_| body.extend_from_slice(self.limit().as_bytes()));
             return (size, operation::SET_CREDIT_LIMITS, body);
         }
-        // Imports come while the world is young, or hardly any would be accepted.
+        // Imports happen early in a run, because later almost all of them would be refused for
+        // their timestamps.
         let imports = done < events / 4 && self.dice.once_in(3);
         if done < 30 || self.dice.once_in(12) {
             (0..size).for_each(|_| body.extend_from_slice(self.account(imports).as_bytes()));
@@ -334,7 +340,7 @@ impl Ended {
         (size, operation::CREATE_TRANSFERS, body)
     }
 
-    /// Changes one field to something that often breaks a rule.
+    /// Changes one field of the event to a value that is likely to violate a rule.
     fn spoil(&mut self, event: &mut Transfer) {
         match self.dice.below(15) {
             0 => event.id = self.dice.one_of(&[0, u128::MAX, 1, 2]).into(),
@@ -363,14 +369,15 @@ impl Ended {
 
 const EVENTS_PER_WORLD: usize = 1_500;
 
-/// A command of a world, to be replayed.
+/// A command that was applied, recorded so that it can be replayed.
 struct Recorded {
     time: u64,
     operation: u8,
     body: Vec<u8>,
 }
 
-/// What a world of so many events may hold: sometimes too little.
+/// Chooses random table limits for a run of `events` events. They are sometimes too small, so that
+/// tables fill up.
 fn limits(dice: &mut Dice, events: usize) -> Limits {
     Limits {
         accounts_max: 8 + dice.below(20) as usize,
@@ -381,7 +388,8 @@ fn limits(dice: &mut Dice, events: usize) -> Limits {
     }
 }
 
-/// Runs one world of some thousand events: the statuses it has seen, accounts' and transfers', and the digest in the end.
+/// Runs one random history and returns its final digest. It adds each operation and status that
+/// occurred to `seen`.
 fn run_world(seed: u64, events: usize, is_upgraded: bool, seen: &mut BTreeSet<(u8, u32)>) -> u128 {
     let mut dice = Dice(ChaCha8Rng::seed_from_u64(seed));
     let late = dice.once_in(8);
@@ -411,7 +419,7 @@ fn run_world(seed: u64, events: usize, is_upgraded: bool, seen: &mut BTreeSet<(u
     let mut recorded = Vec::new();
     let mut done = 0;
     while done < events {
-        // Seconds mostly stand still, sometimes run, sometimes jump back.
+        // The clock usually stands still, sometimes advances, and occasionally jumps back.
         match outcome.dice.below(20) {
             0..6 => world.time += outcome.dice.below(1_500_000_000),
             6 => world.time = world.time.saturating_sub(outcome.dice.below(3_000_000_000)),
@@ -442,7 +450,7 @@ fn run_world(seed: u64, events: usize, is_upgraded: bool, seen: &mut BTreeSet<(u
     world.ledger.digest()
 }
 
-/// Rows, counts and limits at the end of a world.
+/// Checks the stored transfers, the counts and the balance limits at the end of a run.
 fn check_end(world: &World) {
     for transfer in world.model.transfers() {
         assert_eq!(world.transfer(transfer.id.get()), Some(transfer));
@@ -481,9 +489,10 @@ fn check_end(world: &World) {
     }
 }
 
-/// Repeats the same commands; comparing only the last digest is faster.
+/// Replays the recorded commands on a fresh ledger. For speed, it compares only the final state and
+/// the chapters.
 fn check_replay(world: &World, limits: Limits, recorded: &[Recorded]) {
-    // Another seed for the indexes must show nowhere.
+    // A different hash seed for the indexes must not affect any result.
     let seed = 0x0123_4567_89AB_CDEF << 60;
     let mut ledger = Ledger::with_seed(limits, seed).expect("the limits were sound before");
     if world.ledger.level() == SAFE_RETRIES_LEVEL {
@@ -506,7 +515,7 @@ fn check_replay(world: &World, limits: Limits, recorded: &[Recorded]) {
     }
     assert_eq!(ledger.digest(), world.ledger.digest());
     assert_eq!(ledger.audit(), world.ledger.audit());
-    // What it writes about all of history, at once and late, is what the twin wrote on the way.
+    // Chapters that are all written at the end must equal those that the twin wrote during the run.
     world.twin.check_bytes(&mut ledger);
 }
 
@@ -516,8 +525,8 @@ fn setting(name: &str) -> Option<u64> {
         .and_then(|value| value.parse().ok())
 }
 
-/// The digest that different builds must agree on. `.ci/run` checks a release build and a debug build; only a change of
-/// the generator or of the digest may change the number.
+/// Pins the digest on which all builds must agree. `.ci/run` checks both a release build and a
+/// debug build. The value may change only if the generator or the digest function changes.
 #[test]
 fn forty_worlds_have_the_digest_that_was_recorded() {
     let mut sum = 0_u128;

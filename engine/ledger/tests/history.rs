@@ -1,4 +1,4 @@
-//! Moving history out of memory, and snapshots: no result depends on them, and damage is reported.
+//! Tests that chapters and snapshots change no result, and that corruption in them is detected.
 
 use std::sync::Arc;
 
@@ -32,12 +32,12 @@ fn bytes<T: IntoBytes + Immutable>(rows: &[T]) -> Vec<u8> {
         .collect()
 }
 
-/// Transfers of every kind between twenty accounts; ids rise, or not.
+/// A generator of plain, pending, resolving and failing transfers between twenty accounts.
 pub(crate) struct Past {
     dice: ChaCha8Rng,
     pub(crate) next: u128,
     open: Vec<u128>,
-    /// The id of the how-manieth transfer.
+    /// The function that returns the id of the nth transfer.
     pub(crate) ids: fn(u128) -> u128,
 }
 
@@ -72,7 +72,8 @@ impl Past {
         bytes(&lines.collect::<Vec<_>>())
     }
 
-    /// The same filter, but for what many transfers have in common.
+    /// Turns a query into a filter on ledger, code and amount, which uses the block-level index and
+    /// not the user-data index.
     fn common(&mut self, query: QueryFilter) -> TransferFilter {
         TransferFilter {
             query: QueryFilter {
@@ -135,7 +136,8 @@ impl Past {
     }
 }
 
-/// A machine that keeps all in memory, and its twin, which does not.
+/// Two ledgers that get the same commands. One keeps everything in memory, and its twin writes
+/// chapters and restores snapshots.
 pub(crate) struct Pair {
     plain: Ledger,
     pub(crate) twin: Twin,
@@ -143,7 +145,7 @@ pub(crate) struct Pair {
 }
 
 impl Pair {
-    /// With twenty accounts.
+    /// Creates both ledgers, each with twenty accounts.
     pub(crate) fn new(seed: u64, chapter_rows: usize, time: u64) -> Self {
         let plain = Limits {
             chapter_rows: 0,
@@ -162,7 +164,8 @@ impl Pair {
         pair
     }
 
-    /// Takes transfers until there were so many, with queries between them, and then writes all chapters.
+    /// Applies random transfers and queries until `transfers` transfers have been generated, and
+    /// then writes all chapters that are due.
     pub(crate) fn live(&mut self, past: &mut Past, transfers: u128) {
         while past.next < transfers {
             let count = 1 + past.below(60) as usize;
@@ -200,7 +203,8 @@ impl Pair {
         plain.len()
     }
 
-    /// Queries of every kind with random filters; the bytes of all answers.
+    /// Compares both ledgers' replies to history queries with random filters. Returns the total
+    /// size of the replies in bytes.
     pub(crate) fn ask_at_random(&self, past: &mut Past, times: usize) -> usize {
         let now = self.time + 1_000_000;
         let mut answered = 0;
@@ -266,8 +270,9 @@ impl Pair {
     }
 }
 
-/// Enough rows for chapters of the highest tier, which begin at 16 x 32 x 32: one that is whole, one in parts, and one in sparse
-/// parts over indexes of both kinds.
+/// A top-tier index covers 16 x 32 x 32 rows here. The history is long enough for three: one in a
+/// single file, one in parts, and one in sparse parts that merges both full and sparse tier-1
+/// indexes.
 #[test]
 fn nothing_shows_of_history_out_of_memory() {
     for (seed, random_ids) in [(1, false), (2, true)] {
@@ -288,7 +293,8 @@ fn nothing_shows_of_history_out_of_memory() {
     }
 }
 
-/// A machine with a past, its chapters and its snapshot: of level 2 for seeds below 5, else of level 1.
+/// Returns a ledger with some history, its chapters and its snapshot. The ledger is at level 2 for
+/// seeds below 5, and at level 1 otherwise.
 fn with_snapshot(seed: u64) -> (Ledger, Vec<Arc<Vec<u8>>>, Vec<u8>) {
     let mut ledger = Ledger::new(LIMITS).expect("the limits are sound");
     let mut past = Past::new(seed, false);
@@ -301,7 +307,7 @@ fn with_snapshot(seed: u64) -> (Ledger, Vec<Arc<Vec<u8>>>, Vec<u8>) {
             operation,
             payload,
         };
-        // Some chapters are from before.
+        // The level is raised late, so that the first chapters have the older format.
         raise(
             ledger,
             time.saturating_sub(if seed < 5 {
@@ -352,7 +358,7 @@ fn restore(
 fn a_damaged_snapshot_is_refused_and_a_whole_one_restored_after_it() {
     let (whole, chapters, snapshot) = with_snapshot(3);
     let mut ledger = Ledger::new(LIMITS).expect("the limits are sound");
-    // Every byte of the frames' heads and of the first and last frames, and some of the others.
+    // Corrupt each of the first and last 400 bytes, and a sample of the bytes between them.
     let places = (0..400)
         .chain((400..snapshot.len() - 400).step_by(97))
         .chain(snapshot.len() - 400..snapshot.len());
@@ -374,7 +380,7 @@ fn a_damaged_snapshot_is_refused_and_a_whole_one_restored_after_it() {
     assert_eq!(restore(&mut ledger, &chapters, &snapshot), Ok(()));
     assert_eq!(ledger.digest(), whole.digest());
     assert_eq!(ledger.audit(), whole.audit());
-    // Its own snapshot is the same bytes.
+    // The restored ledger must produce a byte-identical snapshot.
     let mut again = Vec::new();
     assert!(ledger.begin_snapshot());
     while !ledger.next_snapshot_piece(usize::MAX, &mut again) {}
@@ -391,7 +397,7 @@ fn chapters_that_are_damaged_missing_or_foreign_are_refused() {
         restore(&mut ledger, &chapters[..last], &snapshot),
         Err(RestoreError::MissingChapter(last as u64))
     );
-    // A chapter with unpacked rows, and a packed one.
+    // Chapter 1 has unpacked rows and chapter 20 has packed rows, so both formats are tested.
     assert!(chapters[20].len() < chapters[1].len());
     for number in [1, 20] {
         let bytes = &chapters[number as usize];
@@ -418,7 +424,7 @@ fn chapters_that_are_damaged_missing_or_foreign_are_refused() {
     assert!(restore(&mut ledger, &chapters, &other_snapshot).is_err());
     assert_eq!(restore(&mut ledger, &chapters, &snapshot), Ok(()));
     assert_eq!(ledger.digest(), whole.digest());
-    // In service too: only the chapter that is due, and only with these rows.
+    // Outside a restore, a ledger accepts only the chapter that is due.
     let mut fresh = Ledger::new(LIMITS).expect("the limits are sound");
     assert_eq!(
         fresh.attach_chapter(0, Arc::clone(&chapters[0]) as _),
@@ -541,7 +547,8 @@ fn reservations_stay_open_when_their_row_has_left_memory() {
     check(&script);
 }
 
-/// What is proved of replicas on different builds: the state hash of a fixed stream, in debug and in release.
+/// Pins the digest of a fixed stream of commands, to show that replicas on debug and release builds
+/// agree.
 #[test]
 fn the_state_hash_of_a_fixed_stream_is_the_same_on_every_build() {
     let mut pair = Pair::new(7, LIMITS.chapter_rows, 1_000_000_000);

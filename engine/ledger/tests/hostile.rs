@@ -1,7 +1,9 @@
-//! Arbitrary bytes as a request, a snapshot or a chapter give an answer or an error, never a panic.
+//! Checks that arbitrary bytes in a request, a snapshot or a chapter cause a reply or an error, and
+//! never a panic.
 //!
-//! Each `check_` takes what chance or a fuzzer made. Snapshots and chapters are whole ones with some bytes changed and all
-//! checksums put right again, so that what is behind the checksums is met, too.
+//! Each `check_` function takes input from a random generator or a fuzzer. It corrupts a valid
+//! snapshot or chapter and then recomputes all checksums, so that the validation behind the
+//! checksums is exercised too.
 
 use std::sync::Arc;
 
@@ -21,7 +23,7 @@ const LIMITS: Limits = Limits {
     unshelved_max: 2_000,
 };
 
-/// Bytes of a footer, and where the checksum of the content is in it.
+/// The size of a chapter's footer, and the offset of the content checksum within it.
 const FOOTER: usize = 256;
 const CONTENT: usize = 160;
 
@@ -45,7 +47,8 @@ fn put<const N: usize>(event: &mut [u8], offset: usize, bytes: [u8; N]) {
     event[offset..offset + N].copy_from_slice(&bytes);
 }
 
-/// A small ledger with reservations, an expiry, a spent id, two chapters, and its snapshot.
+/// Returns a small ledger with pending transfers, an expiry and a spent id, together with its two
+/// chapters and its snapshot.
 pub(crate) fn sample() -> (Ledger, Vec<Vec<u8>>, Vec<u8>) {
     let mut ledger = new();
     let mut accounts = vec![0; 4 * 128];
@@ -88,7 +91,7 @@ pub(crate) fn sample() -> (Ledger, Vec<Vec<u8>>, Vec<u8>) {
     (ledger, chapters, snapshot)
 }
 
-/// A request: its first byte is the operation.
+/// Runs the input as a request whose first byte is the operation.
 pub(crate) fn check_instruction(input: &[u8]) {
     let (mut ledger, _, _) = sample();
     ledger.raise(u8::MAX);
@@ -107,7 +110,8 @@ pub(crate) fn check_instruction(input: &[u8]) {
     assert!(ledger.totals().conservation_holds());
 }
 
-/// Changes bytes: each four bytes of `edits` are a place, two bytes, an operation and a value.
+/// Corrupts `bytes`. Every four bytes of `edits` describe one edit: a two-byte offset, an operation
+/// and a value.
 fn edit(bytes: &mut [u8], edits: &[u8]) {
     for edit in edits.chunks_exact(4).take(16) {
         let at = usize::from(u16::from_le_bytes([edit[0], edit[1]])) % bytes.len();
@@ -119,7 +123,7 @@ fn edit(bytes: &mut [u8], edits: &[u8]) {
     }
 }
 
-/// Puts the checksums of a snapshot's frames right, as far as there are frames.
+/// Recomputes the checksums of a snapshot's frames, up to the first frame that is truncated.
 fn seal_snapshot(snapshot: &mut [u8]) {
     let (mut rest, mut frame) = (snapshot, 0);
     while rest.len() > 16 {
@@ -135,7 +139,7 @@ fn seal_snapshot(snapshot: &mut [u8]) {
     }
 }
 
-/// Calls every reading operation.
+/// Runs the history queries and the audit against the ledger.
 fn ask_everything(ledger: &Ledger) {
     let mut reply = Vec::new();
     let mut account = [0; 128];
@@ -176,7 +180,8 @@ fn ask_everything(ledger: &Ledger) {
     ledger.query(operation::AUDIT, &[], &mut reply);
 }
 
-/// Restores a snapshot and chapters; what came of it answers, and a whole snapshot is restored after it.
+/// Tries to restore a snapshot with its chapters. If that succeeds, the ledger must answer queries.
+/// In either case, a valid snapshot must still restore afterwards.
 fn check_restore(chapters: &[Vec<u8>], snapshot: &[u8], cut: usize) {
     let mut ledger = new();
     ledger.begin_restore();
@@ -206,7 +211,8 @@ fn check_restore(chapters: &[Vec<u8>], snapshot: &[u8], cut: usize) {
     assert_eq!(ledger.digest(), whole.digest());
 }
 
-/// A snapshot: the first byte chooses its version and cuts it into pieces, the others change it.
+/// Restores a corrupted snapshot. The input's first byte chooses the format version and the piece
+/// size, and the other bytes are edits.
 pub(crate) fn check_snapshot(input: &[u8]) {
     let Some((cut, edits)) = input.split_first() else {
         return;
@@ -223,7 +229,8 @@ pub(crate) fn check_snapshot(input: &[u8]) {
     check_restore(&chapters, &snapshot, usize::from(*cut));
 }
 
-/// A chapter: the first byte chooses it, the others change it.
+/// Restores a snapshot with one corrupted chapter. The input's first byte chooses the chapter, and
+/// the other bytes are edits.
 pub(crate) fn check_chapter(input: &[u8]) {
     let Some((which, edits)) = input.split_first() else {
         return;
@@ -231,7 +238,7 @@ pub(crate) fn check_chapter(input: &[u8]) {
     let (_, mut chapters, mut snapshot) = sample();
     let which = usize::from(*which) % chapters.len();
     edit(&mut chapters[which], edits);
-    // The checksums of this one, of those after it, and of the snapshot that counts on them.
+    // Recompute the checksums of the chapters and of the snapshot, which form one hash chain.
     let mut previous = [0; 16];
     for bytes in &mut chapters {
         let start = bytes.len() - FOOTER;

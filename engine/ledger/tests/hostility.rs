@@ -5,7 +5,7 @@ use rand_core::{RngCore, SeedableRng};
 
 use crate::hostile::{check_chapter, check_instruction, check_snapshot, sample};
 
-/// Runs a check on random bytes of random length, of which the first is below `first`.
+/// Runs a check `times` times, each time on up to `length_max` random bytes.
 fn drive(seed: u64, times: usize, length_max: u64, check: fn(&[u8])) {
     let mut dice = ChaCha8Rng::seed_from_u64(seed);
     for _ in 0..times {
@@ -33,7 +33,8 @@ fn no_request_panics() {
         for bytes in [0, 16, 32, 64, 128, 256, 384, 100] {
             let mut input = vec![operation; 1 + bytes];
             for byte in &mut input[1..] {
-                // Mostly zeros, or nothing would get past the first rule.
+                // Most bytes are zero, because otherwise every event would fail the first
+                // validation rule.
                 *byte = if dice.next_u32() % 8 == 0 {
                     dice.next_u32() as u8 % 4
                 } else {

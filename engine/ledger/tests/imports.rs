@@ -1,4 +1,4 @@
-//! Imported events: history that brings its own timestamps.
+//! Tests imported accounts and transfers, which supply their own past timestamps.
 
 use ledger::imported::witness_id;
 use ledger::transfer::{Transfer, TransferFlags};
@@ -57,7 +57,8 @@ fn imported_timestamps_are_of_the_past_and_rise() {
 
 #[test]
 fn the_clock_of_the_command_is_the_present() {
-    // Two events at 100 s: the present is that of the last one.
+    // The command has two events at 100 s. An imported timestamp must be earlier than the time of
+    // the last event.
     check(
         "at 100
          account 1 imported timestamp=100000000001 => imported_event_timestamp_must_not_advance
@@ -85,7 +86,7 @@ fn a_broken_chain_gives_timestamps_back() {
     );
 }
 
-/// The events as an import stores them.
+/// A script that creates accounts and transfers in the form in which an import stores them.
 const IMPORTED: &str = "at 100
     account 1 imported timestamp=10
     account 2 imported timestamp=11 linked

@@ -1,4 +1,4 @@
-//! The groups of a cluster assign different timestamps, from the level on that says so.
+//! Tests that the groups of a cluster assign disjoint timestamps from `LANES_LEVEL` on.
 
 use ledger::change::{ChangeEvent, ChangeEventsFilter};
 use ledger::instruction::operation;
@@ -18,7 +18,7 @@ fn assigned(group: u64, groups: u64) -> Ledger {
     ledger
 }
 
-/// The timestamps of the results.
+/// Applies a command and returns the timestamps of its results.
 fn apply(ledger: &mut Ledger, time: u64, operation: u8, payload: &[u8]) -> Vec<u64> {
     let (index, mut reply) = (Index(1), Vec::new());
     let command = Command {
@@ -88,7 +88,8 @@ fn transfers_and_expiries_keep_the_lane_also_after_a_restore() {
     }
 }
 
-/// Otherwise the leader would continue from there, and the group's time would outrun the clock under load.
+/// The time that a ledger reports must exclude the nanoseconds that its lane skipped. Otherwise the
+/// leader would continue from that time, and timestamps would outrun the clock under load.
 #[test]
 fn skipped_nanoseconds_are_not_the_groups_time() {
     let mut ledger = assigned(0, LANES_MAX);

@@ -1,4 +1,4 @@
-//! Bounded memory: what happens when a table is full.
+//! Tests the behaviour of a ledger whose tables are full, and the raising of its limits.
 
 use ledger::capacity::{Capacity, TableRows};
 use ledger::instruction::operation;

@@ -1,4 +1,4 @@
-//! The state machine's contract: admission, hostile bodies, audits, digests.
+//! Tests the ledger as a state machine: admission, malformed requests, audits and digests.
 
 use ledger::audit::Audit;
 use ledger::id_index::id_hash;
@@ -163,7 +163,8 @@ fn a_digest_tells_states_apart() {
     }
 }
 
-/// The digest is part of what replicas of different builds agree about: it changes only on purpose.
+/// Replicas on different builds must agree on the digest, so this value may change only
+/// deliberately.
 #[test]
 fn a_digest_is_the_same_on_every_build() {
     let mut world = World::new(ROOMY);

@@ -1,4 +1,5 @@
-//! The ledger tested from outside: scripts by topic, a reference model, and properties of whole runs.
+//! Black-box tests of the ledger: scripts for each topic, a reference model, and properties of long
+//! random runs.
 
 mod reference;
 mod script;

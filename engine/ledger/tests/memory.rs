@@ -1,5 +1,5 @@
-//! Transfers are not limited by memory: a ledger's memory does not grow with its history, and new transfers do not need
-//! it.
+//! Tests that a ledger's memory does not grow with its history, and that transfers with increasing
+//! ids never read that history.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -15,7 +15,8 @@ use zerocopy::IntoBytes;
 
 const BATCH: u128 = 1024;
 
-/// Rows after which a chapter of the next tier indexes all before, so that moments can be compared.
+/// The number of rows that one tier-1 chapter covers. Memory use is compared only at multiples of
+/// it, where the ledger is in the same phase.
 const ROUND: usize = 1024 * 32;
 
 fn apply(ledger: &mut Ledger, operation: u8, payload: &[u8]) {
@@ -30,7 +31,7 @@ fn apply(ledger: &mut Ledger, operation: u8, payload: &[u8]) {
     assert!(reply.chunks(16).all(|told| told[8..12] == [0xFF; 4]));
 }
 
-/// A ledger with two accounts.
+/// Creates a ledger with two accounts.
 fn open(chapter_rows: usize) -> Ledger {
     let limits = Limits {
         accounts_max: 8,
@@ -48,7 +49,7 @@ fn open(chapter_rows: usize) -> Ledger {
     ledger
 }
 
-/// A batch of transfers from this number on.
+/// Returns a batch of transfers whose ids are `id_of(first)`, `id_of(first + 1)` and so on.
 fn transfers(first: u128, id_of: fn(u128) -> u128) -> Vec<Transfer> {
     let numbers = first..first + BATCH;
     numbers
@@ -65,7 +66,7 @@ fn transfers(first: u128, id_of: fn(u128) -> u128) -> Vec<Transfer> {
         .collect()
 }
 
-/// Attaches what is due.
+/// Writes and attaches all chapters that are due.
 fn attach_chapter<S: ChapterBytes + 'static>(ledger: &mut Ledger, attached: impl Fn(Vec<u8>) -> S) {
     while let Some(due) = ledger.due_chapter() {
         let mut bytes = Vec::new();
@@ -75,7 +76,8 @@ fn attach_chapter<S: ChapterBytes + 'static>(ledger: &mut Ledger, attached: impl
     }
 }
 
-/// Bytes of a ledger after 3 rounds and after 9, with its chapters attached as soon as they are due.
+/// Returns a ledger's memory use after 3 rounds and after 9 rounds. Chapters are attached as soon
+/// as they are due.
 fn grow(chapter_rows: usize, id_of: fn(u128) -> u128) -> (usize, usize) {
     let mut ledger = open(chapter_rows);
     let mut after = Vec::new();
@@ -98,13 +100,15 @@ fn grow(chapter_rows: usize, id_of: fn(u128) -> u128) -> (usize, usize) {
 fn a_ledger_does_not_grow_with_its_history() {
     let kinds: [fn(u128) -> u128; 2] = [
         |n| n,
-        // Ids without any order, which are in the hash index until their chapter is merged.
+        // These ids are unordered, so they stay in the hash index until a tier-1 chapter covers
+        // them.
         |n| n.wrapping_mul(0x9E37_79B9_7F4A_7C15_F39C_C060_5CED_C835) >> 8 | 1,
     ];
     for id_of in kinds {
         let per_transfer =
             |(before, after): (usize, usize)| (after as f64 - before as f64) / (6 * ROUND) as f64;
-        // What is left is what names each chapter: 1,024 rows share what 65,536 share by default.
+        // Only the bookkeeping per chapter grows. Here 1,024 rows share it, and by default 65,536
+        // do.
         let attaching = per_transfer(grow(1024, id_of));
         assert!(attaching < 2.0, "{attaching} bytes for each transfer");
         let keeping = per_transfer(grow(0, id_of));
@@ -112,7 +116,7 @@ fn a_ledger_does_not_grow_with_its_history() {
     }
 }
 
-/// A chapter that counts how often it is read.
+/// The bytes of a chapter, with a counter of how often they are accessed.
 struct Counted {
     bytes: Vec<u8>,
     reads: Arc<AtomicUsize>,
@@ -133,7 +137,8 @@ fn ids_that_rise_are_known_to_be_new_without_a_look_at_history() {
         bytes,
         reads: Arc::clone(&reads),
     };
-    // Fewer chapters than are joined: then the ids of their rows are forgotten, which reads them once more.
+    // Stay below 32 chapters. A tier-1 chapter would trigger the eviction of ids from memory, which
+    // may read the chapters.
     for batch in 0..120 {
         let batch = transfers(1 + batch * BATCH, |n| 2 * n);
         let before = reads.load(Ordering::Relaxed);
@@ -142,7 +147,7 @@ fn ids_that_rise_are_known_to_be_new_without_a_look_at_history() {
         attach_chapter(&mut ledger, counted);
     }
     assert_eq!(ledger.chapters(), 120 / 4);
-    // Whether an id from among them is new can only be known from there.
+    // These ids lie between existing ones, so only the chapters can show that they are new.
     let before = reads.load(Ordering::Relaxed);
     let odd = transfers(1, |n| 2 * n + 1);
     apply(&mut ledger, operation::CREATE_TRANSFERS, odd.as_bytes());

@@ -1,4 +1,5 @@
-//! What an account was at a moment, and what it did in each period, against sums over all changes.
+//! Tests the queries for balances at a given time and for sums per period, by comparing them with a
+//! scan of all changes.
 
 use std::collections::BTreeMap;
 
@@ -30,19 +31,20 @@ fn moment(id: u128, timestamp: u64) -> Moment {
     }
 }
 
-/// An account's side of a change.
+/// Returns whether a change debits the account with this id, and the account's state after it.
+/// Returns `None` if the change does not affect the account's balances.
 fn side(change: &ChangeEvent, id: u128) -> Option<(bool, &ChangedAccount)> {
     let sides = [
         (true, &change.debit_account),
         (false, &change.credit_account),
     ];
     let mut sides = sides.into_iter();
-    // A change of a credit limit names the account, and leaves its balances.
+    // A change of a credit limit names the account but does not change its balances.
     let moved = change.kind != ChangeKind::Spent as u8;
     sides.find(|(_, account)| moved && account.id == id)
 }
 
-/// The balances at a moment, by going through all that happened.
+/// Computes an account's balances at a timestamp by scanning all changes of the reference model.
 fn naive_balance(world: &World, account: &Account, timestamp: u64) -> Option<BalanceAt> {
     let id = account.id.get();
     let last = if timestamp == 0 { u64::MAX } else { timestamp };
@@ -68,7 +70,7 @@ fn naive_balance(world: &World, account: &Account, timestamp: u64) -> Option<Bal
     Some(balance)
 }
 
-/// Sums by period, by going through all that happened.
+/// Computes the sums per period by scanning all changes of the reference model.
 fn naive_sums(world: &World, filter: &SumsFilter) -> BTreeMap<u64, AccountSums> {
     let mut sums: BTreeMap<u64, AccountSums> = BTreeMap::new();
     let max = filter.timestamp_max.get();
@@ -109,7 +111,8 @@ fn naive_sums(world: &World, filter: &SumsFilter) -> BTreeMap<u64, AccountSums> 
     sums
 }
 
-/// Compares some answers with what happened; `dice` gives numbers below a bound.
+/// Compares random balance and sum queries with the reference model. `dice` returns a random number
+/// below its argument.
 pub(crate) fn check_world(world: &World, mut dice: impl FnMut(u64) -> u64) {
     let accounts: Vec<Account> = world.model.accounts().collect();
     let changes = world.model.changes();
@@ -140,7 +143,7 @@ pub(crate) fn check_world(world: &World, mut dice: impl FnMut(u64) -> u64) {
     }
 }
 
-/// All records, however many requests it takes.
+/// Pages through `get_account_sums` and returns all records.
 fn all_pages(world: &World, mut filter: SumsFilter) -> Vec<AccountSums> {
     let mut all = Vec::new();
     loop {
@@ -182,7 +185,8 @@ fn an_account_is_told_as_it_was() {
             )
         })
     };
-    // 9 s is before the transfers; 26 s is after the timeout, which nothing carried out before 40 s.
+    // At 9 s no transfer exists yet. At 26 s the timeout has passed, but the expiry is not
+    // processed until the command at 40 s.
     assert_eq!(at(9), Some((0, 0, 0)));
     assert_eq!(at(10), Some((0, 5, 0)));
     assert_eq!(at(26), Some((7, 5, 0)));

@@ -1,4 +1,5 @@
-//! Reads: lookups, transfers and balances of an account, accounts and transfers by their fields.
+//! Tests lookups by id, the queries for an account's transfers and balances, and the queries by
+//! field.
 
 use ledger::account::{Account, AccountBalance, AccountFlags};
 use ledger::filter::{AccountFilter, QueryFilter, TransferFilter};
@@ -15,16 +16,17 @@ use crate::script::{World, account, results, transfer};
 const TRANSFERS: u64 = 14_000;
 const ACCOUNTS: u128 = 50;
 
-/// A ledger with a long history, and the same written down naively.
+/// A ledger with a long history, and the same history in plain lists for comparison.
 struct Past {
     ledger: Ledger,
     accounts: Vec<Account>,
     transfers: Vec<Transfer>,
-    /// After which transfer which account had which balances.
+    /// The state of both accounts after each transfer, with the transfer's timestamp.
     balances: Vec<(u64, Account)>,
 }
 
-/// Transfers between fifty accounts: plain ones, and each tenth a reservation that the next one posts.
+/// Builds a history of transfers between fifty accounts. One transfer in ten is pending, and the
+/// next transfer posts it.
 fn past() -> Past {
     let limits = Limits {
         accounts_max: 100,
@@ -155,7 +157,7 @@ impl Past {
     }
 }
 
-/// What a filter of period, order and limit leaves.
+/// Applies a filter's time range, order and limit to the rows.
 fn cut<T>(
     rows: impl Iterator<Item = T>,
     time: impl Fn(&T) -> u64,
@@ -174,7 +176,8 @@ fn cut<T>(
     rows
 }
 
-/// Periods of the past: none, a start, an end, a few, hardly any.
+/// Returns time ranges to test: unbounded, bounded on one side, bounded on both sides, and single
+/// timestamps.
 fn periods(past: &Past) -> Vec<(u64, u64)> {
     let at = |n: usize| past.transfers[n].timestamp.get();
     vec![
@@ -511,7 +514,7 @@ fn a_filter_that_breaks_a_rule_selects_nothing() {
     }
 }
 
-/// Pending and posted debits of account 1 after each of its transfers.
+/// Returns the pending and posted debits of account 1 after each of its transfers.
 fn debits_of_1(world: &World) -> Vec<(u128, u128)> {
     let mut reply = Vec::new();
     let filter = account_filter(1, 3, (0, 0), 10);

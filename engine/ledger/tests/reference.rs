@@ -1,7 +1,8 @@
-//! A reference implementation of the ledger: slow and simple, written from the documentation alone.
+//! A slow and simple reference model of the ledger, written from the documentation alone.
 //!
-//! Maps, clones and lists of rules in the documented order; nothing is shared with the ledger but the layouts and the
-//! names of statuses. A chain is tried on a copy of everything.
+//! The model uses plain maps, and lists the rules in their documented order. It shares only the
+//! wire layouts and the status names with the ledger. It rolls back a failed chain by restoring a
+//! copy of its entire state.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,29 +29,29 @@ enum Ended {
 struct State {
     accounts: BTreeMap<u128, Account>,
     transfers: BTreeMap<u128, Transfer>,
-    /// What became of each pending transfer.
+    /// The state of each pending transfer, keyed by id.
     outcomes: BTreeMap<u128, Ended>,
     failed: BTreeSet<u128>,
-    /// Changes of credit limits, in order.
+    /// All changes of credit limits, oldest first.
     limits: Vec<CreditLimit>,
-    /// Timestamps of all accounts, and of all transfers.
+    /// The timestamps of all accounts, and those of all transfers.
     account_times: BTreeSet<u64>,
     transfer_times: BTreeSet<u64>,
     last_expiry: u64,
-    /// All that happened, in order, with the accounts after it.
+    /// The change stream, in which each change has the state of both accounts after it.
     changes: Vec<ChangeEvent>,
-    /// The rules of level 5 hold.
+    /// True once the rules of level 5 apply.
     has_safe_retries: bool,
 }
 
-/// The model of a ledger.
+/// The reference model of one ledger.
 pub(crate) struct Model {
     limits: Limits,
     state: State,
     last: u64,
 }
 
-/// Either kind of event, as far as chains and imports are concerned.
+/// The interface that accounts and transfers share for the rules on chains and imports.
 trait Event {
     fn linked(&self) -> bool;
     fn imported(&self) -> bool;
@@ -107,18 +108,19 @@ impl Model {
         self.state.transfers.values().copied()
     }
 
-    /// All that happened, spent ids included.
+    /// Returns the change stream, including spent ids.
     pub(crate) fn changes(&self) -> &[ChangeEvent] {
         &self.state.changes
     }
 
-    /// Changes of an account's credit limit, in order.
+    /// Returns the changes of an account's credit limit, oldest first.
     pub(crate) fn credit_limits(&self, account: u128) -> impl Iterator<Item = &CreditLimit> {
         let limits = self.state.limits.iter();
         limits.filter(move |limit| limit.account_id.get() == account)
     }
 
-    /// Ids that are spent, those of changes of limits included.
+    /// Returns the number of spent ids, which belong to failed transfers and to changes of credit
+    /// limits.
     pub(crate) fn failed_len(&self) -> usize {
         self.state.failed.len() + self.state.limits.len()
     }
@@ -127,7 +129,7 @@ impl Model {
         self.state.open()
     }
 
-    /// Applies a command; the records of its reply.
+    /// Applies a command and returns the results that the ledger should reply with.
     pub(crate) fn apply(&mut self, time: u64, operation: u8, body: &[u8]) -> Vec<CreateResult> {
         let now = time.min(COMMAND_TIME_MAX).max(self.last + 1);
         let expired = self.state.expire(now);
@@ -159,7 +161,8 @@ impl Model {
 
     fn run<E: Event>(&mut self, events: &[E], base: u64) -> Vec<CreateResult> {
         let mut results: Vec<CreateResult> = Vec::new();
-        // Cuts the events into chains; most have one event.
+        // Split the events into chains. An event that is not linked to any other is a chain of
+        // length one.
         let mut first = 0;
         while first < events.len() {
             let mut last = first;
@@ -293,7 +296,7 @@ impl State {
         credit.credits_posted = (credit.credits_posted.get() + amount).into();
     }
 
-    /// Writes down a change and the accounts as they are now.
+    /// Appends a change to the change stream, with the current state of both accounts.
     fn note(&mut self, kind: ChangeKind, transfer: &Transfer, at: u64) {
         let changed = |id: u128| {
             let a = self.accounts[&id];
@@ -335,7 +338,7 @@ impl State {
         });
     }
 
-    /// How far an account may go beyond its own money.
+    /// Returns the account's current credit limit, or 0 if it has none.
     fn credit(&self, account: u128) -> u128 {
         let mut changes = self.limits.iter().rev();
         changes
@@ -343,7 +346,8 @@ impl State {
             .map_or(0, |limit| limit.amount.get())
     }
 
-    /// How many transfers, failed ids and changes of limits there are.
+    /// Returns the number of transfers, failed ids and changes of limits, which all count towards
+    /// `transfers_max`.
     fn rows(&self) -> usize {
         self.transfers.len() + self.failed.len() + self.limits.len()
     }
@@ -414,7 +418,9 @@ impl State {
         self.transfers.insert(transfer.id.get(), transfer);
     }
 
-    /// May a transfer be imported with this timestamp? Not before an expiry: that has moved balances already.
+    /// Returns whether this timestamp is unavailable for an imported transfer. It must follow the
+    /// last transfer and the last expiry, which has already changed balances, and no account may
+    /// have it.
     fn transfer_time_regresses(&self, time: u64) -> bool {
         if time <= self.last_expiry {
             return true;
@@ -571,7 +577,8 @@ impl Event for Transfer {
     }
 
     fn fail(&self, state: &mut State, status: u32) {
-        // debit/credit account not found, pending not found, exceeds credits/debits, closed accounts.
+        // These statuses spend the id: an account or the pending transfer is not found, a balance
+        // limit is exceeded, or an account is closed.
         if [21, 22, 25, 54, 55, 65, 66].contains(&status) {
             state.failed.insert(self.id.get());
             state.changes.push(ChangeEvent {
@@ -585,7 +592,7 @@ impl Event for Transfer {
 
 type Judged<T> = Result<T, CreateTransferStatus>;
 
-/// The status of the first rule that is broken.
+/// Returns the status of the first violated rule as an error.
 fn first_broken<const N: usize>(rules: [(bool, CreateTransferStatus); N]) -> Judged<()> {
     match rules.into_iter().find(|(broken, _)| *broken) {
         Some((_, status)) => Err(status),
@@ -642,7 +649,8 @@ fn idempotency(t: &Transfer, state: &State, limits: &Limits) -> Judged<()> {
             ),
             (!same_timeout, S::ExistsWithDifferentTimeout),
         ])?;
-        // What the event would have been stored as, given what it resolves.
+        // If the stored transfer is a post or a void, omitted fields of the event stand for those
+        // of its pending transfer.
         let p = state.transfers.get(&e.pending_id.get());
         let void = t.flags().has(TransferFlags::VOID_PENDING_TRANSFER);
         let same = |asked: u128, is: u128| asked == is || (p.is_some() && asked == 0);
@@ -799,7 +807,8 @@ fn first_phase(t: &Transfer, state: &State, limits: &Limits, at: u64) -> Judged<
     })
 }
 
-/// The amount that moves between two accounts, if sums and limits allow it.
+/// Returns the amount that a transfer moves, after checking it for overflows and against the
+/// limits.
 fn movable(
     t: &Transfer,
     state: &State,
@@ -878,7 +887,8 @@ fn second_phase_by_itself(t: &Transfer) -> Judged<()> {
     ])
 }
 
-/// The amount to post or release, if the event fits the pending transfer.
+/// Checks a post or a void against its pending transfer `p`, and returns the amount to post or
+/// release.
 fn fitting(t: &Transfer, p: &Transfer) -> Judged<u128> {
     use CreateTransferStatus as S;
     let void = t.flags().has(TransferFlags::VOID_PENDING_TRANSFER);

@@ -1,22 +1,23 @@
-//! Runs readable scripts against the ledger and the reference model at once.
+//! A small script language whose commands run against both the ledger and the reference model.
 //!
 //! ```text
 //! # a comment
-//! at 12 +3                               the clock of the commands that follow: seconds, nanoseconds
-//! upgrade                                the commands that follow are of level 5
+//! at 12 +3                               sets the clock for later commands: seconds, nanoseconds
+//! upgrade                                raises the ledger to level 5
 //! account 1 history                      an account; by default ledger=1 code=1
 //! account 2 ledger=0                     => ledger_must_not_be_zero
 //!
 //! transfer 7 1->2 100 pending timeout=5  a transfer from account 1 to account 2
 //! transfer 8 0->0 max post pending_id=7 ledger=0 code=0
 //!
-//! limit 50 1 1000                        change 50: account 1 may go 1000 beyond its own money
+//! limit 50 1 1000                        change 50 gives account 1 a credit limit of 1000
 //!
 //! balances 1: 0 100 / 0 0                debits pending, posted / credits pending, posted
 //! ```
 //!
-//! Events of one kind that follow each other are one command; a blank line ends it. Without `=>` the event is expected to
-//! be created. Numbers may be `max` or `max-1`. After each command ledger and model must agree in every record and
+//! Consecutive events of the same kind form one command, and a blank line ends the command. The
+//! expected status follows `=>`, and is `created` if none is given. A number may be written as
+//! `max` or `max-1`. After each command, the ledger and the model must agree on every result and
 //! balance, and debits must equal credits.
 
 use ledger::account::{Account, AccountFlags};
@@ -43,13 +44,13 @@ pub(crate) const ROOMY: Limits = Limits {
     unshelved_max: 10_000,
 };
 
-/// Runs a script within roomy limits.
+/// Runs a script with limits that it will not reach.
 #[track_caller]
 pub(crate) fn check(script: &str) {
     check_within(ROOMY, script);
 }
 
-/// Runs a script.
+/// Runs a script with the given limits.
 #[track_caller]
 pub(crate) fn check_within(limits: Limits, script: &str) {
     let mut world = World::new(limits);
@@ -74,13 +75,14 @@ pub(crate) fn check_within(limits: Limits, script: &str) {
     batch.run(&mut world);
 }
 
-/// A ledger and the model of it, kept in step.
+/// A ledger, its twin and the reference model, which all receive the same commands.
 pub(crate) struct World {
     pub(crate) ledger: Ledger,
     pub(crate) model: Model,
     pub(crate) time: u64,
     index: u64,
-    /// The same ledger once more: its history leaves memory, and it is restored from its own snapshots.
+    /// A second ledger that writes its history to chapters and is repeatedly restored from its own
+    /// snapshots.
     pub(crate) twin: Twin,
 }
 
@@ -106,7 +108,8 @@ impl World {
         self.model.use_safe_retries();
     }
 
-    /// Applies a command to both; the ledger's reply, once the model has agreed with it.
+    /// Applies a command to both ledgers and the model, checks that they agree, and returns the
+    /// reply.
     #[track_caller]
     pub(crate) fn apply(&mut self, operation: u8, body: &[u8]) -> Vec<u8> {
         self.index += 1;
@@ -158,7 +161,7 @@ impl World {
         assert!(*reply == other, "operation {operation} of the twin");
     }
 
-    /// Changes from a number and a moment on.
+    /// Returns up to `limit` changes from the given sequence number and timestamp on.
     pub(crate) fn changes(&self, number_min: u64, timestamp_min: u64, limit: u32) -> Vec<Change> {
         let filter = ChangesFilter {
             number_min: number_min.into(),
@@ -213,7 +216,7 @@ impl World {
     }
 }
 
-/// The records of a reply to a creation.
+/// Parses the reply to a create request into its results.
 pub(crate) fn results(reply: &[u8]) -> &[CreateResult] {
     <[CreateResult]>::ref_from_bytes(reply).expect("records are 16 bytes")
 }
@@ -239,7 +242,7 @@ fn describe(operation: u8, is: &CreateResult, model: &CreateResult) -> String {
     )
 }
 
-/// Lines of one kind that become one command.
+/// Consecutive script lines of one kind, which are applied as one command.
 #[derive(Default)]
 struct Batch {
     kind: String,
@@ -276,13 +279,13 @@ impl Batch {
     }
 }
 
-/// `12` or `12 +3`: seconds, and nanoseconds on top.
+/// Parses a time such as `12` or `12 +3` (seconds, plus optional nanoseconds) into nanoseconds.
 fn clock(words: &str) -> u64 {
     let (seconds, nanos) = words.split_once('+').unwrap_or((words, "0"));
     number(seconds) as u64 * 1_000_000_000 + number(nanos) as u64
 }
 
-/// `7`, `max`, `max-1`.
+/// Parses a number such as `7`, `max` or `max-1`.
 fn number(word: &str) -> u128 {
     let word = word.trim();
     let parsed = if let Some(less) = word.strip_prefix("max") {
@@ -296,7 +299,7 @@ fn number(word: &str) -> u128 {
     parsed.unwrap_or_else(|_: core::num::ParseIntError| panic!("not a number: {word}"))
 }
 
-/// An event line's change of a credit limit, without what is expected of it.
+/// Parses a `limit` line, which must not include the expected status.
 pub(crate) fn limit(line: &str) -> CreditLimit {
     let mut words = line.split_whitespace().skip(1);
     let mut next = || number(words.next().expect("a change has id, account and amount"));
@@ -318,7 +321,7 @@ pub(crate) fn limit(line: &str) -> CreditLimit {
     change
 }
 
-/// An event line's account, without what is expected of it.
+/// Parses an `account` line, which must not include the expected status.
 pub(crate) fn account(line: &str) -> Account {
     let mut words = line.split_whitespace().skip(1);
     let id = number(words.next().expect("an account has an id"));
@@ -357,7 +360,7 @@ pub(crate) fn account(line: &str) -> Account {
     account
 }
 
-/// An event line's transfer, without what is expected of it.
+/// Parses a `transfer` line, which must not include the expected status.
 pub(crate) fn transfer(line: &str) -> Transfer {
     let mut words = line.split_whitespace().skip(1);
     let id = number(words.next().expect("a transfer has an id"));

@@ -1,4 +1,5 @@
-//! Sparse indexes: they answer like a ledger that keeps all in memory, and leave out what they may.
+//! Tests that sparse indexes give the same answers as an in-memory ledger, and that they omit the
+//! entries that they should.
 
 use ledger::instruction::operation;
 use ledger::limits::SPARSE_LEVEL;
@@ -9,16 +10,17 @@ use zerocopy::IntoBytes;
 use crate::history::{Pair, Past, scattered};
 use crate::twin::SPARSE_AT;
 
-/// Rows of a chapter of tier 1, with 16 in each of tier 0.
+/// The number of rows that a tier-1 chapter covers when tier-0 chapters have 16 rows.
 const MIDDLE: u128 = 512;
 
-/// A history with these ids, in which every one of them and its neighbour was looked up.
+/// Builds a history with these ids, and checks lookups of every id and of its successor.
 fn lived(ids: fn(u128) -> u128, chapter_rows: usize, transfers: u128) -> Pair {
     let mut pair = Pair::new(3, chapter_rows, SPARSE_AT);
     let mut past = Past::new(3, false);
     past.ids = ids;
     pair.live(&mut past, transfers);
-    // With the next commands the indexes in memory forget what chapters find.
+    // A few more commands evict the ids from the in-memory indexes, so that lookups must use the
+    // chapters.
     (0..4).for_each(|_| pair.apply(operation::PULSE, &[]));
     let all = (1..=transfers).flat_map(|nth| [ids(nth), ids(nth) + 1]);
     let all: Vec<u8> = all.flat_map(u128::to_le_bytes).collect();
@@ -33,7 +35,8 @@ fn lived(ids: fn(u128) -> u128, chapter_rows: usize, transfers: u128) -> Pair {
     pair
 }
 
-/// Sends every id again, in large commands and between new ones: only the new ones make transfers.
+/// Sends every id again in large batches, interleaved with new ids. Only the new ids may create
+/// transfers.
 fn repeat(pair: &mut Pair, ids: impl Fn(u128) -> u128, transfers: u128) {
     let all = (1..=transfers).flat_map(|nth| [ids(nth), ids(nth) + 1]);
     let events = all.map(|id| Transfer {
@@ -50,7 +53,7 @@ fn repeat(pair: &mut Pair, ids: impl Fn(u128) -> u128, transfers: u128) {
     }
 }
 
-/// For each chapter of a tier, `i` if it has an index of ids.
+/// Returns one character for each chapter of a tier: `i` if it has an id index, and `-` if not.
 fn with_ids(pair: &Pair, tier: u32) -> String {
     let chapters = pair.twin.chapters_of(tier).into_iter();
     chapters
@@ -60,7 +63,8 @@ fn with_ids(pair: &Pair, tier: u32) -> String {
 
 #[test]
 fn ids_that_rise_are_in_no_upper_index_though_they_overtake_each_other() {
-    // They fall for a hundred rows at a time, through seven or eight chapters.
+    // The ids decrease within each run of a hundred rows, which spans seven or eight chapters and
+    // is just within the tolerance.
     let pair = lived(|nth| 2 * (nth / 100 * 100 + 100 - nth % 100), 16, 25_000);
     assert!(!with_ids(&pair, 1).contains('i'));
     assert_eq!(with_ids(&pair, 3), "-".repeat(32));
@@ -87,7 +91,7 @@ fn ids_are_indexed_while_they_are_scattered_or_below_those_that_rose_before() {
 
 #[test]
 fn no_id_makes_a_second_transfer_whichever_chapter_has_it() {
-    // While the highest index is whole, and while it is half made.
+    // With 25,000 transfers all parts of the top-tier index exist, and with 20,000 only some do.
     for transfers in [25_000, 20_000] {
         repeat(&mut lived(scattered, 16, transfers), scattered, transfers);
     }

@@ -1,4 +1,4 @@
-//! The tables of docs/ledger.md name every operation, flag and status, each once.
+//! Tests that the tables in `docs/ledger.md` list every operation, flag and status exactly once.
 
 use ledger::account::AccountFlags;
 use ledger::ledger::Ledger;
@@ -10,7 +10,7 @@ use raft::state_machine::{Admission, StateMachine};
 
 const PAGE: &str = include_str!("../../../docs/ledger.md");
 
-/// The rows of the tables under a heading, cell by cell, without their heads.
+/// Returns the cells of each table row in the section with this heading, without the header row.
 fn table(heading: &str) -> Vec<Vec<&'static str>> {
     let (_, section) = PAGE
         .split_once(&format!("\n## {heading}\n"))
@@ -109,7 +109,8 @@ fn every_operation_stands_in_its_table() {
     assert_eq!(told, known);
 }
 
-/// A replica treats each operation as its row says: what is a write there enters the log, and nothing else does.
+/// Checks that an operation is admitted to the log exactly if the table of operations marks it as a
+/// write.
 #[test]
 fn a_row_decides_whether_an_operation_enters_the_log() {
     let mut ledger = Ledger::new(Limits::default()).expect("valid limits");
@@ -118,7 +119,8 @@ fn a_row_decides_whether_an_operation_enters_the_log() {
         let admitted = |body: &[u8]| ledger.admit(number, body).ok();
         let bodies = [0, 8, 16, 32, 48, 64, 96, 128, 192].map(|bytes| {
             let mut body = vec![0; bytes];
-            // Of a chain over groups: its number, and one event.
+            // A transaction request needs a non-zero transaction number, and a reserve request also
+            // needs one event.
             if let Some(byte) = body.get_mut(15) {
                 *byte = 1;
             }

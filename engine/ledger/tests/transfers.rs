@@ -1,4 +1,4 @@
-//! Single-phase transfers: every status, and their precedence.
+//! Tests the statuses of single-phase transfers and their order of precedence.
 
 use crate::script::check;
 
@@ -163,7 +163,8 @@ fn sums_do_not_wrap() {
 
 #[test]
 fn an_expiry_is_in_the_range_of_time() {
-    // The latest moment that a clock may claim is 2^50 ns before the end of time.
+    // A command's time is clamped to 2^50 ns before the largest timestamp, which leaves 1,125,899
+    // seconds for a timeout.
     check(
         "at 9223372000
          account 1

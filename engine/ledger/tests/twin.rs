@@ -1,12 +1,15 @@
-//! A second ledger with another lifecycle: its history leaves memory as soon as possible, in pieces of any size, and now
-//! and then it is replaced by one restored from its snapshot, its chapters and the later commands.
+//! The twin is a second ledger that exercises chapters, snapshots and external memory while it
+//! receives the same commands as the first.
 //!
-//! Its accounts are in external chunks, as in a node that keeps them in files, its transfers in a stock that has every
-//! second requested chunk.
+//! - It writes chapters as early as possible, in pieces of random size. From [`RAISED_AT`] on, they
+//!   are packed.
+//! - From time to time it is replaced by a ledger that is restored from its snapshot and chapters,
+//!   and that then replays the later commands.
+//! - Its accounts are in externally supplied chunks, as in a node with spill files. Its transfers
+//!   use a source of prefaulted memory that refuses every second request.
 //!
-//! From [`RAISED_AT`] on its chapters are packed.
-//!
-//! Comparing it with a ledger that does none of this proves that no result depends on it.
+//! Comparing it with a ledger that does none of this shows that no result depends on these
+//! mechanisms.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -18,16 +21,18 @@ use raft::state_machine::{Command, StateMachine};
 use rand_chacha::ChaCha8Rng;
 use rand_core::{RngCore, SeedableRng};
 
-/// Commands from this moment on are of a program that packs chapters.
+/// The command time from which a ledger is at level 1 and packs its chapters.
 const RAISED_AT: u64 = 2_000_000_000;
 
-/// From this one on they are of level 2: in the longest histories, after the first index of the highest tier.
+/// The command time from which a ledger is at level 2. The longest histories reach it after their
+/// first top-tier index.
 const LONG_AT: u64 = 8_000_000_000;
 
-/// From this one on indexes are sparse: in the longest histories, after the second of the highest tier.
+/// The command time from which indexes are sparse. The longest histories reach it after their
+/// second top-tier index.
 pub(crate) const SPARSE_AT: u64 = 16_000_000_000;
 
-/// Raises a ledger to the present format level.
+/// Raises a ledger to the level that applies at this command time.
 pub(crate) fn raise(ledger: &mut Ledger, time: u64) {
     if time >= SPARSE_AT {
         ledger.raise(SPARSE_LEVEL);
@@ -36,20 +41,20 @@ pub(crate) fn raise(ledger: &mut Ledger, time: u64) {
     }
 }
 
-/// A command that came after a snapshot was begun.
+/// A command that was applied after a snapshot began, and that must be replayed after the restore.
 struct Later {
     time: u64,
     operation: u8,
     payload: Vec<u8>,
 }
 
-/// A snapshot on its way.
+/// A snapshot that is being written, with the commands applied since it began.
 struct Taking {
     bytes: Vec<u8>,
     since: Vec<Later>,
 }
 
-/// The machine, and what its shard would keep.
+/// A ledger together with the chapters and the snapshot that its shard would store.
 pub(crate) struct Twin {
     pub(crate) ledger: Ledger,
     limits: Limits,
@@ -82,7 +87,8 @@ impl Twin {
         }
     }
 
-    /// What the footers that name this tier say: the version, and the bytes of the indexes of ids and of fields.
+    /// Returns the format version, the size of the id index and the size of the field index for
+    /// each chapter of this tier.
     pub(crate) fn chapters_of(&self, tier: u32) -> Vec<[u32; 3]> {
         let footers = self
             .chapters
@@ -107,7 +113,7 @@ impl Twin {
         self.ledger.raise(SAFE_RETRIES_LEVEL);
     }
 
-    /// Applies a command, and does some of the other work.
+    /// Applies a command, and then takes a random number of steps of chapter and snapshot writing.
     pub(crate) fn apply(&mut self, command: Command<'_>) -> Vec<u8> {
         let mut reply = Vec::new();
         raise(&mut self.ledger, command.time);
@@ -135,7 +141,8 @@ impl Twin {
         let last = self.ledger.next_chapter_piece(budget, &mut self.chapter);
         assert!(self.chapter.len() - before <= budget);
         if self.below(2_000) == 0 {
-            // It was lost before it was durable.
+            // Occasionally restart the snapshot in the middle of a chapter, as if the previous one
+            // had been lost before it was durable.
             self.ledger.begin_snapshot();
             self.snapshot = Some(Taking {
                 bytes: Vec::new(),
@@ -171,7 +178,8 @@ impl Twin {
         }
     }
 
-    /// Continues with a restored ledger.
+    /// Replaces the ledger with one that is restored from the snapshot, after checking that both
+    /// have the same state.
     fn restore(&mut self, snapshot: &Taking) {
         let seed = u128::from(self.dice.next_u64());
         let mut other = Ledger::with_seed(self.limits, seed).expect("limits of a test are sound");
@@ -209,7 +217,8 @@ impl Twin {
             "snapshot and tail are full replay"
         );
         assert_eq!(other.audit(), self.ledger.audit());
-        // The old ledger attached chapters since the snapshot; the new one recognizes them by their bytes.
+        // The old ledger has attached more chapters since the snapshot began. The new ledger
+        // verifies and adopts the same files.
         while let Some(due) = other.due_chapter() {
             let Some(bytes) = self.chapters.get(due as usize) else {
                 break;
@@ -222,7 +231,7 @@ impl Twin {
         self.restored += 1;
     }
 
-    /// The chapters and the snapshot of another machine with the same past are the same bytes.
+    /// Checks that another ledger with the same history writes byte-identical chapters.
     pub(crate) fn check_bytes(&self, other: &mut Ledger) {
         let mut number = 0;
         while let Some(due) = other.due_chapter() {

@@ -1,4 +1,4 @@
-//! Reservations: posted, voided and expired.
+//! Tests two-phase transfers, in which a pending transfer is posted, is voided or expires.
 
 use crate::script::check;
 
@@ -173,7 +173,8 @@ fn time_does_not_run_backwards() {
 
 #[test]
 fn a_reservation_expires_at_its_very_nanosecond() {
-    // Reserved at 100 s + 2 ns for one second; the second event of the last command comes at that moment.
+    // Transfer 1 is created at 100 s + 2 ns with a timeout of one second. The second event of the
+    // later command gets exactly its expiry time.
     check(
         "at 100
          account 1

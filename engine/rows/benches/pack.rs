@@ -1,6 +1,6 @@
-//! What a row costs to pack and to unpack, in batches as clients send them.
+//! Measures the time to pack and to unpack a row, in batches like those that clients send.
 //!
-//! `cargo bench -p quorate-rows`
+//! Run it with `cargo bench -p quorate-rows`.
 
 use std::hint::black_box;
 use std::io::Write;
@@ -15,7 +15,7 @@ fn now() -> std::time::Instant {
     std::time::Instant::now()
 }
 
-/// Transfers of numbers that rise, or of 16 random bytes, between some of a million accounts.
+/// Returns a batch of transfers among a million accounts, with either increasing or random ids.
 fn batch(random_ids: bool) -> Vec<Row> {
     let mut state = 1_u64;
     let mut dice = || {

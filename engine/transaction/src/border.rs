@@ -42,19 +42,19 @@ pub enum Reason {
     NotItsOwn,
     /// The request names a deciding group that, according to the map, may not decide this
     /// transaction.
-    #[error("the decision is to be made in cluster {0}, which decides nothing in this map")]
+    #[error("it names cluster {0} as its decider, which this region's map does not allow")]
     UnknownDecider(u32),
     /// The group does not keep the ledger.
-    #[error("ledger {0} is not kept here, or not by that group")]
+    #[error("ledger {0} does not belong to this region, or was sent to the wrong group")]
     NotKeptHere(u32),
     /// The map does not allow the region to debit this account.
     #[error("it may not debit account {0}: the map does not name it in accounts_of")]
     NotItsAccount(u128),
     /// A transaction of another region may need this id for a row of its own.
-    #[error("transfer id {0} is kept for the payments of another region")]
+    #[error("transfer id {0} is reserved for the payments of another region")]
     NotItsId(u128),
     /// A decision cluster received an event that is not a decision.
-    #[error("this cluster only writes decisions")]
+    #[error("this is a decision cluster, which accepts no transfers")]
     NoDecision,
 }
 

@@ -1,4 +1,5 @@
-//! Carriers that are lost, repeated and late.
+//! A simulation of transaction coordinators that crash or run twice, and whose requests are lost,
+//! duplicated or delayed.
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -17,9 +18,9 @@ const SECOND: u64 = 1_000_000_000;
 /// A chain's events, each with its group.
 type Events = Vec<(u64, Transfer)>;
 
-/// A process that carries out a chain.
+/// A simulated process that coordinates one chain.
 struct Carrying {
-    /// The region that it is in; 0 where there are none.
+    /// The coordinator's region, or 0 in a world without regions.
     home: u32,
     chain: usize,
     number: u128,
@@ -28,18 +29,20 @@ struct Carrying {
     answers: Vec<Option<Vec<u8>>>,
 }
 
-/// All processes that carry out chains.
+/// All coordinators of a simulation, and the chains that they run.
 struct Carriers {
     chains: Vec<Events>,
     next: usize,
     all: Vec<Carrying>,
-    /// Questions that arrive once more, some time.
+    /// Requests that will be delivered again at some later time, each with its sender's region.
     late: Vec<(u32, Ask)>,
-    /// The results by the transaction's number: every process must get the same.
+    /// The chain and the results for each transaction number. All coordinators of a transaction
+    /// must get the same results.
     told: BTreeMap<u128, (usize, Vec<CreateResult>)>,
 }
 
-/// One world; how many chains happened, or what went wrong.
+/// Simulates the world with this seed. Returns the number of chains that were posted, or a
+/// description of the failed check.
 pub(crate) fn run(found: fn(u64) -> World, seed: u64) -> Result<u64, String> {
     let ended = catch_unwind(AssertUnwindSafe(|| go(found(seed))));
     ended.unwrap_or_else(|_| Err("an assertion failed".into()))
@@ -76,7 +79,8 @@ fn go(mut world: World) -> Result<u64, String> {
     judge(&world, &carriers.chains, &carriers.told)
 }
 
-/// How a chain is carried that leaves its region. Each carrier has a map of its own, and sometimes another decider in it.
+/// Returns the routing for a chain that spans regions, or `None` for a local chain. The decider
+/// sometimes varies, as if coordinators had different maps.
 fn across(events: &Events, home: u32, world: &mut World) -> Option<Across> {
     if events
         .iter()
@@ -94,7 +98,8 @@ fn across(events: &Events, home: u32, world: &mut World) -> Option<Across> {
 }
 
 impl Carriers {
-    /// Sometimes two gateways carry the same request, or its client has sent the chain again in a new session.
+    /// Starts the next chain. Sometimes two gateways coordinate the same request, or the client
+    /// resends the chain in a new session.
     fn begin(&mut self, world: &mut World) {
         let (copies, sessions) = (1 + world.below(2), 1 + world.below(2) as u32);
         for session in 1..=sessions {
@@ -139,7 +144,8 @@ impl Carriers {
         self.next += 1;
     }
 
-    /// Late questions arrive, resolvers run, replicas restart from snapshots.
+    /// Injects random events: delayed requests, transfers that take a transaction's ids, resolver
+    /// rounds, and restarts from snapshots.
     fn disturb(&mut self, world: &mut World) {
         if !self.late.is_empty() && world.below(8) == 0 {
             let at = world.below(self.late.len() as u64) as usize;
@@ -163,7 +169,8 @@ impl Carriers {
         }
     }
 
-    /// One question is answered, or all are and the next ones follow.
+    /// Delivers one of a coordinator's outstanding requests. If all are answered, it advances the
+    /// coordinator to its next round.
     fn step(&mut self, at: usize, world: &mut World) -> Result<(), String> {
         let carrying = &mut self.all[at];
         let open = carrying.answers.iter().enumerate();
@@ -175,7 +182,8 @@ impl Carriers {
             let asked = carrying.asks[ask].clone();
             let is_abroad = address::cluster(asked.group) != carrying.home;
             if is_abroad && world.below(8) == 0 {
-                // The other region is cut off; or it was, and hears it some time.
+                // The remote region is unreachable, although the request may still arrive there
+                // later.
                 carrying.answers[ask] = Some(Vec::new());
                 if world.below(2) == 0 {
                     self.late.push((carrying.home, asked));
@@ -183,7 +191,8 @@ impl Carriers {
                 return Ok(());
             }
             let answer = world.ask_from(carrying.home, &asked);
-            // The answer may be lost, and the question repeated, now or much later.
+            // The answer may be lost, which causes a retry, and a duplicate of the request may
+            // arrive much later.
             if world.below(5) > 0 {
                 carrying.answers[ask] = Some(answer);
             }
@@ -218,8 +227,8 @@ impl Carriers {
         check_told(world, &self.chains[done.chain], &results)?;
         let told = self.told.entry(done.number);
         let (chain, told) = told.or_insert((done.chain, results.clone()));
-        // Which event of a chain over regions was in the way depends on which region was heard,
-        // and with retries on which group was held.
+        // Coordinators may blame different events, depending on which regions responded and which
+        // groups held the ids. With regions or retries, only success and failure are compared.
         let is_across = world.map.is_some() || world.has_retries();
         let created = CreateTransferStatus::Created.number();
         let statuses = |results: &[CreateResult]| -> Vec<u32> {

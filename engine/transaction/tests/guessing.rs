@@ -1,4 +1,6 @@
-//! Region 1 pays region 2, a cluster decides, and region 3 knows the payment's number.
+//! Tests that a third region cannot disturb a payment even if it knows the transaction's number.
+//!
+//! Region 1 pays region 2, a decision cluster decides, and region 3 interferes.
 
 use ledger::instruction::operation::{RESERVE, RESOLVE};
 use ledger::transaction::{Reserve, Resolve, number};
@@ -35,7 +37,8 @@ fn begin() -> (World, Carrier) {
     (world, Carrier::new(vec![chain], 0))
 }
 
-/// Whether payer and payee have the payment in the end, if `meanwhile` happens before each of its requests.
+/// Runs the payment, calling `meanwhile` before each of its requests. Returns whether the payer and
+/// the payee each have the transfer in the end.
 fn pay(fault: Option<Mutant>, meanwhile: impl Fn(&mut World, &Ask)) -> [bool; 2] {
     plant(fault);
     let (mut world, mut carrier) = begin();
@@ -107,7 +110,7 @@ fn a_third_region_cannot_take_the_ids_of_a_payments_rows() {
     }
 }
 
-/// The payee's resolver runs, long after its reservation.
+/// Advances the clock past the timeout, and runs the payee's resolver.
 fn payee_asks(world: &mut World) {
     world.now += 2 * PATIENCE_NS_DEFAULT;
     world.resolve(world.at(PAYEE), false);

@@ -1,4 +1,5 @@
-//! What must hold of chains: both or neither, and no money is made or lost.
+//! The invariants that the simulation checks: every chain is atomic, and no money is created or
+//! lost.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +21,8 @@ impl World {
         })
     }
 
-    /// No reservation is left, no account is overdrawn, and debits equal credits.
+    /// Checks that no reservation is left, that no account is overdrawn, and that debits equal
+    /// credits.
     pub(crate) fn check_books(&self) -> Result<(), String> {
         let keepers = self.sites.iter().zip(&self.groups);
         for (site, ledger) in keepers.filter(|(site, _)| !site.decides()) {
@@ -45,7 +47,8 @@ impl World {
     }
 }
 
-/// Who is told that it happened finds all of it, at the moments that it was told; what is abroad may come a little later.
+/// Checks a chain's results. If they report success, each transfer in the local region must exist
+/// with the reported timestamp. Remote transfers may be posted later.
 pub(crate) fn check_told(
     world: &World,
     chain: &[(u64, Transfer)],
@@ -65,7 +68,8 @@ pub(crate) fn check_told(
         if stored.is_none_or(|stored| stored.timestamp != result.timestamp) {
             return Err(format!("told and not there: {event:?}, {stored:?}"));
         }
-        // The first group decides, and the clocks of the others are up to 0.9 s apart.
+        // The first group decides, so the other groups' timestamps must be later, even though their
+        // clocks are up to 0.9 s apart.
         if *group != chain[0].0 && home == 0 && result.timestamp <= results[0].timestamp {
             return Err(format!("posted before the decision: {results:?}"));
         }
@@ -73,7 +77,8 @@ pub(crate) fn check_told(
     Ok(())
 }
 
-/// Both or neither.
+/// Checks that each chain was posted completely or not at all, and that no client got a false
+/// success. Returns the number of posted chains.
 pub(crate) fn judge(
     world: &World,
     chains: &[Vec<(u64, Transfer)>],

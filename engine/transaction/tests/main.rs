@@ -1,4 +1,4 @@
-//! Chains over real ledgers, sent by processes that may fail at any moment.
+//! Tests two-phase commit against real ledgers, with coordinators that may crash at any moment.
 
 mod carrying;
 mod guessing;

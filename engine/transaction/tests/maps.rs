@@ -1,4 +1,4 @@
-//! Maps of regions, handwritten and random ones.
+//! Tests the parser of region maps with handwritten and random input.
 
 use proptest::collection::vec;
 use proptest::prelude::{Just, Strategy, any, prop_oneof};
@@ -198,7 +198,7 @@ fn what_is_wrong_is_told_with_line_value_and_remedy() {
 }
 
 prop_compose! {
-    /// A map that is mostly valid.
+    /// Generates text from random lines of a map, which is often nearly valid.
     fn nearly_a_map()(
         pieces in vec(prop_oneof![
             Just("[[region]]\n".to_owned()),
@@ -216,7 +216,7 @@ prop_compose! {
 }
 
 prop_compose! {
-    /// A valid list of regions, except for values that two of them may share.
+    /// Generates a list of well-formed regions, whose clusters, ports or ledgers may conflict.
     fn regions()(
         all in vec((0..9_u64, 0..50_u32, 0..20_u32, any::<bool>(), 1..99_u16), 1..5),
     ) -> String {

@@ -1,4 +1,5 @@
-//! Another region answers nonsense: that ends no session, stops no resolver, and gives no other region's transfer a status.
+//! Tests that a malformed or forged answer from a remote region cannot end a session, block a
+//! resolver, or set the status of a local transfer.
 
 use ledger::status::CreateTransferStatus;
 use ledger::transaction::{Answer, OpenTransaction, Resolve, State, number};
@@ -37,7 +38,7 @@ fn a_chain_is_cancelled_and_its_own_transfer_only_fails_with_it() {
             if step == 1 {
                 reply.clone_from(&nonsense);
             } else if step == 2 {
-                // The own group repeats the reason that it is given.
+                // The local group answers the void with the reason that the request gave it.
                 let asked = Resolve::read_from_bytes(&asks[0].body).expect("one void");
                 let mut void = Answer::read_from_bytes(&own(State::Void)).expect("one");
                 (void.event, void.status) = (asked.event, asked.status);

@@ -1,4 +1,4 @@
-//! Requests and answers of another region, nearly right and arbitrary.
+//! Property tests with nearly valid requests and arbitrary answers from a remote region.
 
 use ledger::transaction::{Answer, Reserve, number};
 use ledger::transfer::Transfer;

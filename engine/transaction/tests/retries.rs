@@ -1,4 +1,5 @@
-//! Chains at level 5 when they are repeated, meet a dead decider, or outlive a restore.
+//! Tests cross-group transactions at level 5 that are retried, whose decider is down, or whose
+//! groups are restored from a backup.
 
 use ledger::instruction::operation;
 use ledger::partners::PartnerPayment;
@@ -17,14 +18,16 @@ const PAYER: u64 = address::of(1, 0);
 const PAYEE: u64 = address::of(2, 0);
 const CREATED: [S; 2] = [S::Created, S::Created];
 
-/// Returns the first world of regions with so many decision clusters; every call returns an equal one.
+/// Returns the first world of regions that has this number of decision clusters. Every call returns
+/// an identical world.
 fn regions(deciders: usize) -> World {
     let mut worlds = (0..).map(World::of_regions);
     let world = worlds.find(|world| world.deciders().len() == deciders);
     world.expect("some seed draws it").with_retries()
 }
 
-/// Returns the payment of 5 to account 2 in each of two groups, with these ids.
+/// Returns a chain that pays 5 to account 2 in each of two groups, with the transfer ids `id` and
+/// `id + 1`.
 fn payment(world: &World, groups: [u64; 2], id: u128) -> Vec<(u64, Transfer)> {
     let event = |at: usize| {
         let mut event = transfer(
@@ -57,7 +60,8 @@ fn coordinator(world: &World, client: u128, events: &[(u64, Transfer)]) -> Carri
     Carrier::new(vec![chain(world, number, events)], 0).with_retries(&world.deciders())
 }
 
-/// Runs up to so many rounds in which this group is silent. Returns the statuses if the chain has ended.
+/// Runs the coordinator for up to `rounds` rounds, during which the group `silent` does not
+/// respond. Returns the statuses if the chain has ended.
 fn run(
     world: &mut World,
     carrier: &mut Carrier,
@@ -102,7 +106,7 @@ fn has(world: &World, (group, event): &(u64, Transfer)) -> bool {
         .is_some()
 }
 
-/// Puts a group back to the state of a new world, as a restore does.
+/// Resets a group to its initial state, as a restore from an old backup does.
 fn put_back(world: &mut World, group: u64) {
     let at = world.at(group);
     world.groups[at] = regions(world.deciders().len()).groups.swap_remove(at);
@@ -218,7 +222,7 @@ fn a_payee_follows_the_gate_when_the_decider_has_lost_its_decision() {
     let mut world = regions(1);
     let (events, decider) = (payment(&world, [PAYER, PAYEE], 50), world.deciders()[0]);
     let mut carrier = coordinator(&world, 1, &events);
-    // The payer has posted, and the news for the payee is never sent.
+    // After five rounds the payer has posted. The notification to the payee is never sent.
     assert_eq!(run(&mut world, &mut carrier, 5, None), None);
     assert!(has(&world, &events[0]) && !has(&world, &events[1]));
     put_back(&mut world, decider);
@@ -252,7 +256,8 @@ fn closing_waits_for_a_reservation_on_the_account() {
     assert_eq!(close(&mut world), (false, vec![S::Created]));
 }
 
-/// Lets a group check its partners, and returns the clusters that it then reports.
+/// Runs a group's history check, and returns the clusters that it then reports as having lost a
+/// payment.
 fn reported(world: &mut World, group: u64) -> Vec<u32> {
     let payments = |world: &World| {
         let mut reply = Vec::new();

@@ -1,4 +1,5 @@
-//! A few groups, of one cluster or of several regions, and chains over them.
+//! A simulated world of a few ledger groups, in one cluster or in several regions, and a generator
+//! of chains across them.
 
 use ledger::account::{Account, AccountFlags};
 use ledger::instruction::operation;
@@ -17,7 +18,8 @@ use transaction::{Ask, address, decisions};
 use zerocopy::IntoBytes;
 
 const SECOND: u64 = 1_000_000_000;
-/// Accounts of a group: the first lends, the others may not be overdrawn.
+/// The number of accounts in each group. Account 1 has no balance limit, and the others may not be
+/// overdrawn.
 pub(crate) const ACCOUNTS: u128 = 4;
 const LIMITS: Limits = Limits {
     accounts_max: 100,
@@ -27,17 +29,17 @@ const LIMITS: Limits = Limits {
     unshelved_max: 100_000,
 };
 
-/// Where a group is.
+/// The address and the ledger of one group.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Site {
-    /// As chains name it.
+    /// The group's address, as chains refer to it.
     pub(crate) address: u64,
-    /// The ledger that its accounts are of.
+    /// The ledger of the group's accounts, or 0 in a decision cluster.
     pub(crate) ledger: u32,
 }
 
 impl Site {
-    /// It keeps no books of customers.
+    /// Returns whether the group belongs to a decision cluster, which has no customer accounts.
     pub(crate) fn decides(&self) -> bool {
         self.ledger == 0
     }
@@ -75,14 +77,15 @@ impl World {
         deciders.map(|site| site.address).collect()
     }
 
-    /// The group with this address.
+    /// Returns the index of the group with this address.
     pub(crate) fn at(&self, address: u64) -> usize {
         let mut sites = self.sites.iter();
         let found = sites.position(|site| site.address == address);
         found.expect("a group of this world")
     }
 
-    /// A request from a region; the rules of the peering port apply to other regions.
+    /// Delivers a request from the region `home` and returns the reply. A request to another region
+    /// passes through that region's peering policy.
     pub(crate) fn ask_from(&mut self, home: u32, ask: &Ask) -> Vec<u8> {
         let Some(map) = self.map.clone() else {
             return self.ask(ask);
@@ -147,7 +150,7 @@ impl World {
         Self::with(dice, sites, None)
     }
 
-    /// Two or three regions, and perhaps clusters that decide for them.
+    /// Creates a world with two or three regions and up to two decision clusters.
     pub(crate) fn of_regions(seed: u64) -> Self {
         let mut dice = ChaCha8Rng::seed_from_u64(seed);
         let (regions, deciders) = (2 + dice.next_u64() % 2, dice.next_u64() % 3);
@@ -155,7 +158,8 @@ impl World {
         for cluster in 1..=regions {
             let groups = 1 + dice.next_u64() % 2;
             let others = (1..=regions).filter(|other| *other != cluster);
-            // One that lends, and one that has a limit.
+            // Other regions may debit account 1, which has no balance limit, and account 2, which
+            // has one.
             let accounts: Vec<String> = others.map(|other| format!("r{other} = [1, 2]")).collect();
             text += &format!(
                 "[[region]]\nname = 'r{cluster}'\ncluster = {cluster}\ngroups = {groups}\npeering = ['127.0.0.1:{cluster}']\n\
@@ -228,13 +232,14 @@ impl World {
         world
     }
 
-    /// Those that keep books of customers.
+    /// Returns the groups that have customer accounts.
     fn keepers(&self) -> Vec<Site> {
         let sites = self.sites.iter().copied();
         sites.filter(|site| site.ledger != 0).collect()
     }
 
-    /// A chain of the region of its first event.
+    /// Generates a random chain that spans at least two groups. The client is in the region of its
+    /// first event.
     pub(crate) fn chain(&mut self, ids: &mut u128) -> Vec<(u64, Transfer)> {
         let sites = self.keepers();
         let groups = sites.len() as u64;
@@ -250,7 +255,8 @@ impl World {
             let site = sites[group as usize];
             let is_abroad =
                 address::cluster(site.address) != address::cluster(sites[first as usize].address);
-            // Seldom one that payments from elsewhere may not debit.
+            // A remote event occasionally debits an account that the map does not grant to the
+            // client's region.
             let payers = if is_abroad && self.below(30) > 0 {
                 2
             } else {
@@ -258,7 +264,7 @@ impl World {
             };
             let from = 1 + u128::from(self.below(payers));
             let to = 1 + (from + u128::from(self.below(ACCOUNTS as u64 - 1))) % ACCOUNTS;
-            // Now and then an id that another chain has, too.
+            // Occasionally reuse a recent id, so that chains conflict.
             let id = if self.below(12) == 0 && *ids > 10_010 {
                 *ids - 1 - u128::from(self.below(5))
             } else {
@@ -267,9 +273,11 @@ impl World {
             };
             let amount = 1 + u128::from(self.below(60));
             let mut event = transfer(id, (from, to), amount, site.ledger);
-            // Distinguishes it from an equal event of another chain.
+            // The user data distinguishes this event from an otherwise equal event of another
+            // chain.
             event.user_data_128 = (*ids << 8 | place as u128).into();
-            // A mistake: only what is pending may have a timeout.
+            // Occasionally make the event invalid, because only a pending transfer may have a
+            // timeout.
             event.timeout = u32::from(self.below(60) == 0).into();
             if place + 1 < length {
                 event.flags = TransferFlags::LINKED.0.into();
@@ -279,7 +287,8 @@ impl World {
         events
     }
 
-    /// Ends what was left alone.
+    /// Advances the clock and runs all resolvers. Fails if any transaction is still open
+    /// afterwards.
     pub(crate) fn settle(&mut self) -> Result<(), String> {
         for _ in 0..3 {
             self.now += 2 * PATIENCE_NS.max(PATIENCE_NS_DEFAULT);
@@ -306,7 +315,8 @@ impl World {
         Ok(())
     }
 
-    /// Uses an id that a transaction may need for another transfer, which succeeds or fails for good.
+    /// Creates an unrelated transfer with an id that a transaction may need for its own rows. The
+    /// transfer succeeds or fails permanently, and uses up the id either way.
     pub(crate) fn intrude(&mut self, number: u128) {
         let sites = self.keepers();
         let site = sites[self.below(sites.len() as u64) as usize];
@@ -317,7 +327,7 @@ impl World {
         self.create(site.address, operation::CREATE_TRANSFERS, event.as_bytes());
     }
 
-    /// The group restarts from its snapshot.
+    /// Replaces a group's ledger with one that is restored from its snapshot.
     pub(crate) fn restart(&mut self, group: usize) {
         let ledger = &mut self.groups[group];
         let mut restored = Ledger::with_seed(LIMITS, 7).expect("sound limits");
@@ -332,12 +342,12 @@ impl World {
         }
         restored.end_restore().expect("its own snapshot");
         assert_eq!(restored.digest(), ledger.digest());
-        // As an upgrade does, in the middle of chains.
+        // Raise the level while chains are in progress, as an upgrade would.
         restored.raise(LANES_LEVEL);
         *ledger = restored;
     }
 
-    /// Ends what is left in a group. Other regions may be cut off.
+    /// Runs one resolver round for a group. If `is_cut_off` is true, other regions do not respond.
     pub(crate) fn resolve(&mut self, group: usize, is_cut_off: bool) {
         let address = self.sites[group].address;
         let cluster = address::cluster(address);

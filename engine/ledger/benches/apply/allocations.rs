@@ -1,4 +1,4 @@
-//! Counts the allocator's calls; the only unsafe file of the benchmark.
+//! A global allocator that counts allocations, so that the benchmark can report them.
 #![expect(
     unsafe_code,
     reason = "a global allocator is an unsafe trait; this one only counts and passes on"
@@ -9,32 +9,32 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 static COUNT: AtomicUsize = AtomicUsize::new(0);
 
-/// Allocations so far.
+/// Returns the number of allocations and reallocations so far.
 pub(crate) fn count() -> usize {
     COUNT.load(Ordering::Relaxed)
 }
 
-/// The system's allocator, counted.
+/// A wrapper around the system allocator that counts allocations.
 pub(crate) struct Counting;
 
-// SAFETY: every call is passed on unchanged to the system's allocator, which keeps the contract.
+// SAFETY: Every call is forwarded unchanged to the system allocator, which upholds the contract.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         COUNT.fetch_add(1, Ordering::Relaxed);
-        // SAFETY: the caller's promise about `layout` is passed on.
+        // SAFETY: The caller guarantees that `layout` is valid.
         unsafe { System.alloc(layout) }
     }
 
-    // SAFETY: as the trait demands of its callers.
+    // SAFETY: The caller must meet the requirements of `GlobalAlloc::dealloc`.
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
-        // SAFETY: the pointer came from `System` with this layout, as the caller promises.
+        // SAFETY: The caller guarantees that `System` allocated the pointer with this layout.
         unsafe { System.dealloc(pointer, layout) }
     }
 
-    // SAFETY: as the trait demands of its callers.
+    // SAFETY: The caller must meet the requirements of `GlobalAlloc::realloc`.
     unsafe fn realloc(&self, pointer: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         COUNT.fetch_add(1, Ordering::Relaxed);
-        // SAFETY: the pointer came from `System` with this layout, as the caller promises.
+        // SAFETY: The caller guarantees that `System` allocated the pointer with this layout.
         unsafe { System.realloc(pointer, layout, size) }
     }
 }

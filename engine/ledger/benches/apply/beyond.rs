@@ -1,4 +1,5 @@
-//! Accounts beyond memory: so many of them in files, and transfers between all or mostly between few of them.
+//! Measures transfers when the accounts are in spill files and may exceed memory, with uniform and
+//! with Zipf-distributed access.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -11,7 +12,8 @@ use ledger::limits::Limits;
 use crate::workload::{Accounts, Case, Generator, Ids, Kind};
 use crate::{BATCH, Hand, map, nanos_since};
 
-/// Prints nanoseconds for each transfer, with accounts in files of `LEDGER_FOLDER`, or in memory if that is not set.
+/// Prints the nanoseconds per transfer. The accounts are in files under `LEDGER_FOLDER`, or in
+/// memory if that variable is not set.
 pub(crate) fn measure(accounts: usize, transfers: usize) {
     println!("\n{accounts} accounts, {transfers} transfers; ns for each transfer");
     println!(
@@ -65,7 +67,7 @@ fn one(case: &Case, transfers: usize, folder: Option<&Path>) {
     );
 }
 
-/// Mebibytes of this process that are in memory, by their kind.
+/// Returns one of the process's resident-memory counters from `/proc/self/status`, in MiB.
 fn resident(kind: &str) -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").expect("proc is mounted");
     let line = status.lines().find_map(|line| line.strip_prefix(kind));

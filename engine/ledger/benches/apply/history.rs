@@ -1,4 +1,5 @@
-//! Measures how long it takes to find that an id is new, with a long history that is nearly all in chapters on disk.
+//! Measures how long it takes to find that an id is new, with a long history that is nearly all in
+//! chapters on disk.
 
 use std::fs::{File, OpenOptions};
 use std::io::{Seek, SeekFrom, Write};
@@ -18,7 +19,7 @@ use crate::map::Map;
 use crate::workload::{Accounts, Case, Generator, Ids, Kind};
 use crate::{BATCH, Hand, nanos_since};
 
-/// The goal for ids that rise with time: nanoseconds.
+/// The target time, in nanoseconds, for proving that an increasing id is new.
 const GOAL: f64 = 50.0;
 
 const CASE: Case = Case::new(
@@ -30,17 +31,18 @@ const CASE: Case = Case::new(
     4.0,
 );
 
-/// Batches of which one has a transfer unlike all others.
+/// One batch out of this many contains a transfer with a rare code and amount.
 const RARE: usize = 50;
 
-/// The place of the length of the rows in a chapter's footer, counted from the end.
+/// The distance from the end of a chapter to the footer field that holds the size of its rows.
 const ROWS_BYTES: usize = 256 - 88;
 
-/// Chapters in files of a folder that is removed in the end.
+/// A temporary folder for chapter files, which is removed when it is dropped.
 struct Folder {
     path: PathBuf,
     bytes: u64,
-    /// Are rows left out, as holes? Indexes alone decide whether an id is new; five of six bytes are rows.
+    /// True if the rows are left as holes in sparse files. That saves five sixths of the bytes, and
+    /// the indexes alone decide whether an id is new.
     is_hollow: bool,
 }
 
@@ -79,12 +81,12 @@ impl Folder {
 
 impl Drop for Folder {
     fn drop(&mut self) {
-        // Temporary; errors do not matter.
+        // The folder is temporary, so a failure to remove it is harmless.
         let _ = std::fs::remove_dir_all(&self.path);
     }
 }
 
-/// Prints what a new id costs after so many transfers.
+/// Builds a history of `transfers` transfers and prints the cost of searches and of id checks.
 pub(crate) fn measure(transfers: usize) {
     match grow(transfers) {
         Ok((mut ledger, mut generator, mut hand, folder)) => {
@@ -95,7 +97,7 @@ pub(crate) fn measure(transfers: usize) {
     }
 }
 
-/// A ledger with a long history, all but the last of it in files.
+/// Builds a ledger with a long history, of which all but the newest rows are in chapter files.
 fn grow(transfers: usize) -> std::io::Result<(Ledger, Generator<'static>, Hand, Folder)> {
     let limits = Limits {
         accounts_max: CASE.accounts,
@@ -130,7 +132,7 @@ fn grow(transfers: usize) -> std::io::Result<(Ledger, Generator<'static>, Hand, 
     Ok((ledger, generator, hand, folder))
 }
 
-/// Finds the rare transfers by their code and by their amount, and those of a ledger that has none.
+/// Times searches for the rare code, for the rare amount, and for a ledger without transfers.
 fn find(ledger: &Ledger) {
     let mut filter = TransferFilter::new_zeroed();
     filter.query.limit = u32::MAX.into();
@@ -152,7 +154,8 @@ fn find(ledger: &Ledger) {
     }
 }
 
-/// Looks up rising ids, ids of clients with different clocks, and random ones; none of them exists.
+/// Times lookups of ids that do not exist: increasing ids, ids from clients with slow clocks, and
+/// random ids.
 fn ask(ledger: &mut Ledger, generator: &mut Generator<'_>, hand: &mut Hand, folder: &Folder) {
     let audit = ledger.audit();
     println!(
@@ -172,7 +175,8 @@ fn ask(ledger: &mut Ledger, generator: &mut Generator<'_>, hand: &mut Hand, fold
             }),
         );
     }
-    // As if they were made up to two seconds ago: below the highest id, and none of those that exist.
+    // These ids look as if they were generated up to two seconds ago. They are below the highest
+    // id, but none of them exists.
     let late: Vec<u128> = rising
         .iter()
         .zip(0_u128..)
@@ -196,7 +200,7 @@ fn ask(ledger: &mut Ledger, generator: &mut Generator<'_>, hand: &mut Hand, fold
             assert_eq!(known, 0, "no such id exists");
             nanos_since(start) as f64 / ids.len() as f64
         };
-        // The first run also touches pages of mapped files for the first time.
+        // The first run also pays for the first page faults on the mapped files.
         let (nanos, again) = (ask(), ask());
         let verdict = match goal {
             Some(goal) if nanos <= goal => "reached, goal 50",
@@ -210,10 +214,11 @@ fn ask(ledger: &mut Ledger, generator: &mut Generator<'_>, hand: &mut Hand, fold
     create(ledger, generator, hand);
 }
 
-/// Makes an id out of the rising one and its place in the batch.
+/// A function that derives a transfer id from an increasing id and its index in the batch.
 type Choose = fn(u128, u128) -> u128;
 
-/// Has transfers created under ids of each kind, whole batches in turns: what the loop makes of a late or a random id.
+/// Times the creation of transfers with increasing, late and random ids. The three kinds alternate
+/// batch by batch.
 fn create(ledger: &mut Ledger, generator: &mut Generator<'_>, hand: &mut Hand) {
     const TURNS: usize = 15;
     let kinds: [(&str, Choose); 3] = [

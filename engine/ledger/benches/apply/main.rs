@@ -1,22 +1,30 @@
-//! Measures the ledger alone: speed of transfers, memory, and id lookups in a long history.
+//! Benchmarks the ledger without Raft or I/O: transfer speed, memory use, and id lookups in a long
+//! history.
 //!
 //! ```text
 //! cargo bench -p quorate-ledger                    every case, a million transfers each
-//! cargo bench -p quorate-ledger -- zipf pending    cases whose name contains a word
-//! LEDGER_TRANSFERS=10000000 cargo bench ...        more rows: how speed holds as history grows
-//! LEDGER_HISTORY=100000000 cargo bench ... history the id check among so many; chapters go to LEDGER_FOLDER,
-//!                                                  with LEDGER_HOLLOW=1 without their rows, a fifth of the bytes,
-//!                                                  with LEDGER_PLAIN=1 as in version 1, before rows were packed
+//! cargo bench -p quorate-ledger -- zipf pending    cases whose name contains one of the words
+//! LEDGER_TRANSFERS=10000000 cargo bench ...        shows how speed changes as the history grows
+//! LEDGER_HISTORY=100000000 cargo bench ... history id checks among this many transfers
+//!     LEDGER_FOLDER=/path                          the folder for the chapter files
+//!     LEDGER_HOLLOW=1                              omits their rows, for a fifth of the bytes
+//!     LEDGER_PLAIN=1                               writes unpacked rows (format version 1)
 //! LEDGER_FOLDER=/path LEDGER_ACCOUNTS=20000000 cargo bench ... beyond
-//!                                                  this many accounts in files there: limit the memory by a cgroup
+//!                                                  accounts in spill files; limit memory by cgroup
 //! ```
 //!
-//! Batches of 8,189 are generated between the measured calls; a call is `apply` with its state hash. The first tenth is a
-//! warm-up. The memory of rows is prefaulted, as in nodes with `--reserve-transfers`, because the time of page faults
-//! depends on the machine. `best` and the median are robust on a busy machine, the mean is not; `M/s` is of the median.
-//! `allocs` counts the allocator's calls in the rest: chunks and index parts that grow, none for a single event. Cases
-//! with chapters write and attach them between the batches; `chapters` is the cost of that, in the same unit, and `B/tail`
-//! the memory of a transfer until then.
+//! The benchmark times `apply`, including the digest, on batches of 8,189 transfers that it
+//! generates between the calls. The first tenth of the batches is a warm-up. The memory for rows is
+//! prefaulted, as in a node with `--reserve-transfers`, because the cost of page faults depends on
+//! the machine.
+//!
+//! - `best` and `median` are robust on a busy machine, and `mean` is not. `M/s` is computed from
+//!   the median.
+//! - `allocs` counts allocations after the warm-up. They come from growing chunks and index
+//!   partitions, and never from a single event.
+//! - Cases with chapters write and attach them between batches. `chapters` is the cost of that in
+//!   nanoseconds per transfer, and `B/tail` is the memory that a transfer uses until it is in a
+//!   chapter.
 #![expect(clippy::disallowed_methods, reason = "a benchmark reads the clock")]
 #![allow(clippy::print_stdout, reason = "a benchmark prints its table")]
 
@@ -39,16 +47,18 @@ use crate::workload::{Accounts, Case, Generator, Ids, Kind};
 
 pub(crate) const BATCH: usize = 8_189;
 
-/// Bytes of chapters that are written between two batches: more than a batch adds.
+/// The number of chapter bytes that may be written between two batches, which is more than a batch
+/// adds.
 const CHAPTER_BUDGET: usize = 4 << 20;
 
-/// Bytes of a piece, as in a shard.
+/// The number of bytes that one step of chapter writing produces, as in a shard.
 const CHAPTER_PIECE: usize = 64 << 10;
 
 #[global_allocator]
 static ALLOCATOR: allocations::Counting = allocations::Counting;
 
-/// The goals for simple transfers, and for all rules mixed: millions a second.
+/// The throughput targets, in millions of transfers per second, for simple transfers and for a mix
+/// of all features.
 const SIMPLE: f64 = 4.0;
 const MIXED: f64 = 2.0;
 
@@ -120,7 +130,7 @@ fn setting(name: &str) -> Option<usize> {
     std::env::var(name).ok().and_then(|n| n.parse().ok())
 }
 
-/// Hands commands to a ledger.
+/// Applies commands to a ledger with increasing log indexes and times, as a shard would.
 pub(crate) struct Hand {
     index: u64,
     time: u64,
@@ -162,7 +172,7 @@ impl Hand {
     }
 }
 
-/// What a case showed.
+/// The measurements of one benchmark case.
 #[derive(Default)]
 struct Seen {
     nanos: Vec<u64>,
@@ -171,7 +181,8 @@ struct Seen {
     created: usize,
     events: usize,
     allocations: usize,
-    /// Bytes in memory when most rows were in no chapter, and how many those were.
+    /// The bytes of memory in use when the number of rows outside chapters peaked, and that number
+    /// of rows.
     tail_bytes: usize,
     tail_rows: usize,
 }
@@ -191,7 +202,8 @@ fn measure(case: &Case, transfers: usize) {
     hand.open_accounts(&mut ledger, &mut generator, case.accounts);
     let bytes_before = ledger.bytes();
     if case.chapters {
-        // As in a node, memory is used again.
+        // An empty source of prefaulted memory makes the table reuse all freed chunks, as it does
+        // in a node.
         ledger.draw_transfers_from(Arc::new(|_| None));
     } else {
         ledger.reserve(transfers);
@@ -225,8 +237,8 @@ fn measure(case: &Case, transfers: usize) {
     print(case, seen, ledger.bytes() - bytes_before);
 }
 
-/// Writes what is due, within the budget of one batch. What becomes of the pieces is not counted: in a shard another
-/// thread takes them.
+/// Writes the chapters that are due, within the budget of one batch. Storing the output is not
+/// timed, because a shard leaves that to another thread.
 fn write_chapters(ledger: &mut Ledger, chapter: &mut Chapter, seen: &mut Seen) {
     let mut left = CHAPTER_BUDGET;
     while let Some(due) = ledger.due_chapter().filter(|_| left > 0) {
@@ -246,7 +258,7 @@ fn write_chapters(ledger: &mut Ledger, chapter: &mut Chapter, seen: &mut Seen) {
     }
 }
 
-/// A chapter in the making.
+/// The buffers for the chapter that is being written.
 #[derive(Default)]
 struct Chapter {
     piece: Vec<u8>,
@@ -286,7 +298,7 @@ fn print(case: &Case, mut seen: Seen, bytes: usize) {
     );
 }
 
-/// What an account occupies, its index included.
+/// Prints the memory that one account uses, including its index entries.
 fn account_memory() {
     println!();
     for case in CASES

@@ -1,4 +1,4 @@
-//! A file of the benchmark, mapped; with the allocator the only unsafe of the benchmark.
+//! The memory-mapped files in which the benchmark keeps chapters and accounts.
 #![expect(
     unsafe_code,
     reason = "mapping a file is unsafe because others might change it"
@@ -9,18 +9,19 @@ use std::path::Path;
 
 use memmap2::{Mmap, MmapMut};
 
-/// The bytes of a file.
+/// A read-only memory mapping of a chapter file.
 pub(crate) struct Map(Mmap);
 
 impl Map {
     pub(crate) fn of(file: &File) -> std::io::Result<Self> {
-        // SAFETY: the file is in a folder of this process only, and is not written to once it is mapped.
+        // SAFETY: The file is in a folder that only this process uses, and it is not written after
+        // it is mapped.
         let map = unsafe { Mmap::map(file)? };
         Ok(Self(map))
     }
 }
 
-/// Zeroes in a file of this folder that has lost its name.
+/// Maps `bytes` zero bytes from a file that is created in `folder` and unlinked at once.
 pub(crate) fn unnamed(folder: &Path, bytes: usize) -> std::io::Result<MmapMut> {
     let path = folder.join("accounts");
     let file = File::options()
@@ -30,7 +31,8 @@ pub(crate) fn unnamed(folder: &Path, bytes: usize) -> std::io::Result<MmapMut> {
         .open(&path)?;
     fs::remove_file(&path)?;
     file.set_len(bytes as u64)?;
-    // SAFETY: the file has no name any more, and this process has no other way to it.
+    // SAFETY: The file is unlinked, and this process keeps no other handle through which it could
+    // change.
     unsafe { MmapMut::map_mut(&file) }
 }
 

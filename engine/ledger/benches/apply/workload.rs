@@ -1,4 +1,4 @@
-//! What is applied: accounts, ids and kinds of transfers, from a fixed seed.
+//! The benchmark's workload generator, which creates accounts and transfers from a fixed seed.
 
 use ledger::account::{Account, AccountFlags};
 use ledger::transfer::{Transfer, TransferFlags};
@@ -6,54 +6,57 @@ use rand_chacha::ChaCha8Rng;
 use rand_core::{RngCore, SeedableRng};
 use zerocopy::IntoBytes;
 
-/// Which accounts deal with each other.
+/// The distribution from which a transfer's accounts are chosen.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Accounts {
-    /// Any with any.
+    /// Every account is equally likely.
     Uniform,
-    /// Some far more often than others: Zipf with exponent 0.99.
+    /// A few accounts are far more likely than the rest, following a Zipf distribution with
+    /// exponent 0.99.
     Zipf,
-    /// Every transfer debits the same one.
+    /// Every transfer debits the same account.
     OneHot,
 }
 
-/// How clients choose transfer ids.
+/// The scheme by which clients choose transfer ids.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Ids {
-    /// 1, 2, 3.
+    /// Ids count up from 1.
     Counting,
-    /// Milliseconds on top, random below, rising within a millisecond, as TigerBeetle's clients do.
+    /// Ids have milliseconds in the upper bits and a random counter in the lower bits, as
+    /// TigerBeetle's clients generate them.
     TimeBased,
-    /// Any 128 bits.
+    /// Ids are 128 random bits.
     Random,
 }
 
-/// What kinds of transfers there are.
+/// The mix of transfers in a benchmark case.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// Without flags.
+    /// Transfers have user data but no flags.
     Plain,
-    /// Without flags and without user data.
+    /// Transfers have neither flags nor user data.
     Bare,
-    /// Without flags, between accounts that keep their history.
+    /// Transfers have no flags, and all accounts have the `history` flag.
     History,
-    /// 30 % are two-phase: a reservation, and later a post or a void.
+    /// 30 % of the transfers are pending transfers or their later posts and voids.
     TwoPhase,
-    /// 70 % plain, 20 % two-phase with timeouts, 5 % linked in pairs, 2 % balancing, 2 % retries, 1 %
-    /// refused; a tenth of the accounts has a limit or keeps its history.
+    /// The transfers are 70 % plain, 20 % two-phase with timeouts, 5 % linked in pairs, 2 %
+    /// balancing, 2 % retries and 1 % invalid. A tenth of the accounts have a balance limit or the
+    /// `history` flag.
     Mix,
 }
 
-/// A row of the table.
+/// One benchmark case, which is one row of the printed table.
 pub(crate) struct Case {
     pub(crate) name: &'static str,
     pub(crate) accounts: usize,
     choice: Accounts,
     ids: Ids,
     kind: Kind,
-    /// Required millions per second.
+    /// The throughput target in millions of transfers per second.
     pub(crate) goal: f64,
-    /// Do rows leave memory?
+    /// True if finished rows are written to chapters.
     pub(crate) chapters: bool,
 }
 
@@ -83,16 +86,17 @@ impl Case {
     }
 }
 
-/// Makes the bodies of a case.
+/// Generates the request bodies of a benchmark case.
 pub(crate) struct Generator<'a> {
     case: &'a Case,
     dice: ChaCha8Rng,
     made: u128,
     batch: u128,
     id_base: u128,
-    /// Cumulated weights of the accounts, if the choice is not uniform.
+    /// The cumulative weights of the accounts for the Zipf distribution. It is empty for other
+    /// distributions.
     weights: Vec<f64>,
-    /// Reservations that wait for their second phase.
+    /// The ids of the pending transfers that have not been posted or voided yet.
     open: Vec<u128>,
     last: Transfer,
 }
@@ -125,7 +129,7 @@ impl<'a> Generator<'a> {
         ((u128::from(self.dice.next_u64()) * u128::from(bound)) >> 64) as u64
     }
 
-    /// The body of a command that creates so many accounts.
+    /// Returns the body of a request that creates `count` accounts, with ids from `first + 1` on.
     pub(crate) fn accounts(&mut self, first: usize, count: usize) -> Vec<u8> {
         let mut body = Vec::with_capacity(count * 128);
         for id in first..first + count {
@@ -155,7 +159,7 @@ impl<'a> Generator<'a> {
             }
             Accounts::Uniform | Accounts::OneHot => self.below(self.case.accounts as u64),
         };
-        // Popular accounts are not neighbours in memory: ranks are dealt over the rows.
+        // Scatter the ranks over the rows, so that popular accounts are not adjacent in memory.
         1 + u128::from(rank.wrapping_mul(0x9E37_79B1) % self.case.accounts as u64)
     }
 
@@ -170,7 +174,7 @@ impl<'a> Generator<'a> {
         }
     }
 
-    /// Writes the body of a command that creates so many transfers.
+    /// Fills `body` with a request that creates `count` transfers.
     pub(crate) fn transfers(&mut self, count: usize, body: &mut Vec<u8>) {
         body.clear();
         self.batch += 1;

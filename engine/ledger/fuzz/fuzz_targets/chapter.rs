@@ -1,4 +1,5 @@
-//! A chapter with some bytes changed behind sound checksums: an error or a machine that works, no panic.
+//! Fuzzes chapters that are corrupt but have valid checksums: a restore must fail or yield a
+//! working ledger, and never panic.
 
 #![no_main]
 

@@ -1,4 +1,5 @@
-//! Any request: an answer or a refusal, no panic, and the books balance.
+//! Fuzzes requests: each must be answered or refused without a panic, and debits must still equal
+//! credits.
 
 #![no_main]
 

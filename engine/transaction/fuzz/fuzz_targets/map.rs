@@ -1,4 +1,5 @@
-//! Arbitrary bytes as a map of regions: no panic, and an accepted map is written back the same.
+//! Fuzzes the parser of region maps: it must not panic, and an accepted map must survive a round
+//! trip through TOML.
 
 #![no_main]
 

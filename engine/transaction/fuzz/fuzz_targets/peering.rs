@@ -1,4 +1,5 @@
-//! Arbitrary bytes from another region: no panic, and nothing passes that the map forbids.
+//! Fuzzes the input from a remote region: it must cause no panic, and no request that the map
+//! forbids may be allowed.
 
 #![no_main]
 

@@ -14,13 +14,13 @@ pub struct MapError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Fault {
     /// The file is neither valid UTF-8 nor valid UTF-16.
-    #[error("a character is not UTF-8")]
+    #[error("the file has a character that is not UTF-8")]
     NotText,
     /// The file is larger than [`MAP_BYTES_MAX`](super::MAP_BYTES_MAX).
     #[error("the file is longer than {0} bytes")]
     TooLong(usize),
     /// The line has the curly quotation marks that word processors insert.
-    #[error("quotation marks are curly")]
+    #[error("the line has curly quotation marks")]
     CurlyQuotes,
     /// The file is not valid TOML.
     #[error("{0}")]
@@ -52,10 +52,10 @@ pub enum Fault {
         key: &'static str,
     },
     /// The map has no region.
-    #[error("there is no region")]
+    #[error("the map defines no region")]
     Empty,
     /// A list has more entries than are allowed.
-    #[error("there are {count} {what}, and at most {most} are allowed")]
+    #[error("`{what}` has {count} entries, but at most {most} are allowed")]
     TooMany {
         /// The key of the list.
         what: &'static str,
@@ -89,7 +89,7 @@ pub enum Fault {
         name: String,
     },
     /// `lost` lists the cluster of a region that is still in the map.
-    #[error("lost names the cluster of region {region}, which the map still has")]
+    #[error("`lost` names the cluster of region {region}, which is still in the map")]
     NotLost {
         /// The name of the region that is listed as lost.
         region: String,
@@ -111,9 +111,9 @@ impl Fault {
         match self {
             Self::NotText => "save the file as UTF-8".to_owned(),
             Self::TooLong(_) => "check that it is the right file".to_owned(),
-            Self::CurlyQuotes => "write straight ones: \"de\"".to_owned(),
+            Self::CurlyQuotes => "use straight quotation marks, as in \"de\"".to_owned(),
             Self::Syntax(_) => "write it as TOML, as in  name = \"de\"".to_owned(),
-            Self::UnknownKey { known, .. } => format!("write one of {known}"),
+            Self::UnknownKey { known, .. } => format!("use one of these keys: {known}"),
             Self::WrongValue { key, expected, .. } => format!("write {key} = {expected}"),
             Self::Missing { key, .. } => match *key {
                 "ledgers" => {
@@ -125,18 +125,18 @@ impl Fault {
                 "cluster" => "add  cluster = 49 , the number given to `quorate format`".to_owned(),
                 key => format!("add  {key} = \"de\""),
             },
-            Self::Empty => "add one with  [[region]]".to_owned(),
-            Self::TooMany { most, .. } => format!("leave {most}"),
+            Self::Empty => "add a [[region]] section".to_owned(),
+            Self::TooMany { most, .. } => format!("shorten the list to {most} entries"),
             Self::Twice { key: "cluster", .. } => {
-                "format one of them with another number: their lower 32 bits must differ".to_owned()
+                "format one cluster with another number: the lower 32 bits must differ".to_owned()
             }
-            Self::Twice { key, .. } => format!("give each its own {key}"),
-            Self::Overlap { .. } => "let each ledger be kept by one region".to_owned(),
-            Self::UnknownRegion { .. } => "write a name that a [[region]] has".to_owned(),
-            Self::NotLost { .. } => "remove that region if it is gone for good".to_owned(),
+            Self::Twice { key, .. } => format!("give each region its own {key}"),
+            Self::Overlap { .. } => "assign each ledger to only one region".to_owned(),
+            Self::UnknownRegion { .. } => "use the name of a [[region]] in this map".to_owned(),
+            Self::NotLost { .. } => "remove that region if it is permanently lost".to_owned(),
             Self::DecidesAndKeeps { key, .. } => {
                 format!(
-                    "remove {key}, or  decides = true : a cluster that decides does nothing else"
+                    "remove either {key} or `decides = true`: a decision cluster keeps no ledgers"
                 )
             }
         }

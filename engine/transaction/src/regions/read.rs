@@ -66,7 +66,7 @@ pub(super) fn regions(bytes: &[u8]) -> Result<Regions, MapError> {
         match key.get_ref().as_ref() {
             "patience" => patience_ns = source.patience(value)?,
             "rate" => {
-                let expected = "10000, transfers a second up to a billion";
+                let expected = "10000, in transfers per second, at most a billion";
                 rate = Some(source.bounded(value, "rate", RATE_MAX, expected)?);
             }
             "lost" => {
@@ -307,7 +307,7 @@ impl Source<'_> {
         &self,
         value: &Value<'_>,
     ) -> Result<BTreeMap<String, (Vec<u128>, usize)>, MapError> {
-        const EXPECTED: &str = "{ us = [\"1001\"] }, accounts here by who may debit them";
+        const EXPECTED: &str = "{ us = [\"1001\"] }, the accounts that each region may debit";
         let DeValue::Table(table) = value.get_ref() else {
             return Err(self.wrong(value, "accounts_of", EXPECTED));
         };
