@@ -4,7 +4,7 @@
 //! offset  bytes  field                          offset  bytes  field
 //!      0     16  transfer_id                       128    112  debit account: id, debits_pending,
 //!     16     16  transfer_amount                               debits_posted, credits_pending,
-//!     32     16  transfer_pending_id                           credits_posted, user_data_128 (16 each),
+//!     32     16  transfer_pending_id                           credits_posted, user_data_128 (16),
 //!     48     16  transfer_user_data_128                        user_data_64 (8), user_data_32 (4),
 //!     64      8  transfer_user_data_64                         code (2), flags (2)
 //!     72      4  transfer_user_data_32             240    112  credit account: the same

@@ -6,12 +6,15 @@
 //! Every row has the 128-byte layout of a [`Transfer`]. Flag bits that no transfer uses give the
 //! kind of the row.
 //!
-//! | row | fields |
-//! |---|---|
-//! | transfer | The transfer as stored. |
-//! | expiry | The time of the expiry, and the pending transfer's accounts, amount, ledger and code. `pending_id` is its id. `timeout` and `user_data_32` are the halves of its row number. |
-//! | spent id | The id, and the timestamp of the previous row. A transaction's row also holds its [`Record`]. |
-//! | change of a credit limit | Like a spent id. The account is on the debit side, `amount` is the limit, `user_data_64` is the time, and `pending_id` is 1 + the row of the previous change. |
+//! - A transfer's row is the transfer as stored.
+//! - An expiry's row has the time of the expiry, and the pending transfer's accounts, amount,
+//!   ledger and code. `pending_id` is that transfer's id, and `timeout` and `user_data_32` are the
+//!   halves of its row number.
+//! - A spent id's row has the id and the timestamp of the previous row. A transaction's row also
+//!   holds its [`Record`].
+//! - A change of a credit limit is stored like a spent id. The account is on the debit side,
+//!   `amount` is the limit, `user_data_64` is the time, and `pending_id` is 1 + the row of the
+//!   previous change.
 
 use zerocopy::little_endian::U32;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};

@@ -7,7 +7,7 @@
 //! *slice*, which starts with a table of their offsets.
 //!
 //! ```text
-//! slice 0 | slice 1 | ...      each: the start of each group and the end (u32), then the entries (u32)
+//! slice 0 | slice 1 | ...      each: group offsets and their end (u32), then the entries (u32)
 //! directory                    the start of each slice and the end (u64)
 //! ```
 //!

@@ -4,10 +4,10 @@
 //! [`crate::limits::SAFE_RETRIES_LEVEL`] on, an event without the flag `imported` is therefore
 //! compared with the stored one as the import would have stored it:
 //!
-//! | stored event | the request may differ in |
-//! |---|---|
-//! | has the flag `imported` | lacking that flag, having `linked`, and the timeout of a pending transfer |
-//! | a pending transfer that was still open | `linked` and the timeout, if [`witness_id`] confirms both |
+//! - If the stored event has the flag `imported`, the request may lack that flag, may have
+//!   `linked`, and may have a different timeout for a pending transfer.
+//! - If the stored event is a pending transfer that was still open, the request may differ in
+//!   `linked` and in the timeout, provided that [`witness_id`] confirms both.
 
 use crate::account::AccountFlags;
 use crate::books::Books;

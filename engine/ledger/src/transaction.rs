@@ -7,10 +7,10 @@
 //! commit point, and the other groups follow it.
 //!
 //! ```text
-//! operation                 request                                      reply
-//! reserve (204)             each: `Reserve` (64 bytes), then its events  one `Answer` each (32 bytes)
-//! resolve (205)             each: `Resolve` (48 bytes)                   one `Answer` each
-//! open transactions (206)   one `OpenFilter` (32 bytes)                  `OpenTransaction`s (32 bytes)
+//! operation                 request                               reply
+//! reserve (204)             Reserve (64 bytes) and events, ...    an Answer (32 bytes) for each
+//! resolve (205)             Resolve (48 bytes), ...               an Answer for each
+//! open transactions (206)   one OpenFilter (32 bytes)             OpenTransaction (32 bytes), ...
 //! ```
 //!
 //! - A transaction's number is its idempotency key. A repeated request returns the current state

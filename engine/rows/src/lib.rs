@@ -6,7 +6,7 @@
 //!
 //! ```text
 //! offset  bytes
-//!      0     16  for each word: its first varying byte (low four bits), and their number (high four bits)
+//!      0     16  for each word: first varying byte (low four bits), their count (high four bits)
 //!     16    128  the first row, with zeros in place of its varying bytes
 //!    144         for each row, word by word: the varying bytes
 //! ```

@@ -1,11 +1,11 @@
 //! The peering policy, which determines the requests that one region may send to another.
 //!
-//! | request | allowed for |
+//! | request about a transaction | allowed for |
 //! |---|---|
-//! | reserve | the region that began the transaction, and only with debits from accounts that the map grants to it |
-//! | post or void | the region that began the transaction |
+//! | reserve | the region that began it, debiting only accounts that the map grants to it |
+//! | post or void | the region that began it |
 //! | report the state | every region |
-//! | void if undecided | every region, at a decision cluster, once the region that began the transaction has left the map |
+//! | void if undecided | every region, at a decision cluster, if its originator has left the map |
 //!
 //! - A malicious region can therefore take no more than the limits of the accounts that other
 //!   regions keep for it.

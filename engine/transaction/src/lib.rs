@@ -4,7 +4,7 @@
 //! Either all transfers of a chain are posted, or none is.
 //!
 //! ```text
-//!  reserve, at all groups --> decide, at the first event's group --> resolve, at the others --> results
+//! reserve (all groups) --> decide (first event's group) --> resolve (the others) --> results
 //! ```
 //!
 //! - The crate does no I/O. It consumes answers and produces requests.

@@ -3,7 +3,7 @@
 //!
 //! ```toml
 //! patience = "10s"                       # an unfinished payment is cancelled after this time
-//! rate = 10000                           # transfers per second that a port accepts from one region
+//! rate = 10000                           # transfers per second accepted from one region
 //! lost = [7]                             # clusters that are permanently lost
 //!
 //! [[region]]
