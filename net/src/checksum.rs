@@ -1,25 +1,26 @@
-//! Checksums of payloads that come in pieces: computed once for each piece, and combined where pieces are joined.
+//! Checksums of payloads that consist of several pieces.
 //!
-//! - The function is CRC-32 (IEEE 802.3, reflected), as in Ethernet, zip and the log.
-//! - A long piece with a known checksum is never read again to frame it.
+//! Each piece is checksummed once, and the checksums are combined when pieces are joined into a
+//! frame. A long piece with a known checksum is therefore not read again. The function is CRC-32
+//! (IEEE 802.3, reflected), as in Ethernet, zip and the write-ahead log.
 
 use crc32fast::Hasher;
 
 use crate::limits::COMBINE_BYTES_MIN;
 
-/// CRC-32 (IEEE) of `bytes`.
+/// Returns the CRC-32 (IEEE) of `bytes`.
 pub fn crc(bytes: &[u8]) -> u32 {
     crc32fast::hash(bytes)
 }
 
-/// The checksum of a growing sequence of pieces.
+/// The running CRC-32 of a sequence of pieces.
 #[derive(Clone, Debug, Default)]
 pub struct Checksum {
     hasher: Hasher,
 }
 
 impl Checksum {
-    /// The checksum of nothing.
+    /// Returns the checksum of an empty sequence.
     pub fn new() -> Checksum {
         Checksum::default()
     }
@@ -46,23 +47,24 @@ impl Checksum {
         }
     }
 
-    /// Bytes seen so far.
+    /// Returns the number of bytes appended so far.
     pub fn len(&self) -> u64 {
         self.hasher.total_len()
     }
 
-    /// Whether nothing was seen.
+    /// Returns whether no bytes have been appended.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// The CRC-32 of all pieces in order.
+    /// Returns the CRC-32 of the concatenated pieces.
     pub fn value(&self) -> u32 {
         self.hasher.clone().finalize()
     }
 }
 
-/// CRC-32 of pieces in order, each with its own known checksum, without a second pass over the long ones.
+/// Returns the CRC-32 of the concatenation of pieces whose own checksums are known. Long pieces are
+/// not read again.
 pub fn crc_of_parts<'a>(parts: impl IntoIterator<Item = (&'a [u8], u32)>) -> u32 {
     let mut checksum = Checksum::new();
     for (piece, crc) in parts {

@@ -1,9 +1,12 @@
-//! A client's connection over a socket: blocking for tools, non-blocking for load generators that poll many.
+//! A client's TCP connection to a node, in blocking mode for tools or non-blocking mode for load
+//! generators.
 //!
-//! - One thread, one connection at a time: nothing is shared, nothing runs in the background.
-//! - A blocking call ends when its time is up, however many system calls it takes; the clock is an argument, which
-//!   also stamps what arrives. Under a clock that stands still each system call has the whole time.
-//! - After an error the connection is of no further use; whether the last request was carried out is not known.
+//! - A connection is used by one thread and starts no background work.
+//! - A timeout covers an entire blocking call, however many system calls that takes. The caller
+//!   supplies the clock, which also timestamps received frames. If that clock stands still, each
+//!   system call gets the full timeout.
+//! - After an I/O or protocol error the connection is unusable, and it is unknown whether the last
+//!   request was executed.
 
 mod secure;
 
@@ -25,25 +28,25 @@ use crate::tls::stream::Wire;
 use crate::transport::{Frame, SendError};
 use crate::write_queue::write_some;
 
-/// Why a call on a connection failed.
+/// The reason why a call on a client's connection failed.
 #[derive(Debug, Error)]
 pub enum ClientError {
     /// The socket failed.
     #[error("the connection failed: {0}")]
     Io(#[from] std::io::Error),
-    /// The session is over.
+    /// The node refused the connection or violated the protocol.
     #[error(transparent)]
     Session(#[from] SessionError),
     /// The node closed the connection without a reason.
     #[error("the node closed the connection")]
     Closed,
-    /// Nothing came in time. The connection can be used on.
+    /// The timeout expired. The connection remains usable.
     #[error("no answer in time")]
     TimedOut,
-    /// The queue is full: receive replies first.
+    /// The send queue is full. Receive replies before sending more.
     #[error("the send queue is full")]
     Busy,
-    /// All receive buffers are held by replies: drop some.
+    /// Replies that the caller still holds occupy all receive buffers. Drop some of them.
     #[error("all receive buffers are held by replies")]
     Starved,
 }
@@ -57,23 +60,24 @@ impl From<SendError> for ClientError {
     }
 }
 
-/// How to connect.
+/// The settings of a client's connection.
 #[derive(Clone, Debug)]
 pub struct ClientOptions {
     /// The number of the cluster; nodes of other clusters refuse the connection.
     pub cluster: u64,
-    /// How to pack bulk in both directions.
+    /// The compression for payloads in both directions.
     pub codec: Codec,
-    /// How long connecting with its handshake may take, and sending one request.
+    /// The timeout for connecting, including the handshake, and for sending one request.
     pub timeout: Duration,
-    /// Measures the time that is left and stamps received frames, in ns; monotonic.
+    /// A monotonic clock in nanoseconds, which measures timeouts and timestamps received frames.
     pub clock: fn() -> u64,
-    /// Receive buffers; may be shared by the connections of a thread.
+    /// The pool of receive buffers, which the connections of one thread may share.
     pub pool: Pool,
 }
 
 impl ClientOptions {
-    /// No compression, five seconds, stamps of 0, a pool of its own.
+    /// Returns the defaults: no compression, a timeout of five seconds, a clock that always shows
+    /// 0, and a private buffer pool.
     pub fn new(cluster: u64) -> ClientOptions {
         ClientOptions {
             cluster,
@@ -85,23 +89,24 @@ impl ClientOptions {
     }
 }
 
-/// A connection to one core of a node, its handshake done.
+/// A connection to one core of a node, with a completed handshake.
 #[derive(Debug)]
 pub struct ClientConnection {
     wire: Wire<TcpStream>,
     session: Session,
     clock: fn() -> u64,
-    /// How long sending may take.
+    /// The timeout for sending.
     timeout: Duration,
-    /// The socket's current timeout, to save a system call per reply.
+    /// The read timeout that is currently set on the socket, cached to save a system call per
+    /// reply.
     read_timeout: Duration,
     write_timeout: Duration,
-    /// Whether the node has closed its side.
+    /// True if the node has closed its side of the connection.
     is_ended: bool,
 }
 
 impl ClientConnection {
-    /// Connects and shakes hands.
+    /// Connects to a node and performs the handshake.
     pub fn connect(
         address: SocketAddr,
         cluster: u64,
@@ -116,7 +121,7 @@ impl ClientConnection {
         )
     }
 
-    /// As [`ClientConnection::connect`], with all parameters.
+    /// Acts as [`ClientConnection::connect`], but with explicit options.
     pub fn connect_with(
         address: SocketAddr,
         options: ClientOptions,
@@ -156,24 +161,25 @@ impl ClientConnection {
         Ok(connection)
     }
 
-    /// How long sending may take from here on.
+    /// Sets the timeout for later sends.
     pub fn set_timeout(&mut self, timeout: Duration) {
         self.timeout = timeout;
     }
 
-    /// The node's identity.
+    /// Returns the node's handshake reply, which identifies the node.
     pub fn welcome(&self) -> &Welcome {
         self.session
             .welcome()
             .expect("a connection is given out with its handshake done")
     }
 
-    /// The socket, for tests of misbehaving clients.
+    /// Returns the underlying socket, for tests of misbehaving clients.
     pub fn stream(&self) -> &TcpStream {
         self.wire.socket()
     }
 
-    /// Sends a request, blocking. `bulk` is lent; `crc` is the CRC-32 over its pieces in order.
+    /// Sends a request and blocks until it is written. The pieces of `bulk` form the payload, and
+    /// `crc` is the CRC-32 of their concatenation.
     pub fn send(
         &mut self,
         head: &RequestHead,
@@ -184,7 +190,8 @@ impl ClientConnection {
         self.flush()
     }
 
-    /// Queues a request as [`ClientConnection::send`] does; `flush` sends it, with all others that were queued.
+    /// Queues a request like [`ClientConnection::send`], but does not write it. `flush` writes all
+    /// queued requests.
     pub fn queue(
         &mut self,
         head: &RequestHead,
@@ -194,18 +201,18 @@ impl ClientConnection {
         Ok(self.session.request(head, bulk, crc)?)
     }
 
-    /// Sends what was queued, blocking.
+    /// Writes all queued requests, and blocks until that is done.
     pub fn flush(&mut self) -> Result<(), ClientError> {
         self.flush_until((self.clock)().saturating_add(nanos(self.timeout)))
     }
 
-    /// Sends a question about the node, blocking.
+    /// Sends a request for information about the node, and blocks until it is written.
     pub fn ask(&mut self, head: &InspectHead) -> Result<(), ClientError> {
         self.session.inspect(head)?;
         self.flush()
     }
 
-    /// Receives the next reply or report, blocking.
+    /// Waits for the next reply or report, for at most `timeout`.
     pub fn receive(&mut self, timeout: Duration) -> Result<Frame, ClientError> {
         let deadline = (self.clock)().saturating_add(nanos(timeout));
         loop {
@@ -216,12 +223,13 @@ impl ClientConnection {
         }
     }
 
-    /// Makes all that follows answer at once; use the `try_` calls then.
+    /// Switches the socket's non-blocking mode on or off. In non-blocking mode, use the `try_`
+    /// methods.
     pub fn set_nonblocking(&mut self, nonblocking: bool) -> Result<(), ClientError> {
         Ok(self.wire.socket().set_nonblocking(nonblocking)?)
     }
 
-    /// Queues a request and writes what the socket takes.
+    /// Queues a request and writes as much as the socket accepts without blocking.
     pub fn try_send(
         &mut self,
         head: &RequestHead,
@@ -232,7 +240,8 @@ impl ClientConnection {
         self.try_flush().map(|_| ())
     }
 
-    /// Writes what the socket takes; answers whether everything was written. If not, wait until it is writable.
+    /// Writes as much as the socket accepts, and returns whether the queue is empty. If it is not,
+    /// wait until the socket is writable.
     pub fn try_flush(&mut self) -> Result<bool, ClientError> {
         match self.write() {
             Ok(()) => Ok(true),
@@ -241,7 +250,8 @@ impl ClientConnection {
         }
     }
 
-    /// The next reply or report, if it is there. `None`: wait until the socket is readable.
+    /// Returns the next reply or report without blocking. After `None`, wait until the socket is
+    /// readable.
     pub fn try_receive(&mut self) -> Result<Option<Frame>, ClientError> {
         loop {
             if let Some(frame) = self.session.next_frame()? {
@@ -307,7 +317,7 @@ impl ClientConnection {
         }
     }
 
-    /// Clients do not use the events of sent frames.
+    /// Discards the notifications of sent frames, which clients do not use.
     fn sent(&mut self) {
         while self.session.outbound.next_sent().is_some() {}
     }
@@ -336,7 +346,8 @@ impl ClientConnection {
         }
     }
 
-    /// A write failed: reads the reason that the node may have sent before it closed.
+    /// Returns the best explanation for a failed write: the reason that the node sent before it
+    /// closed, if there is one, and otherwise `error`.
     fn last_words(&mut self, error: std::io::Error) -> ClientError {
         while self.read().is_ok() {
             if let Err(told) = self.session.next_frame() {
@@ -351,7 +362,8 @@ fn nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// Until the deadline; at least a microsecond, since zero would mean for ever.
+/// Returns the time until the deadline. The result is at least a microsecond, because a socket
+/// treats zero as no timeout.
 fn left(clock: fn() -> u64, deadline: u64) -> Result<Duration, ClientError> {
     match deadline.saturating_sub(clock()) {
         0 => Err(ClientError::TimedOut),
@@ -359,7 +371,8 @@ fn left(clock: fn() -> u64, deadline: u64) -> Result<Duration, ClientError> {
     }
 }
 
-/// A socket that has to wait returns one or the other, depending on whether it blocks.
+/// Returns whether the error only means that the socket is not ready. Which of the two kinds occurs
+/// depends on the socket's mode.
 fn is_wait(kind: ErrorKind) -> bool {
     matches!(kind, ErrorKind::WouldBlock | ErrorKind::TimedOut)
 }

@@ -1,9 +1,12 @@
-//! Compression of a frame's bulk: one LZ4 block, with a bound on what it unpacks to.
+//! LZ4 compression of a frame's bulk, which is its payload.
 //!
-//! - Bulk is sent packed only where that is smaller.
-//! - Unpacking writes into a buffer of the announced length, checked against the limits before; never beyond it.
+//! Compression is meant for slow, long-distance links. On a fast link it costs more time than it
+//! saves.
 //!
-//! For long links: on a fast one it costs more than it saves. Every receiver unpacks, whatever the handshake agreed on.
+//! - The bulk is sent compressed, as one LZ4 block, only if that makes it smaller.
+//! - Decompression never writes beyond the length in the frame's header, which was checked against
+//!   the limits.
+//! - Every receiver accepts compressed frames, whichever codec the handshake agreed on.
 
 use bytes::Bytes;
 use lz4_flex::block::{
@@ -12,7 +15,8 @@ use lz4_flex::block::{
 
 use crate::frame::FrameError;
 
-/// Packs bulk; keeps its tables and scratch between frames. One per connection that compresses.
+/// An LZ4 compressor that reuses its hash table and scratch buffers across frames. Each compressing
+/// connection has one.
 pub struct Packer {
     table: CompressTable,
     joined: Vec<u8>,
@@ -36,7 +40,8 @@ impl std::fmt::Debug for Packer {
 }
 
 impl Packer {
-    /// The pieces in order as one packed block; `None` where it would not be shorter.
+    /// Compresses the concatenated pieces into one block. Returns `None` if that would not be
+    /// shorter.
     pub fn pack(&mut self, pieces: &[Bytes]) -> Option<Bytes> {
         let raw: &[u8] = match pieces {
             [only] => only,
@@ -58,16 +63,19 @@ impl Packer {
     }
 }
 
-/// Bulk of less than one transfer is not tried.
+/// The smallest bulk that adaptive compression tries to compress, in bytes. It is the size of one
+/// transfer.
 const THRIFTY_BYTES_MIN: usize = 128;
-/// After bulk that hardly shrank, so many times its bytes are sent as they are.
+/// The backoff of adaptive compression. After a bulk that hardly shrank, this multiple of its size
+/// is sent uncompressed.
 const SPARED: usize = 32;
 
-/// Packs bulk on a long link while that saves a quarter. Large batches come packed by their columns, and mostly do not.
+/// Adaptive compression for long-distance links, which compresses only while that saves at least a
+/// quarter. Large batches are already packed by column and usually do not shrink that much.
 #[derive(Debug, Default)]
 pub(crate) struct ThriftyPacker {
     packer: Option<Packer>,
-    /// Bytes until the next try.
+    /// The number of bytes to send uncompressed before compression is tried again.
     spared: usize,
 }
 
@@ -78,7 +86,8 @@ impl ThriftyPacker {
         }
     }
 
-    /// As [`Packer::pack`], for pieces of so many bytes.
+    /// Acts as [`Packer::pack`] for pieces with a total size of `bytes`, but also returns `None`
+    /// while compression is off or does not pay.
     #[inline]
     pub(crate) fn pack(&mut self, pieces: &[Bytes], bytes: usize) -> Option<Bytes> {
         let packer = self
@@ -99,7 +108,7 @@ impl ThriftyPacker {
     }
 }
 
-/// Unpacks a block that must fill `raw` exactly.
+/// Decompresses a block, which must fill `raw` exactly.
 pub fn unpack(packed: &[u8], raw: &mut [u8]) -> Result<(), FrameError> {
     match decompress_into(packed, raw) {
         Ok(len) if len == raw.len() => Ok(()),

@@ -1,4 +1,4 @@
-//! Network configuration of a core, and errors in it.
+//! The network configuration of a core, and its validation.
 
 use std::net::SocketAddr;
 
@@ -7,38 +7,40 @@ use thiserror::Error;
 use crate::frame::Codec;
 use crate::limits::Limits;
 
-/// Simultaneous connections that a core can distinguish.
+/// The maximum number of simultaneous connections of one core.
 pub const CONNECTIONS_MAX: usize = 1 << 16;
 
 /// The network configuration of a core.
 #[derive(Clone, Debug)]
 pub struct TransportConfig {
-    /// The cluster it belongs to; frames of any other are refused.
+    /// The id of the cluster. Frames from any other cluster are refused.
     pub cluster: u64,
-    /// Its node id; never 0.
+    /// The id of this node, which is never 0.
     pub node: u32,
     /// The core's number on its node.
     pub core: u16,
-    /// Cores of the node; the same on all nodes.
+    /// The number of cores of the node, which is the same on all nodes.
     pub cores: u16,
-    /// Drawn anew at every start of the process. Also decides the jitter of redials.
+    /// A random number that is chosen at every start of the process. It also seeds the jitter of
+    /// reconnection attempts.
     pub incarnation: u64,
-    /// Digest of members, groups and limits; peers must agree on it.
+    /// A digest of the cluster's members, groups and limits, on which peers must agree.
     pub layout_digest: u64,
-    /// The preferred codec between nodes; used if both prefer the same.
+    /// The preferred compression between nodes. It is used if both nodes prefer the same.
     pub codec: Codec,
-    /// Where this core listens.
+    /// The address on which this core listens.
     pub listen: SocketAddr,
-    /// The other nodes, each at the address of the same core.
+    /// The ids of the other nodes, each with the address of its core that has the same number as
+    /// this one.
     pub peers: Vec<(u32, SocketAddr)>,
-    /// The bounds.
+    /// The limits on connections, buffers and timeouts.
     pub limits: Limits,
 }
 
-/// Why a configuration cannot work.
+/// The reason why a network configuration is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum ConfigError {
-    /// Node 0 means "none".
+    /// A node has the id 0, which is reserved to mean "no node".
     #[error("node id 0 is reserved")]
     NodeZero,
     /// A node is named twice, among the peers or as this node and a peer.
@@ -47,9 +49,9 @@ pub enum ConfigError {
     /// The core's number is not below the number of cores.
     #[error("core {core} of {cores} does not exist")]
     NoSuchCore {
-        /// The core.
+        /// The number of the core.
         core: u16,
-        /// Cores of the node.
+        /// The number of cores of the node.
         cores: u16,
     },
     /// The limits and the peers together need more than [`CONNECTIONS_MAX`] connections.
@@ -58,7 +60,7 @@ pub enum ConfigError {
 }
 
 impl TransportConfig {
-    /// Whether it can work.
+    /// Checks that the node ids, the core number and the connection limits are valid.
     pub fn check(&self) -> Result<(), ConfigError> {
         let mut nodes: Vec<u32> = self
             .peers
@@ -79,7 +81,8 @@ impl TransportConfig {
                 cores: self.cores,
             });
         }
-        // Of a peer: one that is open, one that takes its place, one that parts.
+        // A peer can have three connections at once: an open one, its replacement, and one that is
+        // closing.
         let most = self.limits.clients_max + self.limits.handshakes_max + 3 * self.peers.len();
         if most > CONNECTIONS_MAX {
             return Err(ConfigError::TooManyConnections(most));

@@ -1,9 +1,12 @@
-//! One connection without its socket: the handshake, then frames, within the limits for the kind of remote.
+//! The protocol state of one connection, without its socket: first the handshake, then frames.
 //!
-//! - Before the handshake is done only HELLO, WELCOME and GOODBYE are read, under the tightest limits.
-//! - A peer sends envelopes, a client requests and questions: any other kind ends the connection.
-//! - An end that closes the connection first sends the reason, if its queue has room.
-//! - A connection that stalls, with half a frame received or a full queue to send, is closed; an idle one is not.
+//! - Until the handshake is complete, only HELLO, WELCOME and GOODBYE frames are accepted, under
+//!   the tightest size limits.
+//! - A peer may then send ENVELOPE, FETCH and PART frames, and a client may send REQUEST and
+//!   INSPECT frames. Any other kind of frame ends the connection.
+//! - The side that closes the connection first sends the reason, if its send queue is not full.
+//! - A connection is closed if it stalls in the middle of a frame or stops draining its send queue.
+//!   An idle connection stays open.
 
 use crate::frame::{FrameError, Kind, VERSION_MAX, VERSION_MIN};
 use crate::handshake::{Demands, Hello, Identity, LEVEL_MAX, Role};
@@ -17,14 +20,14 @@ use crate::tls::name::Holder;
 use crate::tls::pass::Pass;
 use crate::transport::{Frame, Outgoing, Remote, SendError};
 
-/// What all connections of a core share. One per core.
+/// The identity, limits and buffer pools that all connections of a core share.
 #[derive(Clone, Debug)]
 pub struct EndpointContext {
-    /// This end's identity.
+    /// The identity of this core.
     pub identity: Identity,
-    /// Node ids of the cluster, in order.
+    /// The node ids of the cluster, sorted.
     pub members: Vec<u32>,
-    /// The bounds.
+    /// The limits on connections, buffers and timeouts.
     pub limits: Limits,
     /// Receive buffers for peers.
     pub peer_pool: Pool,
@@ -32,7 +35,7 @@ pub struct EndpointContext {
     pub client_pool: Pool,
 }
 
-/// What came out of received bytes.
+/// An event that results from parsing received bytes.
 #[derive(Debug)]
 pub enum Arrival {
     /// The handshake is done.
@@ -41,16 +44,16 @@ pub enum Arrival {
     Frame(Frame),
 }
 
-/// Why a connection ends.
+/// The reason why a connection ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
-    /// This end has had enough.
+    /// This side refuses or closes the connection for this reason.
     Refused(Refusal),
     /// The received bytes are not valid frames, so this end closes the connection.
     Damaged(FrameError),
     /// The other end closed with this reason.
     Told(Refusal),
-    /// It could not be secured.
+    /// The TLS handshake or the encrypted stream failed.
     Insecure(Fault),
 }
 
@@ -62,25 +65,26 @@ enum ConnectionStage {
     Parting,
 }
 
-/// One connection.
+/// The protocol state of one connection to a peer or a client.
 #[derive(Debug)]
 pub struct Connection {
-    /// Received bytes to frames.
+    /// The receiving half, which parses bytes into frames.
     pub inbound: Inbound,
-    /// Frames to bytes to write.
+    /// The sending half, which queues frames as bytes to write.
     pub outbound: Outbound,
     stage: ConnectionStage,
-    /// What the certificate at the other end allows; without one everything.
+    /// The rights that the other side's certificate grants. Without TLS this is `None`, and
+    /// everything is allowed.
     pass: Option<Pass>,
-    /// The highest level that both ends know.
+    /// The highest format level that both sides support.
     pub(crate) level: u16,
     began_at: u64,
-    /// When the queue was last empty or last shrank.
+    /// The time at which the send queue was last empty or last made progress.
     moved_at: u64,
 }
 
 impl EndpointContext {
-    /// Why a stream of `error` is ended.
+    /// Returns the reason to send to the other side when its bytes caused `error`.
     fn refusal(&self, error: FrameError) -> Refusal {
         match error {
             FrameError::UnknownVersion(_) => Refusal::UnknownVersion {
@@ -93,23 +97,24 @@ impl EndpointContext {
     }
 }
 
-/// The levels from this one on, as a handshake between nodes names them.
+/// Returns the range of format levels from `level` to the newest, in the form that a handshake
+/// between nodes carries.
 pub(crate) fn levels_from(level: u8) -> (u16, u16) {
     (VERSION_MIN.max(level.into()), LEVEL_MAX.into())
 }
 
 impl Connection {
-    /// An incoming connection.
+    /// Creates an incoming connection, which waits for a HELLO.
     pub fn accepted(context: &EndpointContext, now: u64) -> Connection {
         Connection::new(context, ConnectionStage::AwaitHello, now)
     }
 
-    /// A connection we are making to `node`; its HELLO is queued.
+    /// Creates an outgoing connection to `node`, with its HELLO already queued.
     pub fn dialled(context: &EndpointContext, node: u32, now: u64) -> Connection {
         Connection::dialled_at(context, node, 0, now)
     }
 
-    /// The same to a node that has to know this level.
+    /// Creates an outgoing connection to a node that must support at least format level `level`.
     pub(crate) fn dialled_at(
         context: &EndpointContext,
         node: u32,
@@ -145,7 +150,8 @@ impl Connection {
         }
     }
 
-    /// What the remote proved to be; `None` before the handshake is done and while parting.
+    /// Returns the peer or client at the other end, or `None` during the handshake and while the
+    /// connection is closing.
     pub fn remote(&self) -> Option<Remote> {
         match self.stage {
             ConnectionStage::Open(remote) => Some(remote),
@@ -153,17 +159,18 @@ impl Connection {
         }
     }
 
-    /// The certificate at the other end was verified: before its first frame is read.
+    /// Records the rights of the other side's verified certificate. Call it before the first frame
+    /// is read.
     pub fn set_pass(&mut self, pass: Pass) {
         self.pass = Some(pass);
     }
 
-    /// The holder of the other end's verified certificate.
+    /// Returns the identity in the other side's verified certificate.
     pub fn holder(&self) -> Option<Holder> {
         self.pass.as_ref().map(|pass| pass.holder)
     }
 
-    /// Whether the handshake is in progress.
+    /// Returns whether the handshake is in progress.
     pub fn is_greeting(&self) -> bool {
         matches!(
             self.stage,
@@ -171,12 +178,13 @@ impl Connection {
         )
     }
 
-    /// Whether the connection is closing, and only the reason is still being sent.
+    /// Returns whether the connection is closing, so that only the reason remains to be sent.
     pub fn is_parting(&self) -> bool {
         matches!(self.stage, ConnectionStage::Parting)
     }
 
-    /// What comes next out of the received bytes. After an error call [`Connection::part`].
+    /// Parses the received bytes and returns the next event, if one is complete. If `is_full` is
+    /// true, a new client is refused. After an error, call [`Connection::part`].
     pub fn next_arrival(
         &mut self,
         context: &EndpointContext,
@@ -185,7 +193,8 @@ impl Connection {
         self.next_arrival_with(context, &Demands::default(), &|| is_full)
     }
 
-    /// The same; `is_full` is asked for a client that would be one too many.
+    /// Acts as `next_arrival`, but also enforces `demands` on peers. `is_full` is called only when
+    /// a client's HELLO arrives.
     pub(crate) fn next_arrival_with(
         &mut self,
         context: &EndpointContext,
@@ -209,7 +218,7 @@ impl Connection {
             (ConnectionStage::AwaitWelcome(hello), Kind::WELCOME) => {
                 let welcome =
                     crate::handshake::Welcome::decode(&frame.head).map_err(|_| malformed)?;
-                // The demands may have grown since the HELLO left.
+                // The required format level may have risen since the HELLO was sent.
                 let version_min = hello.version_min.max(demands.level.into());
                 let hello = Hello {
                     version_min,
@@ -313,7 +322,8 @@ impl Connection {
         self.stage = ConnectionStage::Open(remote);
     }
 
-    /// Queues a frame for the shard, whole or not at all; one that is not queued stays as it was.
+    /// Queues a frame to be sent, completely or not at all. A frame that is refused stays
+    /// unchanged.
     pub fn offer(&mut self, frame: &mut Outgoing, now: u64) -> Result<(), SendError> {
         if self.remote().is_none() {
             return Err(SendError::Closed);
@@ -324,7 +334,7 @@ impl Connection {
         self.outbound.offer(frame)
     }
 
-    /// Bytes were written.
+    /// Records that `count` queued bytes were written to the socket.
     pub fn wrote(&mut self, count: usize, now: u64) {
         self.outbound.wrote(count);
         if count > 0 {
@@ -332,7 +342,8 @@ impl Connection {
         }
     }
 
-    /// Ends the connection; queues the reason if there is one and room for it.
+    /// Begins to close the connection. If this side decided that, it queues a GOODBYE with the
+    /// reason, unless the queue is full.
     pub fn part(&mut self, context: &EndpointContext, end: End, now: u64) {
         self.stage = ConnectionStage::Parting;
         self.began_at = now;
@@ -342,11 +353,12 @@ impl Connection {
             End::Damaged(error) => context.refusal(error),
             End::Told(_) | End::Insecure(_) => return,
         };
-        // If the queue is full, the other end does not read, and gets no reason.
+        // A full queue means that the other side is not reading, so the reason is dropped.
         let _ = self.outbound.push(refusal.encode());
     }
 
-    /// Whether the connection has stalled for too long.
+    /// Returns whether the handshake, the closing, an incomplete frame or the send queue has
+    /// exceeded its timeout.
     pub fn is_late(&self, limits: &Limits, now: u64) -> bool {
         let since = |from: u64, most: u64| now.saturating_sub(from) >= most;
         if !matches!(self.stage, ConnectionStage::Open(_)) {
@@ -357,7 +369,8 @@ impl Connection {
         stalled || half.is_some_and(|from| since(from, limits.frame_timeout_ns))
     }
 
-    /// Whether it keeps a receive buffer from others, while there are too few, for a frame that does not get on.
+    /// Returns whether the connection holds a receive buffer for a frame that arrives too slowly.
+    /// Such connections are closed while buffers are scarce.
     pub fn is_hoarding(&self, now: u64) -> bool {
         let since = |from: Option<u64>, most| from.is_some_and(|at| now.saturating_sub(at) >= most);
         let idle = self.inbound.idle_since();

@@ -1,70 +1,73 @@
-//! What happened at the network interface, as plain numbers: one set per core, read by status and reports.
+//! The network counters of one core, which status output and reports read.
 
 use crate::frame::FrameError;
 use crate::refusal::Refusal;
 
-/// Numbers that only grow. Arrays are indexed by the code on the wire; index 0 is unused.
+/// A core's network counters, which only increase. The arrays are indexed by the code on the wire,
+/// and index 0 is unused.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Counters {
-    /// Connections taken from the listener.
+    /// The number of incoming connections, including those that were refused.
     pub accepted: u64,
-    /// Connections dialled.
+    /// The number of attempts to connect to a peer.
     pub dialled: u64,
-    /// Handshakes done with peers.
+    /// The number of completed handshakes with peers.
     pub peers_opened: u64,
-    /// Handshakes done with clients.
+    /// The number of completed handshakes with clients.
     pub clients_opened: u64,
-    /// Open connections that ended, whatever the cause.
+    /// The number of open connections that ended, for any reason.
     pub closed: u64,
-    /// Connections this end refused or ended, by [`Refusal::code`].
+    /// The number of connections that this side refused or closed, by [`Refusal::code`].
     pub refused: [u64; Refusal::CODES],
-    /// Connections that the other end refused or closed with a reason, by [`Refusal::code`].
+    /// The number of connections that the other side refused or closed with a reason, by
+    /// [`Refusal::code`].
     pub told: [u64; Refusal::CODES],
-    /// Streams that were no frames, by [`FrameError::number`].
+    /// The number of connections that were closed because of an invalid frame, by
+    /// [`FrameError::number`].
     pub damaged: [u64; FrameError::NUMBERS],
-    /// Connections that could not be secured, whichever end refused.
+    /// The number of connections that ended with a TLS failure on either side.
     pub insecure: u64,
-    /// Whole frames received.
+    /// The number of complete frames received.
     pub frames_received: u64,
-    /// Frames queued to be sent.
+    /// The number of frames queued to be sent.
     pub frames_queued: u64,
-    /// Bytes received.
+    /// The number of bytes received.
     pub bytes_received: u64,
-    /// Bytes written.
+    /// The number of bytes written.
     pub bytes_written: u64,
-    /// Frames not taken because a queue was full.
+    /// The number of frames that were refused because a send queue was full.
     pub busy: u64,
-    /// Reads put off because all receive buffers were in use.
+    /// The number of reads that were postponed because all receive buffers were in use.
     pub starved: u64,
 }
 
 impl Counters {
-    /// How often this end refused for the reason of `refusal`, whatever its detail.
+    /// Returns how often this side refused a connection with the same code as `refusal`.
     pub fn refused_for(&self, refusal: Refusal) -> u64 {
         self.refused[usize::from(refusal.code())]
     }
 
-    /// How often the other end did.
+    /// Returns how often the other side refused a connection with the same code as `refusal`.
     pub fn told_for(&self, refusal: Refusal) -> u64 {
         self.told[usize::from(refusal.code())]
     }
 
-    /// How often a stream ended with `error`, whatever its detail.
+    /// Returns how often a connection ended with the same kind of error as `error`.
     pub fn damaged_by(&self, error: FrameError) -> u64 {
         self.damaged[usize::from(error.number())]
     }
 
-    /// The refusals of this end by name, those that happened.
+    /// Returns the name and count of each reason for which this side has refused a connection.
     pub fn refusals(&self) -> impl Iterator<Item = (&'static str, u64)> {
         named(&Refusal::NAMES, &self.refused)
     }
 
-    /// The refusals of other ends by name, those that happened.
+    /// Returns the name and count of each reason for which the other side has refused a connection.
     pub fn rebuffs(&self) -> impl Iterator<Item = (&'static str, u64)> {
         named(&Refusal::NAMES, &self.told)
     }
 
-    /// What was wrong with streams that were no frames, by name, what happened.
+    /// Returns the name and count of each kind of invalid frame that has been received.
     pub fn damages(&self) -> impl Iterator<Item = (&'static str, u64)> {
         named(&FrameError::NAMES, &self.damaged)
     }

@@ -1,8 +1,9 @@
-//! Counts clients by origin. When all places are taken, the origin with the most clients loses one.
+//! Shares the limited client connections fairly among origins.
 //!
-//! - An origin is the holder of a certificate, or else an address.
-//! - A new client gets the place only if the other origin still has more clients afterwards, so reconnecting does not push
-//!   others out.
+//! An origin is the holder of a certificate, or the IP address of a connection without TLS. At the
+//! connection limit, the origin with the most connections loses one to a new client. That happens
+//! only if it has at least two more than the new client's origin, so reconnecting clients cannot
+//! keep evicting each other.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -12,13 +13,13 @@ use crate::tls::name::Holder;
 /// The origin of a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Origin {
-    /// The holder of its certificate.
+    /// The identity in the client's certificate.
     Holder(Holder),
-    /// The address of a plain connection; `None` if there are no addresses.
+    /// The IP address of a connection without TLS, or `None` if the transport has no addresses.
     Address(Option<IpAddr>),
 }
 
-/// Clients by their origin.
+/// The number of connections from each origin.
 #[derive(Debug, Default)]
 pub(crate) struct Crowd {
     counts: BTreeMap<Origin, usize>,
@@ -38,12 +39,13 @@ impl Crowd {
         }
     }
 
-    /// Clients from there.
+    /// Returns the number of connections from `origin`.
     pub(crate) fn count(&self, origin: Origin) -> usize {
         self.counts.get(&origin).copied().unwrap_or_default()
     }
 
-    /// The origin that loses a client for a new one from `newcomer`.
+    /// Returns the origin that must give up a connection for a new client from `newcomer`, or
+    /// `None` if the new client must be refused.
     pub(crate) fn gives_way(&self, newcomer: Origin) -> Option<Origin> {
         let own = self.count(newcomer);
         let (origin, most) = self.counts.iter().max_by_key(|(_, count)| **count)?;

@@ -1,6 +1,8 @@
-//! What a request may demand besides its operation: how fresh a read is, and how widely a write is stored.
+//! The consistency options of a request: how fresh a read must be, or how widely a write must be
+//! stored.
 //!
-//! A demand stands in the upper bits of the request's `group`, which the reply repeats:
+//! The option, called a demand, is encoded in the upper bits of the request's `group` field, which
+//! the reply repeats:
 //!
 //! ```text
 //! bits  0..24  the group
@@ -8,33 +10,36 @@
 //!      56..64  the kind: 1 quorum, 2 not older than (ms), 3 copies, 4 a copy on (node)
 //! ```
 //!
-//! - A node that does not know a demand answers `UnknownGroup`, and has done nothing.
+//! A node that does not know an option replies `UnknownGroup` and does not execute the request.
 
 const VALUE_SHIFT: u32 = 24;
 const KIND_SHIFT: u32 = 56;
 
-/// How fresh a read must be, if it need not ask the leader.
+/// The freshness that a read requires when a replica other than the leader may serve it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Freshness {
-    /// It sees every write that was answered before; a quorum of voters confirms that.
+    /// The read sees every write that was acknowledged before it began. A quorum of voters confirms
+    /// that.
     Quorum,
-    /// It sees every write that was answered this many milliseconds before.
+    /// The read sees every write that was acknowledged at least this many milliseconds earlier
+    /// (bounded staleness).
     WithinMs(u32),
 }
 
-/// Where a write must be durable before it is answered, besides on a commit quorum.
+/// The nodes on which a write must be durable before it is acknowledged, in addition to a commit
+/// quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Durability {
-    /// On this many nodes, learners included.
+    /// The write must be durable on this many nodes, including learners.
     Copies(u32),
-    /// On the node with this id, for example one abroad.
+    /// The write must be durable on the node with this id, for example one in a remote region.
     CopyOn(u32),
 }
 
 impl Durability {
-    /// Whether copies on these nodes are enough.
+    /// Returns whether copies on `nodes` satisfy this requirement.
     pub fn is_met_by(self, mut nodes: impl Iterator<Item = u32>) -> bool {
         match self {
             Self::Copies(count) => nodes.count() >= count as usize,
@@ -43,17 +48,18 @@ impl Durability {
     }
 }
 
-/// The demand of one request.
+/// The consistency option of one request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Demand {
-    /// Of a read; a write ignores it.
+    /// The freshness of a read. Writes ignore it.
     Fresh(Freshness),
-    /// Of a write; a read ignores it.
+    /// The durability of a write. Reads ignore it.
     Durable(Durability),
 }
 
 impl Demand {
-    /// The field `group` of a request to this group.
+    /// Returns the value of a request's `group` field that combines this option with the number
+    /// `group`.
     pub fn encode(self, group: u64) -> u64 {
         let (kind, value) = match self {
             Self::Fresh(Freshness::Quorum) => (1, 0),
@@ -64,7 +70,8 @@ impl Demand {
         kind << KIND_SHIFT | u64::from(value) << VALUE_SHIFT | group
     }
 
-    /// The demand and the group in that field; `None` if it has no demand that is known.
+    /// Splits a request's `group` field into the option and the group's number. Returns `None` if
+    /// the field has no option or an unknown one.
     #[inline]
     pub fn decode(field: u64) -> Option<(Self, u64)> {
         let demand = match (field >> KIND_SHIFT, (field >> VALUE_SHIFT) as u32) {

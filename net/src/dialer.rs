@@ -1,9 +1,12 @@
-//! When to dial which peer: which of two nodes dials, and how long it waits after a failure.
+//! Decides which peers a core connects to, and when it retries after a failure.
 //!
-//! - The lower node id dials the higher: a pair of cores has one connection. A node that was met later is dialled in any case,
-//!   but a lower one gets time to be first.
-//! - Pauses double with each failure up to a limit, with jitter, and are reset after a successful handshake.
-//! - Random numbers and time are arguments: the same seed and calls give the same results.
+//! - The node with the lower id dials the one with the higher id, so that a pair of cores has one
+//!   connection.
+//! - A peer that is added at run time may not know this node, so it is dialled regardless of the
+//!   ids. If its id is lower, it gets some time to connect first.
+//! - Retries use exponential backoff with jitter, up to a limit. A successful handshake resets the
+//!   backoff.
+//! - The seed and the time are arguments, so the same calls always give the same results.
 
 use std::net::SocketAddr;
 
@@ -12,7 +15,7 @@ use crate::handshake::dials;
 use crate::limits::Limits;
 use crate::refusal::Refusal;
 
-/// The peers this core dials. One per core.
+/// The schedule of connection attempts to the peers of one core.
 #[derive(Debug)]
 pub struct Dialer {
     targets: Vec<Target>,
@@ -25,33 +28,35 @@ pub struct Dialer {
 struct Target {
     node: u32,
     address: SocketAddr,
-    /// When to dial; `None` while a connection is being made or is there.
+    /// The time of the next attempt, or `None` while a connection is open or being opened.
     due_at: Option<u64>,
     failures: u32,
     refusal: Option<Refusal>,
-    /// Added to every pause, if it is for the other to dial.
+    /// An extra delay in nanoseconds before every attempt, if the peer has the lower id and should
+    /// connect first.
     courtesy: u64,
-    /// It may not know this node.
+    /// True if the peer was added at run time, and so may not know this node.
     is_met: bool,
-    /// It was due while a connection that it had made was open.
+    /// True if an attempt was skipped because the peer had already connected to this core.
     is_put_off: bool,
 }
 
 /// The state of the connection to a peer that this core dials.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerReport {
-    /// Its node.
+    /// The peer's node id.
     pub node: u32,
-    /// Where it is dialled.
+    /// The address at which the peer is dialled.
     pub address: SocketAddr,
-    /// Dials that failed since the last handshake that worked.
+    /// The number of attempts that have failed since the last successful handshake.
     pub failures: u32,
-    /// Why the last handshake failed, if it got that far.
+    /// The reason why the last handshake was refused, if an attempt got that far.
     pub refusal: Option<Refusal>,
 }
 
 impl Dialer {
-    /// The dialer of node `own`; all peers it is to dial are due at `now`. `seed` decides the jitter.
+    /// Creates the dialer of node `own`, with the first attempts due at `now`. `seed` determines
+    /// the jitter.
     pub fn new(
         own: u32,
         peers: &[(u32, SocketAddr)],
@@ -81,7 +86,8 @@ impl Dialer {
         }
     }
 
-    /// The next peer to dial, if one is due. It is not due again until `lost` is called.
+    /// Returns a peer that is due to be dialled, if there is one. That peer is not due again until
+    /// `lost` is called.
     pub fn next_due(&mut self, now: u64) -> Option<(u32, SocketAddr)> {
         let target = self
             .targets
@@ -91,12 +97,12 @@ impl Dialer {
         Some((target.node, target.address))
     }
 
-    /// When the next peer is due.
+    /// Returns the time at which the next attempt is due.
     pub fn next_due_at(&self) -> Option<u64> {
         self.targets.iter().filter_map(|target| target.due_at).min()
     }
 
-    /// The handshake with `node` worked.
+    /// Records a successful handshake with `node`, which resets its backoff.
     pub fn opened(&mut self, node: u32) {
         if let Some(target) = self.target(node) {
             target.failures = 0;
@@ -104,14 +110,15 @@ impl Dialer {
         }
     }
 
-    /// `node` refused, or was refused.
+    /// Records why the handshake with `node` was refused, by either side.
     pub fn refused(&mut self, node: u32, refusal: Refusal) {
         if let Some(target) = self.target(node) {
             target.refusal = Some(refusal);
         }
     }
 
-    /// The connection to `node` is gone, or never came to be: dial again after a pause.
+    /// Schedules the next attempt after a backoff, because the connection to `node` has closed or
+    /// could not be opened.
     pub fn lost(&mut self, node: u32, now: u64) {
         let (pause_min, pause_max) = (self.pause_min, self.pause_max);
         let chance = self.dice.roll();
@@ -123,12 +130,13 @@ impl Dialer {
             .map_or(u64::MAX, |factor| pause_min.saturating_mul(factor));
         let pause = doubled.min(pause_max).max(1);
         target.failures = target.failures.saturating_add(1);
-        // Half of the pause is fixed and half is random, so that many nodes neither dial at once nor too often.
+        // Half of the pause is fixed and half is random, so that many nodes neither dial at once
+        // nor too often.
         let pause = target.courtesy + pause / 2 + chance % (pause - pause / 2);
         target.due_at = Some(now.saturating_add(pause));
     }
 
-    /// Node `own` dials `node` from here on, whichever id is lower.
+    /// Adds `node` as a peer to dial, even if its id is lower than `own`.
     pub(crate) fn meet(&mut self, own: u32, node: u32, address: SocketAddr, now: u64) {
         if let Some(target) = self.target(node) {
             (target.address, target.is_met) = (address, true);
@@ -151,7 +159,8 @@ impl Dialer {
         });
     }
 
-    /// Dials the core's own address from now on, without the pause that is left to a lower node.
+    /// Starts dialling the core's own address, without the extra delay that applies to peers with a
+    /// lower id.
     pub(crate) fn dial_self(&mut self, own: u32, address: SocketAddr, now: u64) {
         self.meet(own, own, address, now);
         if let Some(target) = self.target(own) {
@@ -159,24 +168,24 @@ impl Dialer {
         }
     }
 
-    /// Whether `node` may not know this one.
+    /// Returns whether `node` was added at run time, and so may not know this node.
     pub(crate) fn is_met(&mut self, node: u32) -> bool {
         self.target(node).is_some_and(|target| target.is_met)
     }
 
-    /// `node` is not dialled any more.
+    /// Stops dialling `node`.
     pub(crate) fn forget(&mut self, node: u32) {
         self.targets.retain(|target| target.node != node);
     }
 
-    /// `node` is due, but connected already.
+    /// Skips the attempt that is due, because `node` is already connected.
     pub(crate) fn put_off(&mut self, node: u32) {
         if let Some(target) = self.target(node) {
             target.is_put_off = true;
         }
     }
 
-    /// The open connection with `node` has ended, whoever had made it.
+    /// Schedules the attempt that `put_off` skipped, because the connection with `node` has ended.
     pub(crate) fn resume(&mut self, node: u32, now: u64) {
         let was_put_off = |target: &mut Target| std::mem::take(&mut target.is_put_off);
         if self.target(node).is_some_and(was_put_off) {
@@ -184,14 +193,14 @@ impl Dialer {
         }
     }
 
-    /// `node` has moved: from the next dial on it is found at `address`.
+    /// Sets the address that later attempts use for `node`.
     pub fn moved(&mut self, node: u32, address: SocketAddr) {
         if let Some(target) = self.target(node) {
             target.address = address;
         }
     }
 
-    /// How it stands with each peer, for reports.
+    /// Returns the state of the attempts to reach each peer, for reports.
     pub fn report(&self) -> impl Iterator<Item = PeerReport> {
         self.targets.iter().map(
             |&Target {

@@ -1,18 +1,18 @@
-//! Random numbers as an argument: a small generator (SplitMix64), determined by its seed.
+//! A small, deterministic random number generator (SplitMix64), which callers seed explicitly.
 
-/// A generator; not for secrets.
+/// A seeded pseudo-random number generator. It is not cryptographically secure.
 #[derive(Clone, Debug)]
 pub struct Dice {
     state: u64,
 }
 
 impl Dice {
-    /// The generator of a seed.
+    /// Creates a generator from a seed.
     pub fn new(seed: u64) -> Dice {
         Dice { state: seed }
     }
 
-    /// Any number.
+    /// Returns the next 64-bit number.
     pub fn roll(&mut self) -> u64 {
         self.state = self.state.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mut mixed = self.state;
@@ -21,12 +21,12 @@ impl Dice {
         mixed ^ (mixed >> 31)
     }
 
-    /// A number below `bound`; 0 where the bound is 0.
+    /// Returns a number below `bound`, or 0 if `bound` is 0.
     pub fn below(&mut self, bound: u64) -> u64 {
         self.roll().checked_rem(bound).unwrap_or(0)
     }
 
-    /// True one time in `odds`; never where the odds are 0.
+    /// Returns true with a probability of one in `odds`, and never if `odds` is 0.
     pub fn one_in(&mut self, odds: u64) -> bool {
         odds > 0 && self.below(odds) == 0
     }

@@ -1,4 +1,4 @@
-//! Connections that were refused or closed with an error: the remote and the reason, for the node's log.
+//! Records of connections that were refused or closed with an error, for the node's log.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -8,21 +8,22 @@ use crate::refusal::Refusal;
 use crate::tls::name::Holder;
 use crate::tls::pass::rights_of;
 
-/// One connection that ended with a cause.
+/// A connection that was refused or closed, with the other side's identity and the reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ended {
-    /// From where it came, if it came from elsewhere.
+    /// The remote IP address, if the connection was incoming.
     pub from: Option<IpAddr>,
-    /// The node that it led to, if this end began it.
+    /// The node that was dialled, if the connection was outgoing.
     pub dialled: Option<u32>,
-    /// The holder of its verified certificate.
+    /// The identity in the other side's verified certificate.
     pub holder: Option<Holder>,
-    /// Why it ended.
+    /// The reason why the connection ended.
     pub why: End,
 }
 
 impl Ended {
-    /// A node that leaves, and a connection that a newer one replaces, are everyday.
+    /// Returns whether the reason is routine and not worth logging: a node shut down, or a newer
+    /// connection replaced this one.
     #[must_use]
     pub const fn is_everyday(&self) -> bool {
         matches!(
@@ -56,7 +57,8 @@ impl fmt::Display for Ended {
     }
 }
 
-/// A refusal from this end's point of view; `Refusal` itself addresses the refused end.
+/// Describes a refusal for the log of the side that refused. The `Display` text of `Refusal`
+/// addresses the side that was refused.
 fn write_refusal(f: &mut fmt::Formatter<'_>, refusal: Refusal) -> fmt::Result {
     match refusal {
         Refusal::WrongCluster(ours) => {

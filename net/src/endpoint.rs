@@ -1,17 +1,23 @@
-//! All connections of one core without their sockets: peers and clients, received frames, bytes to write, peers to dial.
+//! All connections of one core, to peers and to clients, without their sockets.
 //!
-//! - Whatever moves the bytes (sockets, an executor's tasks, simulated wires) decides nothing: it reads into `space`,
-//!   tells `filled`, writes `slices`, tells `wrote` or `lost`, and carries out orders.
-//! - One open connection per peer: a newer one takes the place of an older one, whose end is told first. A connection of
-//!   another process with the same node number does so only after the older one has fallen silent.
-//! - At most `clients_max` clients; strangers (handshakes, and refused ones being told so) are bounded apart, and half
-//!   of their places are kept for the addresses of peers: a flood of clients does not keep a peer out.
-//! - One client does not keep others out: where all places are taken, whoever has the most gives way; one address has at most
-//!   three quarters of the handshakes that are for strangers; while buffers are wanting, frames that do not get on end their connection.
-//! - `Opened` comes before and `Closed` after everything else of a connection, each once.
-//! - A slot is used again only after the order to close its socket was handed out.
+//! The endpoint makes all decisions, and the transport (sockets, an executor's tasks, or simulated
+//! wires) only moves bytes. The transport reads into `space` and calls `filled`, writes `slices`
+//! and calls `wrote`, reports broken sockets with `lost`, and carries out each `Order`.
 //!
-//! One per core. Hot path: no allocation per frame in steady state.
+//! - Each peer has one open connection. A newer connection replaces an older one, whose `Closed`
+//!   event comes first. A different process with the same node id replaces it only after the older
+//!   connection has fallen silent.
+//! - At most `clients_max` clients are connected. At that limit, the origin with the most clients
+//!   loses one to a new client.
+//! - Incoming connections that are in their handshake or closing have a separate limit. Half of it
+//!   is reserved for the addresses of peers, so a flood of clients cannot lock a peer out. One
+//!   address may use at most three quarters of the other half.
+//! - While receive buffers are scarce, connections that stall in the middle of a frame are closed.
+//! - `Opened` is a connection's first event and `Closed` is its last. Each occurs once.
+//! - A connection's slot is reused only after the order to close its socket was handed out.
+//!
+//! Each core has one endpoint. It is on the hot path, and allocates nothing per frame in steady
+//! state.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io::IoSlice;
@@ -37,23 +43,25 @@ use crate::tls::name::Holder;
 use crate::tls::pass::Pass;
 use crate::transport::{ConnectionId, Event, Outgoing, OwnAddress, PeerChange, Remote, SendError};
 
-/// How often stalled connections are looked for.
+/// The interval between checks for stalled connections, in nanoseconds.
 const TICK_NS: u64 = 250_000_000;
-/// Received bytes of closing connections go here and are ignored.
+/// The size of the buffer that receives and discards the bytes of closing connections.
 const DISCARD_BYTES: usize = 4 * KIB;
-/// Ended connections that wait to be taken; more are only counted.
+/// The maximum number of ended connections that wait to be logged. Further ones are only counted.
 const ENDED_MAX: usize = 64;
-/// Emptied frames kept for the shard to build new ones in.
+/// The maximum number of emptied frames that are kept, so that the shard can reuse their memory.
 const SPARES_MAX: usize = 64;
 
-/// An order to the transport.
+/// A socket operation that the endpoint requires the transport to perform.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Order {
-    /// Connect a socket to this address; once connected, write what is queued. If it fails, call `lost`.
+    /// Connect a socket to this address; once connected, write what is queued. If it fails, call
+    /// `lost`.
     Dial(ConnectionId, SocketAddr),
-    /// Something is queued to be written.
+    /// Write the connection's queued bytes.
     Write(ConnectionId),
-    /// All was written and nothing will follow: shut down writing, continue reading until the end.
+    /// Shut down the socket's write side, because everything was written. Continue reading until
+    /// the stream ends.
     Shutdown(ConnectionId),
     /// Close the socket. The id is no longer valid; `lost` need not be called.
     Close(ConnectionId),
@@ -68,16 +76,17 @@ pub struct Endpoint {
     dialer: Dialer,
     demands: Demands,
     peers: BTreeMap<u32, ConnectionId>,
-    /// See [`PeerChange::KeepIncumbents`].
+    /// The silence in nanoseconds after which another process may replace a peer's connection; see
+    /// [`PeerChange::KeepIncumbents`].
     incumbent_timeout_ns: Option<u64>,
     own_address: OwnAddress,
-    /// The core dials its own address.
+    /// True while the core dials its own address, to detect a second process with its node id.
     dials_self: bool,
     clients: usize,
     crowd: Crowd,
-    /// Accepted connections that are not open.
+    /// The number of incoming connections that are in their handshake or closing.
     strangers: usize,
-    /// The same by their addresses.
+    /// The connections that `strangers` counts, by remote address.
     greeters: Crowd,
     events: Vec<Event>,
     orders: VecDeque<Order>,
@@ -86,7 +95,8 @@ pub struct Endpoint {
     spares: Vec<Outgoing>,
     discard: Box<[u8]>,
     next_tick_at: u64,
-    /// Reads for which there was no buffer, when the last tick counted them.
+    /// The value of `Counters::starved` at the last tick. An increase means that receive buffers
+    /// are scarce.
     starved: u64,
     is_closing: bool,
     now: u64,
@@ -95,19 +105,19 @@ pub struct Endpoint {
 #[derive(Debug)]
 struct Entry {
     connection: Connection,
-    /// The node we dialled.
+    /// The node that was dialled, if the connection is outgoing.
     dialled: Option<u32>,
-    /// From where it came, if we did not.
+    /// The remote IP address, if the connection is incoming.
     from: Option<IpAddr>,
-    /// Whether an order to write is in the queue.
+    /// True if an `Order::Write` for this connection is queued.
     is_ordered: bool,
-    /// Whether an order to close is in the queue.
+    /// True if an `Order::Close` for this connection is queued.
     is_doomed: bool,
     incumbent: Incumbent,
 }
 
 impl Endpoint {
-    /// The endpoint of a core; its peers are due to be dialled at `now`.
+    /// Creates the endpoint of a core. The first attempts to dial its peers are due at `now`.
     pub fn new(config: TransportConfig, now: u64) -> Result<Endpoint, ConfigError> {
         config.check()?;
         let TransportConfig {
@@ -171,9 +181,10 @@ impl Endpoint {
         })
     }
 
-    // ---- Connections come and go.
+    // ---- Opening and closing connections.
 
-    /// Registers a connection from `from`. After a refusal close the socket; the endpoint keeps nothing of it.
+    /// Registers an incoming connection from `from`. If it is refused, the endpoint keeps no state
+    /// for it, and the caller must close the socket.
     pub fn accept(&mut self, from: Option<IpAddr>, now: u64) -> Result<ConnectionId, Refusal> {
         self.now = now;
         self.counters.accepted += 1;
@@ -187,7 +198,7 @@ impl Endpoint {
         } else {
             most.div_ceil(2)
         };
-        // A quarter of the places is left by each address.
+        // A single address must leave a quarter of the handshake slots to other addresses.
         let of_one = most - most / 4;
         let is_crowd = from.is_some()
             && !is_peer_address
@@ -217,7 +228,7 @@ impl Endpoint {
         self.greeters.left(Origin::Address(from));
     }
 
-    /// The socket of a connection is gone, or never came to be.
+    /// Reports that a connection's socket has closed or could not be connected.
     pub fn lost(&mut self, id: ConnectionId, now: u64) {
         self.now = now;
         if self
@@ -237,12 +248,12 @@ impl Endpoint {
         }
     }
 
-    /// Who is at the other end of a connection, as its certificate proved.
+    /// Returns the identity in the verified certificate of a connection's other side.
     pub fn holder(&self, id: ConnectionId) -> Option<Holder> {
         self.slots.get(id)?.connection.holder()
     }
 
-    /// A connection cannot be secured. The other end gets time to read the alert.
+    /// Ends a connection because TLS has failed. The other side gets time to read the TLS alert.
     pub fn insecure(&mut self, id: ConnectionId, fault: Fault, now: u64) {
         self.now = now;
         if living(&mut self.slots, id).is_some() {
@@ -254,18 +265,18 @@ impl Endpoint {
         }
     }
 
-    /// Whether its end was decided.
+    /// Returns whether the connection is closing.
     pub fn is_parting(&self, id: ConnectionId) -> bool {
         let entry = self.slots.get(id);
         entry.is_some_and(|entry| entry.connection.is_parting())
     }
 
-    /// The node that a connection leads to, if this end began it.
+    /// Returns the node that was dialled, if the connection is outgoing.
     pub fn dialled(&self, id: ConnectionId) -> Option<u32> {
         self.slots.get(id)?.dialled
     }
 
-    /// Ends a connection with a word why.
+    /// Closes a connection, and sends the reason to the other side.
     pub fn close(&mut self, id: ConnectionId, why: Refusal) {
         if self
             .slots
@@ -284,7 +295,7 @@ impl Endpoint {
         self.dialer = Dialer::new(u32::MAX, &[], &self.context.limits, 0, self.now);
     }
 
-    /// `node` is found at another address from the next dial on.
+    /// Sets the address at which `node` is dialled from the next attempt on.
     pub fn moved(&mut self, node: u32, address: SocketAddr) {
         let known = self.peer_addresses.iter_mut().find(|one| one.0 == node);
         if let Some(known) = known {
@@ -293,7 +304,7 @@ impl Endpoint {
         self.dialer.moved(node, address);
     }
 
-    /// The cluster's nodes or its level have changed.
+    /// Applies a change to the set of peers, or to the conditions under which they are accepted.
     pub fn change_peers(&mut self, change: PeerChange) {
         match change {
             PeerChange::Meet(..) | PeerChange::CheckOwnAddress { .. } if self.is_closing => {}
@@ -348,9 +359,10 @@ impl Endpoint {
         }
     }
 
-    // ---- Bytes come and go.
+    // ---- Receiving and sending bytes.
 
-    /// Where received bytes go; never empty. `PoolExhausted`: read again later, after `resume`.
+    /// Returns the buffer into which the transport must read next, which is never empty. After
+    /// `PoolExhausted`, call `resume` and read again later.
     pub fn space(&mut self, id: ConnectionId) -> Result<&mut [u8], PoolExhausted> {
         let Some(entry) = living(&mut self.slots, id) else {
             return Ok(&mut self.discard);
@@ -359,7 +371,8 @@ impl Endpoint {
         space.inspect_err(|_| self.counters.starved += 1)
     }
 
-    /// As [`Endpoint::space`], for a read that outlives the borrow. `None`: the connection is at its end, read no more.
+    /// Acts as [`Endpoint::space`], but hands over the buffer, for an asynchronous read. Returns
+    /// `None` if the connection is closing and needs no more reads.
     pub fn lend(&mut self, id: ConnectionId) -> Result<Option<Lent>, PoolExhausted> {
         let Some(entry) = living(&mut self.slots, id) else {
             return Ok(None);
@@ -368,7 +381,7 @@ impl Endpoint {
         lent.map(Some).inspect_err(|_| self.counters.starved += 1)
     }
 
-    /// Takes back what was lent, with `count` bytes received into it.
+    /// Takes back the buffer that `lend` handed out, with `count` bytes received into it.
     pub fn restore(&mut self, id: ConnectionId, lent: Lent, count: usize, now: u64) {
         if let Some(entry) = living(&mut self.slots, id) {
             entry.connection.inbound.restore(lent, count, now);
@@ -377,7 +390,7 @@ impl Endpoint {
         }
     }
 
-    /// `count` bytes were received into the space.
+    /// Reports that `count` bytes were read into the buffer from `space`, and parses them.
     pub fn filled(&mut self, id: ConnectionId, count: usize, now: u64) {
         if let Some(entry) = living(&mut self.slots, id) {
             entry.connection.inbound.filled(count, now);
@@ -386,7 +399,8 @@ impl Endpoint {
         }
     }
 
-    /// Takes out the frames that are there; call it again after a read was postponed because no buffer was free.
+    /// Parses the complete frames among the received bytes. Call it after a read was postponed
+    /// because no buffer was free.
     pub fn resume(&mut self, id: ConnectionId, now: u64) {
         self.now = now;
         if (self.slots.get(id)).is_some_and(|entry| entry.connection.is_greeting()) {
@@ -426,26 +440,27 @@ impl Endpoint {
         }
     }
 
-    /// Nothing more to read for now: no buffer is kept.
+    /// Returns the connection's empty receive buffer to the pool, because the socket has nothing
+    /// more to read.
     pub fn rest(&mut self, id: ConnectionId) {
         if let Some(entry) = self.slots.get_mut(id) {
             entry.connection.inbound.rest();
         }
     }
 
-    /// Fills `out` with the next pieces to write, in order; answers how many.
+    /// Fills `out` with the next pieces to write, in order, and returns their number.
     pub fn slices<'a>(&'a self, id: ConnectionId, out: &mut [IoSlice<'a>]) -> usize {
         self.slots
             .get(id)
             .map_or(0, |entry| entry.connection.outbound.slices(out))
     }
 
-    /// The next piece to write, shared: for a write that outlives the borrow.
+    /// Returns a shared handle to the next piece to write, for an asynchronous write.
     pub fn lend_chunk(&mut self, id: ConnectionId) -> Option<Bytes> {
         self.slots.get_mut(id)?.connection.outbound.lend_chunk()
     }
 
-    /// `count` bytes were written.
+    /// Reports that `count` queued bytes were written to the socket.
     pub fn wrote(&mut self, id: ConnectionId, count: usize, now: u64) {
         self.now = now;
         let Some(entry) = self.slots.get_mut(id) else {
@@ -463,14 +478,15 @@ impl Endpoint {
         }
     }
 
-    /// Whether something is left to write.
+    /// Returns whether the connection has bytes left to write.
     pub fn has_output(&self, id: ConnectionId) -> bool {
         self.slots
             .get(id)
             .is_some_and(|entry| !entry.connection.outbound.is_empty())
     }
 
-    /// Queues a frame, whole or not at all; one that is not queued stays as it was.
+    /// Queues a frame to be sent, completely or not at all. A frame that is refused stays
+    /// unchanged.
     pub fn offer(&mut self, id: ConnectionId, frame: &mut Outgoing) -> Result<(), SendError> {
         let Some(entry) = self.slots.get_mut(id) else {
             return Err(SendError::Closed);
@@ -490,7 +506,8 @@ impl Endpoint {
         result
     }
 
-    /// See [`crate::transport::Transport::compress`].
+    /// Switches adaptive compression of a connection on or off; see
+    /// [`crate::transport::Transport::compress`].
     pub fn compress(&mut self, id: ConnectionId, is_long: bool) {
         if let Some(entry) = self.slots.get_mut(id) {
             entry.connection.outbound.thrifty.switch(is_long);
@@ -543,14 +560,15 @@ impl Endpoint {
             if !is_parting {
                 self.end(id, End::Refused(Refusal::TooSlow));
             }
-            // The peer did not answer, so it need not read a goodbye: the next dial need not wait for it.
+            // A peer that never answered the HELLO would not read a GOODBYE either. Close at once,
+            // so that the next attempt is not delayed.
             if is_parting || is_dialling {
                 self.doom(id);
             }
         }
     }
 
-    /// When `tick` is due at the latest.
+    /// Returns the latest time at which `tick` must be called.
     pub fn next_tick_at(&self) -> u64 {
         let is_alone = self.slots.iter().next().is_none();
         let standing = if is_alone {
@@ -563,12 +581,12 @@ impl Endpoint {
             .map_or(standing, |due| due.min(standing))
     }
 
-    /// The next order.
+    /// Returns the next socket operation that the transport must perform.
     pub fn next_order(&mut self) -> Option<Order> {
         while let Some(order) = self.orders.pop_front() {
             let (Order::Dial(id, _) | Order::Write(id) | Order::Shutdown(id) | Order::Close(id)) =
                 order;
-            // An order for a connection that is gone since is void.
+            // Skip an order whose connection has been removed since.
             let Some(entry) = self.slots.get_mut(id) else {
                 continue;
             };
@@ -587,29 +605,30 @@ impl Endpoint {
         events.append(&mut self.events);
     }
 
-    /// Whether there are events to drain.
+    /// Returns whether there are events to drain.
     pub fn has_events(&self) -> bool {
         !self.events.is_empty()
     }
 
-    /// A frame that was sent, emptied.
+    /// Returns an empty frame, which reuses the memory of a sent one if possible.
     pub fn spare(&mut self) -> Outgoing {
         self.spares.pop().unwrap_or_default()
     }
 
-    // ---- For reports.
+    // ---- Status and reports.
 
-    /// What happened so far.
+    /// Returns the core's network counters.
     pub fn counters(&self) -> &Counters {
         &self.counters
     }
 
-    /// The next connection that was refused or broken off since the last call.
+    /// Removes and returns the next record of a connection that was refused or closed with an
+    /// error.
     pub fn next_ended(&mut self) -> Option<Ended> {
         self.ended.pop_front()
     }
 
-    /// The open connection to a peer.
+    /// Returns the open connection to a peer, if there is one.
     pub fn peer(&self, node: u32) -> Option<ConnectionId> {
         self.peers.get(&node).copied()
     }
@@ -619,17 +638,18 @@ impl Endpoint {
         self.own_address
     }
 
-    /// Clients connected.
+    /// Returns the number of connected clients.
     pub fn clients(&self) -> usize {
         self.clients
     }
 
-    /// The states of the connections to the peers that this core dials.
+    /// Returns the state of the attempts to reach each peer that this core dials.
     pub fn peer_reports(&self) -> impl Iterator<Item = PeerReport> {
         self.dialer.report()
     }
 
-    /// Bytes that are held for the connections: receive buffers, lent frames included, and what is queued to be written.
+    /// Returns the bytes that the connections occupy: all receive buffers, including those that
+    /// frames still use, and the send queues.
     pub fn memory(&self) -> usize {
         let queued = self.slots.iter();
         let queued = queued.map(|(_, entry)| entry.connection.outbound.bytes_queued());
@@ -641,12 +661,12 @@ impl Endpoint {
                 .sum::<usize>()
     }
 
-    /// This core's identity, the limits, the pools.
+    /// Returns this core's identity, limits and buffer pools.
     pub fn context(&self) -> &EndpointContext {
         &self.context
     }
 
-    // ---- Inside.
+    // ---- Internal helpers.
 
     fn insert(
         &mut self,
@@ -669,14 +689,17 @@ impl Endpoint {
             return;
         };
         match entry.dialled {
-            // Only with the old socket gone: a peer never holds more than one of our slots.
+            // Schedule the next attempt only once the old socket is gone, so that dialling a peer
+            // never takes more than one slot.
             Some(node) => self.dialer.lost(node, self.now),
-            // A closed connection was already counted as one without a handshake.
+            // An incoming connection counts in `strangers` at this point, even if it was open
+            // before.
             None => self.stranger_left(entry.from),
         }
     }
 
-    /// Lists the peers whose places a handshake must not take at this moment.
+    /// Lists the connected peers that are still alive, whose connections another process must not
+    /// replace.
     #[cold]
     fn list_incumbents(&mut self) {
         let incumbents = &mut self.demands.incumbents;
@@ -693,8 +716,8 @@ impl Endpoint {
         }
     }
 
-    /// Draws the conclusions from a failed handshake that involves two processes with one node
-    /// number. Returns the reason with which the connection ends.
+    /// Interprets a failed handshake that reveals whether two processes share a node id. Returns
+    /// the reason with which the connection ends.
     #[cold]
     fn look_for_duplicate(&mut self, id: ConnectionId, end: End) -> End {
         let own = self.context.identity.node;
@@ -708,7 +731,8 @@ impl Endpoint {
                 }
                 End::Refused(Refusal::Superseded)
             }
-            // An older program takes any process with its own number for itself.
+            // An older version answers `SelfConnection` to any process with its node id, so that
+            // also indicates a duplicate.
             End::Told(refusal)
                 if self.dials_self
                     && self.dialled(id) == Some(own)
@@ -730,7 +754,8 @@ impl Endpoint {
         }
     }
 
-    /// Records that another process has claimed a peer's number. Returns true if both are alive.
+    /// Records that another process has claimed a connected peer's node id. Returns true if both
+    /// processes are certainly alive.
     fn challenge(&mut self, node: u32) -> bool {
         let entry = self.peer(node).and_then(|id| self.slots.get_mut(id));
         (entry.zip(self.incumbent_timeout_ns))
@@ -768,7 +793,8 @@ impl Endpoint {
         self.events.push(Event::Opened(id, remote));
     }
 
-    /// The newest client from where the most come leaves, so that one from elsewhere has a place.
+    /// Closes the newest connection of the origin with the most clients, to admit a client from
+    /// `newcomer`.
     fn crowd_out(&mut self, newcomer: Origin) {
         let Some(crowded) = self.crowd.gives_way(newcomer) else {
             return;
@@ -783,7 +809,8 @@ impl Endpoint {
         }
     }
 
-    /// Decides the end of a connection: it is closed, after the reason was sent if possible.
+    /// Begins to close a connection and records why. The reason is sent to the other side first, if
+    /// possible.
     fn end(&mut self, id: ConnectionId, end: End) {
         self.leave(id);
         let entry = self.slots.get_mut(id).expect("whoever is ended is there");
@@ -827,7 +854,8 @@ impl Endpoint {
             holder,
             why,
         };
-        // A network that does not route a node's address back to the node is not a fault.
+        // Do not log a failed check of the node's own address, because some networks do not route
+        // that address back to the node.
         let is_failed_check = dialled == Some(self.context.identity.node)
             && !matches!(why, End::Told(refusal) if refusal.duplicate_node().is_some());
         if self.ended.len() < ENDED_MAX && !ended.is_everyday() && !is_failed_check {
@@ -835,7 +863,8 @@ impl Endpoint {
         }
     }
 
-    /// Removes the connection from all lists.
+    /// Removes an open connection from the table of peers or the count of clients, and emits its
+    /// `Closed` event.
     fn leave(&mut self, id: ConnectionId) {
         let entry = self.slots.get_mut(id).expect("whoever leaves is there");
         let Some(remote) = entry.connection.remote() else {
@@ -876,7 +905,7 @@ impl Entry {
     }
 }
 
-/// The entry, unless its end is decided.
+/// Returns the connection's entry, unless the connection is closing or gone.
 fn living(slots: &mut Slots<Entry>, id: ConnectionId) -> Option<&mut Entry> {
     slots
         .get_mut(id)

@@ -1,15 +1,18 @@
-//! The envelope: all groups' messages from one core to its peer in one frame, with a heartbeat that keeps the pair alive.
+//! The envelope: one frame that carries the messages of all groups from a core to its peer, and a
+//! heartbeat.
 //!
 //! ```text
-//! head: heartbeat (32) | count u32 | zero u32 | zeros (8) | entry | entry | ..
+//! head: heartbeat (32) | count u32 | flags u8 | zeros (11) | entry | entry | ..
 //! entry: group u64 | message_len u32 | bulk_len u32 | message | zeros to 16
 //! bulk: the bulk of each entry, in order, with nothing between
 //! ```
 //!
-//! - Liveness is per pair of cores, not per group: a thousand idle groups send one heartbeat.
-//! - Bulk is lent to the frame, its checksum combined from those of its pieces: no pass over payloads.
-//! - A received envelope is checked as a whole before its first message is seen.
-//! - What a message means is not known here.
+//! - Liveness is tracked per pair of cores, not per group, so a thousand idle groups need only one
+//!   heartbeat.
+//! - The frame shares the messages' payloads (their bulk) and combines their known checksums, so it
+//!   need not read long payloads.
+//! - A received envelope is validated completely before its first message is returned.
+//! - This module does not interpret the messages.
 
 use bytes::Bytes;
 use zerocopy::little_endian::{U32, U64};
@@ -20,41 +23,46 @@ use crate::frame::{BadHead, Kind, padded};
 use crate::limits::{HEAD_BYTES_MAX, MESSAGE_BYTES_MAX, PEER_BULK_BYTES_MAX};
 use crate::transport::{Frame, Outgoing};
 
-/// A heartbeat, and a round-trip time without comparing clocks: `now - echo - echo_delay`.
+/// The heartbeat at the start of every envelope. The receiver can compute the round-trip time on
+/// its own clock, as `now - echo - echo_delay`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Heartbeat {
-    /// Counts the envelopes of this connection; 48 bits travel.
+    /// The envelope's sequence number on this connection. Only the low 48 bits are sent.
     pub sequence: u64,
-    /// The sender's monotonic clock when the envelope was begun, ns.
+    /// The time on the sender's monotonic clock at which it began the envelope, in nanoseconds.
     pub sent_at: u64,
     /// The newest `sent_at` the sender has seen from its peer; 0 if none.
     pub echo: u64,
-    /// How long ago it saw it, ns.
+    /// The time in nanoseconds since the sender received the heartbeat that `echo` refers to.
     pub echo_delay: u64,
-    /// The sender's log has no room: it can neither acknowledge nor lead.
+    /// True if the sender's log is out of space, so that it can neither acknowledge entries nor
+    /// lead.
     pub is_full: bool,
-    /// The sender's own fitness.
+    /// The health of the sending core, as measured by that core.
     pub fitness: Fitness,
 }
 
-/// The condition of a core, as measured by itself. The default is the best one.
+/// The health of a core, as measured by the core itself. The default value means fully healthy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Fitness {
-    /// How late its turns come or how long its durable writes take, whichever is longer, ms; 255 is that or more.
+    /// The delay of the core's event loop or the latency of its durable writes, whichever is
+    /// longer, in milliseconds. It saturates at 255.
     pub delay_ms: u8,
-    /// Peers with which its connection fails again and again; [`Fitness::LEAVING`] when it is about to stop.
+    /// The number of peers to which the core's connection fails repeatedly, or [`Fitness::LEAVING`]
+    /// if the node is about to stop.
     pub unsteady_links: u8,
 }
 
 impl Fitness {
-    /// In place of a number of links: the node is about to stop.
+    /// The value of `unsteady_links` which announces that the node is about to stop.
     pub const LEAVING: u8 = u8::MAX;
 }
 
 #[derive(Clone, Copy, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
 struct WireStart {
-    /// 48 bits of the sequence; above them, where earlier versions neither write nor look, the fitness.
+    /// The sequence number in the low 48 bits, and the `Fitness` in the high 16 bits, which earlier
+    /// versions ignore.
     sequence: U64,
     sent_at: U64,
     echo: U64,
@@ -80,7 +88,8 @@ const ENTRY_BYTES: usize = size_of::<WireEntry>();
 const _: () = assert!(START_BYTES == 48 && ENTRY_BYTES == 16);
 const _: () = assert!(START_BYTES + ENTRY_BYTES + MESSAGE_BYTES_MAX <= HEAD_BYTES_MAX);
 
-/// Collects the messages of a turn to one peer. One per peer and core; its memory is reused.
+/// Collects the messages that one turn sends to one peer. Each core has one builder per peer, and
+/// reuses its memory.
 #[derive(Debug, Default)]
 pub struct EnvelopeBuilder {
     start: Option<Heartbeat>,
@@ -92,7 +101,7 @@ pub struct EnvelopeBuilder {
 }
 
 impl EnvelopeBuilder {
-    /// An empty builder.
+    /// Returns an empty builder.
     pub fn new() -> EnvelopeBuilder {
         EnvelopeBuilder::default()
     }
@@ -105,7 +114,8 @@ impl EnvelopeBuilder {
         }
     }
 
-    /// It has no memory to build the next envelope in: [`EnvelopeBuilder::reuse`] would spare it an allocation.
+    /// Returns whether the builder has no memory for the next envelope, so that
+    /// [`EnvelopeBuilder::reuse`] would save an allocation.
     pub fn is_bare(&self) -> bool {
         self.start.is_none() && self.head.capacity() == 0
     }
@@ -121,11 +131,13 @@ impl EnvelopeBuilder {
         self.count = 0;
     }
 
-    /// Adds a message of `group` with its bulk, given as pieces and their CRC-32s. `false`: it does not fit, nothing
-    /// was added; finish this envelope and begin another.
+    /// Adds a message of `group` and its bulk, which is given as pieces with their CRC-32s. Returns
+    /// false, and adds nothing, if the message does not fit. The caller then finishes this envelope
+    /// and begins another.
     ///
     /// # Panics
-    /// If no envelope was begun, or if the message or its bulk would not fit into an empty one.
+    /// Panics if no envelope was begun, or if the message or its bulk would not fit into an empty
+    /// one.
     pub fn push(
         &mut self,
         group: u64,
@@ -173,20 +185,20 @@ impl EnvelopeBuilder {
         true
     }
 
-    /// Messages in the envelope at hand.
+    /// Returns the number of messages in the current envelope.
     pub fn count(&self) -> u32 {
         self.count
     }
 
-    /// Bytes of bulk in the envelope at hand.
+    /// Returns the size in bytes of the current envelope's bulk.
     pub fn bulk_bytes(&self) -> usize {
         self.bulk_bytes
     }
 
-    /// The envelope as a frame; with no message it is a bare heartbeat.
+    /// Finishes the envelope and returns it as a frame. Without messages, it is only a heartbeat.
     ///
     /// # Panics
-    /// If no envelope was begun.
+    /// Panics if no envelope was begun.
     pub fn finish(&mut self) -> Outgoing {
         let heartbeat = self
             .start
@@ -221,30 +233,31 @@ fn sequence_and_fitness(heartbeat: &Heartbeat) -> u64 {
     fitness << SEQUENCE_BITS | heartbeat.sequence & SEQUENCE_MASK
 }
 
-/// A received envelope, checked as a whole.
+/// A received envelope whose entire structure has been validated.
 #[derive(Clone, Debug)]
 pub struct Envelope {
     /// The sender's heartbeat.
     pub heartbeat: Heartbeat,
-    /// Messages in it.
+    /// The number of messages in the envelope.
     pub count: u32,
     head: Bytes,
     bulk: Bytes,
 }
 
-/// One message of an envelope; both parts share the receive buffer.
+/// One message of an envelope. The message and its bulk both point into the receive buffer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupMessage {
-    /// The group it is for.
+    /// The group to which the message belongs.
     pub group: u64,
-    /// The message; begins at an address divisible by 16.
+    /// The encoded message, which begins at an address divisible by 16.
     pub message: Bytes,
-    /// The bulk that belongs to it.
+    /// The message's payload, such as the bytes of log entries.
     pub bulk: Bytes,
 }
 
 impl Envelope {
-    /// Checks a received frame's head and bulk from end to end.
+    /// Validates the structure of a received frame's head and bulk, and returns them as an
+    /// envelope.
     pub fn parse(frame: &Frame) -> Result<Envelope, BadHead> {
         let (start, mut rest) = WireStart::read_from_prefix(&frame.head).map_err(|_| BadHead)?;
         if start.flags & !FLAG_FULL != 0 || start.reserved != [0; 11] {
@@ -288,7 +301,7 @@ impl Envelope {
         })
     }
 
-    /// The messages in order.
+    /// Returns the messages in the order in which they were added.
     pub fn messages(&self) -> GroupMessages<'_> {
         GroupMessages {
             envelope: self,

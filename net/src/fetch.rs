@@ -1,60 +1,63 @@
-//! Parts of files between two nodes: the heads of FETCH and PART. The part itself is the bulk.
+//! The FETCH and PART frames, with which one node reads a byte range of a file from another.
+//!
+//! This module defines their heads. The requested bytes are the bulk of the PART frame.
 //!
 //! - The engine defines the kinds of files and their numbers.
-//! - The asking node limits the questions in flight. Each is answered once, in any order.
-//! - Decoding is total and canonical, as for requests.
+//! - The requesting node limits the requests in flight. Each request is answered once, in any
+//!   order.
+//! - Decoding never panics, and every value has exactly one encoding.
 
 use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use crate::frame::BadHead;
 
-/// Bytes of a FETCH's head.
+/// The size of a FETCH frame's head in bytes.
 pub const FETCH_HEAD_BYTES: usize = 48;
-/// Bytes of a PART's head.
+/// The size of a PART frame's head in bytes.
 pub const PART_HEAD_BYTES: usize = 48;
 
-/// Head of a FETCH.
+/// The head of a FETCH frame, which requests a byte range of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FetchHead {
-    /// Chosen by the asking node, echoed in the answer.
+    /// A request id, which the requesting node chooses and the reply repeats.
     pub id: u64,
-    /// The group of the file.
+    /// The group to which the file belongs.
     pub group: u64,
-    /// Which of its kind; all ones: the newest.
+    /// The file's number among the files of its kind. `u64::MAX` requests the newest.
     pub number: u64,
-    /// From which byte on.
+    /// The offset in the file of the first requested byte.
     pub offset: u64,
-    /// How many bytes.
+    /// The number of bytes requested.
     pub bytes: u32,
-    /// What kind of file.
+    /// The kind of file, as defined by the engine.
     pub kind: u8,
 }
 
-/// What became of a FETCH.
+/// The result of a FETCH request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum PartStatus {
     /// The bulk holds the requested part, or less at the end of the file.
     Ok = 0,
-    /// There is no such file here, or no longer.
+    /// The node does not have the file, or has deleted it.
     Missing = 1,
-    /// Try again later.
+    /// The node is busy, so the request should be retried later.
     Busy = 2,
 }
 
-/// Head of a PART.
+/// The head of a PART frame, which answers a FETCH.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PartHead {
-    /// Of the question.
+    /// The id of the FETCH that this frame answers.
     pub id: u64,
-    /// The group of the file.
+    /// The group to which the file belongs.
     pub group: u64,
-    /// The file's number, also if the newest was requested.
+    /// The file's actual number, even if the request asked for the newest file.
     pub number: u64,
-    /// Bytes of the whole file.
+    /// The size of the entire file in bytes.
     pub total: u64,
-    /// What became of the question.
+    /// The result of the request.
     pub status: PartStatus,
 }
 
@@ -85,7 +88,7 @@ const _: () = assert!(size_of::<WireFetch>() == FETCH_HEAD_BYTES);
 const _: () = assert!(size_of::<WirePart>() == PART_HEAD_BYTES);
 
 impl FetchHead {
-    /// The bytes of this head.
+    /// Returns the head's wire encoding.
     pub fn encode(&self) -> [u8; FETCH_HEAD_BYTES] {
         zerocopy::transmute!(WireFetch {
             id: self.id.into(),
@@ -98,7 +101,7 @@ impl FetchHead {
         })
     }
 
-    /// Reads a frame's head.
+    /// Decodes the head of a FETCH frame.
     pub fn decode(head: &[u8]) -> Result<FetchHead, BadHead> {
         let wire = WireFetch::read_from_bytes(head).map_err(|_| BadHead)?;
         if wire.reserved != [0; 11] {
@@ -116,7 +119,7 @@ impl FetchHead {
 }
 
 impl PartHead {
-    /// The bytes of this head.
+    /// Returns the head's wire encoding.
     pub fn encode(&self) -> [u8; PART_HEAD_BYTES] {
         zerocopy::transmute!(WirePart {
             id: self.id.into(),
@@ -128,7 +131,7 @@ impl PartHead {
         })
     }
 
-    /// Reads a frame's head.
+    /// Decodes the head of a PART frame.
     pub fn decode(head: &[u8]) -> Result<PartHead, BadHead> {
         let wire = WirePart::read_from_bytes(head).map_err(|_| BadHead)?;
         let status = match wire.status {

@@ -1,13 +1,19 @@
-//! The frame: a fixed header, a small head and a large bulk, each with its own checksum.
+//! The frame, which is the unit of Quorate's wire protocol.
+//!
+//! A frame has a fixed *header*, a small *head* with the fields of the message, and a possibly
+//! large *bulk* with the payload. Each of the three has its own checksum.
 //!
 //! ```text
 //! header (64) | head | zeros to 16 | bulk | zeros to 16
 //! ```
 //!
-//! - All numbers are little-endian. The layout of the header never changes; `version` is that of the head.
-//! - The header's checksum covers its lengths: a damaged length is found before a byte is allocated for it.
-//! - Encoding is canonical: what is accepted without compression encodes to the same bytes again.
-//! - HELLO, WELCOME and GOODBYE are read across clusters and versions, so that a mismatch can be reported.
+//! - All numbers are little-endian. The layout of the header never changes, and its `version`
+//!   describes the head.
+//! - The header's checksum covers the lengths, so a corrupt length is detected before memory is
+//!   allocated for it.
+//! - The encoding is canonical: every accepted uncompressed frame encodes to the same bytes again.
+//! - HELLO, WELCOME and GOODBYE can be read by any cluster and version, so that a mismatch can be
+//!   reported.
 
 use thiserror::Error;
 use zerocopy::little_endian::{U16, U32, U64};
@@ -18,50 +24,50 @@ use crate::limits::{ALIGNMENT, FrameLimits, HEADER_BYTES};
 
 /// The first four bytes of every frame.
 pub const MAGIC: [u8; 4] = *b"QRM\x01";
-/// Oldest supported version of the protocol.
+/// The oldest supported version of the protocol.
 pub const VERSION_MIN: u16 = 1;
-/// Newest supported version of the protocol.
+/// The newest supported version of the protocol.
 pub const VERSION_MAX: u16 = 1;
 /// The version that HELLO, WELCOME and GOODBYE are always written in.
 pub const VERSION_HANDSHAKE: u16 = 1;
 
-/// What a frame is, as the byte in its header.
+/// The frame types, as the values of the `kind` byte in the header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {}
 
 impl Kind {
-    /// First frame of the dialing end; see `handshake`.
+    /// The first frame of the side that connects; see `handshake`.
     pub const HELLO: u8 = 1;
-    /// First frame of the accepting end; see `handshake`.
+    /// The first frame of the side that accepts; see `handshake`.
     pub const WELCOME: u8 = 2;
-    /// All groups' messages from one node's core to its peer; see `envelope`.
+    /// The messages of all groups from one core to its peer; see `envelope`.
     pub const ENVELOPE: u8 = 3;
-    /// An operation of a client; see `request`.
+    /// A client's request for an operation; see `request`.
     pub const REQUEST: u8 = 4;
-    /// Its answer; see `request`.
+    /// The answer to a REQUEST; see `request`.
     pub const REPLY: u8 = 5;
-    /// A question about the node itself; see `inspect`.
+    /// A request for information about the node itself; see `inspect`.
     pub const INSPECT: u8 = 6;
-    /// Its answer; see `inspect`.
+    /// The answer to an INSPECT; see `inspect`.
     pub const REPORT: u8 = 7;
-    /// Why the sender is about to close; see `handshake`.
+    /// The reason why the sender is about to close the connection; see `refusal`.
     pub const GOODBYE: u8 = 8;
-    /// A peer requests part of a file; see `fetch`.
+    /// A peer's request for a byte range of a file; see `fetch`.
     pub const FETCH: u8 = 9;
-    /// Its answer; see `fetch`.
+    /// The answer to a FETCH; see `fetch`.
     pub const PART: u8 = 10;
 
-    /// Whether a frame of this kind is read whatever cluster and version it names.
+    /// Returns whether `kind` is a handshake frame, which is read even if it names another cluster.
     pub const fn is_handshake(kind: u8) -> bool {
         matches!(kind, Kind::HELLO | Kind::WELCOME | Kind::GOODBYE)
     }
 }
 
-/// How the bulk is packed.
+/// The compression of a frame's bulk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Codec {
-    /// As it is.
+    /// The bulk is not compressed.
     #[default]
     None = 0,
     /// One LZ4 block. Used only where it is smaller than the raw bytes.
@@ -80,61 +86,62 @@ impl TryFrom<u8> for Codec {
     }
 }
 
-/// Why received bytes are not a frame. The stream cannot be read on after any of these.
+/// The reason why received bytes are not a valid frame. The rest of the stream is unreadable after
+/// any of these errors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum FrameError {
     /// The magic is missing: the other end uses another protocol.
     #[error("not a frame of this protocol")]
     NotAFrame,
-    /// The header was damaged on the way.
+    /// The header's checksum does not match, so the header was corrupted in transit.
     #[error("checksum of the header does not match")]
     HeaderChecksum,
-    /// An unsupported version.
+    /// The frame has a protocol version that is not supported.
     #[error("unknown protocol version {0}")]
     UnknownVersion(u16),
-    /// A kind this version does not have.
+    /// The frame has a kind that this version does not know.
     #[error("unknown kind {0}")]
     UnknownKind(u8),
-    /// A flag this version does not have.
+    /// The frame has flags that this version does not know.
     #[error("unknown flags {0:#04x}")]
     UnknownFlags(u8),
-    /// A codec this version does not have.
+    /// The frame uses a compression that this version does not know.
     #[error("unknown codec {0}")]
     UnknownCodec(u8),
-    /// Reserved bytes that are not zero.
+    /// The header's reserved bytes are not zero.
     #[error("reserved bytes are not zero")]
     Reserved,
-    /// The head is announced longer than allowed here.
+    /// The head's length exceeds this connection's limit.
     #[error("a head of {0} bytes is over the limit")]
     HeadTooLong(u32),
-    /// The bulk is announced longer than allowed here.
+    /// The bulk's length exceeds this connection's limit.
     #[error("a bulk of {0} bytes is over the limit")]
     BulkTooLong(u32),
-    /// The lengths of the bulk contradict its codec.
+    /// The bulk's compressed and uncompressed lengths are impossible for its codec.
     #[error("lengths of the bulk contradict its codec")]
     CodecLengths,
     /// The frame belongs to another cluster.
     #[error("frame of cluster {0:#x}")]
     WrongCluster(u64),
-    /// The head was damaged on the way.
+    /// The head's checksum does not match, so the head was corrupted in transit.
     #[error("checksum of the head does not match")]
     HeadChecksum,
-    /// The bulk was damaged on the way, or by the sender.
+    /// The bulk's checksum does not match, so the bulk was corrupted in transit or at the sender.
     #[error("checksum of the bulk does not match")]
     BulkChecksum,
-    /// Padding that is not zero.
+    /// The padding after the head or the bulk is not zero.
     #[error("padding is not zero")]
     Padding,
-    /// The packed bulk does not unpack to the announced length.
+    /// The compressed bulk does not decompress to the length that the header gives.
     #[error("bulk does not unpack to its announced length")]
     Unpack,
 }
 
 impl FrameError {
-    /// One more than the highest number.
+    /// The length of an array that is indexed by `FrameError::number`.
     pub const NUMBERS: usize = 16;
 
-    /// A short name for each number, for counters and reports; none has the number 0.
+    /// The name of each error in counters and reports, indexed by its number. Number 0 is unused.
     pub const NAMES: [&str; FrameError::NUMBERS] = [
         "",
         "not_a_frame",
@@ -154,7 +161,8 @@ impl FrameError {
         "unpack",
     ];
 
-    /// A number for a GOODBYE's detail and for counters: the position in the list of `docs/formats-net.md`.
+    /// Returns the error's number, which GOODBYE frames and counters use. It is the error's
+    /// position in the list in `docs/formats-net.md`.
     pub const fn number(self) -> u16 {
         match self {
             FrameError::NotAFrame => 1,
@@ -176,31 +184,31 @@ impl FrameError {
     }
 }
 
-/// A head that is not what its kind promises.
+/// The error for a head that is not valid for its kind of frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("the head is invalid for this kind of frame")]
 pub struct BadHead;
 
-/// A checked header.
+/// A frame's header in decoded and validated form.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Header {
-    /// Protocol version the head is written in.
+    /// The protocol version in which the head is encoded.
     pub version: u16,
-    /// See [`Kind`].
+    /// The frame's type; see [`Kind`].
     pub kind: u8,
-    /// How the bulk is packed.
+    /// The compression of the bulk.
     pub codec: Codec,
     /// The cluster the sender belongs to.
     pub cluster: u64,
-    /// Bytes of the head, padding not counted.
+    /// The length of the head in bytes, without padding.
     pub head_len: u32,
-    /// Bytes of the bulk as sent, padding not counted.
+    /// The length of the bulk on the wire in bytes, without padding.
     pub bulk_len: u32,
-    /// Bytes of the bulk once unpacked.
+    /// The length of the bulk after decompression, in bytes.
     pub raw_bulk_len: u32,
-    /// CRC-32 of the unpacked bulk.
+    /// The CRC-32 of the uncompressed bulk.
     pub bulk_crc: u32,
-    /// CRC-32 of the head.
+    /// The CRC-32 of the head.
     pub head_crc: u32,
 }
 
@@ -224,11 +232,11 @@ struct WireHeader {
 }
 
 const _: () = assert!(size_of::<WireHeader>() == HEADER_BYTES);
-/// Where the checksum of the header stands, over all bytes before it.
+/// The offset of the header's checksum, which covers all bytes before it.
 pub const HEADER_CRC_AT: usize = HEADER_BYTES - 4;
 
 impl Header {
-    /// The bytes of this header, its checksum included.
+    /// Returns the header's wire encoding, including its checksum.
     pub fn encode(&self) -> [u8; HEADER_BYTES] {
         let wire = WireHeader {
             magic: MAGIC,
@@ -252,7 +260,7 @@ impl Header {
         bytes
     }
 
-    /// Reads a header and checks all that can be known from it alone.
+    /// Decodes a header, and performs every check that does not need the rest of the frame.
     pub fn decode(
         bytes: &[u8; HEADER_BYTES],
         limits: FrameLimits,
@@ -297,7 +305,7 @@ impl Header {
     }
 
     fn check_lengths(&self, limits: FrameLimits) -> Result<(), FrameError> {
-        // LZ4 cannot shrink more than 255 to 1: a header that claims it lies.
+        // LZ4 cannot compress by more than 255 to 1, so a header that claims more is invalid.
         const LZ4_RATIO_MAX: u64 = 255;
         if self.head_len as usize > limits.head_bytes_max {
             return Err(FrameError::HeadTooLong(self.head_len));
@@ -320,24 +328,24 @@ impl Header {
         }
     }
 
-    /// Where the head begins and ends in the frame.
+    /// Returns the byte range of the head within the frame.
     pub fn head_range(&self) -> std::ops::Range<usize> {
         HEADER_BYTES..HEADER_BYTES + self.head_len as usize
     }
 
-    /// Where the bulk, as sent, begins and ends in the frame.
+    /// Returns the byte range of the bulk within the frame, before decompression.
     pub fn bulk_range(&self) -> std::ops::Range<usize> {
         let start = HEADER_BYTES + padded(self.head_len as usize);
         start..start + self.bulk_len as usize
     }
 
-    /// Bytes of the whole frame on the wire.
+    /// Returns the size of the entire frame on the wire, in bytes.
     pub fn frame_bytes(&self) -> usize {
         HEADER_BYTES + padded(self.head_len as usize) + padded(self.bulk_len as usize)
     }
 }
 
-/// `bytes` and the zeros after them.
+/// Returns the length `bytes` rounded up to a multiple of `ALIGNMENT`, which includes the padding.
 pub const fn padded(bytes: usize) -> usize {
     bytes.next_multiple_of(ALIGNMENT)
 }
@@ -364,7 +372,8 @@ mod tests {
         Header::decode(bytes, FrameLimits::CLIENT, 7)
     }
 
-    /// Changes one byte and makes the checksum right again: what a wrong or wicked sender would write.
+    /// Returns a header with one byte changed and a matching checksum, as a faulty or malicious
+    /// sender would write it.
     fn forged(at: usize, value: u8) -> [u8; 64] {
         let mut bytes = header().encode();
         bytes[at] = value;

@@ -1,7 +1,9 @@
-//! Entry points for fuzz targets and property tests: every reader of this crate, on any bytes.
+//! Entry points for fuzz targets and property tests, which run this crate's decoders on arbitrary
+//! bytes.
 //!
-//! - Nothing panics, and accepted bytes are encoded the same way again.
-//! - The gateway's readers have their own checks, `tigerbeetle::reader::check` and `tigerbeetle::batches::check`.
+//! They check that no decoder panics, and that accepted input encodes to the same bytes again. The
+//! decoders of TigerBeetle's protocol have their own checks, `tigerbeetle::reader::check` and
+//! `tigerbeetle::batches::check`.
 
 use bytes::Bytes;
 
@@ -23,13 +25,13 @@ use crate::tls::revoked::Revoked;
 use crate::tls::stream::begins_tls;
 use crate::transport::Frame;
 
-/// Receive buffers of a checked stream.
+/// The size in bytes of the receive buffer pool that `check_stream` uses.
 const POOL_BYTES: usize = 64 << 20;
 
-/// Reads some bytes as every kind of head; how many kinds accepted them.
+/// Decodes the bytes as every kind of head, and returns how many decoders accepted them.
 ///
 /// # Panics
-/// If what was accepted is written back in another way.
+/// Panics if an accepted head encodes to different bytes.
 #[must_use]
 pub fn check_head(head: &[u8]) -> usize {
     let again = [
@@ -64,11 +66,12 @@ pub fn check_head(head: &[u8]) -> usize {
     accepted.count() + others
 }
 
-/// Reads some bytes as a certificate, as a name in one, as a list of revoked ones, and as the beginning of a connection; was it
-/// a certificate?
+/// Parses the bytes as a certificate, as a holder's name, as a revocation list, and as the start of
+/// a TLS connection. Returns whether they are a valid certificate.
 ///
 /// # Panics
-/// If a name that was accepted is written in another way, or more bytes change what is said of a connection's first ones.
+/// Panics if an accepted name is formatted differently, or if further bytes change the decision
+/// whether a connection uses TLS.
 #[must_use]
 pub fn check_certificate(bytes: &[u8]) -> bool {
     let text = String::from_utf8_lossy(bytes);
@@ -94,10 +97,10 @@ pub fn check_certificate(bytes: &[u8]) -> bool {
     }
 }
 
-/// Reads a head and a bulk as an envelope; was it one?
+/// Parses a head and a bulk as an envelope, and returns whether they are valid.
 ///
 /// # Panics
-/// If what was accepted is written back in another way.
+/// Panics if an accepted envelope encodes to different bytes.
 #[must_use]
 pub fn check_envelope(head: Bytes, bulk: Bytes) -> bool {
     let bulk_crc = crc(&bulk);
@@ -131,10 +134,11 @@ pub fn check_envelope(head: Bytes, bulk: Bytes) -> bool {
     true
 }
 
-/// Reads a stream of frames, cut anywhere, and the head of each.
+/// Parses a stream of frames that arrives in pieces of `cut` bytes, and decodes the head of each
+/// frame.
 ///
 /// # Panics
-/// If frames follow an error, or a head is encoded in another way.
+/// Panics if the parser continues after an error, or if a head encodes to different bytes.
 pub fn check_stream(stream: &[u8], cut: usize) {
     let mut inbound = Inbound::new(Pool::new(POOL_BYTES), FrameLimits::PEER, 0);
     for piece in stream.chunks(cut.max(1)) {

@@ -1,4 +1,5 @@
-//! The handshake: identifies both ends, checks that they belong together, and agrees on version and codec.
+//! The handshake, which identifies both sides of a connection, checks that they are compatible, and
+//! agrees on a version and a codec.
 //!
 //! ```text
 //! dialer                       acceptor
@@ -8,10 +9,11 @@
 //!    | <------------------ GOODBYE -|   the reason, then it closes
 //! ```
 //!
-//! - Both sides check: the acceptor the HELLO, the dialer the WELCOME, against the same list of refusals.
-//! - A refusal is typed and sent to the other end, so that its user learns the cause.
-//! - Two nodes whose layout (members, groups, limits) differs never exchange an envelope.
-//! - No bytes, sockets or time here: numbers in, a result out.
+//! - The acceptor validates the HELLO, and the dialer validates the WELCOME by the same rules.
+//! - A refusal has a typed reason that is sent to the other side, so that its user learns the
+//!   cause.
+//! - Two nodes with different layouts (members, groups, limits) never exchange an envelope.
+//! - This module performs no I/O and reads no clock.
 
 use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -21,25 +23,27 @@ use crate::limits::HANDSHAKE_HEAD_BYTES_MAX;
 use crate::refusal::Refusal;
 use crate::transport::Outgoing;
 
-/// The highest level of formats and operations that this program knows. Nodes name levels in place of versions in their
-/// handshake; their frames are the same at all levels.
+/// The highest format level that this version supports. In a handshake between nodes, the version
+/// fields carry levels. The frame format is the same at all levels.
 pub const LEVEL_MAX: u8 = 5;
 
-/// From this level on nodes come and go: a leader may be unknown to its follower, and have the higher id.
+/// The first format level that allows membership changes. From this level on, a leader may dial a
+/// follower that does not know it, even if the leader has the higher id.
 pub const LEVEL_OF_MEMBERS: u8 = 2;
 
-/// What a core demands of its peers beyond its configuration.
+/// The conditions for accepting a peer that change while a core runs.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Demands {
-    /// Their programs know this level.
+    /// The format level that every peer must support.
     pub(crate) level: u8,
-    /// They are none of these.
+    /// The nodes that were removed from the cluster and must be refused.
     pub(crate) removed: Vec<u32>,
-    /// Connected nodes with their incarnations. No other process may take their places.
+    /// The ids and incarnations of connected, live peers. Another process with one of these ids is
+    /// refused.
     pub(crate) incumbents: Vec<(u32, u64)>,
 }
 
-/// What the dialling end is.
+/// The role of the side that opens a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Role {
@@ -49,70 +53,70 @@ pub enum Role {
     Client = 1,
 }
 
-/// What this core of this node is, towards others.
+/// The identity that a core presents in handshakes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// The cluster it belongs to.
+    /// The id of the core's cluster.
     pub cluster: u64,
-    /// Its node.
+    /// The id of the core's node.
     pub node: u32,
-    /// Its core.
+    /// The core's number on its node.
     pub core: u16,
-    /// Cores of the node.
+    /// The number of cores of the node.
     pub cores: u16,
-    /// Drawn anew at every start of the process.
+    /// A random number that is chosen at every start of the process.
     pub incarnation: u64,
-    /// Digest of members, groups and limits: peers must agree on it.
+    /// A digest of the cluster's members, groups and limits, on which peers must agree.
     pub layout_digest: u64,
-    /// The codec that it prefers between nodes; used if both prefer the same.
+    /// The preferred compression between nodes. It is used if both nodes prefer the same.
     pub codec: Codec,
 }
 
-/// First frame of the dialer.
+/// The first frame of a connection, sent by the side that connects (the dialer).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Hello {
-    /// Oldest version that it supports.
+    /// The oldest version that the dialer supports.
     pub version_min: u16,
-    /// Newest version that it supports.
+    /// The newest version that the dialer supports.
     pub version_max: u16,
-    /// What it is.
+    /// The dialer's role: a peer or a client.
     pub role: Role,
-    /// The codec that it prefers.
+    /// The compression that the dialer prefers.
     pub codec: Codec,
-    /// Its core; 0 for a client.
+    /// The number of the dialer's core, or 0 for a client.
     pub core: u16,
-    /// Cores of its node; 0 for a client.
+    /// The number of cores of the dialer's node, or 0 for a client.
     pub cores: u16,
-    /// The node it means to reach; 0 for a client, which takes any.
+    /// The node that the dialer expects to reach, or 0 for a client, which accepts any node.
     pub expected: u32,
-    /// Its node; 0 for a client.
+    /// The dialer's node id, or 0 for a client.
     pub node: u32,
-    /// The cluster it means to reach.
+    /// The cluster that the dialer expects to reach.
     pub cluster: u64,
-    /// Its incarnation; 0 for a client.
+    /// The incarnation of the dialer's process, or 0 for a client.
     pub incarnation: u64,
-    /// Its layout; 0 for a client.
+    /// The digest of the dialer's layout, or 0 for a client.
     pub layout_digest: u64,
 }
 
-/// The acceptor's answer.
+/// The frame with which the accepting side (the acceptor) answers a valid HELLO.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Welcome {
     /// The version of all later frames.
     pub version: u16,
-    /// The codec both use from here on.
+    /// The compression that both sides use for later frames.
     pub codec: Codec,
-    /// The acceptor's core.
+    /// The number of the acceptor's core.
     pub core: u16,
-    /// Cores of its node.
+    /// The number of cores of the acceptor's node.
     pub cores: u16,
-    /// Its node.
+    /// The acceptor's node id.
     pub node: u32,
-    /// Its cluster.
+    /// The id of the acceptor's cluster.
     pub cluster: u64,
-    /// Its incarnation.
+    /// The incarnation of the acceptor's process.
     pub incarnation: u64,
-    /// Its layout.
+    /// The digest of the acceptor's layout.
     pub layout_digest: u64,
 }
 
@@ -154,7 +158,7 @@ const _: () =
 const _: () = assert!(size_of::<WireWelcome>() == 40);
 
 impl Hello {
-    /// The HELLO of `identity` when it dials `node`.
+    /// Returns the HELLO that the core `identity` sends when it dials `node`.
     pub fn from_peer(identity: &Identity, node: u32) -> Hello {
         Hello {
             version_min: VERSION_MIN,
@@ -171,7 +175,7 @@ impl Hello {
         }
     }
 
-    /// The HELLO of a client.
+    /// Returns the HELLO that a client sends.
     pub fn from_client(cluster: u64, codec: Codec) -> Hello {
         Hello {
             version_min: VERSION_MIN,
@@ -188,7 +192,7 @@ impl Hello {
         }
     }
 
-    /// As a frame.
+    /// Encodes the HELLO as a frame.
     pub fn encode(&self) -> Outgoing {
         let wire = WireHello {
             version_min: self.version_min.into(),
@@ -208,7 +212,7 @@ impl Hello {
         Outgoing::bare(Kind::HELLO, wire.as_bytes())
     }
 
-    /// Reads a frame's head.
+    /// Decodes the head of a HELLO frame.
     pub fn decode(head: &[u8]) -> Result<Hello, BadHead> {
         let wire = WireHello::read_from_bytes(head).map_err(|_| BadHead)?;
         if wire.reserved != [0; 2] || wire.reserved_too != [0; 4] {
@@ -233,12 +237,14 @@ impl Hello {
         })
     }
 
-    /// Whether its sender's cluster is one whose nodes come and go.
+    /// Returns whether the sender's format level allows membership changes, so that it may be a
+    /// member that this node does not know yet.
     pub(crate) fn may_be_stranger(&self) -> bool {
         self.version_min >= LEVEL_OF_MEMBERS.into()
     }
 
-    /// The acceptor's answer. `is_member` says whether a node belongs to the cluster.
+    /// Validates the HELLO on the accepting side, and returns the WELCOME or the reason to refuse.
+    /// `is_member` reports whether a node belongs to the cluster.
     pub fn answer(
         &self,
         own: &Identity,
@@ -247,7 +253,7 @@ impl Hello {
         self.answer_demanding(own, is_member, (VERSION_MIN, VERSION_MAX))
     }
 
-    /// The same with the least and the most that is accepted as a version.
+    /// Acts as `answer`, but accepts only versions from `min` to `max`.
     pub(crate) fn answer_demanding(
         &self,
         own: &Identity,
@@ -288,7 +294,7 @@ impl Hello {
                 return Err(Refusal::LayoutDiffers(own.layout_digest));
             }
         }
-        // A client gets the codec that it requests, since its connection is short. Nodes must both request it.
+        // A client gets the codec that it requests. Two nodes use a codec only if both prefer it.
         let codec = match self.role {
             Role::Client => self.codec,
             Role::Peer if self.codec == own.codec => self.codec,
@@ -307,13 +313,14 @@ impl Hello {
     }
 }
 
-/// Whether node `from` dials node `to`: the lower id dials the higher, so that a pair of cores has one connection.
+/// Returns whether node `from` dials node `to`. The lower id dials the higher, so that a pair of
+/// cores has one connection.
 pub const fn dials(from: u32, to: u32) -> bool {
     from < to
 }
 
 impl Welcome {
-    /// As a frame.
+    /// Encodes the WELCOME as a frame.
     pub fn encode(&self) -> Outgoing {
         let wire = WireWelcome {
             version: self.version.into(),
@@ -330,7 +337,7 @@ impl Welcome {
         Outgoing::bare(Kind::WELCOME, wire.as_bytes())
     }
 
-    /// Reads a frame's head.
+    /// Decodes the head of a WELCOME frame.
     pub fn decode(head: &[u8]) -> Result<Welcome, BadHead> {
         let wire = WireWelcome::read_from_bytes(head).map_err(|_| BadHead)?;
         if wire.reserved != 0 || wire.reserved_too != [0; 4] {
@@ -348,7 +355,7 @@ impl Welcome {
         })
     }
 
-    /// The dialer's verdict on the answer to its `hello`.
+    /// Validates the WELCOME on the dialling side, against the `hello` that it answers.
     pub fn check(&self, hello: &Hello) -> Result<(), Refusal> {
         if self.cluster != hello.cluster {
             return Err(Refusal::WrongCluster(hello.cluster));

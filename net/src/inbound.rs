@@ -1,12 +1,15 @@
-//! The receiving half of a connection: bytes in, whole verified frames out, without copying long ones.
+//! The receiving half of a connection, which parses bytes into complete, verified frames without
+//! copying long ones.
 //!
-//! - Short frames are slices of a shared buffer. A long one gets a buffer of its size as soon as its header is there; from
-//!   then on exactly its own bytes are read, so the kernel writes them to their final place.
-//! - No buffer is held between frames: ten thousand idle connections hold nothing.
-//! - After an error the stream is lost: every further call returns the same error.
-//! - Head and bulk of every frame begin at an address divisible by 16.
+//! - Short frames are slices of a shared buffer. A long frame gets its own buffer as soon as its
+//!   header has arrived. From then on only that frame's bytes are read, so the kernel writes them
+//!   to their final location.
+//! - An idle connection holds no buffer, so ten thousand idle connections need no receive memory.
+//! - An error is permanent: every later call returns the same error.
+//! - The head and the bulk of every frame begin at an address divisible by 16.
 //!
-//! Hot path. Usage: take frames until `next_frame` returns `None`; then read into `space` and call `filled`.
+//! This code is on the hot path. Call `next_frame` until it returns `None`, then read into `space`
+//! and call `filled`.
 
 use std::ops::Range;
 
@@ -27,22 +30,23 @@ pub struct Inbound {
     cluster: u64,
     buffer: Option<Buffer>,
     filled: usize,
-    /// Of the frame at the start of the buffer, once its header is there.
+    /// The header of the frame at the start of the buffer, once that header has arrived.
     header: Option<Header>,
-    /// Over the bulk as far as it is there; only of an unpacked one.
+    /// The running checksum of the bulk received so far. A compressed bulk is checksummed only
+    /// after decompression.
     checksum: Checksum,
-    /// Where a packed bulk will be unpacked to.
+    /// The buffer into which a compressed bulk will be decompressed.
     unpacked: Option<Buffer>,
     began_at: u64,
     filled_at: u64,
-    /// Whether the last frame was a long one.
+    /// True if the last frame was longer than `READ_BYTES`.
     long: bool,
     failed: Option<FrameError>,
-    /// Whether the last buffer that it asked for was not there.
+    /// True if the pool had no buffer the last time that one was needed.
     is_starved: bool,
 }
 
-/// A receive buffer lent out for a read that outlives the borrow of its [`Inbound`], as an async one does.
+/// A receive buffer that is lent out for an asynchronous read, which cannot borrow its [`Inbound`].
 #[derive(Debug)]
 pub struct Lent {
     buffer: Buffer,
@@ -56,7 +60,8 @@ impl AsMut<[u8]> for Lent {
 }
 
 impl Inbound {
-    /// Receives frames of `cluster` within `limits` into buffers of `pool`.
+    /// Creates a receiver for frames of `cluster` within `limits`, which takes its buffers from
+    /// `pool`.
     pub fn new(pool: Pool, limits: FrameLimits, cluster: u64) -> Inbound {
         Inbound {
             pool,
@@ -75,21 +80,23 @@ impl Inbound {
         }
     }
 
-    /// Other limits and another pool apply from the next header on, once the handshake has identified the remote.
+    /// Switches to other limits and another pool for later frames. Call it once the handshake has
+    /// identified the other side.
     pub fn set_limits(&mut self, limits: FrameLimits, pool: Pool) {
         self.limits = limits;
         self.pool = pool;
     }
 
-    /// Where the next received bytes go; never empty. Call [`Inbound::next_frame`] until it answers `None` before.
+    /// Returns the buffer into which the caller must read next, which is never empty. First call
+    /// [`Inbound::next_frame`] until it returns `None`.
     ///
-    /// `PoolExhausted`: stop reading, and try again when frames were dropped.
+    /// After `PoolExhausted`, stop reading, and try again once frames have been dropped.
     pub fn space(&mut self) -> Result<&mut [u8], PoolExhausted> {
         let space = self.ready_space()?;
         Ok(&mut self.buffer.as_mut().expect("made ready above")[space])
     }
 
-    /// As [`Inbound::space`], but the buffer leaves until [`Inbound::restore`] brings it back.
+    /// Acts as [`Inbound::space`], but hands over the buffer until [`Inbound::restore`] returns it.
     pub fn lend(&mut self) -> Result<Lent, PoolExhausted> {
         let space = self.ready_space()?;
         Ok(Lent {
@@ -108,7 +115,8 @@ impl Inbound {
         self.filled(count, now);
     }
 
-    /// `count` bytes were received into the space at `now` (monotonic, ns).
+    /// Reports that `count` bytes were read into the buffer from `space`. `now` is the monotonic
+    /// time in nanoseconds.
     pub fn filled(&mut self, count: usize, now: u64) {
         let len = self.buffer.as_ref().map_or(0, |buffer| buffer.len());
         assert!(
@@ -125,7 +133,8 @@ impl Inbound {
         }
     }
 
-    /// The next whole frame, its checksums verified; `None` until more bytes are there.
+    /// Returns the next complete frame with verified checksums, or `None` until more bytes have
+    /// arrived.
     pub fn next_frame(&mut self) -> Result<Option<Frame>, FrameError> {
         if let Some(error) = self.failed {
             return Err(error);
@@ -136,14 +145,15 @@ impl Inbound {
         })
     }
 
-    /// Gives an unused buffer back to the pool: nothing more to read for now.
+    /// Returns an empty receive buffer to the pool. Call it when the socket has nothing more to
+    /// read.
     pub fn rest(&mut self) {
         if self.filled == 0 {
             self.buffer = None;
         }
     }
 
-    /// Drops received bytes: no more frames are needed.
+    /// Drops all received bytes and buffers, because no more frames are needed.
     pub fn abandon(&mut self) {
         self.buffer = None;
         self.unpacked = None;
@@ -151,17 +161,19 @@ impl Inbound {
         self.filled = 0;
     }
 
-    /// When the first byte of an unfinished frame was there; `None` between frames.
+    /// Returns when the first byte of an incomplete frame arrived, or `None` between frames.
     pub fn unfinished_since(&self) -> Option<u64> {
         (self.filled > 0).then_some(self.began_at)
     }
 
-    /// When the last byte of an unfinished frame came, if it keeps a buffer; `None` for one that waits for a buffer itself.
+    /// Returns when the latest byte of an incomplete frame arrived. Returns `None` between frames,
+    /// and while the frame waits for a buffer, which is not the sender's fault.
     pub fn idle_since(&self) -> Option<u64> {
         (self.filled > 0 && !self.is_starved).then_some(self.filled_at)
     }
 
-    /// Makes the buffer fit for the frame at hand and says which part of it may be filled.
+    /// Makes the buffer large enough for the current frame, and returns the range that the next
+    /// read may fill.
     fn ready_space(&mut self) -> Result<Range<usize>, PoolExhausted> {
         self.is_starved = true;
         let space = self.find_space()?;
@@ -174,7 +186,8 @@ impl Inbound {
             .header
             .map_or(HEADER_BYTES, |header| header.frame_bytes());
         if self.header.is_some() && self.filled >= needed {
-            // Whole, but there was no buffer to unpack it to: `next_frame` tries again.
+            // The frame is complete, but no buffer was free to decompress it. `next_frame` will
+            // retry.
             return Err(PoolExhausted);
         }
         if let Some(header) = self.header.filter(|header| header.codec == Codec::Lz4)
@@ -243,7 +256,7 @@ impl Inbound {
         self.finish(header).map(Some)
     }
 
-    /// The whole frame is there: verifies it and cuts it off the buffer.
+    /// Verifies a completely received frame, and splits it off the buffer.
     fn finish(&mut self, header: Header) -> Result<Frame, FrameError> {
         let buffer = self.buffer.as_mut().expect("the frame is in it");
         let (head, bulk) = (header.head_range(), header.bulk_range());
@@ -263,7 +276,8 @@ impl Inbound {
                 let len = header.raw_bulk_len as usize;
                 unpack(&buffer[bulk.clone()], &mut unpacked[..len])?;
                 self.checksum.update(&unpacked[..len]);
-                // Padded, so that what follows in a shared buffer begins aligned too.
+                // Split at the padded length, so that the next frame in a shared buffer is aligned
+                // too.
                 Some(unpacked.split_to(padded(len)).slice(..len))
             }
         };

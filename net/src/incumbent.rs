@@ -1,10 +1,11 @@
-//! Tells a restarted peer from a second process with the same node number.
+//! Distinguishes a restarted peer from a second process with the same node id.
 //!
-//! Both connect with a new incarnation while the old connection is still open. After a restart the
-//! old connection stays silent, whereas a process that still runs keeps sending heartbeats.
+//! Both connect with a new incarnation while the old connection, the incumbent, is still open.
+//! After a restart the old connection stays silent, whereas a process that still runs keeps sending
+//! heartbeats.
 
-/// Attempts that are further apart than this belong to different challenges. It exceeds the longest
-/// pause between two dials.
+/// The gap in nanoseconds after which an attempt to replace a connection counts as a first attempt
+/// again. It exceeds the longest pause between two dials.
 const CHALLENGE_GAP_NS: u64 = 5_000_000_000;
 
 /// The liveness of a peer's open connection, and the attempts of other processes to replace it.
@@ -12,19 +13,20 @@ const CHALLENGE_GAP_NS: u64 = 5_000_000_000;
 pub(crate) struct Incumbent {
     /// The time at which the last frame arrived.
     pub(crate) heard_at: u64,
-    /// The times of the first and the latest attempt.
+    /// The times of the first and the latest attempt by another process to replace the connection.
     challenge: Option<(u64, u64)>,
 }
 
 impl Incumbent {
-    /// Returns whether another process may take the place. The first attempt always fails, because
-    /// this core may itself have been paused and may not have read the incumbent's frames yet.
+    /// Returns whether another process may replace this connection. The first attempt always fails,
+    /// because this core may itself have been paused and may not have read the incumbent's frames
+    /// yet.
     pub(crate) fn gives_way(&self, timeout: u64, now: u64) -> bool {
         self.challenged_since(now).is_some() && now.saturating_sub(self.heard_at) >= timeout
     }
 
-    /// Records a refused attempt. Returns true if both processes are certainly alive, because the
-    /// incumbent was heard a whole timeout after the first attempt.
+    /// Records a refused attempt to replace this connection. Returns true if both processes are
+    /// certainly alive, because the incumbent was heard a full timeout after the first attempt.
     pub(crate) fn challenged(&mut self, timeout: u64, now: u64) -> bool {
         let first = self.challenged_since(now).unwrap_or(now);
         self.challenge = Some((first, now));

@@ -1,6 +1,7 @@
-//! Questions about a node itself, over the same interface: the heads of INSPECT and REPORT. The answer is the bulk.
+//! The INSPECT and REPORT frames, with which a client requests information about a node itself.
 //!
-//! - Decoding is total and canonical, as for requests.
+//! This module defines their heads. The information is the bulk of the REPORT frame. Decoding never
+//! panics, and every value has exactly one encoding.
 
 use zerocopy::little_endian::U64;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -8,42 +9,43 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 use crate::frame::BadHead;
 use crate::request::Status;
 
-/// Bytes of an INSPECT's head.
+/// The size of an INSPECT frame's head in bytes.
 pub const INSPECT_HEAD_BYTES: usize = 32;
-/// Bytes of a REPORT's head.
+/// The size of a REPORT frame's head in bytes.
 pub const REPORT_HEAD_BYTES: usize = 16;
 
-/// The topic of a question.
+/// The information that an INSPECT frame requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Topic {
-    /// Groups, leaders, peers, limits, counters.
+    /// The node's groups, leaders, peers, limits and counters.
     Status = 0,
-    /// The stages' histograms.
+    /// The latency histograms of the stages of a turn.
     Histograms = 1,
-    /// Members, groups, cores.
+    /// The cluster's members, groups and cores.
     Layout = 2,
-    /// The digest of each group's state and the index it reflects; the argument names one group, or all by `u64::MAX`.
+    /// The digest of each group's state, with the applied index. The argument selects one group, or
+    /// all groups if it is `u64::MAX`.
     Digests = 3,
 }
 
-/// Head of an INSPECT.
+/// The head of an INSPECT frame, which requests information about a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct InspectHead {
-    /// Chosen by the client, echoed in the report.
+    /// A request id, which the client chooses and the report repeats.
     pub id: u64,
-    /// The topic.
+    /// The requested information.
     pub topic: Topic,
     /// The topic's argument; 0 if it has none.
     pub argument: u64,
 }
 
-/// Head of a REPORT.
+/// The head of a REPORT frame, which answers an INSPECT.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReportHead {
-    /// Of the question.
+    /// The id of the INSPECT that this frame answers.
     pub id: u64,
-    /// Whether it could be answered.
+    /// The result of the request.
     pub status: Status,
 }
 
@@ -69,7 +71,7 @@ const _: () = assert!(size_of::<WireInspect>() == INSPECT_HEAD_BYTES);
 const _: () = assert!(size_of::<WireReport>() == REPORT_HEAD_BYTES);
 
 impl InspectHead {
-    /// The bytes of this head.
+    /// Returns the head's wire encoding.
     pub fn encode(&self) -> [u8; INSPECT_HEAD_BYTES] {
         zerocopy::transmute!(WireInspect {
             id: self.id.into(),
@@ -80,7 +82,7 @@ impl InspectHead {
         })
     }
 
-    /// Reads a frame's head.
+    /// Decodes the head of an INSPECT frame.
     pub fn decode(head: &[u8]) -> Result<InspectHead, BadHead> {
         let wire = WireInspect::read_from_bytes(head).map_err(|_| BadHead)?;
         if wire.reserved != [0; 7] || wire.reserved_too != [0; 8] {
@@ -102,7 +104,7 @@ impl InspectHead {
 }
 
 impl ReportHead {
-    /// The bytes of this head.
+    /// Returns the head's wire encoding.
     pub fn encode(&self) -> [u8; REPORT_HEAD_BYTES] {
         zerocopy::transmute!(WireReport {
             id: self.id.into(),
@@ -111,7 +113,7 @@ impl ReportHead {
         })
     }
 
-    /// Reads a frame's head.
+    /// Decodes the head of a REPORT frame.
     pub fn decode(head: &[u8]) -> Result<ReportHead, BadHead> {
         let wire = WireReport::read_from_bytes(head).map_err(|_| BadHead)?;
         if wire.reserved != [0; 7] {

@@ -1,25 +1,31 @@
-//! Brings frames to a peer or a client, whole and verified, over any stream of bytes.
+//! Delivers complete, verified frames to peers and clients over any byte stream.
+//!
+//! A frame has a fixed header, a small *head* with the fields of a message, and a *bulk* with its
+//! payload. A *peer* is the core with the same number on another node.
 //!
 //! ```text
-//! transport/tcp   transport/memory       sockets or simulated wires: they only move bytes
-//!         endpoint                       all connections of a core: remotes, limits, timeouts, events
-//! connection   dialer   slots   config   one connection; when to dial again; the table of connections
-//! inbound   outbound   handshake         bytes to frames, frames to bytes, identities
-//! write_queue                            queued bytes to sockets
-//! frame   pool   codec   checksum        the format, the memory
-//! envelope  request  inspect  refusal    what the heads of frames hold
-//! client   session                       the other end of a client's connection
-//! placement                              the core and the nodes of each group
-//! tigerbeetle                            TigerBeetle's protocol, for its clients
+//! transport/tcp   transport/memory       sockets or simulated wires, which only move bytes
+//!         endpoint                       all connections of a core: limits, timeouts, events
+//! connection   dialer   slots   config   one connection; reconnecting; the table of connections
+//! inbound   outbound   handshake         parsing frames, queueing frames, identifying both sides
+//! write_queue                            vectored writes to sockets
+//! frame   pool   codec   checksum        the frame format, receive buffers, compression, CRC-32
+//! envelope  request  inspect  refusal    the heads of the kinds of frames
+//! client   session                       the client's side of a connection
+//! placement                              the assignment of groups to cores and nodes
+//! tls                                    mutual TLS, and the rights that certificates grant
+//! tigerbeetle                            TigerBeetle's client protocol
 //! ```
 //!
-//! - It knows nothing of Raft or the disk: messages and records are bytes with a group's number.
-//! - Everything between the sockets and the shard is sans-IO: bytes and `now` in, frames and events out. The same code
-//!   runs over sockets, in the simulator and under a fuzzer.
+//! - The crate knows nothing of Raft or the disk. To it, a message is bytes with a group's number.
+//! - Everything between the sockets and the shard is sans-IO: it takes bytes and the current time,
+//!   and returns frames and events. The same code therefore runs over sockets, in the simulator and
+//!   under a fuzzer.
 //! - Received bytes are verified completely before they are returned, and cannot cause a panic.
-//! - Every queue and buffer is bounded (`limits`): a full one returns `Busy`, stops reading, or refuses with a reason.
+//! - Every queue and buffer is bounded (see `limits`). At a limit, the crate returns `Busy`, stops
+//!   reading, or refuses a connection with a reason.
 //!
-//! The bytes are drawn in `docs/formats-net.md`.
+//! `docs/formats-net.md` describes the wire format.
 
 pub mod checksum;
 pub mod client;

@@ -1,75 +1,87 @@
-//! Every bound of the network, in one place, with the relations that must hold between them.
+//! All limits of the network layer, and the relations that must hold between them.
 //!
-//! - A length on the wire is compared with its bound before anything is allocated for it.
-//! - A full queue answers "busy", an exhausted pool stops reading, a full endpoint refuses by name.
-//! - Constants are part of the format or of its safety; [`Limits`] is what an operator may tune.
+//! - A received length is compared with its limit before memory is allocated for it.
+//! - A full send queue returns `Busy`, an exhausted buffer pool stops reads, and a full endpoint
+//!   refuses connections with a reason.
+//! - The constants are fixed parts of the protocol or its implementation. An operator may tune the
+//!   values in [`Limits`].
 
 /// 1,024 bytes.
 pub const KIB: usize = 1024;
 /// 1,048,576 bytes.
 pub const MIB: usize = 1024 * KIB;
 
-/// Bytes of a frame's header.
+/// The size of a frame's header in bytes.
 pub const HEADER_BYTES: usize = 64;
-/// Head and bulk are padded with zeros to this on the wire, so that each begins aligned in the receive buffer.
+/// The multiple of bytes to which head and bulk are padded with zeros, so that each is aligned in
+/// the receive buffer.
 pub const ALIGNMENT: usize = 16;
 
-/// Longest head of HELLO, WELCOME and GOODBYE; they carry no bulk.
+/// The maximum size in bytes of the head of a HELLO, WELCOME or GOODBYE frame. These frames have no
+/// bulk.
 pub const HANDSHAKE_HEAD_BYTES_MAX: usize = 256;
-/// Longest head between a client and a node.
+/// The maximum size in bytes of a head between a client and a node.
 pub const CLIENT_HEAD_BYTES_MAX: usize = 4 * KIB;
-/// Longest decoded bulk between a client and a node: 8,190 records of 128 bytes and a little.
+/// The maximum uncompressed size in bytes of a bulk between a client and a node. It fits 8,190
+/// records of 128 bytes.
 pub const CLIENT_BULK_BYTES_MAX: usize = MIB;
-/// Longest head between two nodes.
+/// The maximum size in bytes of a head between two nodes.
 pub const HEAD_BYTES_MAX: usize = 256 * KIB;
-/// Longest decoded bulk between two nodes.
+/// The maximum uncompressed size in bytes of a bulk between two nodes.
 pub const PEER_BULK_BYTES_MAX: usize = 4 * MIB;
-/// Longest single message inside an envelope.
+/// The maximum size in bytes of one message in an envelope, without its bulk.
 pub const MESSAGE_BYTES_MAX: usize = 64 * KIB;
 
-/// What one small read may bring: the size of the buffers that short frames share.
+/// The size in bytes of the receive buffers that short frames share. A longer frame gets its own
+/// buffer.
 pub const READ_BYTES: usize = 64 * KIB;
-/// What is read after a long frame, where another long one is likely and its beginning would be moved.
+/// The number of bytes to read after a long frame. The next frame is probably long too, and the
+/// bytes read here must then be copied to its own buffer.
 pub const LOOKAHEAD_BYTES: usize = 4 * KIB;
-/// Pieces of bulk below this are copied beside the headers, longer ones are lent.
+/// The size in bytes below which a piece of bulk is copied into the send buffer. Longer pieces are
+/// sent without a copy.
 pub const COPY_BYTES_MAX: usize = 4 * KIB;
-/// Pieces below this are hashed again where their checksum could be combined; above, combining is cheaper.
+/// The size in bytes from which combining a piece's known checksum is cheaper than hashing the
+/// piece again.
 pub const COMBINE_BYTES_MIN: usize = 8 * KIB;
-/// Bulk below this is not worth compressing.
+/// The size in bytes below which a bulk is not worth compressing.
 pub const COMPRESS_BYTES_MIN: usize = KIB;
 
-/// While receive buffers are scarce, a connection may pause for this long within a frame.
+/// The longest pause in the middle of a frame that a connection is allowed while receive buffers
+/// are scarce, in nanoseconds.
 pub const HOARD_IDLE_NS: u64 = 1_000_000_000;
-/// Nor longer than this from the frame's first byte.
+/// The longest time that receiving one frame may take while receive buffers are scarce, in
+/// nanoseconds.
 pub const HOARD_NS: u64 = 10_000_000_000;
 
-/// How long the parts of a frame may be.
+/// The size limits for the parts of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FrameLimits {
-    /// Bound of `head_len`.
+    /// The maximum size of the head in bytes.
     pub head_bytes_max: usize,
-    /// Bound of `raw_bulk_len`, and so of `bulk_len`.
+    /// The maximum size of the bulk in bytes, compressed or not.
     pub bulk_bytes_max: usize,
 }
 
 impl FrameLimits {
-    /// Until the handshake is done.
+    /// The limits that apply until the handshake is complete.
     pub const HANDSHAKE: FrameLimits = FrameLimits {
         head_bytes_max: HANDSHAKE_HEAD_BYTES_MAX,
         bulk_bytes_max: 0,
     };
-    /// Between a client and a node.
+    /// The limits between a client and a node.
     pub const CLIENT: FrameLimits = FrameLimits {
         head_bytes_max: CLIENT_HEAD_BYTES_MAX,
         bulk_bytes_max: CLIENT_BULK_BYTES_MAX,
     };
-    /// Between two nodes.
+    /// The limits between two nodes.
     pub const PEER: FrameLimits = FrameLimits {
         head_bytes_max: HEAD_BYTES_MAX,
         bulk_bytes_max: PEER_BULK_BYTES_MAX,
     };
 
-    /// Bytes of the longest frame within these limits, header and padding included.
+    /// Returns the size in bytes of the longest frame within these limits, including header and
+    /// padding.
     pub const fn frame_bytes_max(&self) -> usize {
         HEADER_BYTES
             + self.head_bytes_max.next_multiple_of(ALIGNMENT)
@@ -77,37 +89,45 @@ impl FrameLimits {
     }
 }
 
-/// What an operator may tune; `Default` is what production starts with. All of it is per core.
+/// The network limits that an operator may tune. All of them apply per core, and `Default` gives
+/// the production values.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Clients that may be connected at once.
+    /// The maximum number of connected clients.
     pub clients_max: usize,
-    /// Incoming connections in the handshake, and refused ones that are sent the reason. Half of them are reserved for the
-    /// addresses of peers.
+    /// The maximum number of incoming connections that are in their handshake or closing. Half of
+    /// them are reserved for the addresses of peers.
     pub handshakes_max: usize,
-    /// Bytes of receive buffers for clients and handshakes, lent frames included.
+    /// The maximum total size in bytes of the receive buffers for clients and handshakes, including
+    /// those that frames still use.
     pub client_pool_bytes_max: usize,
-    /// Bytes of receive buffers for peers, lent frames included.
+    /// The maximum total size in bytes of the receive buffers for peers, including those that
+    /// frames still use.
     pub peer_pool_bytes_max: usize,
-    /// Bytes queued to one client before `send` answers `Busy`.
+    /// The number of bytes that may be queued for one client before `send` returns `Busy`.
     pub client_queue_bytes_max: usize,
-    /// Bytes queued to one peer before `send` answers `Busy`.
+    /// The number of bytes that may be queued for one peer before `send` returns `Busy`.
     pub peer_queue_bytes_max: usize,
-    /// Frames queued to one connection before `send` answers `Busy`.
+    /// The number of frames that may be queued for one connection before `send` returns `Busy`.
     pub queue_frames_max: usize,
-    /// Bytes read from one connection in one poll: what one busy connection may take from the others.
+    /// The number of bytes after which a poll stops reading from one connection, so that a busy
+    /// connection cannot starve the others.
     pub read_bytes_per_poll_max: usize,
-    /// Bytes read from all connections in one poll, one share more at most: what keeps turns short.
+    /// The number of bytes after which a poll stops reading altogether, which keeps turns short.
+    /// The last connection read may exceed it by its own share.
     pub poll_bytes_max: usize,
-    /// From accept or dial to the end of the handshake.
+    /// The time allowed from accepting or dialling a connection to the end of its handshake, in
+    /// nanoseconds.
     pub handshake_timeout_ns: u64,
-    /// From the first byte of a frame to its last.
+    /// The time allowed from the first byte of a frame to its last, in nanoseconds.
     pub frame_timeout_ns: u64,
-    /// How long a queue may stall before the connection is closed.
+    /// The time for which a send queue may make no progress before its connection is closed, in
+    /// nanoseconds.
     pub stall_timeout_ns: u64,
-    /// First pause before a peer is dialled again; doubles with each failure.
+    /// The first delay before a peer is dialled again, in nanoseconds. It doubles with each
+    /// failure.
     pub redial_ns_min: u64,
-    /// Longest pause before a peer is dialled again.
+    /// The longest delay before a peer is dialled again, in nanoseconds.
     pub redial_ns_max: u64,
 }
 
@@ -135,15 +155,16 @@ impl Default for Limits {
 
 // A full batch of 128-byte records fits into a client's frame.
 const _: () = assert!(8190 * 128 <= CLIENT_BULK_BYTES_MAX);
-// What a client may send, a leader can replicate in one envelope, with room for others.
+// A leader can replicate the largest client request in one envelope, with space left for other
+// messages.
 const _: () = assert!(2 * CLIENT_BULK_BYTES_MAX <= PEER_BULK_BYTES_MAX);
 // A message fits into an empty envelope, with its entry and the heartbeat.
 const _: () = assert!(MESSAGE_BYTES_MAX + 128 <= HEAD_BYTES_MAX);
-// Short heads land in the small buffers: only bulk makes a client's frame long.
+// A client's header and head fit into a shared buffer, so only its bulk can make a frame long.
 const _: () = assert!(HEADER_BYTES + CLIENT_HEAD_BYTES_MAX < READ_BYTES);
-// A read always has room for the header of a frame.
+// Every read has space for at least a frame's header.
 const _: () = assert!(HEADER_BYTES <= LOOKAHEAD_BYTES && LOOKAHEAD_BYTES < READ_BYTES);
 const _: () = assert!(HEADER_BYTES.is_multiple_of(ALIGNMENT));
-// Lengths travel as u32 and are counted as usize.
+// Lengths are `u32` on the wire and `usize` in memory, so the conversions must be lossless.
 const _: () = assert!(size_of::<usize>() >= size_of::<u32>());
 const _: () = assert!(FrameLimits::PEER.frame_bytes_max() <= u32::MAX as usize);

@@ -1,11 +1,15 @@
-//! The sending half of a connection: a bounded queue of frames, returned as slices to write.
+//! The sending half of a connection: a bounded queue of frames, which it hands out as slices to
+//! write.
 //!
-//! - A frame is queued whole or not at all; beyond the limits the result is `Busy`.
-//! - Headers, heads and short pieces of bulk are copied together; long pieces are borrowed, never copied.
-//! - An empty queue takes any frame within the limits, so that no frame is unsendable.
-//! - A frame's token is returned once, when its last byte was written, in the order of queueing.
+//! - A frame is queued completely or not at all. Beyond the limits, the result is `Busy`.
+//! - Headers, heads and short pieces of bulk are copied into one gather buffer. Long pieces are
+//!   shared, never copied.
+//! - An empty queue accepts any frame within the frame limits, so every valid frame can be sent
+//!   eventually.
+//! - A frame's token is returned once its last byte was written, in the order of queueing.
 //!
-//! Hot path. Usage: `push` frames; write `slices` (or `next_chunk`); call `wrote`, then `next_sent`.
+//! This code is on the hot path. Call `push` for each frame, write `slices` (or `next_chunk`), and
+//! then call `wrote` and `next_sent`.
 
 use std::collections::VecDeque;
 use std::io::IoSlice;
@@ -20,11 +24,11 @@ use crate::limits::{
 };
 use crate::transport::{Outgoing, SendError};
 
-/// Gathered bytes are allocated in pieces of this size and reused.
+/// The size in bytes of a gather buffer, into which the short parts of frames are copied.
 const GATHER_BYTES: usize = 64 * KIB;
-/// Emptied frames kept for reuse.
+/// The maximum number of emptied frames that are kept for reuse.
 const SPARES_MAX: usize = 8;
-/// A spare's head longer than this is not kept.
+/// The largest head capacity, in bytes, with which an emptied frame is kept for reuse.
 const SPARE_HEAD_BYTES_MAX: usize = 64 * KIB;
 
 /// The sending half of a connection.
@@ -36,23 +40,24 @@ pub struct Outbound {
     bytes_max: usize,
     frames_max: usize,
     packer: Option<Packer>,
-    /// Used if the handshake agreed on no codec.
+    /// The adaptive compressor, which is used if the handshake agreed on no codec.
     pub(crate) thrifty: ThriftyPacker,
-    /// Sealed pieces, in order; the first may be written in part.
+    /// The immutable pieces that wait to be written, in order. The first may be partly written.
     pieces: VecDeque<Bytes>,
-    /// Gathered bytes behind the last piece.
+    /// The gather buffer, whose bytes follow the last of `pieces`.
     gathered: BytesMut,
-    /// Bytes ever queued and ever written: their difference is in the queue.
+    /// The total number of bytes ever queued. The queue holds this many minus `written`.
     queued: u64,
     written: u64,
-    /// Where each queued frame ends, counted as `queued`, and its token.
+    /// The end offset, on the scale of `queued`, and the token of each queued frame.
     ends: VecDeque<(u64, u64)>,
     sent: VecDeque<u64>,
     spares: Vec<Outgoing>,
 }
 
 impl Outbound {
-    /// A queue of at most `bytes_max` bytes and `frames_max` frames for `cluster`.
+    /// Creates a queue for frames of `cluster`, which holds at most `bytes_max` bytes and
+    /// `frames_max` frames.
     pub fn new(cluster: u64, limits: FrameLimits, bytes_max: usize, frames_max: usize) -> Outbound {
         Outbound {
             cluster,
@@ -72,7 +77,7 @@ impl Outbound {
         }
     }
 
-    /// What the handshake agreed on holds from the next frame on.
+    /// Applies the version, codec and limits that the handshake agreed on, from the next frame on.
     pub fn agree(&mut self, version: u16, codec: Codec, limits: FrameLimits, bytes_max: usize) {
         self.version = version;
         self.packer = (codec == Codec::Lz4).then(Packer::default);
@@ -80,18 +85,19 @@ impl Outbound {
         self.bytes_max = bytes_max;
     }
 
-    /// Queues a frame, whole or not at all.
+    /// Queues a frame, completely or not at all.
     ///
     /// # Panics
-    /// If the frame exceeds the limits of this connection.
+    /// Panics if the frame exceeds the limits of this connection.
     pub fn push(&mut self, mut frame: Outgoing) -> Result<(), SendError> {
         self.offer(&mut frame)
     }
 
-    /// As [`Outbound::push`], but a frame that is not queued stays as it was; one that is queued is left empty.
+    /// Acts as [`Outbound::push`], but borrows the frame. A refused frame stays unchanged, and a
+    /// queued one is left empty.
     ///
     /// # Panics
-    /// If the frame exceeds the limits of this connection.
+    /// Panics if the frame exceeds the limits of this connection.
     pub fn offer(&mut self, frame: &mut Outgoing) -> Result<(), SendError> {
         let raw_len: usize = frame.bulk.iter().map(Bytes::len).sum();
         assert!(
@@ -153,7 +159,7 @@ impl Outbound {
         Ok(())
     }
 
-    /// Fills `out` with the next pieces to write, in order; answers how many.
+    /// Fills `out` with the next pieces to write, in order, and returns their number.
     pub fn slices<'a>(&'a self, out: &mut [IoSlice<'a>]) -> usize {
         let gathered = Some(&self.gathered[..]).filter(|bytes| !bytes.is_empty());
         let pieces = self.pieces.iter().map(|piece| &piece[..]).chain(gathered);
@@ -163,14 +169,14 @@ impl Outbound {
             .count()
     }
 
-    /// The next piece to write; empty if there is none.
+    /// Returns the next piece to write, which is empty if the queue is.
     pub fn next_chunk(&self) -> &[u8] {
         self.pieces
             .front()
             .map_or(&self.gathered[..], |piece| &piece[..])
     }
 
-    /// As [`Outbound::next_chunk`], but shared: for a write that outlives the borrow, as an async one does.
+    /// Acts as [`Outbound::next_chunk`], but returns a shared handle, for an asynchronous write.
     pub fn lend_chunk(&mut self) -> Option<Bytes> {
         if self.pieces.is_empty() {
             self.seal();
@@ -178,7 +184,7 @@ impl Outbound {
         self.pieces.front().cloned()
     }
 
-    /// `count` bytes were written, from the start of what was handed out.
+    /// Removes the first `count` bytes from the queue, because they were written.
     pub fn wrote(&mut self, count: usize) {
         assert!(
             count <= self.bytes_queued(),
@@ -209,32 +215,33 @@ impl Outbound {
         }
     }
 
-    /// The token of the next frame that was written completely.
+    /// Removes and returns the token of the next frame that was written completely.
     pub fn next_sent(&mut self) -> Option<u64> {
         self.sent.pop_front()
     }
 
-    /// Bytes in the queue.
+    /// Returns the number of bytes in the queue.
     pub fn bytes_queued(&self) -> usize {
         usize::try_from(self.queued - self.written).expect("bounded by the queue")
     }
 
-    /// Frames in the queue.
+    /// Returns the number of frames in the queue.
     pub fn frames_queued(&self) -> usize {
         self.ends.len()
     }
 
-    /// Whether everything was written.
+    /// Returns whether everything was written.
     pub fn is_empty(&self) -> bool {
         self.queued == self.written
     }
 
-    /// Bytes ever written: standing still while not empty means that the other end does not read.
+    /// Returns the total number of bytes written. If it stops growing while the queue is not empty,
+    /// the other side is not reading.
     pub fn bytes_written(&self) -> u64 {
         self.written
     }
 
-    /// A frame that was sent, emptied, its memory to be used again.
+    /// Returns an emptied frame whose memory can be reused, if there is one.
     pub fn spare(&mut self) -> Option<Outgoing> {
         self.spares.pop()
     }

@@ -1,26 +1,29 @@
-//! Placement: the core and the nodes of each group, as every node and every client computes them.
+//! The assignment of groups to cores and nodes, which every node and every client computes in the
+//! same way.
 //!
-//! - A group is on the same core of every node.
-//! - The order of the nodes rotates from group to group, so that leaders spread over them.
+//! - A group runs on the same core of every node.
+//! - The preferred order of the nodes rotates from group to group, so that leaders are spread over
+//!   the nodes.
 
-/// The core that has a group.
+/// Returns the core that runs `group`.
 ///
 /// # Panics
-/// Without cores.
+/// Panics if `cores` is 0.
 #[must_use]
 pub fn core_of(group: u64, cores: u16) -> u16 {
     u16::try_from(group % u64::from(cores)).expect("a remainder of a u16")
 }
 
-/// The groups of a core, in order.
+/// Returns the groups that `core` runs, in ascending order.
 ///
 /// # Panics
-/// Without cores.
+/// Panics if `cores` is 0.
 pub fn groups_of(core: u16, cores: u16, groups: u64) -> impl Iterator<Item = u64> + use<> {
     (u64::from(core)..groups).step_by(usize::from(cores))
 }
 
-/// Positions of a group's nodes in the layout, in order of preference for leadership.
+/// Returns the positions of the nodes in the layout, in the order in which they are preferred as
+/// the leader of `group`.
 pub fn ranks_of(group: u64, nodes: usize) -> impl Iterator<Item = usize> + use<> {
     let first = group.checked_rem(nodes as u64).unwrap_or(0);
     let first = usize::try_from(first).expect("fewer nodes than usize");

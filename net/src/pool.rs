@@ -1,14 +1,18 @@
-//! Receive buffers: a limited amount of memory that frames are slices of, and that is reclaimed automatically.
+//! A bounded pool of receive buffers, which frames share without copying and which are reclaimed
+//! automatically.
 //!
-//! - The bytes of all buffers, free, being filled or used by frames, never exceed the limit set at the start.
-//! - A frame is a slice of a buffer and may be dropped on any core; the pool keeps a handle on every buffer and reuses it
-//!   once no slice is left.
-//! - Small buffers take at most half of the bytes: the beginnings of long frames cannot use up the memory for the rest of
-//!   them.
+//! - The total size of all buffers, whether free, being filled or used by frames, never exceeds the
+//!   pool's limit.
+//! - A frame is a reference-counted slice of a buffer, and may be dropped on any core. The pool
+//!   keeps a handle to every buffer, and reuses the buffer once no slice is left.
+//! - Small buffers take at most half of the limit. Otherwise the beginnings of many long frames
+//!   could use up the memory that is needed to complete them.
 //! - Every buffer begins at an address divisible by 64.
-//! - The lock is taken once per buffer, not per frame, by the one core that owns the pool.
+//! - The pool's lock is taken once per buffer, not per frame, and only by the core that owns the
+//!   pool.
 //!
-//! One per core and kind of remote (peers, clients): a flood of clients cannot take the peers' memory.
+//! Each core has one pool for peers and one for clients, so a flood of clients cannot take the
+//! peers' memory.
 
 #![expect(
     unsafe_code,
@@ -25,13 +29,16 @@ use thiserror::Error;
 use crate::limits::{FrameLimits, KIB, READ_BYTES};
 
 const ADDRESS_ALIGNMENT: usize = 64;
-/// Space beyond the round size: a frame whose bulk is a power of two also has heads.
+/// The extra bytes in the larger size classes, so that a frame whose bulk is a power of two fits
+/// with its header and head.
 const SLACK_BYTES: usize = 16 * KIB;
-/// Sizes: 64 KiB doubled up to 4 MiB and the slack, and one for the longest frame.
+/// The number of size classes: seven that double from 64 KiB to 4 MiB, and one for the longest
+/// frame.
 const CLASSES: usize = 8;
-/// A used buffer with this much room left serves another connection's short frames.
+/// The number of unused bytes with which a partly used buffer can still receive another
+/// connection's short frames.
 const ROOM_BYTES_MIN: usize = 16 * KIB;
-/// Lent buffers looked at before a new one is made.
+/// The number of shared buffers that the pool tries to reclaim before it allocates a new one.
 const LOOKS: usize = 8;
 
 const fn class_bytes(class: usize) -> usize {
@@ -49,18 +56,19 @@ const fn class_bytes(class: usize) -> usize {
 const _: () = assert!(class_bytes(CLASSES - 1) > class_bytes(CLASSES - 2));
 const _: () = assert!(ROOM_BYTES_MIN < READ_BYTES);
 
-/// All buffers are in use: stop reading until frames are dropped.
+/// The error when all receive buffers are in use. The caller should stop reading until frames are
+/// dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("all receive buffers are in use")]
 pub struct PoolExhausted;
 
-/// A bounded stock of receive buffers. Cloning clones the handle.
+/// A bounded pool of receive buffers. A clone is another handle to the same pool.
 #[derive(Clone, Debug)]
 pub struct Pool {
     free_lists: Arc<Mutex<FreeLists>>,
 }
 
-/// A buffer being filled. Goes back to its pool when dropped.
+/// A receive buffer that is being filled. It returns to its pool when it is dropped.
 #[derive(Debug)]
 pub struct Buffer {
     bytes: BytesMut,
@@ -73,23 +81,24 @@ struct FreeLists {
     free_list: [FreeList; CLASSES],
     bytes_max: usize,
     bytes_allocated: usize,
-    /// Of those, bytes of the smallest class.
+    /// The part of `bytes_allocated` that belongs to the smallest size class.
     bytes_small: usize,
     exhausted: u64,
 }
 
 #[derive(Debug, Default)]
 struct FreeList {
-    /// Whole and unshared.
+    /// The buffers that are entirely unused.
     free: Vec<BytesMut>,
-    /// Used in part, with room left for short frames.
+    /// The partly used buffers that have space left for short frames.
     roomy: Vec<BytesMut>,
-    /// Shared with frames that are still alive.
+    /// The buffers that frames still referred to when they were last checked.
     lent: VecDeque<BytesMut>,
 }
 
 impl Pool {
-    /// A pool that never holds more than `bytes_max` bytes. Memory is allocated as needed, and kept.
+    /// Creates a pool that never holds more than `bytes_max` bytes. Memory is allocated on demand
+    /// and then kept.
     pub fn new(bytes_max: usize) -> Pool {
         let free_lists = FreeLists {
             free_list: std::array::from_fn(|_| FreeList::default()),
@@ -103,7 +112,7 @@ impl Pool {
         }
     }
 
-    /// A buffer of at least `bytes` bytes, its content arbitrary.
+    /// Returns a buffer of at least `bytes` bytes, with arbitrary content.
     pub fn take(&self, bytes: usize) -> Result<Buffer, PoolExhausted> {
         let class = (0..CLASSES)
             .find(|&class| class_bytes(class) >= bytes)
@@ -116,17 +125,18 @@ impl Pool {
         })
     }
 
-    /// A buffer for a read of unknown length: the rest of a used one, or a small one.
+    /// Returns a buffer for a read of unknown length: the rest of a partly used buffer, or one of
+    /// the smallest class.
     pub fn take_for_reading(&self) -> Result<Buffer, PoolExhausted> {
         self.take(ROOM_BYTES_MIN)
     }
 
-    /// Bytes of all buffers that exist.
+    /// Returns the total size of all allocated buffers in bytes.
     pub fn bytes_allocated(&self) -> usize {
         self.lock().bytes_allocated
     }
 
-    /// How often a buffer was refused.
+    /// Returns how often a request for a buffer has failed.
     pub fn exhausted(&self) -> u64 {
         self.lock().exhausted
     }
@@ -142,7 +152,8 @@ impl FreeLists {
     fn take(&mut self, class: usize, bytes: usize) -> Result<BytesMut, PoolExhausted> {
         let free_list = &mut self.free_list[class];
         if let Some(mut found) = free_list.roomy.pop_if(|buffer| buffer.len() >= bytes) {
-            // Start at its beginning again if no slice of it is left, because that part is in the cache.
+            // If no frame uses the buffer any more, restart at its beginning, which is still in the
+            // cache.
             reclaimed(&mut found, class);
             return Ok(found);
         }
@@ -174,13 +185,14 @@ impl FreeLists {
         Ok(aligned(whole))
     }
 
-    /// Whether one more buffer of the class may be made.
+    /// Returns whether the limits allow allocating another buffer of this size class.
     fn has_room(&self, class: usize) -> bool {
         let may_grow = class > 0 || self.bytes_small + class_bytes(0) <= self.bytes_max / 2;
         may_grow && self.bytes_allocated + class_bytes(class) <= self.bytes_max
     }
 
-    /// Reclaims all buffers without frames, then frees buffers of other classes.
+    /// Reclaims all buffers that no frame uses. If none of `class` is among them, frees unused
+    /// buffers of other classes until one fits.
     fn make_room(&mut self, class: usize) {
         for (each, free_list) in self.free_list.iter_mut().enumerate() {
             free_list.reclaim(each, usize::MAX);
@@ -198,7 +210,8 @@ impl FreeLists {
 
     fn put(&mut self, class: usize, mut bytes: BytesMut) {
         let free_list = &mut self.free_list[class];
-        // Only in the smallest class: a short frame must not hold a long buffer.
+        // Share the rest of a buffer only in the smallest class, so that a short frame never pins a
+        // large buffer.
         if class == 0 && bytes.len() >= ROOM_BYTES_MIN && bytes.len() < class_bytes(class) {
             free_list.roomy.push(bytes);
         } else if reclaimed(&mut bytes, class) {
@@ -229,16 +242,18 @@ impl FreeList {
     }
 }
 
-/// Makes the buffer whole again if no frame holds a part of it; leaves it as it is otherwise.
+/// Restores the buffer to its full size and returns true, if no frame refers to it. Otherwise
+/// leaves the buffer unchanged.
 fn reclaimed(bytes: &mut BytesMut, class: usize) -> bool {
     let whole = class_bytes(class) + ADDRESS_ALIGNMENT;
     let len = bytes.len();
     bytes.clear();
     let unshared = bytes.try_reclaim(whole);
     let len = if unshared { whole } else { len };
-    // SAFETY: the allocation has exactly `whole` bytes, all zeroed when it was made, and initialised bytes stay
-    // initialised: `aligned` and `split_to` only move the start of the handle, nothing reallocates. If reclaimed, the
-    // handle spans the whole allocation; if not, its start and capacity are as they were when it had `len` bytes.
+    // SAFETY: the allocation has exactly `whole` bytes, all zeroed when it was made, and
+    // initialised bytes stay initialised: `aligned` and `split_to` only move the start of the
+    // handle, nothing reallocates. If reclaimed, the handle spans the whole allocation; if not, its
+    // start and capacity are as they were when it had `len` bytes.
     unsafe { bytes.set_len(len) };
     if unshared {
         let whole = std::mem::take(bytes);
@@ -247,7 +262,8 @@ fn reclaimed(bytes: &mut BytesMut, class: usize) -> bool {
     unshared
 }
 
-/// Moves the start to an address divisible by `ADDRESS_ALIGNMENT` and cuts the end to the class's size.
+/// Moves the start to an address divisible by `ADDRESS_ALIGNMENT` and cuts the end to the class's
+/// size.
 fn aligned(mut bytes: BytesMut) -> BytesMut {
     let usable = bytes.len() - ADDRESS_ALIGNMENT;
     bytes.advance(bytes.as_ptr().align_offset(ADDRESS_ALIGNMENT));
@@ -256,12 +272,12 @@ fn aligned(mut bytes: BytesMut) -> BytesMut {
 }
 
 impl Buffer {
-    /// Cuts off the first `bytes` bytes as a frame that shares the memory.
+    /// Splits off the first `bytes` bytes as an immutable slice that shares the buffer's memory.
     pub fn split_to(&mut self, bytes: usize) -> Bytes {
         self.bytes.split_to(bytes).freeze()
     }
 
-    /// Whether there is room for another read.
+    /// Returns whether the buffer has enough space left for another read.
     pub fn has_room(&self) -> bool {
         self.bytes.len() >= ROOM_BYTES_MIN
     }

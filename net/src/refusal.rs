@@ -1,7 +1,8 @@
-//! Why a connection is refused or closed, and the frame that says so: GOODBYE.
+//! The reasons for refusing or closing a connection, and the GOODBYE frame that carries them.
 //!
-//! - Every reason has a code and at most one detail, readable across clusters and versions.
-//! - Decoding is total and canonical.
+//! - Every reason has a numeric code and at most one 64-bit detail. Any cluster and version can
+//!   read the frame.
+//! - Decoding never panics, and every value has exactly one encoding.
 
 use thiserror::Error;
 use zerocopy::little_endian::{U16, U64};
@@ -13,44 +14,49 @@ use crate::outbound::Outbound;
 use crate::tls::pass::rights_of;
 use crate::transport::Outgoing;
 
-/// Why a connection is refused or ended. The number in brackets is the code on the wire; `detail` what travels with it.
+/// The reason why a connection is refused or closed. The number in parentheses is the code on the
+/// wire, and the fields are sent as the detail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum Refusal {
-    /// (1) The other end belongs to another cluster: this one.
+    /// (1) The two sides belong to different clusters. The detail is the cluster of the refusing
+    /// side.
     #[error("the other end belongs to cluster {0}")]
     WrongCluster(u64),
-    /// (2) No version in common.
+    /// (2) The two sides have no protocol version or format level in common.
     #[error("the other end speaks protocol versions {min} to {max}")]
     UnknownVersion {
-        /// Oldest version that the refusing end supports.
+        /// The oldest version that the refusing side supports.
         min: u16,
-        /// Newest version that the refusing end supports.
+        /// The newest version that the refusing side supports.
         max: u16,
     },
-    /// (3) This node is not a member.
+    /// (3) The node with this id is not a member of the cluster.
     #[error("node {0} is not a member of the cluster")]
     UnknownNode(u32),
     /// (4) Members, groups or limits differ; the detail is the digest of the refusing end.
     #[error("members, groups or limits differ (the other end's digest is {0:#x})")]
     LayoutDiffers(u64),
-    /// (5) Another core is listening there.
+    /// (5) The two sides have different core numbers or different numbers of cores.
     #[error("core {core} of {cores} is listening there")]
     WrongCore {
-        /// The refusing end's core.
+        /// The number of the refusing side's core.
         core: u16,
-        /// Cores of its node.
+        /// The number of cores of the refusing side's node.
         cores: u16,
     },
-    /// (6) This node does not wait for that one: another node is listening there, or it is the one to dial.
+    /// (6) The dialer reached a different node than it expected, or the connection should be opened
+    /// in the other direction. The detail is the refusing node.
     #[error("node {0} is listening there and does not expect this connection")]
     NotExpected(u32),
     /// (7) A node dialled itself.
     #[error("a node dialled itself")]
     SelfConnection,
-    /// (8) The endpoint is full; its bound. [`Refusal::duplicate`] uses this code, too.
+    /// (8) The endpoint has reached its connection limit, which is the detail.
+    /// [`Refusal::duplicate`] uses this code, too.
     #[error("{}", too_many(*.0))]
     TooManyConnections(u64),
-    /// (9) What was sent is not a frame, or not one to be sent here; see `FrameError::number`, 0 for a wrong kind.
+    /// (9) The received bytes are not a valid frame, or the frame is not allowed here. The detail
+    /// is a `FrameError::number`, or 0 for an unexpected kind or an invalid head.
     #[error("a frame was malformed (check {0} in docs/formats-net.md)")]
     Malformed(u64),
     /// (10) The handshake or a frame was not finished in time, or nothing was read for too long.
@@ -59,7 +65,7 @@ pub enum Refusal {
     /// (11) The node is shutting down.
     #[error("the node is shutting down")]
     ShuttingDown,
-    /// (12) A newer connection of the same peer takes its place.
+    /// (12) A newer connection from the same peer replaces this one.
     #[error("a newer connection replaced it")]
     Superseded,
     /// (13) This port serves TigerBeetle's clients; Quorate's must use the port of a node.
@@ -67,13 +73,14 @@ pub enum Refusal {
         "TigerBeetle's clients are served at this port; use the address of the node itself, which `quorate format` was given"
     )]
     WrongPort,
-    /// (14) The other end identified itself as a node and showed another certificate. Which node.
+    /// (14) The other side claimed to be the node with this id, but its certificate names someone
+    /// else.
     #[error("the certificate shown is not that of node {0}")]
     NotThatNode(u32),
     /// (15) The certificate does not allow the request; see [`rights_of`].
     #[error("not allowed: {}", rights_of(*.0))]
     NotAllowed(u64),
-    /// (16) Nothing but TLS is taken there.
+    /// (16) The refusing side accepts only TLS connections.
     #[error("the node requires TLS; give the certificate with --tls DIR")]
     TlsNeeded,
 }
@@ -88,8 +95,8 @@ struct WireGoodbye {
 
 const _: () = assert!(size_of::<WireGoodbye>() == 16);
 
-/// This bit in the detail of [`Refusal::TooManyConnections`] marks the rest as the number of a
-/// node that runs twice. Older programs can decode that, which they could not do with a new code.
+/// The bit in the detail of [`Refusal::TooManyConnections`] which marks the rest as the id of a
+/// node that runs twice. Older versions can decode that, whereas they would reject a new code.
 const DUPLICATE: u64 = 1 << 63;
 
 fn too_many(detail: u64) -> String {
@@ -100,7 +107,7 @@ fn too_many(detail: u64) -> String {
 }
 
 impl Refusal {
-    /// Refuses a process because another live process has the same node number.
+    /// Returns the refusal for a process whose node id another live process already uses.
     #[must_use]
     pub const fn duplicate(node: u32) -> Refusal {
         Refusal::TooManyConnections(DUPLICATE | node as u64)
@@ -117,10 +124,10 @@ impl Refusal {
         }
     }
 
-    /// One more than the highest code.
+    /// The length of an array that is indexed by `Refusal::code`.
     pub const CODES: usize = 17;
 
-    /// A short name for each code, for counters and reports; none has the code 0.
+    /// The name of each refusal in counters and reports, indexed by its code. Code 0 is unused.
     pub const NAMES: [&str; Refusal::CODES] = [
         "",
         "wrong_cluster",
@@ -141,7 +148,7 @@ impl Refusal {
         "tls_needed",
     ];
 
-    /// As a GOODBYE frame.
+    /// Encodes the refusal as a GOODBYE frame.
     pub fn encode(self) -> Outgoing {
         let (code, detail) = self.parts();
         let wire = WireGoodbye {
@@ -152,7 +159,8 @@ impl Refusal {
         Outgoing::bare(Kind::GOODBYE, wire.as_bytes())
     }
 
-    /// The bytes of a GOODBYE frame of `cluster`, for sending without a connection's queue.
+    /// Returns the complete bytes of a GOODBYE frame of `cluster`, for a socket that has no send
+    /// queue.
     pub fn to_bytes(self, cluster: u64) -> Vec<u8> {
         let mut outbound =
             Outbound::new(cluster, FrameLimits::HANDSHAKE, HANDSHAKE_HEAD_BYTES_MAX, 1);
@@ -162,18 +170,18 @@ impl Refusal {
         outbound.next_chunk().to_vec()
     }
 
-    /// Reads a GOODBYE's head.
+    /// Decodes the head of a GOODBYE frame.
     pub fn decode(head: &[u8]) -> Result<Refusal, BadHead> {
         let wire = WireGoodbye::read_from_bytes(head).map_err(|_| BadHead)?;
         let refusal = Refusal::from_parts(wire.code.get(), wire.detail.get()).ok_or(BadHead)?;
-        // Details that a refusal does not use must be zero, or two encodings would mean one thing.
+        // Unused bits of the detail must be zero, so that each refusal has only one encoding.
         if wire.reserved != [0; 6] || refusal.parts().1 != wire.detail.get() {
             return Err(BadHead);
         }
         Ok(refusal)
     }
 
-    /// The code and the detail on the wire.
+    /// Returns the code and the detail that are sent on the wire.
     pub const fn parts(self) -> (u16, u64) {
         match self {
             Refusal::WrongCluster(cluster) => (1, cluster),
@@ -195,13 +203,13 @@ impl Refusal {
         }
     }
 
-    /// The code alone: an index for counters.
+    /// Returns the code on the wire, which also indexes the counters.
     pub const fn code(self) -> u16 {
         self.parts().0
     }
 
     fn from_parts(code: u16, detail: u64) -> Option<Refusal> {
-        // Cut to the parts; `decode` compares the whole detail.
+        // These casts drop the upper bits. `decode` compares the full detail afterwards.
         let (high, low) = ((detail >> 16) as u16, detail as u16);
         Some(match code {
             1 => Refusal::WrongCluster(detail),
@@ -256,7 +264,7 @@ mod tests {
             Refusal::TlsNeeded,
         ] {
             assert_eq!(Refusal::decode(&refusal.encode().head), Ok(refusal));
-            // The name is that of the variant, in the case of reports.
+            // The name in reports must be the variant's name in snake case.
             let variant: String = format!("{refusal:?}")
                 .chars()
                 .take_while(|group_message| group_message.is_alphanumeric())

@@ -1,8 +1,12 @@
-//! The client protocol: the heads of requests and replies, 64 bytes each. The records travel as bulk, untouched.
+//! The client protocol: the heads of REQUEST and REPLY frames, which have 64 bytes each.
 //!
-//! - What an operation means is not known here.
-//! - Decoding is total and canonical: every head that is accepted encodes to the same bytes.
-//! - Stamps are echoed, never compared between machines: a client subtracts its own from its own.
+//! The records of a request and their results are the frame's bulk, which this crate passes on
+//! unchanged.
+//!
+//! - This module does not interpret operations.
+//! - Decoding never panics, and every accepted head encodes to the same bytes again.
+//! - Timestamps of different machines are never compared. The reply repeats the client's timestamp,
+//!   so the client can measure latency on its own clock.
 
 use thiserror::Error;
 use zerocopy::little_endian::{U16, U32, U64, U128};
@@ -10,17 +14,18 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use crate::frame::BadHead;
 
-/// Bytes of a request's and of a reply's head.
+/// The size in bytes of the head of a request or a reply.
 pub const REQUEST_HEAD_BYTES: usize = 64;
 
-/// How fresh the state must be that answers a read.
+/// The consistency level of a read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Consistency {
-    /// As if there were one copy: the leader answers, having proved that it still leads.
+    /// The read sees every earlier write. The leader serves it after confirming that it still
+    /// leads.
     #[default]
     Linearizable = 0,
-    /// What this replica has applied; may lag.
+    /// The replica serves the read from the state that it has applied, which may be stale.
     Local = 1,
 }
 
@@ -28,39 +33,40 @@ pub enum Consistency {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Status {
-    /// Carried out; the bulk holds the results.
+    /// The request was executed, and the bulk holds the results.
     Ok = 0,
-    /// Another node leads the group: `leader`, if known.
+    /// Another node leads the group. The reply's `leader` field names it, if it is known.
     NotLeader = 1,
     /// A queue is full: nothing was done, try again later.
     Busy = 2,
-    /// Another core of this node serves the group: `core`.
+    /// Another core of this node serves the group. The reply's `core` field names it.
     WrongCore = 3,
-    /// No such group here.
+    /// The node has no such group.
     UnknownGroup = 4,
     /// The bulk is not a sequence of records of this operation.
     Malformed = 5,
-    /// No such operation.
+    /// The group's state machine has no such operation.
     UnknownOperation = 6,
     /// The state machine's memory is full: nothing was done.
     StateFull = 7,
     /// The disk is full: nothing was done.
     StorageFull = 8,
-    /// No leader answered in time: whether it was carried out is unknown. Send it again with the same ids.
+    /// No leader answered in time, so it is unknown whether the request was executed. Retry with
+    /// the same ids, which makes the retry idempotent.
     Unavailable = 9,
-    /// The node is shutting down: nothing was done, use another.
+    /// The node is shutting down and did not execute the request. Use another node.
     ShuttingDown = 10,
     /// The bulk is longer than the group accepts: nothing was done.
     TooLarge = 11,
 }
 
-/// A byte that is no status.
+/// The error for a byte that is not the code of any `Status`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("unknown status {0}")]
 pub struct UnknownStatus(pub u8);
 
 impl Status {
-    /// All of them, in the order of their codes.
+    /// All statuses, in the order of their codes.
     pub const ALL: [Status; 12] = [
         Status::Ok,
         Status::NotLeader,
@@ -88,10 +94,10 @@ impl TryFrom<u8> for Status {
     }
 }
 
-/// Head of a REQUEST.
+/// The head of a REQUEST frame.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RequestHead {
-    /// Chosen by the client, echoed in the reply.
+    /// A request id, which the client chooses and the reply repeats.
     pub id: u64,
     /// The group that the request is for.
     pub group: u64,
@@ -99,38 +105,40 @@ pub struct RequestHead {
     pub operation: u8,
     /// How fresh a read must be.
     pub consistency: Consistency,
-    /// The client's own stamp, echoed in the reply.
+    /// A timestamp on the client's clock, which the reply repeats.
     pub sent_at: u64,
     /// The client's identity, the same across connections.
     pub client: u128,
-    /// Counts the requests of this client.
+    /// The request's sequence number among the requests of this client.
     pub number: u64,
 }
 
-/// Head of a REPLY.
+/// The head of a REPLY frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplyHead {
-    /// Of the request.
+    /// The `id` of the request that this reply answers.
     pub id: u64,
     /// The group that answered.
     pub group: u64,
-    /// What became of the request.
+    /// The result of the request as a whole.
     pub status: Status,
-    /// Of the request.
+    /// The `operation` of the request.
     pub operation: u8,
-    /// The right core, with `WrongCore`; else the one that answered.
+    /// The core that serves the group if the status is `WrongCore`, and otherwise the core that
+    /// answered.
     pub core: u16,
-    /// Node id of the leader; 0 if not known.
+    /// The node id of the group's leader, or 0 if it is unknown.
     pub leader: u32,
-    /// Index the answer reflects.
+    /// The log index of the state that the reply reflects.
     pub index: u64,
-    /// Term of the answering replica.
+    /// The Raft term of the answering replica.
     pub term: u64,
-    /// Of the request.
+    /// The `sent_at` timestamp of the request.
     pub sent_at: u64,
-    /// When the request was complete, on the node's monotonic clock, ns.
+    /// The time at which the request had arrived completely, in nanoseconds on the node's monotonic
+    /// clock.
     pub arrived_at: u64,
-    /// When the reply was made, on the same clock.
+    /// The time at which the reply was created, in nanoseconds on the node's monotonic clock.
     pub replied_at: u64,
 }
 
@@ -168,7 +176,7 @@ const _: () = assert!(size_of::<WireRequest>() == REQUEST_HEAD_BYTES);
 const _: () = assert!(size_of::<WireReply>() == REQUEST_HEAD_BYTES);
 
 impl RequestHead {
-    /// The bytes of this head.
+    /// Returns the head's wire encoding.
     pub fn encode(&self) -> [u8; REQUEST_HEAD_BYTES] {
         zerocopy::transmute!(WireRequest {
             id: self.id.into(),
@@ -183,7 +191,7 @@ impl RequestHead {
         })
     }
 
-    /// Reads a frame's head.
+    /// Decodes the head of a REQUEST frame.
     pub fn decode(head: &[u8]) -> Result<RequestHead, BadHead> {
         let wire = WireRequest::read_from_bytes(head).map_err(|_| BadHead)?;
         if wire.reserved != [0; 6] || wire.reserved_too != [0; 8] {
@@ -204,7 +212,8 @@ impl RequestHead {
         })
     }
 
-    /// A reply to this request with `status` and nothing else known.
+    /// Returns the head of a reply to this request with `status`. Fields that do not come from the
+    /// request are 0.
     pub fn reply(&self, status: Status) -> ReplyHead {
         ReplyHead {
             id: self.id,
@@ -223,7 +232,7 @@ impl RequestHead {
 }
 
 impl ReplyHead {
-    /// The bytes of this head.
+    /// Returns the head's wire encoding.
     pub fn encode(&self) -> [u8; REQUEST_HEAD_BYTES] {
         zerocopy::transmute!(WireReply {
             id: self.id.into(),
@@ -240,7 +249,7 @@ impl ReplyHead {
         })
     }
 
-    /// Reads a frame's head.
+    /// Decodes the head of a REPLY frame.
     pub fn decode(head: &[u8]) -> Result<ReplyHead, BadHead> {
         let wire = WireReply::read_from_bytes(head).map_err(|_| BadHead)?;
         Ok(ReplyHead {

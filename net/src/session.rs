@@ -1,7 +1,8 @@
-//! The client's end of a connection without its socket: the handshake, then requests out and replies in.
+//! The client's side of the protocol, without a socket: it performs the handshake, queues requests
+//! and parses replies.
 //!
-//! - Nothing is sent before the node's WELCOME.
-//! - A refusal by the node is returned as such, not as a broken connection.
+//! - No request is sent before the node's WELCOME has arrived.
+//! - If the node refuses the client, the caller gets the reason, not just a broken connection.
 
 use bytes::Bytes;
 use thiserror::Error;
@@ -17,25 +18,26 @@ use crate::refusal::Refusal;
 use crate::request::RequestHead;
 use crate::transport::{Frame, Outgoing, SendError};
 
-/// Why a session is over.
+/// The reason why a client's session has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum SessionError {
     /// The node refused or closed the session, with this reason.
     #[error("refused by the node: {0}")]
     ToldOff(#[source] Refusal),
-    /// The node is not the one that was meant.
+    /// The node's WELCOME does not match the cluster, version or codec that the client requested.
     #[error("this is not the expected node: {0}")]
     Unfit(#[source] Refusal),
-    /// What the node sent is not a frame.
+    /// The node sent bytes that are not a valid frame.
     #[error("what the node sent cannot be read: {0}")]
     Damaged(#[from] FrameError),
-    /// What the node sent is not a frame for a client.
+    /// The node sent a frame of this kind that a client does not expect, or whose head is invalid.
     #[error("the node sent a frame of kind {0}, which is not for clients, or not yet")]
     WrongKind(u8),
 }
 
 impl SessionError {
-    /// Whether the next connection would fail in the same way, so that the caller has to change something.
+    /// Returns whether the error is permanent: a new connection would fail in the same way until
+    /// the caller changes something.
     pub fn is_for_good(&self) -> bool {
         match self {
             SessionError::ToldOff(refusal) => matches!(
@@ -55,19 +57,20 @@ impl SessionError {
 /// The client's end of a connection.
 #[derive(Debug)]
 pub struct Session {
-    /// Received bytes to frames.
+    /// The receiving half, which parses bytes into frames.
     pub inbound: Inbound,
-    /// Frames to bytes to write.
+    /// The sending half, which queues frames as bytes to write.
     pub outbound: Outbound,
     hello: Hello,
     welcome: Option<Welcome>,
 }
 
 impl Session {
-    /// Receive buffers of a client on its own: enough for several of the longest replies.
+    /// The size in bytes of the receive buffer pool for a single client. It holds several of the
+    /// longest replies.
     pub const POOL_BYTES: usize = 16 * MIB;
 
-    /// A session to be opened with any node of `cluster`; its HELLO is queued.
+    /// Creates a session for any node of `cluster`, with its HELLO already queued.
     pub fn new(cluster: u64, codec: Codec, pool: Pool) -> Session {
         let Limits {
             client_queue_bytes_max,
@@ -80,7 +83,8 @@ impl Session {
         outbound
             .push(hello.encode())
             .expect("an empty queue takes a frame");
-        // A reply may follow the WELCOME in the same read: the limits are a client's from the start.
+        // Use the client limits from the start, because a reply may follow the WELCOME in the same
+        // read.
         Session {
             inbound: Inbound::new(pool, FrameLimits::CLIENT, cluster),
             outbound,
@@ -89,12 +93,14 @@ impl Session {
         }
     }
 
-    /// The node's identity; `None` until the handshake is done.
+    /// Returns the node's handshake reply, which identifies the node, or `None` until the handshake
+    /// is complete.
     pub fn welcome(&self) -> Option<&Welcome> {
         self.welcome.as_ref()
     }
 
-    /// The next reply or report; `None` until more bytes are there. The WELCOME is taken on the way.
+    /// Returns the next reply or report, or `None` until more bytes have arrived. The call also
+    /// processes the node's WELCOME.
     pub fn next_frame(&mut self) -> Result<Option<Frame>, SessionError> {
         while let Some(frame) = self.inbound.next_frame()? {
             match (frame.kind, self.welcome) {
@@ -126,10 +132,11 @@ impl Session {
         Ok(None)
     }
 
-    /// Queues a request; `bulk` is lent, `bulk_crc` is the CRC-32 over its pieces in order. `Closed`: no WELCOME yet.
+    /// Queues a request. The pieces of `bulk` form the payload, and `bulk_crc` is the CRC-32 of
+    /// their concatenation. Fails with `Closed` before the WELCOME has arrived.
     ///
     /// # Panics
-    /// If the bulk is over [`FrameLimits::CLIENT`].
+    /// Panics if the bulk exceeds [`FrameLimits::CLIENT`].
     pub fn request(
         &mut self,
         head: &RequestHead,
@@ -139,7 +146,7 @@ impl Session {
         self.send(Kind::REQUEST, &head.encode(), bulk, bulk_crc)
     }
 
-    /// Queues a question about the node itself.
+    /// Queues a request for information about the node itself.
     pub fn inspect(&mut self, head: &InspectHead) -> Result<(), SendError> {
         self.send(Kind::INSPECT, &head.encode(), &[], 0)
     }

@@ -1,7 +1,8 @@
-//! Where connections live: an array of slots, with ids that are never used twice.
+//! The table of a core's connections: a slot map whose ids are never reused.
 //!
-//! - An id names its slot and the entry's turn in it: a stale id finds nothing.
-//! - Iteration is in the order of slots: the same past gives the same order.
+//! - An id combines a slot number with a sequence number, so a stale id finds nothing even if its
+//!   slot was reused.
+//! - Iteration follows the order of the slots, and is therefore deterministic.
 
 use crate::config::CONNECTIONS_MAX;
 use crate::transport::ConnectionId;
@@ -10,13 +11,14 @@ const SLOT_BITS: u32 = CONNECTIONS_MAX.ilog2();
 const _: () = assert!(CONNECTIONS_MAX == 1 << SLOT_BITS && SLOT_BITS == u16::BITS);
 
 impl ConnectionId {
-    /// A small number, unique among the connections that exist at one time, for use as an index.
+    /// Returns the connection's slot: a small number that is unique among the current connections,
+    /// for use as an index.
     pub fn slot(self) -> usize {
         usize::from(self.0 as u16)
     }
 }
 
-/// The entries of a core, each under its id.
+/// A slot map from connection ids to the entries of one core.
 #[derive(Debug)]
 pub(crate) struct Slots<T> {
     entries: Vec<Option<(ConnectionId, T)>>,
@@ -33,8 +35,10 @@ impl<T> Slots<T> {
         }
     }
 
+    /// Stores an entry and returns its new id.
+    ///
     /// # Panics
-    /// If all slots are taken; the caller must count them.
+    /// Panics if all slots are taken. The caller must enforce the connection limits.
     pub(crate) fn insert(&mut self, entry: T) -> ConnectionId {
         let slot = self.free.pop().unwrap_or_else(|| {
             self.entries.push(None);

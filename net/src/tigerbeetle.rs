@@ -1,19 +1,21 @@
-//! The frames of TigerBeetle's client protocol, from release 0.16.4 on: bytes to messages and back.
+//! The codec of TigerBeetle's client protocol, from release 0.16.4 on.
 //!
 //! ```text
-//! reader                     a stream of bytes, cut into frames within bounds
-//! message                    the five messages that concern a client
-//! header    checksum         256 bytes before each body, and their checksum
-//! batches                    several batches in one body
-//! operation                  numbers, sizes, how many fit
+//! reader                     splits a byte stream into messages, within size limits
+//! message                    the five messages that a client sends or receives
+//! header    checksum         the 256-byte header before each body, and the checksum function
+//! batches                    the encoding of several batches in one body
+//! operation                  operation codes, element sizes and batch limits
+//! older                      translation for clients before release 0.17
 //! ```
 //!
-//! - Sans-IO: bytes in, messages out. This module does not know what operations mean.
-//! - Every length is compared with its bound before anything is allocated for it.
-//! - Decoding is total and canonical: what is accepted encodes to the same bytes.
-//! - The protocol has no authentication and no encryption: by default a node serves it on the loopback only.
+//! - The module performs no I/O and does not interpret operations.
+//! - Every length is compared with its limit before memory is allocated for it.
+//! - Decoding never panics, and every accepted message encodes to the same bytes again.
+//! - The protocol has no authentication and no encryption, so by default a node serves it only on
+//!   the loopback interface.
 //!
-//! The bytes are drawn in `docs/formats-tigerbeetle.md`.
+//! `docs/formats-tigerbeetle.md` describes the wire format.
 
 pub mod batches;
 pub mod checksum;
@@ -23,19 +25,19 @@ pub mod older;
 pub mod operation;
 pub mod reader;
 
-/// A client's release, as it travels: major, minor and patch in 16, 8 and 8 bits.
+/// A TigerBeetle release in its wire form: the major, minor and patch numbers in 16, 8 and 8 bits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Release(pub u32);
 
 impl Release {
     /// The oldest release whose clients are served: see [`older`].
     pub const OLDEST: Release = Release::new(0, 16, 4);
-    /// The oldest release with the present operations.
+    /// The oldest release that uses the current operation codes.
     pub const MIN: Release = Release::new(0, 17, 0);
-    /// The newest release that was tried.
+    /// The newest release whose clients were tested.
     pub const MAX: Release = Release::new(0, 17, 9);
 
-    /// A release by its three numbers.
+    /// Returns the release `major.minor.patch`.
     #[must_use]
     pub const fn new(major: u16, minor: u8, patch: u8) -> Release {
         Release((major as u32) << 16 | (minor as u32) << 8 | patch as u32)

@@ -1,17 +1,24 @@
-//! TLS 1.3 with certificates on both sides: identity and trust of a process, and its encrypted streams.
+//! Mutual TLS 1.3: the identity of a process, the authorities that it trusts, and its encrypted
+//! streams.
 //!
 //! ```text
-//! stream        a socket, plain or secured: what transports and clients read and write
-//! credentials   own certificate and authorities, exchanged while connections go on
-//! verifier      the verdict on the other end's certificate: name, authority, dates, use
-//! revoked       certificates that are not believed any more, on open connections too
-//! certificate   what one certificate says      name   pass   fault      whom it names, what that allows, why it is refused
+//! stream        a plain or encrypted socket, which transports and clients read and write
+//! credentials   this process's certificate and authorities, which can be replaced at run time
+//! verifier      validates the other side's certificate: name, authority, dates, key usage
+//! revoked       the revocation list, which also applies to open connections
+//! certificate   the fields of a certificate
+//! name          the identity in a certificate
+//! pass          the rights that an identity has
+//! fault         the reasons why TLS fails
 //! ```
 //!
-//! - One name counts, a URI in SPIFFE's form; addresses and host names are ignored.
-//! - Nodes have one authority, all others another: a client's certificate is never accepted as a node's.
-//! - Every connection sends its certificate: no tickets, no early data.
-//! - No files are read here: bytes in, a result out.
+//! - A certificate identifies its holder by one SPIFFE URI. IP addresses and host names are
+//!   ignored.
+//! - Nodes and regions have one certificate authority, and all other holders have another, so a
+//!   client's certificate is never accepted as a node's.
+//! - Every connection presents its certificate, because session resumption and early data are
+//!   disabled.
+//! - This module reads no files. The caller passes their contents.
 
 pub mod certificate;
 pub mod credentials;

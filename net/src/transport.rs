@@ -1,8 +1,10 @@
-//! The network interface: frames to and from peers and clients, submitted and polled, never waited for.
+//! The network interface of a core, through which it submits frames and polls for events.
 //!
-//! - A connection's id is never reused; its first event is `Opened`, its last `Closed`.
-//! - A frame is taken whole or not at all; frames of one connection arrive in the order they were taken.
-//! - Nothing here blocks: a transport that can wait offers that beside the trait.
+//! - A connection's id is never reused. Its first event is `Opened`, and its last is `Closed`.
+//! - A frame is queued completely or not at all. The frames of one connection arrive in the order
+//!   in which they were queued.
+//! - No method of the trait blocks. A transport that can wait for events offers that as a separate
+//!   method.
 
 pub mod memory;
 pub mod tcp;
@@ -14,58 +16,63 @@ use bytes::Bytes;
 use crate::counters::Counters;
 use crate::ended::Ended;
 
-/// One connection of one core, to a peer or a client. Never reused within a process.
+/// The id of one connection of a core, to a peer or a client. The core never reuses it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConnectionId(pub u64);
 
-/// What the other end of a connection is, as its handshake proved.
+/// The other side of a connection, as the handshake identified it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Remote {
     /// The same core of another node of this cluster.
     Peer {
-        /// Its node id.
+        /// The peer's node id.
         node: u32,
-        /// Random, new at every start of that process: distinguishes a restart from a reconnection.
+        /// A random number that the peer chooses at every start, which distinguishes a restart from
+        /// a reconnection.
         incarnation: u64,
     },
     /// A client.
     Client,
 }
 
-/// A frame that arrived whole, its checksums verified.
+/// A complete received frame with verified checksums.
 #[derive(Clone, Debug)]
 pub struct Frame {
-    /// What it is; see `frame::Kind`.
+    /// The frame's type; see `frame::Kind`.
     pub kind: u8,
-    /// The small part: messages, headers. Covered by the header's own checksum.
+    /// The small part of the frame, which holds the fields of its messages.
     pub head: Bytes,
-    /// The large part, lent from the receive buffer: records of a client, payloads of entries.
+    /// The payload, such as a client's records or log entries. It shares the receive buffer's
+    /// memory.
     pub bulk: Bytes,
-    /// CRC-32 (IEEE) of `bulk`, verified.
+    /// The verified CRC-32 (IEEE) of `bulk`.
     pub bulk_crc: u32,
-    /// When its first byte was there, on this node's monotonic clock, in nanoseconds.
+    /// The time at which the frame's first byte arrived, in nanoseconds on this node's monotonic
+    /// clock.
     pub began_at: u64,
-    /// When it was complete and verified.
+    /// The time at which the frame's last byte arrived, in nanoseconds on this node's monotonic
+    /// clock.
     pub arrived_at: u64,
 }
 
-/// A frame to send. `bulk` is lent, not copied, where it is large.
+/// A frame to send. Large pieces of `bulk` are shared, not copied.
 #[derive(Clone, Debug, Default)]
 pub struct Outgoing {
-    /// What it is; see `frame::Kind`.
+    /// The frame's type; see `frame::Kind`.
     pub kind: u8,
-    /// The small part.
+    /// The small part of the frame, which holds the fields of its messages.
     pub head: Vec<u8>,
-    /// The large part, in pieces.
+    /// The payload, as pieces that are sent one after another.
     pub bulk: Vec<Bytes>,
-    /// CRC-32 (IEEE) over the pieces in order.
+    /// The CRC-32 (IEEE) of the concatenated pieces of `bulk`.
     pub bulk_crc: u32,
-    /// Returned in `Event::Sent` when the last byte was handed to the kernel; 0 requests no event.
+    /// A value that `Event::Sent` returns once the frame's last byte was handed to the kernel. With
+    /// 0, there is no such event.
     pub token: u64,
 }
 
 impl Outgoing {
-    /// A frame of a head alone.
+    /// Returns a frame that has a head and no bulk.
     pub fn bare(kind: u8, head: &[u8]) -> Outgoing {
         Outgoing {
             kind,
@@ -75,25 +82,27 @@ impl Outgoing {
     }
 }
 
-/// What happened since the last poll.
+/// A network event that `Transport::poll` reports.
 #[derive(Debug)]
 pub enum Event {
     /// A connection finished its handshake.
     Opened(ConnectionId, Remote),
     /// A frame arrived.
     Received(ConnectionId, Frame),
-    /// The frame sent with this token has left, at this instant (ns, monotonic).
+    /// The frame with this token was handed to the kernel. The last field is the monotonic time of
+    /// that, in nanoseconds.
     Sent(ConnectionId, u64, u64),
     /// The connection is gone; frames not yet sent are lost.
     Closed(ConnectionId),
 }
 
-/// Why a frame was not taken.
+/// The reason why a frame was not queued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SendError {
     /// The connection is gone.
     Closed,
-    /// Its queue is full: the other end does not read fast enough. Nothing was queued.
+    /// The connection's send queue is full, because the other side does not read fast enough.
+    /// Nothing was queued.
     Busy,
 }
 
@@ -101,16 +110,19 @@ pub enum SendError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum PeerChange {
-    /// This node is a peer at this address. It may know nothing of this core, so it is dialled whichever id is lower.
+    /// Adds the node with this id and address as a peer. It may not know this node, so it is
+    /// dialled regardless of which id is lower.
     Meet(u32, SocketAddr),
-    /// This node is not dialled any more.
+    /// Stops dialling the node with this id.
     Forget(u32),
-    /// This node was removed from the cluster: it is disconnected, and refused from here on.
+    /// Disconnects the node with this id and refuses it from then on, because it was removed from
+    /// the cluster.
     Refuse(u32),
-    /// The same for all nodes whose programs do not know this level.
+    /// Disconnects and refuses all nodes whose version does not support this format level.
     Require(u8),
-    /// A connected peer keeps its place against another process with its node number until it has
-    /// been silent for this many nanoseconds. Without this, the newer connection always wins.
+    /// Protects a peer's connection from being replaced by another process with the same node id,
+    /// until the peer has been silent for this many nanoseconds. Without this setting, the newer
+    /// connection always wins.
     KeepIncumbents(u64),
     /// The core dials its own address in the layout, to find out which process answers there.
     CheckOwnAddress {
@@ -125,7 +137,7 @@ pub enum PeerChange {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum OwnAddress {
-    /// The address leads to this process, or nothing depends on it.
+    /// The address leads to this process, or the check is not required.
     #[default]
     Accepted,
     /// The address has not led to this process yet, so no peer is dialled.
@@ -140,25 +152,25 @@ pub trait Transport {
     /// Appends what happened since the last call to `events`. Never blocks.
     fn poll(&mut self, events: &mut Vec<Event>);
 
-    /// Queues a frame, whole or not at all; one that is not queued stays as it was. It leaves at the latest when `flush`
-    /// is called.
+    /// Queues a frame, completely or not at all. A frame that is refused stays unchanged. A queued
+    /// frame is written no later than the next `flush`, as far as the socket accepts it.
     fn offer(&mut self, to: ConnectionId, frame: &mut Outgoing) -> Result<(), SendError>;
 
-    /// As [`Transport::offer`], for a frame that the caller does not need back.
+    /// Acts as [`Transport::offer`], for a frame that the caller does not need back.
     fn send(&mut self, to: ConnectionId, mut frame: Outgoing) -> Result<(), SendError> {
         self.offer(to, &mut frame)
     }
 
-    /// Hands queued bytes to the kernel, as many as it takes.
+    /// Writes as many queued bytes as the kernel accepts.
     fn flush(&mut self);
 
     /// Closes a connection; `Event::Closed` follows.
     fn close(&mut self, connection: ConnectionId);
 
-    /// A node is found at another address from the next dial on.
+    /// Sets the address at which a node is dialled from the next attempt on.
     fn moved(&mut self, _node: u32, _address: SocketAddr) {}
 
-    /// The cluster's nodes or its level have changed.
+    /// Applies a change to the set of peers, or to the conditions under which they are accepted.
     fn change_peers(&mut self, _change: PeerChange) {}
 
     /// Returns the result of [`PeerChange::CheckOwnAddress`] so far.
@@ -166,19 +178,21 @@ pub trait Transport {
         OwnAddress::Accepted
     }
 
-    /// Says whether a link is long: then its bulk is compressed, whatever the handshake agreed on.
+    /// Marks a connection as a long-distance link, or clears the mark. On such a link, payloads are
+    /// compressed while that pays, even if the handshake agreed on no codec.
     fn compress(&mut self, _connection: ConnectionId, _is_long: bool) {}
 
-    /// A frame that was sent, emptied: its memory to build the next one in.
+    /// Returns an empty frame, which reuses the memory of a sent one if possible.
     fn spare(&mut self) -> Outgoing {
         Outgoing::default()
     }
 
-    /// The next connection that was refused or closed with an error, for the log.
+    /// Removes and returns the next record of a connection that was refused or closed with an
+    /// error, for the log.
     fn next_ended(&mut self) -> Option<Ended> {
         None
     }
 
-    /// What happened at this interface so far.
+    /// Returns a copy of the core's network counters.
     fn counters(&self) -> Counters;
 }

@@ -1,20 +1,21 @@
 //! Writes queued bytes to a socket, many pieces in one system call.
 //!
-//! All connections write through [`write_some`]: those of cores, clients and the gateway, plain or encrypted.
+//! All connections write through [`write_some`]: those of cores, clients and the gateway, plain or
+//! encrypted.
 
 use std::io::{self, ErrorKind, IoSlice, Write};
 
 use crate::outbound::Outbound;
 
-/// Pieces handed to one system call.
+/// The maximum number of pieces in one vectored write.
 const SLICES: usize = 64;
 
-/// Bytes that wait to be written, in pieces.
+/// A queue of bytes that wait to be written, in pieces.
 pub trait WriteQueue {
     /// Fills `out` with the next pieces, in order; returns their number, 0 if nothing waits.
     fn slices<'a>(&'a self, out: &mut [IoSlice<'a>]) -> usize;
 
-    /// `count` bytes were written, from the start of the pieces.
+    /// Removes the first `count` bytes from the queue, because they were written.
     fn wrote(&mut self, count: usize);
 }
 
@@ -28,10 +29,12 @@ impl WriteQueue for Outbound {
     }
 }
 
-/// Writes once. Call it again while it returns true; false means that nothing waits.
+/// Performs one vectored write. Returns true if the caller should call again, and false if the
+/// queue is empty.
 ///
 /// # Errors
-/// `WouldBlock` while the socket takes no more, `WriteZero` if it never will, and the socket's other errors.
+/// Returns `WouldBlock` while the socket accepts no more bytes, `WriteZero` if it never will, or
+/// any other error of the socket.
 pub fn write_some(socket: &mut impl Write, queue: &mut impl WriteQueue) -> io::Result<bool> {
     let mut slices = [IoSlice::new(&[]); SLICES];
     let count = queue.slices(&mut slices);
@@ -53,7 +56,8 @@ pub fn write_some(socket: &mut impl Write, queue: &mut impl WriteQueue) -> io::R
 mod tests {
     use super::*;
 
-    /// Takes this many bytes of each write; interrupted where it is `None`.
+    /// A mock socket. Each write pops the number of bytes that it accepts from the first list,
+    /// where `None` simulates an interruption.
     struct Slow(Vec<Option<usize>>, Vec<u8>);
 
     impl Write for Slow {

@@ -1,4 +1,4 @@
-//! A client's connection over TLS: how it begins.
+//! Opens a client's connection over TLS.
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -9,8 +9,8 @@ use crate::tls::name::Holder;
 use crate::tls::stream::Wire;
 
 impl ClientConnection {
-    /// As [`ClientConnection::connect_with`], over TLS. A certificate that is refused, on either side, is an error of the
-    /// stream with a [`Fault`](crate::tls::fault::Fault) in it.
+    /// Acts as [`ClientConnection::connect_with`], but over TLS. If either side refuses a
+    /// certificate, the result is an I/O error that contains a [`Fault`](crate::tls::fault::Fault).
     pub fn connect_secured(
         address: SocketAddr,
         options: ClientOptions,
@@ -22,12 +22,13 @@ impl ClientConnection {
         })
     }
 
-    /// Who is at the other end, as its certificate proves; `None` for a plain connection.
+    /// Returns the identity in the node's verified certificate, or `None` for a connection without
+    /// TLS.
     pub fn holder(&self) -> Option<Holder> {
         self.wire.holder()
     }
 
-    /// The handshake of a secured stream.
+    /// Runs the TLS handshake until it completes or the deadline passes.
     pub(super) fn greet_until(&mut self, deadline: u64) -> Result<(), ClientError> {
         while self.wire.is_greeting() {
             self.may_write_until(deadline)?;

@@ -1,26 +1,30 @@
-//! Several batches in one body: the elements of all, one after the other, and a trailer with their numbers.
+//! TigerBeetle's multi-batch encoding, which puts several batches into one message body.
+//!
+//! The elements of all batches come first. A trailer then gives the number of elements in each
+//! batch.
 //!
 //! ```text
-//! | elements of batch 0 | of batch 1 | ... | ff ff ... | count n-1 | ... | count 1 | count 0 | batches |
-//!                                          '----------- trailer: a whole number of elements ------------'
+//! | elements of batch 0 | of batch 1 | ... | ff ff ... | count n-1 | ... | count 0 | batches |
+//!                                          '-- trailer, padded to a multiple of an element --'
 //! ```
 //!
-//! - Counts are u16, little-endian, the last batch's first. At least one batch, at most 65,534.
-//! - Reading is total and canonical: accepted bytes are encoded the same way again.
+//! - The counts are little-endian `u16` values, in reverse order of the batches. A body has 1 to
+//!   65,534 batches.
+//! - Parsing never panics, and every accepted body encodes to the same bytes again.
 
 use thiserror::Error;
 
-/// Most batches in one body: the largest u16 marks what is unused.
+/// The maximum number of batches in one body. The largest `u16` is reserved for padding.
 pub const BATCHES_MAX: usize = u16::MAX as usize - 1;
 const COUNT_BYTES: usize = 2;
 const UNUSED: u8 = 0xff;
 
-/// Bytes that are no list of batches.
+/// The error for a body whose trailer does not describe its batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("the body is no list of batches")]
 pub struct BadBatches;
 
-/// A body, taken apart in place.
+/// A parsed view of the batches in a body, which borrows the body's bytes.
 #[derive(Clone, Copy, Debug)]
 pub struct Batches<'a> {
     elements: &'a [u8],
@@ -28,17 +32,17 @@ pub struct Batches<'a> {
     element_bytes: usize,
 }
 
-/// Bytes of the trailer of this many batches.
+/// Returns the size in bytes of the trailer for `batches` batches, including its padding.
 #[must_use]
 pub const fn trailer_bytes(batches: usize, element_bytes: usize) -> usize {
     ((batches + 1) * COUNT_BYTES).next_multiple_of(element_bytes)
 }
 
 impl<'a> Batches<'a> {
-    /// Splits a body into batches of elements of `element_bytes`, an even number.
+    /// Splits a body into batches. `element_bytes` is the size of one element, and must be even.
     ///
     /// # Errors
-    /// If the trailer does not describe the body exactly.
+    /// Fails if the trailer does not describe the body exactly.
     pub fn parse(body: &'a [u8], element_bytes: usize) -> Result<Self, BadBatches> {
         assert!(element_bytes >= COUNT_BYTES && element_bytes.is_multiple_of(COUNT_BYTES));
         let (rest, last) = body.split_last_chunk::<COUNT_BYTES>().ok_or(BadBatches)?;
@@ -58,7 +62,7 @@ impl<'a> Batches<'a> {
             counts,
             element_bytes,
         };
-        // At most 65,534 batches of 65,535 elements: no overflow in 64 bits.
+        // The sum cannot overflow 64 bits: there are at most 65,534 batches of 65,535 elements.
         let total: usize = parsed.counts().sum();
         if total * element_bytes != elements.len() {
             return Err(BadBatches);
@@ -66,25 +70,25 @@ impl<'a> Batches<'a> {
         Ok(parsed)
     }
 
-    /// How many batches.
+    /// Returns the number of batches.
     #[must_use]
     pub fn len(&self) -> usize {
         self.counts.len() / COUNT_BYTES
     }
 
-    /// Never: there is one at least.
+    /// Returns false, because a valid body has at least one batch.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         false
     }
 
-    /// The elements of all batches.
+    /// Returns the concatenated elements of all batches.
     #[must_use]
     pub fn elements(&self) -> &'a [u8] {
         self.elements
     }
 
-    /// Elements per batch, in order.
+    /// Returns the number of elements in each batch, in order.
     pub fn counts(&self) -> impl Iterator<Item = usize> + use<'a> {
         let counts = self.counts.as_chunks::<COUNT_BYTES>().0;
         counts
@@ -93,7 +97,7 @@ impl<'a> Batches<'a> {
             .map(|count| usize::from(u16::from_le_bytes(*count)))
     }
 
-    /// The batches, in order, each the bytes of its elements.
+    /// Returns the bytes of each batch's elements, in order.
     pub fn iter(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
         let (mut rest, element_bytes) = (self.elements, self.element_bytes);
         self.counts().map(move |count| {
@@ -104,10 +108,12 @@ impl<'a> Batches<'a> {
     }
 }
 
-/// Writes the trailer behind the elements of batches with these counts, which are already in `body`.
+/// Appends the trailer to `body`, which already contains the elements from offset `start` on.
+/// `counts` gives the number of elements in each batch.
 ///
 /// # Panics
-/// If there is no batch, or more than [`BATCHES_MAX`], or the counts are not those of the elements since `start`.
+/// Panics if there is no batch or more than [`BATCHES_MAX`], or if the counts do not match the
+/// elements.
 pub fn close(body: &mut Vec<u8>, start: usize, counts: &[u16], element_bytes: usize) {
     assert!(!counts.is_empty() && counts.len() <= BATCHES_MAX);
     let total: usize = counts.iter().map(|&count| usize::from(count)).sum();
@@ -121,10 +127,11 @@ pub fn close(body: &mut Vec<u8>, start: usize, counts: &[u16], element_bytes: us
     body.extend_from_slice(&(counts.len() as u16).to_le_bytes());
 }
 
-/// What holds for any bytes; shared by the property test and the fuzz target.
+/// Checks that an arbitrary body is either refused or encodes to the same bytes again. The property
+/// test and the fuzz target share this check.
 ///
 /// # Panics
-/// If a promise of this file is broken.
+/// Panics if the check fails.
 pub fn check(body: &[u8], element_bytes: usize) {
     let Ok(batches) = Batches::parse(body, element_bytes) else {
         return;
@@ -156,7 +163,8 @@ mod tests {
 
     #[test]
     fn small_bodies_exhaustively() {
-        // Elements of two bytes, each byte one of three that matter: all bodies of up to four u16.
+        // Test every body of up to eight bytes that consists of the significant values 0, 1 and
+        // 0xff.
         for length in 0..=8_u32 {
             for number in 0..3_u32.pow(length) {
                 let byte = |at: u32| [0, 1, UNUSED][(number / 3_u32.pow(at) % 3) as usize];

@@ -1,13 +1,14 @@
-//! The protocol's checksum: the tag of AEGIS-128L over the bytes as associated data, with key and nonce zero.
+//! The checksum of TigerBeetle's protocol.
 //!
-//! - A checksum, not a signature: anybody can compute it.
+//! It is the AEGIS-128L tag of the bytes as associated data, with a key and nonce of zero. Anybody
+//! can compute it, so it detects corruption but authenticates nothing.
 
 use aegis::aegis128l::Aegis128L;
 
-/// The checksum of no bytes at all; every header without a body carries it.
+/// The checksum of an empty input, which every header without a body carries.
 pub const OF_NOTHING: u128 = 0x49F1_7461_8255_402D_E6E7_E3C4_0D60_CC83;
 
-/// The checksum of some bytes. About 10 GB/s with AES instructions.
+/// Returns the checksum of `bytes`. With AES instructions, it processes about 10 GB/s.
 #[must_use]
 pub fn checksum(bytes: &[u8]) -> u128 {
     let cipher = Aegis128L::<16>::new(&[0; 16], &[0; 16]);

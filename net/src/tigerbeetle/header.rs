@@ -1,4 +1,5 @@
-//! The 256 bytes before each body: fields of all messages, and 128 bytes that depend on the command.
+//! The 256-byte header of a TigerBeetle message: 128 bytes of common fields, and 128 bytes that
+//! depend on the command.
 //!
 //! | offset | bytes | field |
 //! |---|---|---|
@@ -14,10 +15,10 @@
 //! | 114 | 1 | command |
 //! | 115 | 1 | replica |
 //! | 116 | 12 | zeros |
-//! | 128 | 128 | the command's own |
+//! | 128 | 128 | fields specific to the command |
 //!
-//! - The header is verified before its body is read: `size` is used only if the checksum is right and the size within the
-//!   limit.
+//! The header is verified before its body is read. `size` is used only if the checksum matches and
+//! the size is within the limit.
 
 use thiserror::Error;
 use zerocopy::little_endian::{U16, U32, U128};
@@ -26,7 +27,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 use crate::tigerbeetle::checksum::checksum;
 use crate::tigerbeetle::operation::MESSAGE_BYTES_MAX;
 
-/// Bytes of a header.
+/// The size of a header in bytes.
 pub const HEADER_BYTES: usize = 256;
 
 /// A header as it is in memory and on the wire.
@@ -52,25 +53,26 @@ pub(crate) struct Header {
 
 const _: () = assert!(size_of::<Header>() == HEADER_BYTES);
 
-/// Why bytes are no message of this protocol.
+/// The reason why bytes are not a valid TigerBeetle message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum BadMessage {
-    /// The header's checksum is not that of its bytes.
+    /// The header's checksum does not match.
     #[error("the header's checksum does not fit")]
     HeaderChecksum,
-    /// The body's checksum is not that of its bytes.
+    /// The body's checksum does not match.
     #[error("the body's checksum does not fit")]
     BodyChecksum,
-    /// A size below the header's or above the longest message's.
+    /// The message's size is below that of a header, above the limit, or impossible for its
+    /// command.
     #[error("a message of {0} bytes")]
     Size(u32),
     /// A reserved byte is set, or a field that must be zero is not.
     #[error("a reserved field is set")]
     Reserved,
-    /// Another version of the protocol.
+    /// The message has a protocol version other than 0.
     #[error("version {0} of the protocol")]
     Protocol(u16),
-    /// A command that does not concern a client.
+    /// The command is not one that a client sends or receives.
     #[error("command {0} is none between a client and a replica")]
     Command(u8),
     /// A field has a value that its message forbids.
@@ -79,7 +81,7 @@ pub enum BadMessage {
 }
 
 impl Header {
-    /// A header with nothing but zeros and these.
+    /// Returns a header with the given fields, no body, and all other fields zero.
     pub(crate) fn new(command: u8, cluster: u128, view: u32, release: u32, replica: u8) -> Self {
         Self {
             checksum: 0.into(),
@@ -100,7 +102,7 @@ impl Header {
         }
     }
 
-    /// Checks everything that all headers have in common; the body is not looked at.
+    /// Validates the fields that all headers have in common. The body is not checked.
     pub(crate) fn parse(bytes: &[u8; HEADER_BYTES]) -> Result<&Self, BadMessage> {
         let header = Self::ref_from_bytes(bytes).expect("any 256 bytes are a header");
         if header.checksum.get() != checksum(&bytes[16..]) {
@@ -124,7 +126,7 @@ impl Header {
         }
     }
 
-    /// Writes size and both checksums for `body`, and gives the bytes.
+    /// Sets the size and both checksums for `body`, and returns the encoded header.
     pub(crate) fn seal(mut self, body: &[u8]) -> [u8; HEADER_BYTES] {
         let size = u32::try_from(HEADER_BYTES + body.len());
         self.size = size.expect("a body within the longest message").into();
@@ -133,7 +135,8 @@ impl Header {
         zerocopy::transmute!(self)
     }
 
-    /// As `seal`, for a body that another header was sealed with.
+    /// Acts as `seal`, but copies the size and the body's checksum from `other`, so that the same
+    /// body is not hashed twice.
     pub(crate) fn seal_again(mut self, other: &[u8; HEADER_BYTES]) -> [u8; HEADER_BYTES] {
         let other = Self::ref_from_bytes(other).expect("any 256 bytes are a header");
         (self.size, self.checksum_body) = (other.size, other.checksum_body);
@@ -141,7 +144,7 @@ impl Header {
         zerocopy::transmute!(self)
     }
 
-    /// Bytes of the body that follows.
+    /// Returns the size in bytes of the body that follows the header.
     pub(crate) fn body_bytes(&self) -> usize {
         self.size.get() as usize - HEADER_BYTES
     }

@@ -1,14 +1,14 @@
-//! The five messages that concern a client, each checked field for field.
+//! The five messages that a TigerBeetle client sends or receives.
 //!
 //! | command | message | from | body |
 //! |---:|---|---|---|
 //! | 3 | ping | client | none |
 //! | 4 | pong | replica | none |
-//! | 5 | request | client | the operation's |
-//! | 8 | reply | replica | the operation's |
+//! | 5 | request | client | the operation's events |
+//! | 8 | reply | replica | the operation's results |
 //! | 18 | eviction | replica | none |
 //!
-//! - A message that is accepted encodes to the same bytes it came from.
+//! Decoding validates the fields, and every accepted message encodes to the same bytes again.
 
 mod own;
 
@@ -22,31 +22,31 @@ const REQUEST: u8 = 5;
 const REPLY: u8 = 8;
 const EVICTION: u8 = 18;
 
-/// Fields of every message.
+/// The header fields that every TigerBeetle message has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Envelope {
-    /// The cluster that is meant.
+    /// The id of the cluster to which the message belongs.
     pub cluster: u128,
-    /// The newest view that the sender knows, which names the leader.
+    /// The newest view that the sender knows. A client derives the leader from it.
     pub view: u32,
-    /// The client's release; in pong and eviction the cluster's.
+    /// The client's release, or the cluster's release in a pong or an eviction.
     pub release: Release,
-    /// The replica that sends; 0 from a client.
+    /// The index of the sending replica, or 0 if a client sends the message.
     pub replica: u8,
 }
 
 /// A message without its body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Message {
-    /// Asks whether the node answers, and who leads.
+    /// A client checks whether the node is alive, and learns the current view.
     Ping(Ping),
-    /// The answer.
+    /// A replica answers a ping.
     Pong(Pong),
-    /// Do this.
+    /// A client requests an operation.
     Request(Request),
-    /// It is done.
+    /// A replica returns the results of a request.
     Reply(Reply),
-    /// The session is over.
+    /// A replica ends a client's session.
     Eviction(Eviction),
 }
 
@@ -55,81 +55,83 @@ pub enum Message {
 pub struct Ping {
     /// The client's id.
     pub client: u128,
-    /// The client's monotonic clock, echoed.
+    /// The time on the client's monotonic clock, which the pong repeats.
     pub sent_at: u64,
-    /// Its session; 0 before it is registered, and always before 0.17.6.
+    /// The client's session number. It is 0 before the client has registered, and always 0 before
+    /// release 0.17.6.
     pub session: u64,
 }
 
 /// The answer to a ping.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pong {
-    /// The ping's.
+    /// The `sent_at` time of the ping that this pong answers.
     pub sent_at: u64,
 }
 
 /// A client's request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Request {
-    /// What the reply to the request before named as its `context`.
+    /// The `context` of the reply to the previous request, which chains the requests of a session.
     pub parent: u128,
     /// The client's id.
     pub client: u128,
-    /// Its session; 0 in REGISTER.
+    /// The client's session number, or 0 in a REGISTER request.
     pub session: u64,
-    /// A moment to be taken for the commit's; 0 but in a recovery that is not offered here.
+    /// A commit timestamp chosen by the sender. Only TigerBeetle's recovery sets it, which Quorate
+    /// does not offer, so it is normally 0.
     pub timestamp: u64,
-    /// Counts the requests of the session; 0 is REGISTER.
+    /// The request's sequence number within the session. REGISTER has the number 0.
     pub number: u32,
-    /// What to do.
+    /// The operation code.
     pub operation: u8,
-    /// How long the request before took, in the client's eyes.
+    /// The latency of the previous request, as the client measured it.
     pub latency: u32,
-    /// The checksum of this header: the reply names it.
+    /// The checksum of this request's header, which the reply repeats to identify the request.
     pub checksum: u128,
 }
 
 /// The answer to a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Reply {
-    /// The request's.
+    /// The header checksum of the request that this reply answers.
     pub request_checksum: u128,
     /// The `parent` of the session's next request.
     pub context: u128,
     /// The client that the reply is for.
     pub client: u128,
-    /// Position in the log; REGISTER's is the session's number.
+    /// The request's position in the log. In the reply to REGISTER, it is the new session's number.
     pub commit: u64,
-    /// The moment of the commit, not 0.
+    /// The timestamp of the commit, which is never 0.
     pub timestamp: u64,
-    /// The request's.
+    /// The sequence number of the request that this reply answers.
     pub number: u32,
-    /// The request's.
+    /// The operation code of the request that this reply answers.
     pub operation: u8,
 }
 
-/// The end of a session.
+/// The message that ends a client's session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Eviction {
     /// The client whose session ends.
     pub client: u128,
-    /// Why.
+    /// The reason why the session ends.
     pub reason: Reason,
 }
 
-/// Why a session ends.
+/// The reason why a client is evicted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Reason {
-    /// No such session: never registered, or forgotten to make room.
+    /// The session was never registered, or was dropped to admit a newer client.
     NoSession = 1,
-    /// The client is older than what is understood.
+    /// The client's release is older than the oldest supported one.
     ReleaseTooLow = 2,
-    /// The client is newer than what is understood.
+    /// The client's release is newer than the newest supported one.
     ReleaseTooHigh = 3,
-    /// No such operation.
+    /// The operation code is unknown.
     InvalidOperation = 4,
-    /// The body is not what its operation takes.
+    /// The body is not valid for its operation.
     InvalidBody = 5,
     /// The body is too long, or REGISTER has none.
     InvalidBodySize = 6,
@@ -155,20 +157,21 @@ impl Reason {
 /// A verified header: its message, and the length of the body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Announced {
-    /// Fields of every message.
+    /// The header fields that every message has.
     pub envelope: Envelope,
-    /// The message.
+    /// The fields that are specific to the message's command.
     pub message: Message,
-    /// Bytes of the body that follows.
+    /// The size in bytes of the body that follows the header.
     pub body_bytes: usize,
     body_checksum: u128,
 }
 
 impl Announced {
-    /// Reads a header.
+    /// Decodes and validates a header.
     ///
     /// # Errors
-    /// Everything `BadMessage` names but `BodyChecksum`.
+    /// Returns any `BadMessage`. `BodyChecksum` occurs only for a message without a body; `prove`
+    /// checks other bodies.
     pub fn parse(bytes: &[u8; HEADER_BYTES]) -> Result<Self, BadMessage> {
         let header = Header::parse(bytes)?;
         let envelope = Envelope {
@@ -207,10 +210,10 @@ impl Announced {
         })
     }
 
-    /// Is this the body that was announced?
+    /// Verifies that `body` has the length and the checksum that the header announced.
     ///
     /// # Errors
-    /// `BodyChecksum`.
+    /// Returns `BodyChecksum` if it does not.
     pub fn prove(&self, body: &[u8]) -> Result<(), BadMessage> {
         if body.len() != self.body_bytes || checksum(body) != self.body_checksum {
             return Err(BadMessage::BodyChecksum);
@@ -220,10 +223,11 @@ impl Announced {
 }
 
 impl Message {
-    /// The header of this message before `body`, both checksums included. A request's own checksum is computed.
+    /// Encodes this message as the header for `body`, and computes both checksums. The `checksum`
+    /// field of a `Request` is ignored.
     ///
     /// # Panics
-    /// If the body is longer than the longest message allows.
+    /// Panics if the message's size does not fit into the header's size field.
     #[must_use]
     pub fn encode(&self, envelope: &Envelope, body: &[u8]) -> [u8; HEADER_BYTES] {
         let command = match self {
@@ -244,11 +248,13 @@ impl Message {
         header.seal(body)
     }
 
-    /// The header of a reply before `body`. Its `context` is the checksum that the header would have in view 0 and
-    /// without a context: it stays the same when the reply is sent again by another leader.
+    /// Encodes a reply as the header for `body`, and computes its `context`.
+    ///
+    /// The context is the checksum that the header would have in view 0 and without a context. It
+    /// therefore stays the same when another leader sends the reply again.
     ///
     /// # Panics
-    /// If the body is longer than the longest message allows.
+    /// Panics if the message's size does not fit into the header's size field.
     #[must_use]
     pub fn encode_reply(reply: Reply, envelope: &Envelope, body: &[u8]) -> [u8; HEADER_BYTES] {
         let (bare, first_view) = (

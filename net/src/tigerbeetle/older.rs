@@ -1,9 +1,10 @@
-//! The operations of clients before release 0.17, in terms of the present ones.
+//! Translates between the operations of TigerBeetle clients before release 0.17 and the current
+//! operations.
 //!
-//! | numbers | releases | differ in |
+//! | operation codes | releases | difference from the current operations |
 //! |---|---|---|
 //! | 129 to 136 | to 0.16.34 | a body is one batch, without a trailer |
-//! | 129, 130, 138, 139 | to 0.16.78 | only events that failed have a result: u32 index in the batch, u32 status |
+//! | 129, 130, 138, 139 | to 0.16.78 | only failed events have a result: u32 index, u32 status |
 
 use bytes::Bytes;
 
@@ -15,21 +16,23 @@ use crate::tigerbeetle::operation::{
 
 const FIRST_WITH_TRAILERS: Release = Release::new(0, 16, 35);
 const FAILURE_BYTES: usize = 8;
-/// Where a present result has its status, and the one that means success.
+/// The byte range of the status within a current result. `CREATED` is the status that means
+/// success.
 const STATUS: std::ops::Range<usize> = 8..12;
 const CREATED: [u8; 4] = [0xff; 4];
 
-/// An older operation.
+/// An operation of a client before release 0.17, with the current operation that implements it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Older {
-    /// Its own number.
+    /// The operation code that the older client uses.
     pub number: u8,
-    /// The number of the one that does the same.
+    /// The code of the equivalent current operation.
     pub present: u8,
     shape: Shape,
 }
 
-/// The longest body that a client of this release is allowed: there must be room for a trailer.
+/// Returns the maximum body size in bytes for a client of this release. For the oldest clients, it
+/// leaves space for the trailer that the translation adds.
 #[must_use]
 pub fn body_bytes_max(release: Release) -> usize {
     BODY_BYTES_MAX
@@ -41,7 +44,8 @@ pub fn body_bytes_max(release: Release) -> usize {
 }
 
 impl Older {
-    /// `None` for other numbers, and for clients that have the present operations.
+    /// Returns the translation for the operation code `number`. Returns `None` if the code is not
+    /// an older operation, or if `release` uses the current operations.
     #[must_use]
     pub fn of(release: Release, number: u8) -> Option<Self> {
         let present = match number {
@@ -62,7 +66,8 @@ impl Older {
         })
     }
 
-    /// The body for the present operation; an empty one, which none accepts, if this is malformed.
+    /// Converts a request's body to the form of the current operation. A malformed body becomes an
+    /// empty one, which every operation refuses.
     #[must_use]
     pub fn request(&self, body: Bytes) -> Bytes {
         let bytes = self.shape.event_bytes;
@@ -77,10 +82,10 @@ impl Older {
         }
     }
 
-    /// The reply of the present operation, as this one has it.
+    /// Converts the reply of the current operation to the form that the older client expects.
     ///
     /// # Panics
-    /// If it is no list of batches.
+    /// Panics if `body` is not a valid list of batches.
     #[must_use]
     pub fn reply(&self, body: &Bytes) -> Bytes {
         let all = Batches::parse(body, self.shape.result_bytes)

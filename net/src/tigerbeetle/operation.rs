@@ -1,55 +1,59 @@
-//! The numbers of operations, how long their elements are, and how many fit into a message.
+//! TigerBeetle's operation codes, the sizes of their events and results, and how many fit into a
+//! message.
 //!
-//! - What an operation does is not known here, only how its bodies are laid out.
+//! This module knows only the layout of the bodies, not what the operations do.
 
-/// Bytes of the longest message, header included.
+/// The maximum size of a message in bytes, including its header.
 pub const MESSAGE_BYTES_MAX: usize = 1 << 20;
-/// Bytes of the longest body.
+/// The maximum size of a message's body in bytes.
 pub const BODY_BYTES_MAX: usize = MESSAGE_BYTES_MAX - 256;
 
-/// Opens a session.
+/// The operation that opens a client's session.
 pub const REGISTER: u8 = 2;
-/// The first number that is not the protocol's own.
+/// The lowest code of a ledger operation. Lower codes belong to the replication protocol.
 pub const FIRST: u8 = 128;
-/// Changes since a moment; the only operation whose body is no list of batches.
+/// The operation that returns the changes since a timestamp. It is the only one whose body is not a
+/// list of batches.
 pub const GET_CHANGE_EVENTS: u8 = 137;
-/// Accounts by id.
+/// The operation that looks up accounts by id.
 pub const LOOKUP_ACCOUNTS: u8 = 140;
-/// Transfers by id.
+/// The operation that looks up transfers by id.
 pub const LOOKUP_TRANSFERS: u8 = 141;
-/// Transfers of an account.
+/// The operation that returns the transfers of an account.
 pub const GET_ACCOUNT_TRANSFERS: u8 = 142;
-/// Balances of an account.
+/// The operation that returns the historical balances of an account.
 pub const GET_ACCOUNT_BALANCES: u8 = 143;
-/// Accounts by their fields.
+/// The operation that finds accounts by the values of their fields.
 pub const QUERY_ACCOUNTS: u8 = 144;
-/// Transfers by their fields.
+/// The operation that finds transfers by the values of their fields.
 pub const QUERY_TRANSFERS: u8 = 145;
-/// New accounts.
+/// The operation that creates accounts.
 pub const CREATE_ACCOUNTS: u8 = 146;
-/// New transfers.
+/// The operation that creates transfers.
 pub const CREATE_TRANSFERS: u8 = 147;
 
-/// Bytes of REGISTER's body and of its result.
+/// The size in bytes of the body of a REGISTER request.
 pub const REGISTER_BYTES: usize = 256;
-/// Bytes of the answer to REGISTER: the longest body a request may have, and zeros.
+/// The size in bytes of the body of the reply to REGISTER, which contains the size limit for
+/// requests and then zeros.
 pub const REGISTERED_BYTES: usize = 64;
 
-/// How an operation's bodies are laid out.
+/// The layout of an operation's request and reply bodies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Shape {
-    /// Bytes of an element of the request.
+    /// The size in bytes of one event in a request.
     pub event_bytes: usize,
-    /// Bytes of an element of the reply.
+    /// The size in bytes of one result in a reply.
     pub result_bytes: usize,
-    /// Does each batch hold one filter, with a limit of results of its own?
+    /// True if each batch holds a single filter, which sets its own limit on the number of results.
     pub filters: bool,
-    /// Are bodies lists of batches?
+    /// True if the bodies are lists of batches with a trailer.
     pub batched: bool,
 }
 
 impl Shape {
-    /// The shape of an operation's bodies; `None` where releases 0.17 have no such operation.
+    /// Returns the layout of an operation's bodies, or `None` if release 0.17 has no such
+    /// operation.
     #[must_use]
     pub const fn of(operation: u8) -> Option<Shape> {
         let (event_bytes, result_bytes, filters) = match operation {
@@ -68,14 +72,15 @@ impl Shape {
         })
     }
 
-    /// Most results of one batch.
+    /// Returns the maximum number of results of one batch.
     #[must_use]
     pub const fn results_max(&self) -> usize {
         let trailer = if self.batched { self.result_bytes } else { 0 };
         (BODY_BYTES_MAX - trailer) / self.result_bytes
     }
 
-    /// Most events of one batch: both they and their results fit, with their trailers.
+    /// Returns the maximum number of events in one batch, such that both the request and the reply
+    /// fit into a message.
     #[must_use]
     pub const fn events_max(&self) -> usize {
         if self.filters {

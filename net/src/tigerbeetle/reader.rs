@@ -1,8 +1,9 @@
-//! Splits a stream of bytes into messages; verifies the header before reading the body, and the body before returning it.
+//! Splits a byte stream into verified TigerBeetle messages.
 //!
-//! - Memory: one small buffer, out of which short messages are copied, and a pool's for a long one, which is never copied.
-//!   If the pool has none, the message gets memory of its own.
-//! - After the first error no further message is returned.
+//! - A header is verified before its body is read, and a body is verified before it is returned.
+//! - Short messages are copied out of one small buffer. A long message is read directly into a
+//!   buffer from the pool, or into a new allocation if the pool is exhausted.
+//! - After the first error, no further message is returned.
 
 use bytes::{Bytes, BytesMut};
 
@@ -11,25 +12,26 @@ use crate::tigerbeetle::header::{BadMessage, HEADER_BYTES};
 use crate::tigerbeetle::message::Announced;
 use crate::tigerbeetle::operation::MESSAGE_BYTES_MAX;
 
-/// Bytes of the small buffer. A message that is longer gets a buffer of its own.
+/// The size in bytes of the small buffer. A longer message gets a buffer of its own.
 const READ_BYTES: usize = 16 << 10;
 
-/// A whole message.
+/// A complete TigerBeetle message.
 #[derive(Clone, Debug)]
 pub struct Frame {
-    /// Its header.
+    /// The message's decoded header.
     pub announced: Announced,
-    /// Its body, proven.
+    /// The message's body, whose checksum has been verified.
     pub body: Bytes,
 }
 
-/// What has arrived on one connection and was not taken yet.
+/// The parser of one connection, which holds the received bytes that are not yet returned as
+/// messages.
 #[derive(Debug)]
 pub struct Reader {
     pool: Pool,
-    /// Empty until something is read for the first time.
+    /// The buffer for short messages, which is allocated at the first read.
     small: Box<[u8]>,
-    /// Where in `small` the next message begins, and where what was read ends.
+    /// The start and end offsets of the unparsed bytes in `small`.
     held: (usize, usize),
     announced: Option<Announced>,
     /// The long message that is in progress.
@@ -67,14 +69,14 @@ impl Long {
 }
 
 impl Default for Reader {
-    /// A reader without a pool.
+    /// Creates a reader without a pool, which allocates memory for each long message.
     fn default() -> Self {
         Self::new(Pool::new(0))
     }
 }
 
 impl Reader {
-    /// Nothing read yet; long messages are read into buffers of `pool`.
+    /// Creates a reader that reads long messages into buffers from `pool`.
     #[must_use]
     pub fn new(pool: Pool) -> Self {
         Self {
@@ -87,8 +89,9 @@ impl Reader {
         }
     }
 
-    /// Where to read to: the exact rest of a long message, else the free part of the small buffer. Never empty after
-    /// `next_frame` has returned `None`.
+    /// Returns the buffer into which the caller must read next: exactly the rest of a long message,
+    /// or otherwise the free part of the small buffer. It is never empty after `next_frame` has
+    /// returned `None`.
     pub fn space(&mut self) -> &mut [u8] {
         if let Some(long) = &mut self.long {
             let filled = long.filled;
@@ -103,7 +106,7 @@ impl Reader {
         &mut self.small[end - start..]
     }
 
-    /// This many bytes were read into `space`.
+    /// Reports that `count` bytes were read into the buffer from `space`.
     pub fn filled(&mut self, count: usize) {
         let (filled, most) = match &mut self.long {
             Some(long) => (&mut long.filled, long.whole),
@@ -113,29 +116,29 @@ impl Reader {
         assert!(*filled <= most, "more than there was space for");
     }
 
-    /// Bytes that wait here.
+    /// Returns the number of received bytes that have not been returned as messages.
     #[must_use]
     pub fn held(&self) -> usize {
         let long = self.long.as_ref().map_or(0, |long| long.filled);
         long + self.held.1 - self.held.0
     }
 
-    /// What waits of a message that is not long.
+    /// Returns the unparsed bytes in the small buffer, without consuming them.
     #[must_use]
     pub fn peek(&self) -> &[u8] {
         &self.small[self.held.0..self.held.1]
     }
 
-    /// Is the beginning of a message here and not its end?
+    /// Returns whether the reader holds bytes of a message that it has not returned yet.
     #[must_use]
     pub fn is_midway(&self) -> bool {
         self.held() > 0
     }
 
-    /// The next whole message; `None` until more bytes have come.
+    /// Returns the next complete message, or `None` until more bytes have arrived.
     ///
     /// # Errors
-    /// The first thing that is wrong with the stream, from then on for ever.
+    /// Returns the first error in the stream, on this and every later call.
     pub fn next_frame(&mut self) -> Result<Option<Frame>, BadMessage> {
         if let Some(failed) = self.failed {
             return Err(failed);
@@ -175,7 +178,7 @@ impl Reader {
         Ok(Some(Frame { announced, body }))
     }
 
-    /// Moves what is here of a long message to a place of its own.
+    /// Moves the received part of a long message into a buffer that fits the entire message.
     fn begin_long(&mut self, whole: usize) {
         let room = match self.pool.take(whole) {
             Ok(buffer) => Room::Pooled(buffer),
@@ -206,10 +209,12 @@ impl Reader {
 
 const _: () = assert!(READ_BYTES < MESSAGE_BYTES_MAX);
 
-/// What holds for any stream however it is cut; shared by the property test and the fuzz target.
+/// Feeds an arbitrary stream to a reader in pieces of `cut` bytes. The property test and the fuzz
+/// target share this check.
 ///
 /// # Panics
-/// If a promise of this file or of the codec is broken.
+/// Panics if an accepted message encodes to different bytes, the reader holds too much, or it
+/// continues after an error.
 pub fn check(stream: &[u8], cut: usize) {
     for pool_bytes in [0, 4 * MESSAGE_BYTES_MAX] {
         check_with(Reader::new(Pool::new(pool_bytes)), stream, cut.max(1));
@@ -235,7 +240,8 @@ fn check_with(mut reader: Reader, stream: &[u8], cut: usize) {
     }
 }
 
-/// Takes all whole messages and compares them with `stream`; false after the first error.
+/// Takes all complete messages from the reader and compares their encodings with `stream`. Returns
+/// false at the first error.
 fn take_all(reader: &mut Reader, stream: &[u8], offset: &mut usize) -> bool {
     loop {
         let frame = match reader.next_frame() {

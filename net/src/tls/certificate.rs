@@ -8,24 +8,24 @@ use webpki::{EndEntityCert, KeyUsage};
 use crate::tls::fault::Fault;
 use crate::tls::name::Name;
 
-/// The contents of a certificate.
+/// The fields of an X.509 certificate that Quorate uses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Certificate {
     /// The holder's name.
     pub name: Name,
-    /// Its serial number, in hex.
+    /// The serial number, as hexadecimal bytes separated by colons.
     pub serial: String,
-    /// From when it holds, in seconds since the Unix epoch.
+    /// The start of the validity period, in seconds since the Unix epoch.
     pub since: u64,
-    /// Until when.
+    /// The end of the validity period, in seconds since the Unix epoch.
     pub until: u64,
 }
 
 impl Certificate {
-    /// Reads one. Nothing is proved by it.
+    /// Parses a DER-encoded certificate without verifying it.
     ///
     /// # Errors
-    /// `Unreadable`, `NoName`, `SeveralNames`, `BadName`.
+    /// Returns `Unreadable`, `NoName`, `SeveralNames` or `BadName`.
     pub fn read(der: &CertificateDer<'_>) -> Result<Certificate, Fault> {
         let certificate = EndEntityCert::try_from(der).map_err(|_| Fault::Unreadable)?;
         let (since, until) = dates(&certificate).ok_or(Fault::Unreadable)?;
@@ -38,7 +38,7 @@ impl Certificate {
     }
 }
 
-/// The name in the only URI of a certificate.
+/// Returns the holder's name, which must be the certificate's only URI.
 pub(super) fn name_in(certificate: &EndEntityCert<'_>) -> Result<Name, Fault> {
     let mut names = certificate.valid_uri_names();
     let name = names.next().ok_or(Fault::NoName)?;
@@ -48,14 +48,17 @@ pub(super) fn name_in(certificate: &EndEntityCert<'_>) -> Result<Name, Fault> {
     name.parse().map_err(|_| Fault::BadName)
 }
 
-/// In hex, with colons between bytes.
+/// Returns the certificate's serial number as hexadecimal bytes separated by colons.
 pub(super) fn serial_of(certificate: &EndEntityCert<'_>) -> String {
     let bytes = certificate.serial().iter();
     let bytes: Vec<String> = bytes.map(|byte| format!("{byte:02X}")).collect();
     bytes.join(":")
 }
 
-/// The dates come out of a verdict alone: at the beginning of time it is too early for every certificate, at the end too late.
+/// Returns the start and end of the validity period.
+///
+/// webpki reveals these dates only in its errors. The function therefore verifies the certificate
+/// at the earliest and the latest possible time, and reads the dates from the two failures.
 fn dates(certificate: &EndEntityCert<'_>) -> Option<(u64, u64)> {
     let verdict = |seconds| {
         let time = UnixTime::since_unix_epoch(Duration::from_secs(seconds));
@@ -65,7 +68,7 @@ fn dates(certificate: &EndEntityCert<'_>) -> Option<(u64, u64)> {
     };
     let since = match verdict(0)? {
         webpki::Error::CertNotValidYet { not_before, .. } => not_before.as_secs(),
-        // It began with the epoch.
+        // The certificate is already valid at the Unix epoch.
         _ => 0,
     };
     match verdict(u64::MAX)? {

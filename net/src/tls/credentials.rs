@@ -1,8 +1,12 @@
-//! The certificate that a process shows and the authorities that it trusts: one set for all its connections, which can be
-//! replaced while it runs.
+//! The certificate that a process presents and the authorities that it trusts.
 //!
-//! - An exchange is whole or not at all: files that do not fit together leave the former ones in force.
-//! - Connections that are open keep what they were opened with, but for certificates that are revoked meanwhile.
+//! All connections of a process share one set of credentials, which can be replaced while the
+//! process runs.
+//!
+//! - A replacement is atomic: if the new files are inconsistent, the old certificate and
+//!   authorities stay in force.
+//! - Open connections are not affected by a replacement, unless the other side's certificate is
+//!   revoked.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
@@ -21,7 +25,7 @@ use crate::tls::name::Name;
 use crate::tls::revoked::{BadLine, Revocations, Revoked};
 use crate::tls::verifier::{OfClients, OfNodes, Verifier};
 
-/// The protocol inside a secured stream; both ends must expect the same.
+/// The application protocol inside a TLS stream, on which both sides must agree (ALPN).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Protocol {
     /// Quorate's own frames.
@@ -41,38 +45,42 @@ impl Protocol {
     }
 }
 
-/// The contents of the files, most of them PEM.
+/// The contents of the files in a TLS directory. All but the revocation list are in PEM format.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Files {
-    /// `cert.pem`: the own certificate, and those between it and its authority.
+    /// The contents of `cert.pem`: this process's certificate, followed by any intermediate
+    /// certificates.
     pub certificate: Vec<u8>,
-    /// `key.pem`: its key.
+    /// The contents of `key.pem`: the certificate's private key.
     pub key: Vec<u8>,
-    /// `nodes.pem`: the authorities for nodes.
+    /// The contents of `nodes.pem`: the authorities that sign the certificates of nodes and
+    /// regions.
     pub nodes: Vec<u8>,
-    /// `clients.pem`: the authorities for all others; may be empty for a process that only connects.
+    /// The contents of `clients.pem`: the authorities that sign all other certificates. It may be
+    /// empty for a process that accepts no connections.
     pub clients: Vec<u8>,
-    /// `revoked.txt`: certificates that are not believed; may be missing.
+    /// The contents of `revoked.txt`, the list of revoked certificates, or `None` if the file is
+    /// missing.
     pub revoked: Option<Vec<u8>>,
 }
 
-/// Never the key.
+/// Prints no fields, so that the private key cannot reach a log.
 impl std::fmt::Debug for Files {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Files").finish_non_exhaustive()
     }
 }
 
-/// Why files cannot be used.
+/// The reason why the files in a TLS directory cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CredentialsError {
-    /// A file has no certificate.
+    /// The named file contains no certificate.
     #[error("{0} holds no certificate in PEM form")]
     NoCertificate(&'static str),
-    /// There is no key.
+    /// `key.pem` contains no private key.
     #[error("key.pem holds no private key in PEM form")]
     NoKey,
-    /// The two belong to different certificates, or the key is of a kind that is not known.
+    /// The private key does not belong to the certificate, or its algorithm is not supported.
     #[error("key.pem is not the key of cert.pem, or of an unknown kind: {0}")]
     WrongKey(String),
     /// An authority's certificate cannot be read.
@@ -81,7 +89,7 @@ pub enum CredentialsError {
     /// The list of revoked certificates cannot be read.
     #[error("revoked.txt: {0}")]
     BadList(BadLine),
-    /// The own certificate would be refused by others of the same cluster.
+    /// Other members of the cluster would refuse this process's certificate.
     #[error("cert.pem: {0}")]
     Own(Fault),
     /// The new certificate names another holder.
@@ -105,12 +113,12 @@ pub struct Credentials {
 #[derive(Debug)]
 struct Current {
     certificate: Certificate,
-    /// In the order of [`Protocol::ALL`].
+    /// The server configuration for each protocol, in the order of [`Protocol::ALL`].
     servers: Vec<Arc<ServerConfig>>,
     clients: Vec<Arc<ClientConfig>>,
 }
 
-/// What became of connections, all threads together.
+/// The counters of TLS and plain connections, summed over all threads of a process.
 #[derive(Debug, Default)]
 pub struct Tally {
     pub(super) secured: AtomicU64,
@@ -119,27 +127,29 @@ pub struct Tally {
 }
 
 impl Tally {
-    /// Connections that were secured since the start.
+    /// Returns the number of successful TLS handshakes since the process started.
     pub fn secured(&self) -> u64 {
         self.secured.load(Ordering::Relaxed)
     }
 
-    /// Connections that could not be.
+    /// Returns the number of connections whose TLS handshake failed or that were refused for not
+    /// using TLS.
     pub fn refused(&self) -> u64 {
         self.refused.load(Ordering::Relaxed)
     }
 
-    /// Connections that are open now without being secured.
+    /// Returns the number of currently open connections that do not use TLS.
     pub fn plain(&self) -> u64 {
         self.plain.load(Ordering::Relaxed)
     }
 }
 
 impl Credentials {
-    /// Reads the contents of the files. The certificate's dates are not checked here; the other end does that.
+    /// Builds credentials from the contents of the files. The certificate's dates are not checked
+    /// here, because the other side of each connection checks them.
     ///
     /// # Errors
-    /// All of `CredentialsError` but `OtherName`.
+    /// Returns any `CredentialsError` except `OtherName`.
     pub fn new(files: &Files) -> Result<Credentials, CredentialsError> {
         let revocations = Arc::<Revocations>::default();
         revocations.set(revoked(files)?.unwrap_or_default());
@@ -151,12 +161,14 @@ impl Credentials {
         })
     }
 
-    /// Takes other files from the next connection on, if they are good at `now`, in seconds since the Unix epoch, and name the
-    /// same holder. A list of revoked certificates is in force at once, whatever the other files are like; one that is missing
-    /// takes nothing back.
+    /// Replaces the credentials for new connections. The new certificate must name the same holder,
+    /// and must not have expired at `now`, in seconds since the Unix epoch.
+    ///
+    /// A revocation list takes effect at once, even if the other files are refused. If the list is
+    /// missing, the previous one stays in force.
     ///
     /// # Errors
-    /// Everything `CredentialsError` names; then nothing else has changed.
+    /// Returns any `CredentialsError`. Nothing but the revocation list has changed then.
     pub fn exchange(&self, files: &Files, now: u64) -> Result<(), CredentialsError> {
         if let Some(revoked) = revoked(files)? {
             self.revocations.set(revoked);
@@ -176,19 +188,19 @@ impl Credentials {
         Ok(())
     }
 
-    /// The own certificate.
+    /// Returns this process's current certificate.
     #[must_use]
     pub fn certificate(&self) -> Certificate {
         self.current().certificate.clone()
     }
 
-    /// How many certificates are revoked.
+    /// Returns the number of revoked certificates.
     #[must_use]
     pub fn revoked(&self) -> usize {
         self.revocations.len()
     }
 
-    /// What became of connections.
+    /// Returns the counters of TLS and plain connections.
     #[must_use]
     pub fn tally(&self) -> &Arc<Tally> {
         &self.tally
@@ -270,7 +282,7 @@ fn server(
     let mut config = builder.with_single_cert(chain, key)?;
     config.alpn_protocols = vec![protocol.alpn()];
     config.send_tls13_tickets = 0;
-    // For `stream::records`.
+    // Quorate's own record layer needs the traffic keys after the handshake.
     config.enable_secret_extraction = true;
     config.session_storage = Arc::new(NoServerSessionStorage {});
     Ok(config)
@@ -295,7 +307,7 @@ fn client(
     Ok(config)
 }
 
-/// All certificates of a file; at least one.
+/// Parses all certificates in a PEM file, and fails if there is none.
 fn certificates(
     pem: &[u8],
     file: &'static str,
@@ -320,7 +332,7 @@ fn authorities(
     certificates(pem, file)?.iter().map(anchor).collect()
 }
 
-/// For people: the certificate's holder and end. No secret.
+/// Formats the certificate's holder, serial number and expiry date, none of which is secret.
 impl std::fmt::Display for Certificate {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Certificate {

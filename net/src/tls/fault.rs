@@ -1,7 +1,8 @@
-//! Why a connection cannot be secured: an error in the other end's certificate, or its alert about this end's.
+//! The reasons why TLS fails on a connection: a defect in the other side's certificate, an alert
+//! from that side, or a protocol error.
 //!
-//! - Small and copyable, like the other reasons for the end of a connection.
-//! - Contains no text of the other end, except a name that was parsed.
+//! - A `Fault` is small and `Copy`, like the other reasons for the end of a connection.
+//! - It contains no text from the other side, except a holder's name that passed the syntax check.
 
 use std::fmt;
 use std::io;
@@ -11,40 +12,42 @@ use rustls::{AlertDescription, CertificateError, InvalidMessage, OtherError};
 
 use crate::tls::name::Holder;
 
-/// Why a connection cannot be secured. Names in it are unverified.
+/// The reason why TLS failed on a connection. A holder in it is only what the refused certificate
+/// claims.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// The other end shows no certificate.
+    /// The other side presented no certificate.
     NoCertificate,
-    /// It is no certificate of the kind that TLS takes.
+    /// The certificate cannot be parsed.
     Unreadable,
-    /// It has no URI among its names.
+    /// The certificate has no URI among its subject alternative names.
     NoName,
-    /// It has more than one.
+    /// The certificate has more than one URI among its names.
     SeveralNames,
-    /// The URI is no valid name.
+    /// The certificate's URI is not a valid Quorate name.
     BadName,
-    /// It is of another domain.
+    /// The certificate belongs to another trust domain.
     OtherDomain(Holder),
-    /// It is of that other cluster.
+    /// The certificate belongs to another cluster, whose id is the second field.
     OtherCluster(Holder, u64),
-    /// The authority for its kind has not signed it.
+    /// The certificate is not signed by a trusted authority for its kind of holder.
     UnknownAuthority(Holder),
-    /// It is on the list of those that are not believed any more.
+    /// The certificate is on the revocation list.
     Revoked(Holder),
-    /// It ended then, in seconds since the Unix epoch.
+    /// The certificate expired at this time, in seconds since the Unix epoch.
     Expired(Holder, u64),
-    /// It begins then, in seconds since the Unix epoch.
+    /// The certificate is not valid before this time, in seconds since the Unix epoch.
     NotYetValid(Holder, u64),
-    /// It may not be used at this end of a connection.
+    /// The certificate's key usage does not allow its role in this connection, as client or server.
     WrongUse(Holder),
-    /// A node was expected.
+    /// The listener's certificate is not that of a node or, for a connection between regions, of a
+    /// region.
     NotANode(Holder),
-    /// The role may not use this port.
+    /// The holder's role may not use this port.
     WrongPort(Holder),
-    /// Its signatures, or a part of it, do not hold.
+    /// The certificate failed another check of its signatures or its chain.
     Unproven(Holder),
-    /// The other end refuses our certificate, or the handshake, with this alert.
+    /// The other side refused this side's certificate, or the handshake, with this TLS alert.
     Told(u8),
     /// The other end does not use TLS.
     NotTls,
@@ -52,7 +55,7 @@ pub enum Fault {
     PlainRefused,
     /// The other end serves something else at this port.
     OtherProtocol,
-    /// The other end supports no common version of TLS 1.3, or violates the protocol.
+    /// The other side does not support TLS 1.3, or violates the protocol.
     Broken,
 }
 
@@ -109,7 +112,7 @@ impl fmt::Display for Fault {
     }
 }
 
-/// The meaning of the other end's alert, for readers at this end.
+/// Explains a TLS alert that the other side sent, for the user of this side.
 fn told(f: &mut fmt::Formatter<'_>, alert: u8) -> fmt::Result {
     match AlertDescription::from(alert) {
         AlertDescription::CertificateRequired => {
@@ -129,13 +132,13 @@ fn told(f: &mut fmt::Formatter<'_>, alert: u8) -> fmt::Result {
     }
 }
 
-/// A moment, in seconds since the Unix epoch, for people.
+/// A time in seconds since the Unix epoch, which is displayed in RFC 3339 format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Date(pub u64);
 
 impl fmt::Display for Date {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // The last second that the format can write: year 9999.
+        // Clamp to the end of the year 9999, the last time that the format can represent.
         let at = UNIX_EPOCH + Duration::from_secs(self.0.min(253_402_300_799));
         write!(f, "{}", humantime::format_rfc3339_seconds(at))
     }
@@ -162,7 +165,7 @@ impl From<rustls::Error> for Fault {
     }
 }
 
-/// As an error of the stream, from which [`Fault::of`] takes it out again.
+/// Wraps the fault in an I/O error, from which [`Fault::of`] can extract it.
 impl From<Fault> for io::Error {
     fn from(fault: Fault) -> io::Error {
         io::Error::new(io::ErrorKind::InvalidData, fault)
@@ -170,13 +173,14 @@ impl From<Fault> for io::Error {
 }
 
 impl Fault {
-    /// The fault that made a stream fail, if it was one.
+    /// Returns the fault inside an I/O error, if a TLS failure caused the error.
     #[must_use]
     pub fn of(error: &io::Error) -> Option<Fault> {
         error.get_ref()?.downcast_ref().copied()
     }
 
-    /// Did the other end decide it? Then this end's certificate, or its flags, are in question.
+    /// Returns whether the other side reported the failure, which points to a problem with this
+    /// side's certificate or settings.
     #[must_use]
     pub const fn is_told(&self) -> bool {
         matches!(self, Fault::Told(_))

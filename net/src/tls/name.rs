@@ -1,7 +1,11 @@
-//! Names in certificates: `spiffe://DOMAIN/quorate/CLUSTER/node/3`, and `client`, `auditor`, `operator` or `region` with a name.
+//! The names that identify the holders of certificates.
 //!
-//! - One spelling for each name: what parses is written back the same.
-//! - A label is short and of harmless characters, so that it may stand in a log before anything is proved.
+//! A name is a SPIFFE URI such as `spiffe://DOMAIN/quorate/CLUSTER/node/3`. The other roles are
+//! `client`, `auditor`, `operator` and `region`, each followed by a label.
+//!
+//! - Each name has exactly one spelling, so a parsed name is formatted as the same text.
+//! - A label is short and has only safe characters, so it can be logged before the certificate is
+//!   verified.
 
 use std::fmt;
 use std::str::FromStr;
@@ -18,14 +22,15 @@ pub struct Label {
 }
 
 impl Label {
-    /// Bytes of the longest one.
+    /// The maximum length of a label in bytes.
     pub const BYTES_MAX: usize = 40;
 
-    /// `None` for what is empty, too long, or has other characters.
+    /// Returns the label for `text`, or `None` if the text is empty, too long, `.` or `..`, or
+    /// contains other characters.
     #[must_use]
     pub fn new(text: &str) -> Option<Label> {
         let is_harmless = |byte: u8| byte.is_ascii_alphanumeric() || b".-_".contains(&byte);
-        // SPIFFE forbids the two names that paths give a meaning to.
+        // SPIFFE forbids these two segments, because they have a special meaning in paths.
         let is_path = matches!(text, "." | "..");
         if text.is_empty() || is_path || !text.bytes().all(is_harmless) {
             return None;
@@ -40,7 +45,7 @@ impl Label {
         })
     }
 
-    /// As text.
+    /// Returns the label as text.
     #[must_use]
     pub fn as_str(&self) -> &str {
         let bytes = &self.bytes[..usize::from(self.length)];
@@ -60,29 +65,33 @@ impl fmt::Debug for Label {
     }
 }
 
-/// Whom a certificate names, and so what its holder may do.
+/// The role and identity that a certificate names, which determine the rights of its holder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Holder {
-    /// That node: takes part in Raft, fetches files, asks other nodes for clients of its gateway.
+    /// The node with this id. It takes part in Raft, fetches files, and sends the requests of its
+    /// gateway's clients to other nodes.
     Node(u32),
-    /// Reads and writes the ledger.
+    /// An application, which reads and writes the ledger.
     Client(Label),
-    /// Reads everything, writes nothing.
+    /// An auditor, who may read everything and write nothing.
     Auditor(Label),
-    /// Reads the state of nodes and gives orders; does not use the ledger.
+    /// An operator, who may read the status of nodes and administer the cluster, but not use the
+    /// ledger.
     Operator(Label),
-    /// Represents a region at the peering ports of others; has no rights within a cluster.
+    /// A region, which connects to the peering ports of other regions and has no rights within a
+    /// cluster.
     Region(Label),
 }
 
 impl Holder {
-    /// Is this a node's certificate?
+    /// Returns whether the holder is a node.
     #[must_use]
     pub const fn is_node(&self) -> bool {
         matches!(self, Holder::Node(_))
     }
 
-    /// May others connect to it? Then its authority is that of `nodes.pem`.
+    /// Returns whether the holder accepts connections, as nodes and regions do. An authority in
+    /// `nodes.pem` must sign such a holder's certificate.
     #[must_use]
     pub const fn listens(&self) -> bool {
         matches!(self, Holder::Node(_) | Holder::Region(_))
@@ -101,18 +110,18 @@ impl fmt::Display for Holder {
     }
 }
 
-/// A name as it stands in a certificate.
+/// The full name in a certificate: trust domain, cluster and holder.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Name {
     /// The cluster's domain, such as `bank.example`.
     pub domain: String,
     /// The cluster's number.
     pub cluster: u64,
-    /// The holder within it.
+    /// The role and identity of the holder within the cluster.
     pub holder: Holder,
 }
 
-/// A URI that is no valid name.
+/// The error for a text that is not a valid name or holder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "expected spiffe://DOMAIN/quorate/CLUSTER/ and then node/NUMBER, client/NAME, auditor/NAME, operator/NAME or region/NAME"
@@ -154,7 +163,7 @@ impl FromStr for Name {
 impl FromStr for Holder {
     type Err = BadName;
 
-    /// As in `node/3`.
+    /// Parses a role and an identity, such as `node/3`.
     fn from_str(text: &str) -> Result<Holder, BadName> {
         let (kind, who) = text.split_once('/').ok_or(BadName)?;
         holder(kind, who)
@@ -176,7 +185,8 @@ fn holder(kind: &str, who: &str) -> Result<Holder, BadName> {
     }
 }
 
-/// May this be the domain of a name?
+/// Returns whether `text` is a valid trust domain: 1 to 255 lowercase letters, digits, dots,
+/// hyphens and underscores.
 #[must_use]
 pub fn is_domain(text: &str) -> bool {
     let is_harmless =
@@ -184,7 +194,7 @@ pub fn is_domain(text: &str) -> bool {
     (1..=DOMAIN_BYTES_MAX).contains(&text.len()) && text.bytes().all(is_harmless)
 }
 
-/// A number without a sign or zeros in front.
+/// Parses a decimal number that has no sign and no leading zeros.
 fn number(text: &str) -> Result<u64, BadName> {
     let number: u64 = text.parse().map_err(|_| BadName)?;
     match number.to_string() == text {

@@ -1,12 +1,12 @@
-//! The rights that a certificate gives on a connection to a node.
+//! Authorisation: the rights that a certificate grants on a connection to a node.
 //!
 //! | holder | may |
 //! |---|---|
-//! | node | take part in Raft as that node and fetch files; send requests of its gateway's clients |
+//! | node | take part in Raft as that node, fetch files, and send its gateway's requests |
 //! | client | use the ledger, and read the cluster's layout |
-//! | auditor | read the ledger and the state of nodes |
-//! | operator | read the state of nodes, and give orders |
-//! | region | at a peering port: its part of transfers between regions. Elsewhere nothing |
+//! | auditor | read the ledger and the status of nodes |
+//! | operator | read the status of nodes, and administer the cluster |
+//! | region | take part in transfers between regions at a peering port, and nothing else |
 
 use crate::frame::{BadHead, Kind};
 use crate::handshake::{Hello, Role};
@@ -16,23 +16,25 @@ use crate::request::RequestHead;
 use crate::tls::name::Holder;
 use crate::transport::Frame;
 
-/// Whether this holder may request this operation; decided by the engine, which knows the operations.
+/// A function that returns whether a holder may request an operation. The engine supplies it,
+/// because only the engine knows the operations.
 pub type Allows = fn(&Holder, u8) -> bool;
 
-/// What the certificate at the other end allows.
+/// The identity and the rights of a connection's other side, taken from its verified certificate.
 #[derive(Clone, Copy, Debug)]
 pub struct Pass {
     /// The certificate's holder.
     pub holder: Holder,
-    /// The holders' rights to operations.
+    /// The function that decides which operations the holder may request.
     pub allows: Allows,
 }
 
 impl Pass {
-    /// Whether the holder may send this HELLO: only a node's own certificate is accepted for it.
+    /// Checks that the holder may send this HELLO. A peer must present the certificate of the node
+    /// that it claims to be.
     ///
     /// # Errors
-    /// `NotThatNode`.
+    /// Returns `NotThatNode` otherwise.
     pub fn check_hello(&self, hello: &Hello) -> Result<(), Refusal> {
         match hello.role {
             Role::Peer => self.check_node(hello.node),
@@ -40,10 +42,10 @@ impl Pass {
         }
     }
 
-    /// Is it the certificate of that node?
+    /// Checks that the certificate belongs to `node`.
     ///
     /// # Errors
-    /// `NotThatNode`.
+    /// Returns `NotThatNode` otherwise.
     pub fn check_node(&self, node: u32) -> Result<(), Refusal> {
         match self.holder == Holder::Node(node) {
             true => Ok(()),
@@ -51,10 +53,11 @@ impl Pass {
         }
     }
 
-    /// May it send this, as a client?
+    /// Checks that the holder may send this frame on a client connection.
     ///
     /// # Errors
-    /// `NotAllowed`; `Malformed` for a head that cannot be read.
+    /// Returns `NotAllowed` if the holder lacks the right, and `Malformed` if the frame's head is
+    /// invalid.
     pub fn check_frame(&self, frame: &Frame) -> Result<(), Refusal> {
         let malformed = |BadHead| Refusal::Malformed(0);
         let is_allowed = match (frame.kind, self.holder) {
@@ -77,7 +80,7 @@ impl Pass {
     }
 }
 
-/// The kind of a holder, as it travels in `NotAllowed`.
+/// Returns the code of the holder's role, which `Refusal::NotAllowed` carries.
 const fn kind_of(holder: &Holder) -> u64 {
     match holder {
         Holder::Node(_) => 0,
@@ -88,7 +91,8 @@ const fn kind_of(holder: &Holder) -> u64 {
     }
 }
 
-/// What the kind of holder may do that `NotAllowed` names.
+/// Returns a text that explains the rights of the role with the code `kind`, for a `NotAllowed`
+/// refusal.
 #[must_use]
 pub const fn rights_of(kind: u64) -> &'static str {
     match kind {

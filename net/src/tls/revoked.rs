@@ -1,11 +1,14 @@
-//! The list of revoked certificates, which running processes read again when it changes.
+//! The list of revoked certificates, which a running process reloads when it changes.
+//!
+//! Each line gives a holder and a serial number. The rest of the line is ignored, and so is a line
+//! that begins with `#`.
 //!
 //! ```text
-//! client/payments 5F:3A:07 until 2027-12-21T00:00:00Z      holder, serial number; the rest of a line is for people
+//! client/payments 5F:3A:07 until 2027-12-21T00:00:00Z
 //! ```
 //!
-//! - Open connections are checked again when the list has changed. Otherwise a check is one comparison.
-//! - A line that begins with `#` is a comment.
+//! Open connections are checked against the list again whenever it has changed. Otherwise a check
+//! only compares a version number.
 
 use std::collections::BTreeSet;
 use std::str::FromStr;
@@ -16,11 +19,11 @@ use crate::tls::certificate::Certificate;
 use crate::tls::fault::Fault;
 use crate::tls::name::Holder;
 
-/// Holders with serial numbers, as at the beginning of the lines.
+/// A set of revoked certificates, each identified by its holder and serial number.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Revoked(BTreeSet<(String, String)>);
 
-/// The number, from 1, of a line that names no certificate.
+/// The error for an invalid line in a revocation list, with the line's number counted from 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("line {0} is not ROLE/NAME and a serial number as in 5F:3A:07")]
 pub struct BadLine(pub usize);
@@ -44,7 +47,7 @@ impl FromStr for Revoked {
     }
 }
 
-/// Bytes in hex with colons between them.
+/// Returns whether `text` consists of hexadecimal bytes separated by colons.
 fn is_serial(text: &str) -> bool {
     let is_byte =
         |part: &str| part.len() == 2 && part.bytes().all(|digit| digit.is_ascii_hexdigit());
@@ -52,29 +55,29 @@ fn is_serial(text: &str) -> bool {
 }
 
 impl Revoked {
-    /// Whether the certificate with this holder and serial number is on the list.
+    /// Returns whether the certificate with this holder and serial number is on the list.
     #[must_use]
     pub fn holds(&self, holder: Holder, serial: &str) -> bool {
         !self.0.is_empty() && self.0.contains(&(holder.to_string(), serial.to_owned()))
     }
 
-    /// Number of certificates on the list.
+    /// Returns the number of certificates on the list.
     #[must_use]
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether the list is empty.
+    /// Returns whether the list is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 }
 
-/// The current list, for all connections of a process.
+/// The current revocation list, which all connections of a process share.
 #[derive(Debug, Default)]
 pub(super) struct Revocations {
-    /// The number of the current list.
+    /// The version of the list, which increases with every change.
     round: AtomicU64,
     list: RwLock<Revoked>,
 }
@@ -88,7 +91,7 @@ impl Revocations {
         }
     }
 
-    /// How many are on it.
+    /// Returns the number of revoked certificates.
     pub(super) fn len(&self) -> usize {
         let list = self.list.read().unwrap_or_else(PoisonError::into_inner);
         list.len()
@@ -104,7 +107,8 @@ impl Revocations {
     }
 }
 
-/// The certificate of an open connection, and the last list that it was checked against.
+/// The other side's certificate on an open connection, and the version of the revocation list
+/// against which it was last checked.
 #[derive(Debug)]
 pub(super) struct Belief {
     pub(super) holder: Holder,
@@ -117,12 +121,13 @@ impl Belief {
         Belief {
             holder: certificate.name.holder,
             serial: certificate.serial,
-            // The list may have changed since the handshake.
+            // Start at version 0 to force a check, because the list may have changed during the
+            // handshake.
             round: 0,
         }
     }
 
-    /// Whether the certificate is still valid.
+    /// Fails if the certificate has been revoked since the last check.
     pub(super) fn check(&mut self, revocations: &Revocations) -> Result<(), Fault> {
         let round = revocations.round.load(Ordering::Acquire);
         if round != self.round {

@@ -1,8 +1,9 @@
-//! A socket for transports and clients: plain, or encrypted with TLS.
+//! A socket wrapper for transports and clients, which is either plain or encrypted with TLS.
 //!
-//! - Without TLS it costs one comparison for each call.
-//! - An encrypted write is reported when all its records have left, so queues keep their limits and times.
-//! - After a fault only the raw socket is left: nothing more is read as plain text.
+//! - Without TLS, the wrapper adds only a check of its state to each call.
+//! - An encrypted write is reported as done only once the socket has accepted all of its records,
+//!   so the limits and timeouts of send queues stay accurate.
+//! - After a TLS failure, nothing more is decrypted. The socket is read only to detect its end.
 
 mod buffers;
 mod greeting;
@@ -25,15 +26,15 @@ use crate::tls::name::Holder;
 use crate::tls::stream::greeting::Greeting;
 use crate::tls::stream::secured::Secured;
 
-/// Bytes that distinguish a TLS client's first record from anything else.
+/// The number of bytes that distinguish a TLS client's first record from other protocols.
 const FIRST_BYTES: usize = 11;
 
 /// A socket whose first bytes can be peeked at.
 pub trait Socket: Read + Write {
-    /// Copies what waits, and leaves it there.
+    /// Copies waiting bytes into `space` without consuming them, and returns their number.
     ///
     /// # Errors
-    /// As for reading.
+    /// Fails in the same cases as a read.
     fn peek(&self, space: &mut [u8]) -> io::Result<usize>;
 }
 
@@ -49,16 +50,16 @@ impl Socket for mio::net::TcpStream {
     }
 }
 
-/// How a listener treats incoming connections.
+/// The TLS settings of a listener.
 #[derive(Clone, Debug)]
 pub struct Reception {
-    /// Its certificate and the authorities that it trusts.
+    /// The listener's certificate and the authorities that it trusts.
     pub credentials: Arc<Credentials>,
-    /// Whether connections without TLS are accepted, too.
+    /// True if the listener also accepts connections without TLS.
     pub takes_plain: bool,
 }
 
-/// A socket, plain or secured.
+/// A socket that is either plain or encrypted with TLS.
 #[derive(Debug)]
 pub struct Wire<S> {
     socket: S,
@@ -68,10 +69,11 @@ pub struct Wire<S> {
 #[derive(Debug)]
 enum State {
     Plain,
-    /// Accepted: the first bytes decide whether it is TLS.
+    /// An incoming connection whose first bytes will show whether it uses TLS.
     Unsure(Box<(Reception, Protocol)>),
     Secured(Box<Secured>),
-    /// Plain where others are secured: counted while it lasts.
+    /// A plain connection of a process that has TLS configured. It is counted in the `Tally` while
+    /// it is open.
     Counted {
         _while: PlainCount,
     },
@@ -102,35 +104,38 @@ impl Drop for PlainCount {
 }
 
 impl<S: Socket> Wire<S> {
-    /// Without TLS.
+    /// Wraps a socket without TLS.
     pub fn plain(socket: S) -> Wire<S> {
         let state = State::Plain;
         Wire { socket, state }
     }
 
-    /// Without TLS, where others are secured.
+    /// Wraps a socket without TLS in a process that has TLS configured, and counts it as a plain
+    /// connection.
     pub fn plain_among_secured(socket: S, credentials: &Credentials) -> Wire<S> {
         let state = State::counted(credentials);
         Wire { socket, state }
     }
 
-    /// An incoming connection; without a reception it is used as it is.
+    /// Wraps an incoming connection. With a `reception`, its first bytes decide whether it uses
+    /// TLS. Without one, it is plain.
     pub fn accepted(socket: S, reception: Option<&Reception>, protocol: Protocol) -> Wire<S> {
         let unsure = |reception: &Reception| State::Unsure(Box::new((reception.clone(), protocol)));
         let state = reception.map_or(State::Plain, unsure);
         Wire { socket, state }
     }
 
-    /// To a node that was, or is being, connected to.
+    /// Wraps an outgoing connection as a TLS client. The socket may still be connecting.
     ///
     /// # Errors
-    /// `Broken` when the handshake cannot begin.
+    /// Returns `Broken` if the handshake cannot begin.
     pub fn dialled(
         socket: S,
         credentials: &Credentials,
         protocol: Protocol,
     ) -> Result<Wire<S>, Fault> {
-        // An address of no meaning: certificates are judged by the name of their holder.
+        // rustls requires a server name. Pass a placeholder, because the verifier checks the
+        // holder's name and ignores addresses.
         let nowhere = ServerName::from(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
         let tls = UnbufferedClientConnection::new(credentials.client(protocol), nowhere)?;
         let greeting = Greeting::Client(Box::new(tls));
@@ -138,22 +143,23 @@ impl<S: Socket> Wire<S> {
         Ok(Wire { socket, state })
     }
 
-    /// The socket itself.
+    /// Returns the underlying socket.
     pub fn socket(&self) -> &S {
         &self.socket
     }
 
-    /// The raw socket, for polling.
+    /// Returns the underlying socket mutably, to register it for polling.
     pub fn socket_mut(&mut self) -> &mut S {
         &mut self.socket
     }
 
-    /// Is clear text read from the socket itself? Then a short read has emptied it.
+    /// Returns whether reads go directly to the socket. Only then does a short read prove that no
+    /// more bytes are waiting.
     pub fn is_plain(&self) -> bool {
         matches!(self.state, State::Plain | State::Counted { .. })
     }
 
-    /// Whether the other end is still unidentified.
+    /// Returns whether the TLS handshake, or the detection of TLS, is still in progress.
     pub fn is_greeting(&self) -> bool {
         match &self.state {
             State::Plain | State::Counted { .. } => false,
@@ -162,12 +168,13 @@ impl<S: Socket> Wire<S> {
         }
     }
 
-    /// Whether the other end has sent nothing yet.
+    /// Returns whether an incoming connection has sent too few bytes to show whether it uses TLS.
     pub fn is_silent(&self) -> bool {
         matches!(self.state, State::Unsure(_))
     }
 
-    /// The holder of the other end's verified certificate; `None` for a plain connection.
+    /// Returns the identity in the other side's verified certificate, or `None` for a plain
+    /// connection.
     pub fn holder(&self) -> Option<Holder> {
         match &self.state {
             State::Secured(secured) => Some(secured.belief.as_ref()?.holder),
@@ -175,10 +182,12 @@ impl<S: Socket> Wire<S> {
         }
     }
 
-    /// Continues the handshake until it is done. After a fault the wire is the raw socket.
+    /// Continues the TLS handshake until it is complete. After a TLS failure, the wrapper acts as
+    /// the raw socket.
     ///
     /// # Errors
-    /// `WouldBlock` while it waits for the other end, a [`Fault`], and errors of the socket.
+    /// Returns `WouldBlock` while it waits for the other side, a [`Fault`] inside an I/O error, or
+    /// an error of the socket.
     pub fn greet(&mut self) -> io::Result<()> {
         let greeted = self.try_greet();
         if let Err(error) = &greeted
@@ -222,10 +231,10 @@ impl<S: Socket> Wire<S> {
         }
     }
 
-    /// Writes pending TLS records.
+    /// Writes pending TLS records to the socket.
     ///
     /// # Errors
-    /// As for writing.
+    /// Fails in the same cases as a write.
     pub fn push(&mut self) -> io::Result<()> {
         match &mut self.state {
             State::Secured(secured) => secured.push(&mut self.socket),
@@ -251,7 +260,8 @@ impl<S: Socket> Write for Wire<S> {
         self.write_vectored(&[IoSlice::new(bytes)])
     }
 
-    /// After `WouldBlock` the caller repeats the call with the same bytes first.
+    /// Writes the slices, and encrypts them if the connection uses TLS. After `WouldBlock`, the
+    /// next call must begin with the same bytes, because they may already be encrypted.
     fn write_vectored(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
         if self.is_greeting() {
             self.greet()?;
@@ -267,7 +277,8 @@ impl<S: Socket> Write for Wire<S> {
     }
 }
 
-/// Whether the first bytes are those of a TLS client; `WouldBlock` while there are too few.
+/// Returns whether the socket's first bytes come from a TLS client. Fails with `WouldBlock` while
+/// there are too few to decide.
 fn speaks_tls(socket: &impl Socket) -> io::Result<bool> {
     let mut first = [0; FIRST_BYTES];
     let count = socket.peek(&mut first)?;
@@ -280,7 +291,9 @@ fn speaks_tls(socket: &impl Socket) -> io::Result<bool> {
     }
 }
 
-/// A record with a ClientHello: the checksum that a message of TigerBeetle's begins with looks like it once in 2^46 times.
+/// Returns whether `first` begins a TLS record with a ClientHello, or `None` if more bytes are
+/// needed. A TigerBeetle message begins with a checksum, which matches this pattern by chance once
+/// in 2^46 times.
 pub(crate) fn begins_tls(first: &[u8]) -> Option<bool> {
     if first.first() == Some(&MAGIC[0]) {
         return Some(false);

@@ -1,6 +1,7 @@
-//! Checks the other end's certificate, in the same way at both ends.
+//! Verifies the other side's certificate, by the same rules on the client and the server.
 //!
-//! - Its name decides which authority must have signed it; a chain to another one is invalid.
+//! The role in the certificate's name decides which authority must have signed it. A chain to any
+//! other authority is invalid.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,11 +21,11 @@ use crate::tls::revoked::Revocations;
 /// The authorities that this end trusts.
 #[derive(Debug)]
 pub(super) struct Verifier {
-    /// This end's own name: the other end is of the same domain and cluster.
+    /// This side's own name. The other side must have the same domain and cluster.
     pub(super) own: Name,
-    /// The authorities for nodes.
+    /// The authorities that sign the certificates of nodes and regions.
     pub(super) nodes: Vec<TrustAnchor<'static>>,
-    /// The authorities for all others.
+    /// The authorities that sign the certificates of clients, auditors and operators.
     pub(super) clients: Vec<TrustAnchor<'static>>,
     pub(super) algorithms: WebPkiSupportedAlgorithms,
     pub(super) revocations: Arc<Revocations>,
@@ -70,14 +71,16 @@ impl Verifier {
         }
     }
 
-    /// Would others of the same cluster take the own certificate, its dates apart?
+    /// Checks that other members of the cluster would accept this process's certificate, regardless
+    /// of its dates.
     pub(super) fn check_own(
         &self,
         chain: &[CertificateDer<'_>],
         certificate: &Certificate,
     ) -> Result<(), Fault> {
         let listens = certificate.name.holder.listens();
-        // A process that only connects needs no authorities for clients.
+        // A process that only connects may lack the authority of its own certificate, and then
+        // cannot check it.
         if !listens && self.clients.is_empty() {
             return Ok(());
         }
@@ -105,13 +108,13 @@ fn fault(error: &webpki::Error, holder: Holder) -> Fault {
         webpki::Error::RequiredEkuNotFoundContext(_)
         | webpki::Error::EmptyEkuExtension
         | webpki::Error::CaUsedAsEndEntity => Fault::WrongUse(holder),
-        // An authority of the same name with another key.
+        // The issuer has the name of a trusted authority, but a different key.
         webpki::Error::InvalidSignatureForPublicKey => Fault::UnknownAuthority(holder),
         _ => Fault::Unproven(holder),
     }
 }
 
-/// What a listener requires of a connecting client.
+/// The verifier that a listener applies to the certificate of the side that connects.
 #[derive(Debug)]
 pub(super) struct OfClients(pub(super) Arc<Verifier>);
 
@@ -154,7 +157,8 @@ impl ClientCertVerifier for OfClients {
     }
 }
 
-/// What a connecting client requires of the listener: to be a node, or for a region to be another one.
+/// The verifier that the connecting side applies to the listener's certificate. A region must reach
+/// a region, and every other holder must reach a node.
 #[derive(Debug)]
 pub(super) struct OfNodes(pub(super) Arc<Verifier>);
 

@@ -1,12 +1,15 @@
-//! A network in memory: cores of many nodes, connected by wires that tests can delay, cut, block, corrupt or close.
+//! A simulated network in memory, in which tests can delay, partition, corrupt or reset the
+//! connections between cores.
 //!
-//! - Deterministic: the same seed, calls and instants give the same bytes at the same instants.
-//! - `advance` sets the time; nothing moves by itself.
-//! - Every byte goes through the endpoint that production uses; frames are split, joined, corrupted and lost as in a TCP
-//!   stream.
-//! - In flight on one wire and direction are at most `window_bytes`: a blocked wire makes its sender `Busy`.
+//! - The network is deterministic: the same seed, calls and times deliver the same bytes at the
+//!   same times.
+//! - Time passes only when `advance` is called.
+//! - Every byte goes through the `Endpoint` that production uses. Frames are split, joined,
+//!   corrupted and lost as they can be in a TCP stream.
+//! - At most `window_bytes` are in flight per connection and direction, so a blocked link
+//!   eventually makes its sender's queue return `Busy`.
 //!
-//! For tests and the simulator; one thread.
+//! The network is single-threaded, and is meant for tests and the simulator.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -29,19 +32,20 @@ mod wire;
 pub use wire::Link;
 use wire::{Taken, WireEnd, World};
 
-/// The network. Cloning clones the handle.
+/// A simulated network. A clone is another handle to the same network.
 #[derive(Clone, Debug)]
 pub struct MemoryNetwork {
     world: Rc<RefCell<World>>,
 }
 
-/// One core's place in the network. Dropping it is a crash: its connections tear, its address falls silent.
+/// One core's transport in the simulated network. Dropping it simulates a crash: its connections
+/// are reset, and nothing listens at its address.
 #[derive(Debug)]
 pub struct MemoryTransport {
     world: Rc<RefCell<World>>,
     endpoint: Endpoint,
     address: SocketAddr,
-    /// The wire each connection runs over.
+    /// The end of the simulated wire that each connection uses.
     ends: BTreeMap<ConnectionId, WireEnd>,
 }
 
@@ -53,14 +57,15 @@ pub struct MemoryStream {
 }
 
 impl MemoryNetwork {
-    /// An empty network at instant 0.
+    /// Creates an empty network whose clock shows 0.
     pub fn new(seed: u64) -> MemoryNetwork {
         MemoryNetwork {
             world: Rc::new(RefCell::new(World::new(seed))),
         }
     }
 
-    /// An address for a core of a node, to be used in configurations: 10.0.0.0/8 by node, port by core.
+    /// Returns a conventional address for a core: the node id selects an IP address in 10.0.0.0/8,
+    /// and the core selects the port.
     pub fn address(node: u32, core: u16) -> SocketAddr {
         let [_, a, b, c] = node.to_be_bytes();
         SocketAddr::from(([10, a, b, c], 1000 + core))
@@ -86,7 +91,8 @@ impl MemoryNetwork {
         })
     }
 
-    /// A raw connection from `from` to the core at `to`; `None` if nothing listens there.
+    /// Opens a raw connection from `from` to the core at `to`. Returns `None` if nothing listens
+    /// there.
     pub fn connect(&self, from: SocketAddr, to: SocketAddr) -> Option<MemoryStream> {
         let wire = self.world.borrow_mut().dial(from, to)?;
         Some(MemoryStream {
@@ -102,12 +108,13 @@ impl MemoryNetwork {
         world.now = now;
     }
 
-    /// The current time.
+    /// Returns the simulated time in nanoseconds.
     pub fn now(&self) -> u64 {
         self.world.borrow().now
     }
 
-    /// When the next piece arrives on a link that is whole; at once if one waits to be taken.
+    /// Returns when the next bytes arrive on any link that is not cut. The time is in the past if
+    /// bytes are waiting to be read.
     pub fn next_arrival_at(&self) -> Option<u64> {
         self.world.borrow().next_arrival_at()
     }
@@ -117,27 +124,28 @@ impl MemoryNetwork {
         self.world.borrow_mut().link = link;
     }
 
-    /// How the direction `from`, `to` behaves from here on.
+    /// Sets the behaviour of the link from `from` to `to`, in that direction only.
     pub fn set_link(&self, from: SocketAddr, to: SocketAddr, link: Link) {
         self.world.borrow_mut().links.insert((from, to), link);
     }
 
-    /// How the direction `from`, `to` behaves.
+    /// Returns the behaviour of the link from `from` to `to`.
     pub fn link(&self, from: SocketAddr, to: SocketAddr) -> Link {
         self.world.borrow().link(from, to)
     }
 
-    /// Nothing arrives at `to` from `from` until `heal`; senders fill their window and then wait.
+    /// Blocks delivery from `from` to `to` until `heal` is called. Senders fill their window and
+    /// then wait.
     pub fn cut(&self, from: SocketAddr, to: SocketAddr) {
         self.change(from, to, |link| link.is_cut = true);
     }
 
-    /// What was cut is whole again.
+    /// Resumes delivery from `from` to `to` after `cut`.
     pub fn heal(&self, from: SocketAddr, to: SocketAddr) {
         self.change(from, to, |link| link.is_cut = false);
     }
 
-    /// Tears all connections between the two; what is in flight is lost.
+    /// Resets all connections between the two addresses. Bytes in flight are lost.
     pub fn tear(&self, one: SocketAddr, other: SocketAddr) {
         let mut world = self.world.borrow_mut();
         for wire in world.wires.values_mut() {
@@ -154,22 +162,22 @@ impl MemoryNetwork {
 }
 
 impl MemoryTransport {
-    /// The endpoint, for reports.
+    /// Returns the core's endpoint, for reports.
     pub fn endpoint(&self) -> &Endpoint {
         &self.endpoint
     }
 
-    /// Where it listens.
+    /// Returns the address on which the core listens.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// The latest time of the next poll if nothing arrives.
+    /// Returns the latest time at which the transport must be polled, even if nothing arrives.
     pub fn next_tick_at(&self) -> u64 {
         self.endpoint.next_tick_at()
     }
 
-    /// Ends a connection with a word why.
+    /// Closes a connection, and sends the reason to the other side.
     pub fn close_because(&mut self, connection: ConnectionId, why: Refusal) {
         self.endpoint.close(connection, why);
     }
@@ -244,7 +252,8 @@ impl MemoryTransport {
                         None => self.endpoint.lost(id, now),
                     }
                 }
-                // All that is queued is written below.
+                // The loop below writes the queues of all connections, so this order needs no
+                // action.
                 Order::Write(_) => {}
                 Order::Shutdown(id) => {
                     if let Some(&end) = self.ends.get(&id) {
@@ -282,7 +291,8 @@ impl Transport for MemoryTransport {
         self.endpoint.tick(now);
         self.accept(now);
         self.read_all(now);
-        // Twice: what was written may end a connection, which is an order again.
+        // Write twice, because finishing a write can produce a new order to shut the connection
+        // down.
         self.write_all(now);
         self.write_all(now);
         self.endpoint.drain_events(events);
@@ -337,12 +347,13 @@ impl Drop for MemoryTransport {
 }
 
 impl MemoryStream {
-    /// Sends bytes; answers how many the window had room for.
+    /// Sends as many bytes as fit into the window, and returns their number.
     pub fn write(&mut self, bytes: &[u8]) -> usize {
         self.world.borrow_mut().write(self.end, bytes)
     }
 
-    /// Receives what has arrived: `Some(0)` is nothing yet, `None` the end.
+    /// Reads bytes that have arrived and returns their number, which is 0 if there are none yet.
+    /// Returns `None` at the end of the stream.
     pub fn read(&mut self, space: &mut [u8]) -> Option<usize> {
         match self.world.borrow_mut().read(self.end, space) {
             Taken::Bytes(count) => Some(count),
@@ -351,8 +362,9 @@ impl MemoryStream {
         }
     }
 
-    /// Moves bytes between a client's session and the wire, both ways, and takes the frames that are there. Answers
-    /// whether the connection is still there; a session that is over is an error.
+    /// Moves bytes in both directions between a client's session and this connection, and appends
+    /// the received frames to `frames`. Returns whether the connection is still open, or the error
+    /// that ended the session.
     pub fn drive(
         &mut self,
         session: &mut Session,

@@ -1,12 +1,15 @@
-//! The portable network of a core: TCP over epoll, on the core's own thread.
+//! The portable transport of a core, which uses TCP and epoll on the core's own thread.
 //!
-//! - It only moves bytes and carries out orders; the endpoint decides about connections and limits.
-//! - The kernel reports readiness once, so it is remembered: unfinished work continues in the next poll.
-//! - One connection takes at most `read_bytes_per_poll_max` of a poll, all together `poll_bytes_max`: turns stay short,
-//!   and connections get equal shares.
-//! - Waiting ends with a socket, the waker, a due tick, or the timeout; nothing else runs meanwhile.
+//! - It only moves bytes and carries out orders. The `Endpoint` decides about connections and
+//!   limits.
+//! - Readiness events are edge-triggered, so the transport remembers them and continues unfinished
+//!   work in the next poll.
+//! - A poll reads about `read_bytes_per_poll_max` from one connection at most, and about
+//!   `poll_bytes_max` in total. This keeps turns short and shares them fairly among connections.
+//! - A wait ends when a socket is ready, the waker is triggered, a tick is due, or the timeout
+//!   expires.
 //!
-//! One per core. Hot path.
+//! Each core has one transport. This code is on the hot path.
 
 mod secure;
 
@@ -37,35 +40,36 @@ use crate::write_queue::{WriteQueue, write_some};
 
 const LISTENER: Token = Token(usize::MAX);
 const WAKER: Token = Token(usize::MAX - 1);
-/// Readiness events taken at once.
+/// The maximum number of readiness events that one call to epoll returns.
 const EVENTS: usize = 1024;
-/// Connections accepted in one poll.
+/// The maximum number of connections accepted in one poll.
 const ACCEPTS_PER_POLL: usize = 64;
-/// Pause while no receive buffer is free, or the listener fails: no event reports the end of either.
+/// The delay in nanoseconds before a retry when no receive buffer is free or accepting fails. No
+/// event signals the end of either condition.
 const RETRY_NS: u64 = 1_000_000;
-/// A silent remote is probed by the kernel from here on.
+/// The idle time after which the kernel sends TCP keepalive probes.
 const KEEPALIVE: Duration = Duration::from_secs(30);
 
-/// Why a transport could not be started.
+/// The reason why a TCP transport could not be started.
 #[derive(Debug, Error)]
 pub enum TcpError {
-    /// The configuration cannot work.
+    /// The network configuration is invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// The address cannot be listened on.
+    /// The listening socket could not be bound.
     #[error("cannot listen on {address}: {source}")]
     Listen {
-        /// The address.
+        /// The address that could not be bound.
         address: SocketAddr,
-        /// The cause.
+        /// The operating system's error.
         source: io::Error,
     },
-    /// The kernel gives no poll or waker.
+    /// Setting up epoll, the waker or the listener failed.
     #[error("cannot set up polling: {0}")]
     Poll(#[from] io::Error),
 }
 
-/// The portable network of a core.
+/// The transport of one core over TCP sockets and epoll.
 #[derive(Debug)]
 pub struct TcpTransport {
     endpoint: Endpoint,
@@ -75,19 +79,21 @@ pub struct TcpTransport {
     waker: Arc<Waker>,
     listener: TcpListener,
     local_addr: SocketAddr,
-    /// By slot of the connection.
+    /// The sockets, indexed by the slot of their connection.
     sockets: Vec<Option<Socket>>,
-    /// Readable connections: reported by the kernel and not read empty since.
+    /// The connections that the kernel has reported as readable, and that have not been drained
+    /// since.
     readable: VecDeque<ConnectionId>,
-    /// Connections the kernel takes bytes for again.
+    /// The connections that the kernel has reported as writable.
     writable: Vec<ConnectionId>,
-    /// Connections to read again when a buffer may be free.
+    /// The connections whose read was postponed because no receive buffer was free.
     starved: Vec<ConnectionId>,
     is_acceptable: bool,
     retry_at: Option<u64>,
-    /// Whether a wait has just looked at the sockets.
+    /// True if `wait` has just collected readiness events, so that the next poll can skip that
+    /// system call.
     is_fresh: bool,
-    /// Without it nothing is secured.
+    /// The TLS settings, or `None` if the transport does not use TLS.
     security: Option<Security>,
 }
 
@@ -96,15 +102,17 @@ struct Socket {
     id: ConnectionId,
     wire: Wire<TcpStream>,
     is_connecting: bool,
-    /// Whether the kernel ever reported it as writable; while connecting, that means connected or failed.
+    /// True if the kernel has ever reported the socket as writable. While connecting, that means
+    /// the attempt has succeeded or failed.
     is_writable: bool,
-    /// Whether the remote's end, or an error, waits behind what can be read.
+    /// True if the end of the stream, or an error, follows the bytes that are still readable.
     is_ended: bool,
-    /// Whether it is in `readable` or `starved`.
+    /// True if the connection is in `readable` or `starved`.
     is_listed: bool,
 }
 
-/// What the endpoint has to write to a connection.
+/// Presents one connection's send queue in the endpoint as a `WriteQueue`. The last field is the
+/// current time.
 struct Queued<'a>(&'a mut Endpoint, ConnectionId, u64);
 
 impl WriteQueue for Queued<'_> {
@@ -118,8 +126,8 @@ impl WriteQueue for Queued<'_> {
 }
 
 impl TcpTransport {
-    /// Listens at the configured address and begins to dial. `clock` is monotonic, in ns; it is used for frames and
-    /// timeouts.
+    /// Listens at the configured address and begins to dial the peers. `clock` must be monotonic
+    /// and in nanoseconds. It timestamps frames and measures timeouts.
     pub fn bind(config: TransportConfig, clock: fn() -> u64) -> Result<TcpTransport, TcpError> {
         let address = config.listen;
         let listener = std::net::TcpListener::bind(address)
@@ -127,7 +135,7 @@ impl TcpTransport {
         TcpTransport::on(listener, config, clock)
     }
 
-    /// As [`TcpTransport::bind`], on a socket that listens already.
+    /// Acts as [`TcpTransport::bind`], but uses a socket that is already listening.
     pub fn on(
         listener: std::net::TcpListener,
         config: TransportConfig,
@@ -160,18 +168,18 @@ impl TcpTransport {
         })
     }
 
-    /// Where it listens.
+    /// Returns the address on which the transport listens.
     pub fn local_addr(&self) -> SocketAddr {
         self.local_addr
     }
 
-    /// Ends a `wait` from any thread.
+    /// Returns a waker with which any thread can interrupt `wait`.
     pub fn waker(&self) -> Arc<Waker> {
         self.waker.clone()
     }
 
-    /// Flushes, then sleeps until a socket is ready, the waker rings, something is due, or `timeout` has passed; not
-    /// at all while events are to be polled.
+    /// Flushes, and then sleeps until a socket is ready, the waker is triggered, a timer is due, or
+    /// `timeout` has passed. It does not sleep if work for `poll` is already pending.
     pub fn wait(&mut self, timeout: Option<Duration>) -> io::Result<()> {
         let now = (self.clock)();
         let sleep = match self.flush_and_rest(now) {
@@ -187,8 +195,9 @@ impl TcpTransport {
         Ok(())
     }
 
-    /// For threads that sleep on this transport's descriptor: flushes, then returns the latest time of the next poll,
-    /// `u64::MAX` for never. `None`: at once, there is work that the descriptor does not report.
+    /// Flushes, and returns the latest time of the next poll, for a thread that waits on this
+    /// transport's file descriptor itself. `u64::MAX` means no deadline. `None` means that the
+    /// caller must poll at once, because there is work that the descriptor does not signal.
     pub fn rest(&mut self) -> Option<u64> {
         self.flush_and_rest((self.clock)())
     }
@@ -203,37 +212,38 @@ impl TcpTransport {
         Some(self.endpoint.next_tick_at().min(retry_at))
     }
 
-    /// What happened so far.
+    /// Returns the core's network counters.
     pub fn counters(&self) -> &Counters {
         self.endpoint.counters()
     }
 
-    /// The endpoint, for reports.
+    /// Returns the core's endpoint, for reports.
     pub fn endpoint(&self) -> &Endpoint {
         &self.endpoint
     }
 
-    /// Who is at the other end of a connection, as its certificate proved.
+    /// Returns the identity in the verified certificate of a connection's other side.
     pub fn holder(&self, connection: ConnectionId) -> Option<Holder> {
         self.endpoint.holder(connection)
     }
 
-    /// `node` is found at another address from the next dial on.
+    /// Sets the address at which `node` is dialled from the next attempt on.
     pub fn moved(&mut self, node: u32, address: SocketAddr) {
         self.endpoint.moved(node, address);
     }
 
-    /// Ends a connection with a word why.
+    /// Closes a connection, and sends the reason to the other side.
     pub fn close_because(&mut self, connection: ConnectionId, why: Refusal) {
         self.endpoint.close(connection, why);
     }
 
-    /// Sends a goodbye to all and stops dialing. Poll until `is_quiet` to let it leave.
+    /// Sends a GOODBYE on every connection and stops dialling. Keep polling until `is_quiet`, so
+    /// that the frames are written.
     pub fn shut_down(&mut self) {
         self.endpoint.close_all(Refusal::ShuttingDown);
     }
 
-    /// Whether no connection is left.
+    /// Returns whether all sockets are closed.
     pub fn is_quiet(&self) -> bool {
         self.sockets.iter().all(Option::is_none)
     }
@@ -277,7 +287,8 @@ impl TcpTransport {
             match self.listener.accept() {
                 Ok((stream, from)) => match self.endpoint.accept(Some(from.ip()), now) {
                     Ok(id) => self.keep(id, self.accepted(stream), false, now),
-                    // An end that waits for TLS would not understand a plain frame.
+                    // Close without a reason, because a TLS client would not understand a plain
+                    // GOODBYE frame.
                     Err(_) if self.security.is_some() => {}
                     Err(refusal) => say(stream, refusal, self.endpoint.context().identity.cluster),
                 },
@@ -285,13 +296,15 @@ impl TcpTransport {
                     self.is_acceptable = false;
                     return;
                 }
-                // The remote has gone already.
+                // The call was interrupted, or the other side has already closed. Continue with the
+                // next connection.
                 Err(error)
                     if matches!(
                         error.kind(),
                         ErrorKind::Interrupted | ErrorKind::ConnectionAborted
                     ) => {}
-                // Out of descriptors or memory: try again in a while.
+                // The process is probably out of file descriptors or memory, so retry after a
+                // delay.
                 Err(_) => {
                     self.retry_at = Some(now + RETRY_NS);
                     return;
@@ -371,11 +384,13 @@ impl TcpTransport {
             }
         }
         if socket.wire.is_greeting() {
-            // Before the handshake is done, the other end could not read a goodbye.
+            // Close without a reason, because no GOODBYE can be sent before the TLS handshake is
+            // complete.
             if self.endpoint.is_parting(id) {
                 return self.lose(id, now);
             }
-            // What came with the end of the handshake brings no event of its own.
+            // Data that arrived with the end of the handshake triggers no new readiness event, so
+            // schedule a read.
             if self.greet(id, now)
                 && let Some(socket) = socket_of(&mut self.sockets, id)
             {
@@ -422,11 +437,13 @@ impl TcpTransport {
             match socket.wire.read(space) {
                 Ok(0) => return self.lose(id, now),
                 Ok(count) => {
-                    // Read anew: a long frame takes longer than a turn should be blurred by.
+                    // Read the clock again, because receiving a long frame takes so long that `now`
+                    // would be an inaccurate timestamp.
                     self.endpoint.filled(id, count, (self.clock)());
                     taken += count;
-                    // A short read has emptied the socket; the kernel reports new bytes, but not an end that it has
-                    // reported before. An encrypted wire may hold more.
+                    // A short read has drained a plain socket, and the kernel will signal new
+                    // bytes. Keep reading if the end of the stream was already signalled, because
+                    // that event does not repeat, or if TLS may have buffered more.
                     if count < asked && !socket.is_ended && is_plain {
                         return self.endpoint.rest(id);
                     }
@@ -448,7 +465,7 @@ impl TcpTransport {
         self.endpoint.lost(id, now);
     }
 
-    /// Dropping a socket closes it and ends its registration.
+    /// Drops the connection's socket, which closes it and removes it from epoll.
     fn forget(&mut self, id: ConnectionId) {
         if let Some(slot) = self.sockets.get_mut(id.slot()) {
             drop(slot.take_if(|socket| socket.id == id));
@@ -456,7 +473,8 @@ impl TcpTransport {
     }
 }
 
-/// Readable when a socket is ready or the waker rang.
+/// Exposes the epoll descriptor, which is readable when a socket is ready or the waker was
+/// triggered.
 impl AsRawFd for TcpTransport {
     fn as_raw_fd(&self) -> RawFd {
         self.poll.as_raw_fd()
@@ -466,7 +484,8 @@ impl AsRawFd for TcpTransport {
 impl Transport for TcpTransport {
     fn poll(&mut self, events: &mut Vec<Event>) {
         if !std::mem::take(&mut self.is_fresh) {
-            // What a look may fail with here (a signal apart) is a broken descriptor: our bug.
+            // `look` already handles signals. Any other error means an invalid epoll descriptor,
+            // which is a bug.
             self.look(Some(Duration::ZERO))
                 .expect("a poll that was set up can be polled");
         }
@@ -554,7 +573,8 @@ fn list(socket: &mut Socket, readable: &mut VecDeque<ConnectionId>) {
     }
 }
 
-/// Small frames leave at once, and a remote that vanished is found out.
+/// Disables Nagle's algorithm so that small frames are sent at once, and enables keepalive to
+/// detect a vanished host.
 fn settle(stream: &TcpStream) -> io::Result<()> {
     let socket = SockRef::from(stream);
     socket.set_tcp_nodelay(true)?;
@@ -565,7 +585,8 @@ fn settle(stream: &TcpStream) -> io::Result<()> {
     )
 }
 
-/// Sends a refusal without a connection: as much as fits into an empty socket buffer, which it does.
+/// Sends a GOODBYE on a socket that the endpoint has refused. One write is enough, because the
+/// frame fits into the empty socket buffer.
 fn say(mut stream: TcpStream, refusal: Refusal, cluster: u64) {
     let bytes = refusal.to_bytes(cluster);
     // If the other end has closed, the refusal is lost.

@@ -1,4 +1,5 @@
-//! The 128 bytes of a header that are each command's own: fields to bytes, and bytes to fields that make sense.
+//! Encodes, decodes and validates the 128 bytes of a TigerBeetle header that are specific to each
+//! command.
 
 use zerocopy::little_endian::{U32, U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -171,7 +172,7 @@ pub(super) fn eviction(own: &[u8; 128]) -> Result<Eviction, BadMessage> {
 }
 
 impl Message {
-    /// The 128 bytes of this message.
+    /// Encodes the command-specific 128 bytes of this message's header.
     pub(super) fn own(&self) -> [u8; 128] {
         match *self {
             Self::Ping(ping) => zerocopy::transmute!(OwnPing {

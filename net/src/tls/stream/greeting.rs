@@ -1,4 +1,5 @@
-//! The handshake of a secured stream, done by rustls: it returns the other end's certificate and the keys.
+//! Runs a TLS handshake with rustls, and extracts the other side's certificate and the traffic
+//! keys.
 
 use rustls::client::UnbufferedClientConnection;
 use rustls::server::UnbufferedServerConnection;
@@ -20,17 +21,17 @@ impl std::fmt::Debug for Greeting {
     }
 }
 
-/// The result of one step.
+/// The result of one step of the handshake.
 enum Step {
     Again,
-    /// It needs more bytes from the other end.
+    /// The handshake needs more bytes from the other side.
     Waits,
     Done,
 }
 
 /// The progress of the handshake.
 pub(super) struct Progress {
-    /// Bytes that were taken.
+    /// The number of input bytes that the handshake has consumed.
     pub(super) used: usize,
     pub(super) is_done: bool,
 }
@@ -43,7 +44,7 @@ impl Greeting {
         }
     }
 
-    /// Whether it has bytes to send.
+    /// Returns whether rustls has bytes to send.
     fn has_words(&self) -> bool {
         match self {
             Greeting::Client(tls) => tls.wants_write(),
@@ -51,7 +52,8 @@ impl Greeting {
         }
     }
 
-    /// Continues with these whole records; bytes to send are appended to `out`, including the alert of a refusal.
+    /// Advances the handshake with the complete records in `input`. Bytes to send, including the
+    /// alert after a failure, are appended to `out`.
     pub(super) fn advance(
         &mut self,
         input: &mut [u8],
@@ -75,7 +77,8 @@ impl Greeting {
         }
     }
 
-    /// The other end's certificate, and the records that follow.
+    /// Finishes the handshake, and returns the other side's certificate and the record layer for
+    /// the connection.
     pub(super) fn end(self) -> Result<(Certificate, Records), Fault> {
         let shown = match &self {
             Greeting::Client(tls) => tls.peer_certificates(),

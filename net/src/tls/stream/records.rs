@@ -1,12 +1,15 @@
-//! The records of an open connection, encrypted and decrypted in place: one copy for each byte, and no allocation.
+//! The TLS 1.3 record layer of an open connection, which encrypts and decrypts in place.
+//!
+//! It copies each byte once and does not allocate.
 //!
 //! ```text
-//! record   23 03 03 | u16 bytes that follow | clear bytes, type of content, both encrypted | tag of 16 bytes
+//! record   23 03 03 | u16 length of the rest | encrypted plaintext and content type | 16-byte tag
 //! ```
 //!
-//! - rustls does the handshake, returns its keys, and derives the next ones (RFC 8446, 5 and 7.2); AES-GCM and ChaCha20
-//!   are ring's.
-//! - Each record has its own number. Keys are replaced long before the limit of AES-GCM.
+//! - rustls performs the handshake and derives all keys (RFC 8446, sections 5 and 7.2). The
+//!   ciphers, AES-GCM and ChaCha20-Poly1305, come from ring.
+//! - Each record has its own sequence number, and thus its own nonce. Keys are updated long before
+//!   the usage limit of AES-GCM.
 
 use std::io::IoSlice;
 use std::ops::Range;
@@ -21,16 +24,18 @@ use rustls::{ConnectionTrafficSecrets, ExtractedSecrets};
 
 use crate::tls::fault::Fault;
 
-/// Bytes of a record before what is encrypted.
+/// The size in bytes of a record's unencrypted header.
 const HEADER_BYTES: usize = 5;
 const TAG_BYTES: usize = 16;
-/// Most clear bytes of a record.
+/// The maximum number of plaintext bytes in a record.
 pub(super) const CLEAR_BYTES_MAX: usize = 16 << 10;
-/// Most bytes behind its header, as others may pad them.
+/// The maximum number of bytes after a record's header. It allows for padding by other
+/// implementations.
 const SEALED_BYTES_MAX: usize = CLEAR_BYTES_MAX + 256;
-/// The longest record.
+/// The maximum size of a record in bytes, including its header.
 pub(super) const RECORD_BYTES_MAX: usize = HEADER_BYTES + SEALED_BYTES_MAX;
-/// Records under one key. AES-GCM allows sixteen times as many; tests reach the next key sooner.
+/// The number of records after which the sending key is updated. AES-GCM allows sixteen times as
+/// many. Debug builds use a small number, so that tests exercise key updates.
 const RECORDS_PER_KEY: u64 = if cfg!(debug_assertions) {
     1 << 6
 } else {
@@ -46,13 +51,14 @@ const CLOSE_NOTIFY: u8 = 0;
 const BAD_RECORD: u8 = 20;
 const USER_CANCELED: u8 = 90;
 
-/// Records in a row without clear bytes: more would only keep this end busy.
+/// The maximum number of consecutive records without application data. More end the connection,
+/// because they would only waste processor time.
 const IDLE_MAX: u8 = 32;
 
 /// The content of a record.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Content {
-    /// Clear bytes, at this place in the record.
+    /// Application data, which occupies this range of the decrypted record.
     Data(Range<usize>),
     /// A message of the TLS protocol itself.
     Nothing,
@@ -60,7 +66,7 @@ pub(super) enum Content {
     End,
 }
 
-/// Derives the next keys.
+/// The rustls state that derives the next traffic keys.
 pub(super) enum Keys {
     Client(KernelConnection<ClientConnectionData>),
     Server(KernelConnection<ServerConnectionData>),
@@ -77,11 +83,11 @@ impl Keys {
     }
 }
 
-/// One direction.
+/// The key, IV and sequence number for one direction of a connection.
 struct Half {
     key: LessSafeKey,
     iv: [u8; 12],
-    /// Of the next record.
+    /// The sequence number of the next record.
     number: u64,
 }
 
@@ -101,7 +107,8 @@ impl Half {
         })
     }
 
-    /// The next nonce: no other record under this key has it.
+    /// Returns the nonce for the next record, and advances the sequence number so that no nonce is
+    /// used twice.
     fn nonce(&mut self) -> Nonce {
         let mut nonce = self.iv;
         for (byte, number) in nonce[4..].iter_mut().zip(self.number.to_be_bytes()) {
@@ -112,14 +119,15 @@ impl Half {
     }
 }
 
-/// Both directions of an open connection.
+/// The encryption state for both directions of an open connection.
 pub(super) struct Records {
     keys: Keys,
     ours: Half,
     theirs: Half,
-    /// Records since the last one with clear bytes.
+    /// The number of records received since the last one with application data.
     idle: u8,
-    /// A request for new keys was answered since we sent data: the other end has a new key coming.
+    /// True if this side has answered a key update request and sent no data since. Further requests
+    /// then need no answer.
     is_answered: bool,
 }
 
@@ -130,7 +138,8 @@ impl std::fmt::Debug for Records {
     }
 }
 
-/// Bytes of the record that begins here; `None` before its header is there.
+/// Returns the total size of the record at the start of `bytes`, or `None` if its header is
+/// incomplete.
 pub(super) fn record_bytes(bytes: &[u8]) -> Result<Option<usize>, Fault> {
     let Some(header) = bytes.first_chunk::<HEADER_BYTES>() else {
         return Ok(None);
@@ -144,7 +153,7 @@ pub(super) fn record_bytes(bytes: &[u8]) -> Result<Option<usize>, Fault> {
     }
 }
 
-/// Whether these are one or more whole session tickets.
+/// Returns whether `messages` consists of one or more complete session tickets.
 fn are_tickets(mut messages: &[u8]) -> bool {
     while let [TICKET, 0, high, low, rest @ ..] = messages {
         match rest.get(usize::from(u16::from_be_bytes([*high, *low]))..) {
@@ -163,7 +172,7 @@ pub(crate) fn check(bytes: &[u8]) {
 }
 
 impl Records {
-    /// Continues after the handshake.
+    /// Creates the record layer from the keys that the handshake produced.
     pub(super) fn new(keys: Keys, secrets: ExtractedSecrets) -> Result<Records, Fault> {
         Ok(Records {
             keys,
@@ -174,8 +183,8 @@ impl Records {
         })
     }
 
-    /// Appends records with the beginning of these bytes to `out`, as long as they fit into `bytes_max`; returns how many
-    /// clear bytes they contain.
+    /// Encrypts as much of `slices` as fits, and appends the records to `out` without growing it
+    /// beyond `bytes_max`. Returns the number of plaintext bytes consumed.
     pub(super) fn seal(
         &mut self,
         slices: &[IoSlice<'_>],
@@ -215,7 +224,8 @@ impl Records {
         }
     }
 
-    /// Encrypts the record that begins there; its clear bytes are everything after its header.
+    /// Encrypts the last record in `out`, which starts at offset `begin`. Everything after its
+    /// header is the plaintext.
     fn finish(&mut self, out: &mut Vec<u8>, begin: usize, content: u8) -> Result<(), Fault> {
         out.push(content);
         let sealed = out.len() - begin - HEADER_BYTES + TAG_BYTES;
@@ -239,14 +249,15 @@ impl Records {
         self.finish(out, begin, content)
     }
 
-    /// Tells the other end that our next records have another key.
+    /// Appends a KeyUpdate message to `out`, and switches to the next sending key.
     fn exchange_ours(&mut self, out: &mut Vec<u8>) -> Result<(), Fault> {
         self.say(out, HANDSHAKE, &[KEY_UPDATE, 0, 0, 1, 0])?;
         self.ours = Half::new(self.keys.next(true)?)?;
         Ok(())
     }
 
-    /// Decrypts a whole record in place. Answers of the TLS protocol are appended to `out`.
+    /// Decrypts a complete record in place. Any TLS message that must be sent in response is
+    /// appended to `out`.
     pub(super) fn open(&mut self, record: &mut [u8], out: &mut Vec<u8>) -> Result<Content, Fault> {
         let mut opened = self.try_open(record, out);
         self.idle = match &opened {
@@ -274,7 +285,7 @@ impl Records {
             .key
             .open_in_place(nonce, Aad::from(header), sealed)
             .map_err(|_| Fault::Broken)?;
-        // Zeros behind the type of content are padding.
+        // The content type is the last byte that is not zero. The zeros after it are padding.
         let end = clear.iter().rposition(|byte| *byte != 0);
         let end = end.ok_or(Fault::Broken)?;
         match (clear[end], &clear[..end]) {
@@ -282,7 +293,7 @@ impl Records {
                 Ok(Content::Data(HEADER_BYTES..HEADER_BYTES + end))
             }
             (ALERT, [_, CLOSE_NOTIFY]) => Ok(Content::End),
-            // A goodbye follows.
+            // Ignore this alert, because a `close_notify` follows it.
             (ALERT, [_, USER_CANCELED]) => Ok(Content::Nothing),
             (ALERT, [_, alert]) => Err(Fault::Told(*alert)),
             (HANDSHAKE, [KEY_UPDATE, 0, 0, 1, wants_ours @ (0 | 1)]) => {
@@ -294,7 +305,8 @@ impl Records {
                 }
                 Ok(Content::Nothing)
             }
-            // Other servers, such as a proxy in front of a node, send them unasked; no session is resumed.
+            // Other servers, such as a proxy in front of a node, send session tickets unrequested.
+            // Ignore them, because sessions are never resumed.
             (HANDSHAKE, messages)
                 if matches!(self.keys, Keys::Client(_)) && are_tickets(messages) =>
             {

@@ -1,7 +1,8 @@
-//! The secured half of a wire: records in and out of a socket, clear bytes in and out of records.
+//! The encrypted mode of a `Wire`, which moves TLS records to and from a socket and plaintext to
+//! and from its caller.
 //!
-//! - A connection at rest holds no buffer.
-//! - After a fault only the end of the socket is waited for.
+//! - An idle connection holds no buffer.
+//! - After a TLS failure, incoming bytes are discarded until the socket closes.
 
 use std::io::{self, ErrorKind, IoSlice};
 use std::ops::Range;
@@ -16,7 +17,8 @@ use crate::tls::stream::buffers::{self, BUFFER_BYTES};
 use crate::tls::stream::greeting::Greeting;
 use crate::tls::stream::records::{Content, RECORD_BYTES_MAX, Records, record_bytes};
 
-/// Bytes that one read discards after a fault. More would keep the core busy, so it ends the connection.
+/// The maximum number of bytes that one read discards after a TLS failure. The read then reports
+/// the end of the stream, so that a flood cannot keep the core busy.
 const DISCARDED_BYTES_MAX: usize = 2 << 20;
 
 const _: () = assert!(RECORD_BYTES_MAX <= BUFFER_BYTES);
@@ -26,43 +28,46 @@ pub(super) struct Secured {
     stage: Stage,
     pub(super) tally: Arc<Tally>,
     revocations: Arc<Revocations>,
-    /// Who is at the other end; `None` until the handshake is done.
+    /// The other side's verified certificate, or `None` until the handshake is complete.
     pub(super) belief: Option<Belief>,
     incoming: Incoming,
-    /// Records that have not left, and how many of their bytes have.
+    /// The encrypted records that wait to be written. The first `sent` bytes are already written.
     out: Vec<u8>,
     sent: usize,
-    /// Clear bytes in `out` that nobody was told of.
+    /// The number of plaintext bytes that are encrypted in `out`, but not yet reported to the
+    /// caller as written.
     sealed: usize,
-    /// What was found behind clear bytes that were handed on.
+    /// A failure that was found after valid plaintext in the same read. The next read returns it.
     failed: Option<Fault>,
 }
 
 #[derive(Debug)]
 enum Stage {
-    /// The handshake, with how many bytes of whole records it has seen and not taken.
+    /// The handshake is running. The number is the size of the complete records that rustls was
+    /// offered but has not consumed.
     Greeting(Greeting, usize),
     Open(Box<Records>),
-    /// After the other end's goodbye.
+    /// The other side has sent `close_notify`.
     Ended,
-    /// After a fault.
+    /// TLS has failed on this connection.
     Over,
 }
 
-/// What came, as far as it was not handed on.
+/// The received bytes that have not been passed to the caller yet.
 #[derive(Debug, Default)]
 struct Incoming {
-    /// Without length while nothing is under way.
+    /// The receive buffer, which is empty and unallocated while no bytes are pending.
     bytes: Vec<u8>,
     filled: usize,
-    /// Clear bytes of an opened record.
+    /// The range of `bytes` that holds the unread plaintext of the last decrypted record.
     clear: Range<usize>,
-    /// Where the next record begins.
+    /// The offset in `bytes` at which the next record begins.
     next: usize,
 }
 
 impl Incoming {
-    /// Reads more; 0 at the end.
+    /// Reads more bytes from the socket and returns their number, which is 0 at the end of the
+    /// stream.
     fn fill(&mut self, socket: &mut impl Socket) -> io::Result<usize> {
         if self.bytes.is_empty() {
             self.bytes = buffers::take_whole();
@@ -85,16 +90,16 @@ impl Incoming {
         read
     }
 
-    /// The record at `at`, if it is whole.
+    /// Returns the range of the record at offset `at`, if that record has arrived completely.
     fn record(&self, at: usize) -> Result<Option<Range<usize>>, Fault> {
         let rest = &self.bytes[at..self.filled];
         let bytes = record_bytes(rest)?.filter(|bytes| *bytes <= rest.len());
         Ok(bytes.map(|bytes| at..at + bytes))
     }
 
-    /// Opens the next record, if it is whole.
+    /// Decrypts the next record, if it has arrived completely.
     fn open(&mut self, records: &mut Records, out: &mut Vec<u8>) -> Result<Option<Content>, Fault> {
-        // What is no record here was altered on the way.
+        // After the handshake, bytes that are not a TLS record must have been altered in transit.
         let record = self.record(self.next).map_err(|_| Fault::Broken)?;
         let Some(record) = record else {
             return Ok(None);
@@ -107,7 +112,7 @@ impl Incoming {
         Ok(Some(content))
     }
 
-    /// Hands clear bytes on; answers how many.
+    /// Copies unread plaintext into `space`, and returns the number of bytes.
     fn give(&mut self, space: &mut [u8]) -> usize {
         let count = self.clear.len().min(space.len());
         let from = self.clear.start;
@@ -143,7 +148,7 @@ impl Secured {
                     progress.is_done
                 }
                 Err(fault) => {
-                    // The other end learns the reason if the socket takes it at once.
+                    // Try once to send the alert, so that the other side learns the reason.
                     let _ = self.push(socket);
                     return Err(fault.into());
                 }
@@ -156,13 +161,14 @@ impl Secured {
             self.show_more(socket)?;
         }
         match self.push(socket) {
-            // What is left goes before the first clear bytes.
+            // The remaining handshake bytes are written before the first application data.
             Err(error) if is_wait(&error) => Ok(()),
             pushed => pushed,
         }
     }
 
-    /// Lets the handshake see one record more.
+    /// Makes one more complete record available to the handshake, and reads from the socket if
+    /// necessary.
     fn show_more(&mut self, socket: &mut impl Socket) -> io::Result<()> {
         let Stage::Greeting(_, seen) = &mut self.stage else {
             return Ok(());
@@ -181,7 +187,7 @@ impl Secured {
         }
     }
 
-    /// The handshake is done.
+    /// Switches from the completed handshake to exchanging application data.
     fn open(&mut self) -> Result<(), Fault> {
         let Stage::Greeting(greeting, _) = std::mem::replace(&mut self.stage, Stage::Over) else {
             return Ok(());
@@ -208,7 +214,7 @@ impl Secured {
         Ok(())
     }
 
-    /// Is the other end still believed?
+    /// Fails if the other side's certificate has been revoked since the handshake.
     fn check(&mut self) -> Result<(), Fault> {
         match (&self.stage, &mut self.belief) {
             (Stage::Open(_), Some(belief)) => belief.check(&self.revocations),
@@ -222,14 +228,15 @@ impl Secured {
             Err(fault) => Err(fault.into()),
         };
         if matches!(&read, Err(error) if Fault::of(error).is_some()) {
-            // The other end learns it if the socket takes it at once.
+            // Try once to send the alert, so that the other side learns of the failure.
             let _ = self.push(socket);
             self.stage = Stage::Over;
         }
         read
     }
 
-    /// As many clear bytes as there are without another look at the socket.
+    /// Decrypts buffered records into `space`, and returns the number of bytes. It reads from the
+    /// socket only while it has no plaintext to return.
     fn read_on(&mut self, socket: &mut impl Socket, space: &mut [u8]) -> io::Result<usize> {
         let mut given = 0;
         while let Stage::Open(records) = &mut self.stage {
@@ -241,7 +248,8 @@ impl Secured {
                 Ok(Some(Content::End)) => self.stage = Stage::Ended,
                 Ok(Some(_)) => {}
                 Ok(None) if given > 0 => return Ok(given),
-                // Frames know their own length: an end without a goodbye is an end like any other.
+                // Treat an end without `close_notify` as a normal end. Frames carry their length,
+                // so truncation is detected anyway.
                 Ok(None) => match self.incoming.fill(socket)? {
                     0 => return Ok(0),
                     _ => continue,
@@ -283,7 +291,7 @@ impl Secured {
     }
 }
 
-/// What it holds is of use to others.
+/// Returns the buffers to the thread's free lists, for other connections to use.
 impl Drop for Secured {
     fn drop(&mut self) {
         buffers::give_whole(std::mem::take(&mut self.incoming.bytes));

@@ -1,7 +1,8 @@
-//! The wires of a network in memory: bytes in flight between two addresses, and what fate does to them.
+//! The connections of the simulated network, called wires: the bytes in flight, their delays, and
+//! injected faults.
 //!
-//! - A wire keeps order and loses nothing but its tail when it is torn, as TCP does.
-//! - Each direction holds at most its link's window.
+//! - Like TCP, a wire delivers bytes in order, and loses only those in flight when it is reset.
+//! - Each direction holds at most the window of its link.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
@@ -11,24 +12,24 @@ use bytes::{Buf, Bytes};
 use crate::dice::Dice;
 use crate::limits::{KIB, MIB};
 
-/// How one direction between two addresses behaves.
+/// The behaviour of the simulated link between two addresses, in one direction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Link {
-    /// From the sender's kernel to the receiver's, ns.
+    /// The one-way latency in nanoseconds.
     pub delay_ns: u64,
-    /// Up to this much is added to the delay, by chance, ns. Order is kept.
+    /// The bound on a random extra delay, in nanoseconds. Jitter never reorders bytes.
     pub jitter_ns: u64,
-    /// Bytes per second; 0 is without bound.
+    /// The bandwidth in bytes per second, or 0 for no limit.
     pub bytes_per_second: u64,
-    /// Whether nothing arrives for now. What is in flight arrives when the link is whole again.
+    /// True if the link delivers nothing. Bytes in flight arrive once the link is healed.
     pub is_cut: bool,
-    /// Bytes in flight at most; a sender has to wait beyond.
+    /// The maximum number of bytes in flight. A sender with more must wait.
     pub window_bytes: usize,
-    /// Longest piece that travels, and may arrive, by itself.
+    /// The maximum size in bytes of a piece. Writes are split into pieces, which arrive separately.
     pub chunk_bytes_max: usize,
-    /// One in this many pieces has a bit flipped; 0 is none.
+    /// On average, one in this many pieces has a bit flipped. With 0, none has.
     pub flip_one_in: u64,
-    /// At one in this many pieces the connection is torn; 0 is none.
+    /// On average, one in this many pieces resets its connection. With 0, none does.
     pub tear_one_in: u64,
 }
 
@@ -60,7 +61,7 @@ pub(super) struct World {
     dice: Dice,
     pub(super) links: BTreeMap<(SocketAddr, SocketAddr), Link>,
     pub(super) link: Link,
-    /// Places that listen, with the wires that are being made to them.
+    /// The listening addresses, each with its backlog of wires that have not been accepted yet.
     pub(super) listeners: BTreeMap<SocketAddr, VecDeque<u64>>,
     pub(super) wires: BTreeMap<u64, Wire>,
     next_wire: u64,
@@ -68,11 +69,11 @@ pub(super) struct World {
 
 #[derive(Debug)]
 pub(super) struct Wire {
-    /// The dialer's end, then the acceptor's.
+    /// The address of the dialer, then that of the acceptor.
     pub(super) addresses: [SocketAddr; 2],
-    /// Bytes towards each end.
+    /// The bytes in flight towards each end.
     pipes: [Pipe; 2],
-    /// Which ends were closed.
+    /// True for each end that has been closed.
     pub(super) is_closed: [bool; 2],
     pub(super) is_torn: bool,
 }
@@ -81,11 +82,11 @@ pub(super) struct Wire {
 struct Pipe {
     pieces: VecDeque<Piece>,
     bytes: usize,
-    /// When the last piece is through: the next one is not faster.
+    /// The arrival time of the last piece. No later piece may arrive earlier.
     last_at: u64,
-    /// When the line is free again, bandwidth considered.
+    /// The time at which the link has finished transmitting all earlier pieces at its bandwidth.
     free_at: u64,
-    /// Whether nothing will follow.
+    /// True if the sender has shut down its write side.
     is_shut: bool,
 }
 
@@ -95,7 +96,7 @@ struct Piece {
     bytes: Bytes,
 }
 
-/// What a read finds.
+/// The result of a read from a wire.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Taken {
     Bytes(usize),
@@ -116,7 +117,7 @@ impl World {
         }
     }
 
-    /// When the next piece arrives on a link that is whole.
+    /// Returns when the next piece arrives on any link that is not cut.
     pub(super) fn next_arrival_at(&self) -> Option<u64> {
         let ends = self.wires.values().flat_map(|wire| [(wire, 0), (wire, 1)]);
         ends.filter_map(|(wire, side)| {
@@ -152,14 +153,14 @@ impl World {
         Some(number)
     }
 
-    /// Takes bytes into the pipe from `end` to the other side, as many as the window has room for.
+    /// Sends as many bytes from `end` as fit into the window, and returns their number.
     pub(super) fn write(&mut self, end: WireEnd, bytes: &[u8]) -> usize {
         let Some(wire) = self.wires.get(&end.wire) else {
             return bytes.len();
         };
         let (from, to) = (end.side, 1 - end.side);
         if wire.is_torn || wire.is_closed[to] {
-            // The kernel takes them and finds out later.
+            // Like a real kernel, accept the bytes and report the broken connection only later.
             return bytes.len();
         }
         let link = self.link(wire.addresses[from], wire.addresses[to]);
@@ -193,7 +194,7 @@ impl World {
         written
     }
 
-    /// Takes what has arrived at `end` out of its pipe, one piece at most.
+    /// Reads bytes that have arrived at `end`, from at most one piece.
     pub(super) fn read(&mut self, end: WireEnd, space: &mut [u8]) -> Taken {
         let Some(wire) = self.wires.get(&end.wire).filter(|wire| !wire.is_torn) else {
             return Taken::End;
@@ -221,14 +222,14 @@ impl World {
         }
     }
 
-    /// Nothing will follow from `end`.
+    /// Shuts down the write side of `end`.
     pub(super) fn shut(&mut self, end: WireEnd) {
         if let Some(wire) = self.wires.get_mut(&end.wire) {
             wire.pipes[1 - end.side].is_shut = true;
         }
     }
 
-    /// Closes `end`. The other side gets what is in flight, then the end.
+    /// Closes `end`. The other side receives the bytes in flight, and then the end of the stream.
     pub(super) fn close(&mut self, end: WireEnd) {
         self.shut(end);
         let Some(wire) = self.wires.get_mut(&end.wire) else {

@@ -1,7 +1,9 @@
-//! Secured connections of a core: their handshakes, how many run at once, and which peers to dial without TLS.
+//! TLS for the TCP transport: it runs the handshakes, limits their rate, and falls back to plain
+//! connections where allowed.
 //!
-//! - Before a handshake is done the endpoint gets no byte from the other end and sends none.
-//! - A handshake costs a tenth of a millisecond, so each poll continues only a few.
+//! - No bytes pass between the endpoint and the other side until the TLS handshake is complete.
+//! - A handshake takes about a tenth of a millisecond of processor time, so each poll advances only
+//!   a few.
 
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
@@ -15,22 +17,24 @@ use crate::tls::pass::{Allows, Pass};
 use crate::tls::stream::{Reception, Wire};
 use crate::transport::ConnectionId;
 
-/// Handshakes that one poll continues.
+/// The maximum number of TLS handshakes that one poll advances.
 const HANDSHAKES_PER_POLL: usize = 4;
 
-/// How the connections of a transport are secured.
+/// The TLS settings and handshake state of a transport.
 #[derive(Debug)]
 pub(super) struct Security {
     reception: Reception,
     allows: Allows,
-    /// Peers that did not use TLS: the next dial is without it, where that is allowed.
+    /// The peers that answered without TLS. The next attempt to each is plain. They are listed only
+    /// if plain connections are allowed.
     plain_next: BTreeSet<u32>,
-    /// Handshakes that this poll went on with.
+    /// The number of handshakes that the current poll has advanced.
     handshakes: usize,
 }
 
 impl TcpTransport {
-    /// Secures every connection from here on. `allows` decides about rights to operations.
+    /// Enables TLS for all later connections. `allows` decides which operations the holder of a
+    /// certificate may request.
     #[must_use]
     pub fn secured(mut self, reception: Reception, allows: Allows) -> TcpTransport {
         self.security = Some(Security {
@@ -83,7 +87,8 @@ impl TcpTransport {
         }
         let was_silent = socket.wire.is_silent();
         let greeted = socket.wire.greet();
-        // A connection that has sent nothing does not count.
+        // A connection that has sent nothing yet costs no time, so it does not count towards the
+        // limit.
         security.handshakes += usize::from(!was_silent || !socket.wire.is_silent());
         match greeted {
             Ok(()) => {
@@ -102,7 +107,8 @@ impl TcpTransport {
         }
     }
 
-    /// The stream has failed. An end whose certificate is refused learns it only after its own handshake.
+    /// Ends a connection whose stream has failed. The error can be a TLS failure even after the
+    /// handshake, because a TLS 1.3 client learns only then that its certificate was refused.
     pub(super) fn broken(&mut self, id: ConnectionId, error: &io::Error, now: u64) {
         match Fault::of(error) {
             Some(fault) => self.insecure(id, fault, now),
