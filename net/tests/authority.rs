@@ -1,4 +1,4 @@
-//! Certificates for tests: good ones, and one of each kind that has to be refused.
+//! Certificate authorities for tests, which issue valid certificates and deliberately invalid ones.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use rcgen::{
 
 use crate::world::CLUSTER;
 
-/// Signs certificates.
+/// A self-signed certificate authority.
 pub(crate) struct Authority {
     certificate: Certificate,
     issuer: Issuer<'static, KeyPair>,
@@ -20,13 +20,14 @@ pub(crate) struct Authority {
 /// The contents of a certificate to issue.
 pub(crate) struct Wish {
     pub(crate) uris: Vec<String>,
-    /// First and last year.
+    /// The years in which the certificate's validity begins and ends.
     pub(crate) years: (i32, i32),
     pub(crate) uses: Vec<ExtendedKeyUsagePurpose>,
 }
 
 impl Wish {
-    /// For a holder of the tests' cluster, as `node/3`.
+    /// Returns the contents of a valid certificate for a holder in the tests' cluster, such as
+    /// `node/3`.
     pub(crate) fn holder(holder: &str) -> Wish {
         Wish {
             uris: vec![format!("spiffe://bank.example/quorate/{CLUSTER}/{holder}")],
@@ -55,7 +56,7 @@ impl Authority {
         self.certificate.pem().into_bytes()
     }
 
-    /// A certificate and its key.
+    /// Issues a certificate, and returns it with its private key, both in PEM format.
     pub(crate) fn sign(&self, wish: &Wish) -> (Vec<u8>, Vec<u8>) {
         let mut params = CertificateParams::default();
         let uri = |uri: &String| SanType::URI(uri.as_str().try_into().expect("ASCII"));
@@ -86,7 +87,7 @@ impl Authorities {
         }
     }
 
-    /// The files of a good holder.
+    /// Returns valid TLS files for `holder`, with a new certificate.
     pub(crate) fn files(&self, holder: &str) -> Files {
         let authority = match holder.starts_with("node/") {
             true => &self.nodes,

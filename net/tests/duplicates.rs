@@ -1,4 +1,5 @@
-//! Two processes with one node number: the second is refused, and a restarted one is not.
+//! Tests that a second process with a live node's id is refused, while a restarted node is
+//! accepted.
 
 use net::config::TransportConfig;
 use net::transport::memory::MemoryNetwork;
@@ -6,7 +7,8 @@ use net::transport::{OwnAddress, PeerChange, Transport};
 
 use crate::world::{MILLISECOND, SECOND, World, config, envelope};
 
-/// Connects nodes 1 and 2, and starts a second process for node 1 in the third place of the world.
+/// Connects nodes 1 and 2, and starts a second process with the id 1, which the test addresses as
+/// `world.node(3)`.
 fn with_second_process() -> World {
     let mut world = World::new(1, 2);
     world

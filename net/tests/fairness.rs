@@ -1,4 +1,5 @@
-//! One client cannot use up the places, the handshakes or the receive buffers of others.
+//! Tests that one client cannot take all connections, handshake slots or receive buffers from the
+//! others.
 
 use std::net::IpAddr;
 
@@ -42,7 +43,7 @@ fn say(endpoint: &mut Endpoint, id: ConnectionId, bytes: &[u8], now: u64) -> usi
     taken
 }
 
-/// A client whose handshake is done.
+/// Connects a client from the address 10.0.0.`last`, and sends its HELLO.
 fn client(endpoint: &mut Endpoint, last: u8) -> ConnectionId {
     let id = endpoint.accept(from(last), 0).expect("there is a place");
     let hello = bytes_of(Hello::from_client(CLUSTER, Codec::None).encode());
@@ -50,7 +51,8 @@ fn client(endpoint: &mut Endpoint, last: u8) -> ConnectionId {
     id
 }
 
-/// The connections that are being closed.
+/// Returns the connections with a pending write order, which include those that are being sent a
+/// GOODBYE.
 fn closed(endpoint: &mut Endpoint) -> Vec<ConnectionId> {
     let orders = std::iter::from_fn(|| endpoint.next_order());
     let closed = orders.filter_map(|order| match order {
@@ -74,7 +76,7 @@ fn whoever_has_the_most_places_gives_way() {
         assert_eq!(endpoint.counters().refused_for(FULL), refused);
         assert_eq!(endpoint.clients(), 4);
     }
-    // Each has one client, so none loses its place.
+    // Each address has one connection, so none is evicted and the new client is refused.
     client(&mut endpoint, 5);
     assert_eq!(endpoint.counters().refused_for(FULL), 5);
     let ended = std::iter::from_fn(|| endpoint.next_ended());

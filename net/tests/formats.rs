@@ -1,5 +1,7 @@
-//! The worked examples of `docs/formats-net.md`: the code writes these bytes and reads them back, and the page shows
-//! exactly them. A difference here is a change of the protocol.
+//! Tests that the code writes and reads exactly the bytes of the worked examples of
+//! `docs/formats-net.md`.
+//!
+//! A failure here means that the protocol has changed.
 
 use bytes::Bytes;
 use net::checksum::crc;
@@ -91,7 +93,7 @@ fn envelope() -> Outgoing {
     builder.finish()
 }
 
-/// Every frame of the page, by its heading.
+/// Returns every example frame, with the name of its heading.
 fn examples() -> Vec<(&'static str, Outgoing)> {
     let welcome = hello()
         .answer(&identity(), |_| true)
@@ -150,7 +152,8 @@ fn decode(bytes: &[u8]) -> Frame {
     inbound.next_frame().expect("a frame").expect("whole")
 }
 
-/// As the page shows bytes: sixteen to a line in groups of four, after the offset.
+/// Formats bytes as the examples show them: an offset, then sixteen bytes per line in groups of
+/// four.
 fn dump(bytes: &[u8]) -> String {
     let hex = |group: &[u8]| -> String { group.iter().map(|b| format!("{b:02x}")).collect() };
     let line = |(at, chunk): (usize, &[u8])| {
@@ -160,7 +163,7 @@ fn dump(bytes: &[u8]) -> String {
     bytes.chunks(16).enumerate().map(line).collect()
 }
 
-/// The example under a heading of the page, without the notes at the ends of its lines.
+/// Returns the hex dump under the heading `name`, without the notes at the ends of its lines.
 fn shown(name: &str) -> String {
     let (_, section) = PAGE
         .split_once(&format!("### {name} "))
@@ -178,7 +181,8 @@ fn shown(name: &str) -> String {
     example.lines().map(bytes).collect()
 }
 
-/// The page shows the header of the first frame only.
+/// Returns how many leading bytes an example omits. Only the first example shows the frame's
+/// header.
 fn hidden(name: &str) -> usize {
     if name == "HELLO" { 0 } else { HEADER_BYTES }
 }

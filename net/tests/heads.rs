@@ -1,4 +1,7 @@
-//! Heads of frames, and certificates: arbitrary bytes never panic, and whatever is accepted encodes to the same bytes again.
+//! Property tests of the parsers of frame heads and certificates.
+//!
+//! Arbitrary bytes must never cause a panic, and accepted heads must encode to the same bytes
+//! again.
 
 use std::cell::Cell;
 
@@ -9,7 +12,8 @@ use rustls::pki_types::pem::PemObject;
 
 use crate::authority::{Authority, Wish};
 
-/// Bytes that are mostly zero or small, as accepted heads are; else nothing would ever be accepted.
+/// Generates bytes that are mostly zero or small, because uniformly random bytes would never form a
+/// valid head.
 fn bytes(len: usize) -> impl Strategy<Value = Vec<u8>> {
     let byte = prop_oneof![8 => Just(0u8), 2 => 0..4u8, 1 => any::<u8>()];
     proptest::collection::vec(byte, len)
@@ -56,7 +60,7 @@ fn accepted_envelopes_are_canonical() {
         failure_persistence: None,
         ..ProptestConfig::default()
     };
-    // A count, then entries with lengths that sometimes fit.
+    // Generate an entry count and entries whose lengths are only sometimes consistent.
     let length = || prop_oneof![4 => Just(0u32), 2 => 1..20u32, 1 => any::<u32>()];
     let entry = (any::<u64>(), length(), length(), 0..3usize);
     let parts = (
@@ -109,7 +113,8 @@ proptest! {
         rest in any_length(),
         cut in 1..80_usize,
     ) {
-        // A header with the right beginning and the right sum: its fields are what is wrong.
+        // Give the header a valid magic number and checksum, so that the checks of its fields are
+        // reached.
         let mut bytes = [0; net::limits::HEADER_BYTES];
         bytes[..32].copy_from_slice(&header);
         bytes[..4].copy_from_slice(&net::frame::MAGIC);
@@ -145,6 +150,7 @@ fn any_bytes_in_a_certificate_are_read_or_refused() {
             Ok(())
         })
         .expect("no case fails");
-    // Most bytes are signature and key, which only a handshake proves.
+    // Many altered certificates still parse, because much of a certificate is its key and
+    // signature, which only a handshake verifies.
     assert!((1000..4000).contains(&accepted.get()), "{accepted:?}");
 }

@@ -1,4 +1,5 @@
-//! What the network promises, shown from outside: streams of bytes, formats, connections, sockets.
+//! The integration tests of the network crate: byte streams, wire formats, connections, sockets and
+//! TLS.
 
 mod authority;
 mod duplicates;

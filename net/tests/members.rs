@@ -1,4 +1,5 @@
-//! Peers that come and go while a core runs, and peers whose programs are too old.
+//! Tests of peers that are added or removed while a core runs, and of peers whose version is too
+//! old.
 
 use net::handshake::Hello;
 use net::limits::{FrameLimits, HEADER_BYTES, MIB};
@@ -40,7 +41,7 @@ fn it_is_enough_that_one_of_two_knows_the_other_until_one_is_refused() {
 #[test]
 fn an_older_program_is_a_peer_until_the_level_is_raised() {
     let mut world = World::new(1, 2);
-    // Names version 1 alone, as programs before level 2 do.
+    // This HELLO offers only version 1, like that of a binary from before format level 2.
     let hello = Hello::from_peer(&world.node(1).endpoint().context().identity, 2);
     world.nodes[0] = None;
     let greet = |world: &mut World| {

@@ -1,4 +1,4 @@
-//! Connections in a simulated network: opening, refusals, limits, and faults.
+//! Tests of connections in the simulated network: handshakes, refusals, limits and faults.
 
 use bytes::Bytes;
 use net::checksum::crc;
@@ -28,7 +28,7 @@ fn client(world: &World, number: u16) -> MemoryStream {
         .expect("node 1 listens")
 }
 
-/// The bytes of frames, as a connection of `cluster` would send them.
+/// Returns the bytes that a connection of `cluster` would send for these frames.
 fn stream_of(cluster: u64, frames: impl IntoIterator<Item = Outgoing>) -> Vec<u8> {
     let mut outbound = Outbound::new(cluster, FrameLimits::PEER, 64 * MIB, 1000);
     let mut bytes = Vec::new();
@@ -43,11 +43,12 @@ fn stream_of(cluster: u64, frames: impl IntoIterator<Item = Outgoing>) -> Vec<u8
     bytes
 }
 
-/// Sends `bytes` to node 1 and returns what a client there gets.
+/// Sends raw `bytes` to node 1. Returns the error that a client would see, and whether the node
+/// sent nothing after it.
 fn told(world: &mut World, bytes: &[u8]) -> (Option<SessionError>, bool) {
     let mut stream = client(world, 99);
     let mut written = stream.write(bytes);
-    // A session that sends nothing itself.
+    // Discard the session's own HELLO, so that it only parses the node's answer.
     let mut session = session();
     let hello = session.outbound.bytes_queued();
     session.outbound.wrote(hello);
@@ -102,7 +103,8 @@ fn a_pair_has_one_connection_and_frames_go_both_ways() {
     assert_eq!(sorted(world.story(3)), ["received 4", "sent 13"]);
 }
 
-/// Random traffic over bad links. Whatever arrives is what was sent, in order, and after each reopening a later part.
+/// Sends traffic between three nodes over faulty links, and checks that every frame that arrives is
+/// intact and in order. Returns the log of events and the number of corrupt streams.
 fn traffic(seed: u64, link: Link, codec: Codec) -> (Vec<String>, u64) {
     let mut world = World::new(seed, 0);
     world.network.set_links(link);
@@ -333,7 +335,7 @@ fn streams_of_nonsense_are_told_what_is_wrong() {
         Refusal::WrongCluster(CLUSTER),
     );
     assert!(world.log.is_empty(), "nobody opened");
-    // Opened, and then out of order.
+    // These clients complete the handshake, and then send a frame that is not allowed.
     let wrong = [
         (stream_of(CLUSTER, [envelope(1, 10)]), Refusal::Malformed(0)),
         (stream_of(CLUSTER, [hello.encode()]), Refusal::Malformed(0)),
@@ -450,7 +452,7 @@ fn a_full_endpoint_turns_clients_away_and_peers_still_come_in() {
     }
     assert_eq!((client_connections.len(), refused), (8, 12));
     assert_eq!(world.node(1).endpoint().clients(), 8);
-    // Connections that never begin a handshake use half of the places; the peer gets in.
+    // Connections that never send a HELLO must not keep the peer from connecting.
     let _silent: Vec<_> = (0..10).map(|number| client(&world, 100 + number)).collect();
     world.step(MILLISECOND);
     let peer = Identity {
@@ -476,7 +478,7 @@ fn a_full_endpoint_turns_clients_away_and_peers_still_come_in() {
     );
     world.run(3 * SECOND);
     assert!(world.node(1).endpoint().peer(2).is_some());
-    // Room again when a client goes.
+    // Once a client has left, a new one is accepted.
     client_connections.truncate(7);
     world.run(3 * SECOND);
     let mut late = (client(&world, 50), session());
@@ -505,7 +507,7 @@ fn a_peer_that_does_not_read_makes_us_busy_and_is_given_up() {
     world.network.heal(one, two);
     world.run(100 * MILLISECOND);
     assert_eq!(world.story(2)[1..], ["received 1"; 8]);
-    // If it never reads again, the connection is closed.
+    // If the peer never reads again, its connection is closed.
     world.network.cut(one, two);
     world
         .node(1)
@@ -631,7 +633,7 @@ fn a_restarted_peer_shows_a_new_incarnation() {
     world.nodes[0] = Some(world.network.join(config).expect("a good configuration"));
     world.run(10 * MILLISECOND);
     assert_eq!(world.story(2), ["opened 1 of 101"]);
-    // The one that is dialled restarts: the dialer comes back by itself.
+    // When the dialled node restarts, the dialer reconnects automatically.
     world.nodes[1] = None;
     world.run(SECOND);
     world.nodes[1] = Some(

@@ -1,6 +1,8 @@
-//! The portable transport and the client over real loopback sockets, on ports chosen by the kernel.
+//! Tests of the TCP transport and the client over real loopback sockets, on ports that the kernel
+//! chooses.
 //!
-//! No result depends on how long things take: loops run until a condition holds, and fail after many turns.
+//! No result depends on timing. Each loop runs until its condition holds, and fails only after many
+//! turns.
 
 use std::collections::VecDeque;
 use std::io::{Read, Write};
@@ -43,7 +45,7 @@ fn listen() -> (TcpListener, SocketAddr) {
     (listener, address)
 }
 
-/// The nodes of a cluster on loopback, turned by one thread.
+/// The transports of a cluster on the loopback interface, all polled by one thread.
 pub(crate) struct Nodes {
     pub(crate) transports: Vec<TcpTransport>,
     pub(crate) events: Vec<(usize, Event)>,
@@ -54,7 +56,8 @@ impl Nodes {
         Nodes::start_as(nodes, change, |_, transport| transport)
     }
 
-    /// As `start`; `finish` has the last word on the transport of each node.
+    /// Acts as `start`, but passes each node's transport through `finish`, for example to enable
+    /// TLS.
     pub(crate) fn start_as(
         nodes: u32,
         change: impl Fn(&mut TransportConfig),
@@ -71,7 +74,7 @@ impl Nodes {
                 .peers
                 .iter_mut()
                 .for_each(|peer| peer.1 = addresses[peer.0 as usize - 1]);
-            // Slow machines are no part of these tests.
+            // Use a long timeout, so that a slow machine does not fail the handshake.
             config.limits.handshake_timeout_ns = PATIENCE.as_nanos() as u64;
             change(&mut config);
             finish(
@@ -85,7 +88,7 @@ impl Nodes {
         }
     }
 
-    /// One turn of all nodes.
+    /// Flushes and polls every node once, and collects the events.
     pub(crate) fn turn(&mut self) {
         for (at, transport) in self.transports.iter_mut().enumerate() {
             transport.flush();
@@ -114,7 +117,8 @@ impl Nodes {
     }
 }
 
-/// Runs a node that echoes requests while `client` talks to it from another thread; answers the node.
+/// Runs a node that echoes requests while `client` runs on another thread. Returns the client's
+/// result and the node's transport.
 fn serve<T: Send>(
     change: impl Fn(&mut TransportConfig),
     client: impl FnOnce(SocketAddr) -> T + Send,
@@ -122,7 +126,7 @@ fn serve<T: Send>(
     serve_on(Nodes::start(1, change), client)
 }
 
-/// As `serve`, on a node that is there.
+/// Acts as `serve`, but uses a node that is already started.
 pub(crate) fn serve_on<T: Send>(
     mut nodes: Nodes,
     client: impl FnOnce(SocketAddr) -> T + Send,
@@ -135,7 +139,8 @@ pub(crate) fn serve_on<T: Send>(
             waker.wake().expect("the transport is there");
             result
         });
-        // A client that does not read its replies gets no more until it does.
+        // Keep requests whose reply does not fit into the send queue, and answer them once the
+        // client reads.
         let mut unanswered = VecDeque::new();
         while !thread.is_finished() {
             nodes.turn();
@@ -417,7 +422,8 @@ pub(crate) fn bytes_of(frame: Outgoing) -> Vec<u8> {
 #[test]
 fn a_flood_of_connections_is_turned_away_and_peers_are_heard() {
     let mut nodes = Nodes::start(2, |config| {
-        // On the loopback all have the peers' address, so only the common limit applies.
+        // On the loopback interface every connection has a peer's address, so the full handshake
+        // limit applies.
         config.limits.clients_max = 4;
         config.limits.handshakes_max = 6;
     });
@@ -452,7 +458,7 @@ fn a_flood_of_connections_is_turned_away_and_peers_are_heard() {
     });
     drop(flood);
     nodes.until("clients fit again", |nodes| {
-        // A refused client gets the reason, or is closed with its HELLO unread: both are ends.
+        // Retry until a client is admitted. A refused client's write may fail, which is fine.
         let hello = bytes_of(Hello::from_client(CLUSTER, Codec::None).encode());
         let mut stream = TcpStream::connect(address).expect("the backlog takes it");
         let _ = stream.write_all(&hello);
@@ -503,7 +509,8 @@ fn a_client_that_does_not_read_is_bounded_and_others_are_served() {
         answer == Err(SendError::Busy)
     });
     assert!(nodes.transports[0].counters().busy > 0);
-    // Another client is served meanwhile; then the one that did not read gets all of it, intact.
+    // Another client is served meanwhile. Afterwards the slow client must receive all of its
+    // replies intact.
     let other = std::thread::spawn(move || {
         let mut client = connect(address);
         client.send(&RequestHead::default(), &[], 0).expect("room");
@@ -615,7 +622,7 @@ fn a_node_that_shuts_down_says_so() {
     let mut nodes = Nodes::start(1, |_| ());
     let address = nodes.transports[0].local_addr();
     let client = std::thread::spawn(move || {
-        // The word may come right behind the WELCOME.
+        // The GOODBYE may arrive together with the WELCOME, so connecting can already fail.
         let client = ClientConnection::connect(address, CLUSTER, PATIENCE);
         let answer = client.and_then(|mut client| client.receive(PATIENCE));
         answer.expect_err("nothing was asked")

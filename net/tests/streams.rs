@@ -1,4 +1,7 @@
-//! Frames through a stream: any chunking gives the same frames, damage is found, arbitrary bytes never panic.
+//! Tests of sending and receiving frames over a byte stream.
+//!
+//! Any chunking must yield the same frames, corruption must be detected, and arbitrary bytes must
+//! never cause a panic.
 
 use std::io::IoSlice;
 
@@ -14,7 +17,7 @@ use proptest::prelude::*;
 
 const CLUSTER: u64 = 0xC1;
 
-/// A frame with content derived from its lengths.
+/// Returns a frame with these lengths of head and bulk pieces, and content derived from them.
 fn outgoing(head_len: usize, pieces: &[usize]) -> Outgoing {
     let content = |len: usize| {
         (0..len)
@@ -45,7 +48,8 @@ fn inbound() -> Inbound {
     Inbound::new(Pool::new(64 * MIB), FrameLimits::PEER, CLUSTER)
 }
 
-/// All that is queued, written in steps of `step` bytes over at most `slots` slices.
+/// Empties the queue and returns its bytes. Each simulated write takes at most `step` bytes from at
+/// most `slots` slices.
 fn drain(outbound: &mut Outbound, step: usize, slots: usize) -> Vec<u8> {
     let mut stream = Vec::new();
     while !outbound.is_empty() {
@@ -66,7 +70,8 @@ fn drain(outbound: &mut Outbound, step: usize, slots: usize) -> Vec<u8> {
     stream
 }
 
-/// Feeds `stream` in chunks of the given sizes, over and over, and collects the frames.
+/// Feeds `stream` to the receiver in chunks that cycle through the given sizes, and returns the
+/// frames.
 fn feed(inbound: &mut Inbound, stream: &[u8], chunks: &[usize]) -> Result<Vec<Frame>, FrameError> {
     let mut frames = Vec::new();
     let mut rest = stream;
@@ -134,13 +139,14 @@ proptest! {
         let received = feed(&mut receiver, &stream, &chunks).expect("an undamaged stream");
         assert_same(&sent, &received);
         assert_eq!(receiver.unfinished_since(), None);
-        // Half a frame is not a frame.
+        // Without its last byte, the last frame must not be returned.
         let cut = stream.len() - 1;
         let received = feed(&mut inbound(), &stream[..cut], &chunks).expect("an undamaged stream");
         assert_same(&sent[..sent.len() - 1], &received);
     }
 
-    /// A packed block's last token has four bits that no decoder reads, so a change there has no effect.
+    /// A flipped bit must be detected or have no effect. The latter is possible because no decoder
+    /// reads four bits of an LZ4 block's last token.
     #[test]
     fn a_flipped_bit_is_found(
         lengths in proptest::collection::vec(frame_lengths(), 1..4),
@@ -173,7 +179,8 @@ proptest! {
         honest in 0..4,
         chunk in 1..100usize,
     ) {
-        // One time in four plain noise; else a header with a right checksum before it, so that the noise gets far.
+        // In three of four cases, begin the noise with a header that has a valid checksum, so that
+        // it reaches the later checks.
         if honest > 0 && noise.len() >= 64 {
             let header = Header {
                 version: 1, kind, codec: Codec::None, cluster: CLUSTER,
@@ -192,7 +199,7 @@ proptest! {
         }
         let mut receiver = inbound();
         if let Ok(frames) = feed(&mut receiver, &noise, &[chunk]) {
-            // What is accepted as it is encodes to the same bytes again.
+            // Every accepted uncompressed frame must encode to the same bytes again.
             if codec == 0 {
                 let mut queue = outbound(Codec::None);
                 for frame in frames {
@@ -230,7 +237,8 @@ fn a_long_frame_is_received_where_it_stays() {
             frames.push(frame);
         }
     }
-    // A short read, then exactly the rest; behind a long frame only a look ahead is moved.
+    // Each frame takes one short read and then one read of exactly its rest. After a long frame,
+    // the short read is only `LOOKAHEAD_BYTES`.
     let frame_bytes = 64 + 64 + MIB;
     assert_eq!(
         asked,

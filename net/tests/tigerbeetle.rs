@@ -1,4 +1,5 @@
-//! The TigerBeetle protocol's frames: any stream however cut, each damaged byte, and the example of the document.
+//! Tests of the TigerBeetle codec: arbitrarily split streams, every corrupted byte, and the
+//! documented example.
 
 use bytes::Bytes;
 use net::pool::Pool;
@@ -33,7 +34,7 @@ fn request(number: u32) -> Message {
     })
 }
 
-/// One of each, with a body where one is due.
+/// Returns one encoded message of each kind, with a body if that kind has one.
 fn samples() -> Vec<Vec<u8>> {
     let reply = Message::Reply(Reply {
         request_checksum: 1,
@@ -88,7 +89,8 @@ fn every_message_survives_the_round_trip() {
     }
 }
 
-/// Reads all of `bytes`, at most `cut` at a time, and takes what is whole.
+/// Feeds `bytes` to the reader, at most `cut` at a time, and returns the bodies of the complete
+/// messages.
 fn read(reader: &mut Reader, mut bytes: &[u8], cut: usize) -> Vec<Bytes> {
     let mut bodies = Vec::new();
     while !bytes.is_empty() {
@@ -122,7 +124,8 @@ fn a_long_message_lies_in_the_pool_and_its_memory_comes_back() {
     let came = read(&mut reader, &all.concat(), 100_000);
     assert_eq!(came, bodies);
     assert!(!reader.is_midway());
-    // Room for one long message: those that follow while it is held have memory of their own.
+    // The pool fits one long message. While that is held, later long messages get their own
+    // allocations.
     let held = pool.bytes_allocated();
     assert!((1 << 20..2 << 20).contains(&held));
     assert!(pool.exhausted() > 0);
@@ -155,7 +158,8 @@ fn no_damaged_byte_is_accepted() {
     }
 }
 
-/// A header with one field changed and a right checksum.
+/// Parses a request's header in which the bytes at `at` were replaced and the checksum was
+/// recomputed.
 fn changed(at: usize, to: &[u8]) -> Result<Announced, BadMessage> {
     let mut bytes = request(1).encode(&envelope(0), &[]);
     bytes[at..at + to.len()].copy_from_slice(to);
@@ -216,7 +220,7 @@ proptest! {
     }
 }
 
-/// The example of docs/formats-tigerbeetle.md, byte for byte.
+/// The code must write and read exactly the bytes of the example of `docs/formats-tigerbeetle.md`.
 #[test]
 fn the_document_shows_these_bytes() {
     let text = include_str!("vectors/tigerbeetle.txt");

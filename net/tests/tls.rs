@@ -1,4 +1,5 @@
-//! TLS over real loopback sockets: what is taken, what is refused and why, and what shows on the wire.
+//! Tests of TLS over real loopback sockets: which connections are accepted, why others are refused,
+//! and that no plaintext is visible.
 
 mod altered;
 mod renewed;
@@ -31,7 +32,7 @@ use crate::authority::{Authorities, Wish};
 use crate::sockets::{Nodes, PATIENCE, clock, serve_on};
 use crate::world::{CLUSTER, bulk, check_envelope, envelope};
 
-/// An operation that only reads, and one that does not.
+/// The code of a read-only operation. `WRITES` is the code of one that changes state.
 const READS: u8 = 1;
 const WRITES: u8 = 2;
 
@@ -56,7 +57,7 @@ fn secured(
     transport.secured(reception, allows)
 }
 
-/// One node with its certificate.
+/// Starts a single node with TLS and a valid certificate.
 fn node(authorities: &Authorities, takes_plain: bool) -> Nodes {
     let credentials = authorities.credentials("node/1");
     Nodes::start_as(
@@ -133,7 +134,8 @@ fn peers_speak_over_tls_and_a_node_has_one_certificate_alone() {
     assert_eq!((nodes.peer(0, 3), nodes.peer(1, 3)), (None, None));
 }
 
-/// Passes bytes on between one client and a node; answers all that it saw.
+/// Relays bytes between one client and a node, and returns all bytes that passed in either
+/// direction.
 fn relay(listener: &TcpListener, to: SocketAddr) -> Vec<u8> {
     let (client, _) = listener.accept().expect("the client comes");
     let node = TcpStream::connect(to).expect("the node listens");
@@ -330,7 +332,7 @@ fn who_never_finishes_the_handshake_loses_its_place() {
     );
     let address = nodes.transports[0].local_addr();
     let mut stream = TcpStream::connect(address).expect("the node listens");
-    // The beginning of a client's first record.
+    // Send only the beginning of a ClientHello record.
     stream
         .write_all(&[22, 3, 1, 2, 0, 1, 0, 1, 252, 3, 3])
         .expect("it is taken");
@@ -348,7 +350,7 @@ fn no_secret_shows_in_debug_output() {
     let key = String::from_utf8(files.key.clone()).expect("PEM");
     let line = key.lines().nth(1).expect("a key has a body");
     let bytes = PrivateKeyDer::from_pem_slice(key.as_bytes()).expect("a key");
-    // The secret number is behind the names of its kind.
+    // Take part of the private key itself, which follows the algorithm identifiers in the encoding.
     let secret = &bytes.secret_der()[40..60];
     let credentials = Credentials::new(&files).expect("good files");
     let shown = format!("{files:?} {credentials:?}");

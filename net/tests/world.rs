@@ -1,4 +1,5 @@
-//! Shared by the tests of whole networks: configurations, frames, and a way to advance the time.
+//! Helpers for tests of several nodes: configurations, sample frames, and a simulated network with
+//! a clock.
 
 use std::net::SocketAddr;
 
@@ -16,7 +17,7 @@ pub(crate) const CLUSTER: u64 = 0xC1;
 pub(crate) const MILLISECOND: u64 = 1_000_000;
 pub(crate) const SECOND: u64 = 1000 * MILLISECOND;
 
-/// Bounds that a test can reach.
+/// Returns limits that are small enough for a test to reach.
 pub(crate) fn limits() -> Limits {
     Limits {
         clients_max: 8,
@@ -30,7 +31,7 @@ pub(crate) fn limits() -> Limits {
     }
 }
 
-/// Node `node` of a cluster of `nodes`, in a network in memory.
+/// Returns the configuration of node `node` in a simulated cluster of `nodes` nodes.
 pub(crate) fn config(node: u32, nodes: u32) -> TransportConfig {
     let peers = (1..=nodes).filter(|&peer| peer != node);
     TransportConfig {
@@ -53,7 +54,7 @@ pub(crate) fn client_address(number: u16) -> SocketAddr {
     SocketAddr::from(([192, 168, 0, 1], 5000 + number))
 }
 
-/// An envelope of one message, its content following from `sequence` and `bulk_len`.
+/// Returns an envelope with one message, whose content is derived from `sequence` and `bulk_len`.
 pub(crate) fn envelope(sequence: u64, bulk_len: usize) -> Outgoing {
     let mut builder = EnvelopeBuilder::new();
     builder.begin(Heartbeat {
@@ -72,7 +73,7 @@ pub(crate) fn bulk(sequence: u64, len: usize) -> Bytes {
         .collect()
 }
 
-/// Checks an envelope made by [`envelope`] and answers its sequence.
+/// Checks the content of an envelope made by [`envelope`], and returns its sequence number.
 pub(crate) fn check_envelope(frame: &Frame) -> u64 {
     assert_eq!(frame.kind, Kind::ENVELOPE);
     let envelope = Envelope::parse(frame).expect("what was built");
@@ -104,7 +105,7 @@ pub(crate) fn echo(
     transport.send(to, outgoing)
 }
 
-/// Nodes in a network in memory, with all that happened to them.
+/// The nodes of a simulated network, with a log of all their events.
 pub(crate) struct World {
     pub(crate) network: MemoryNetwork,
     pub(crate) nodes: Vec<Option<MemoryTransport>>,
@@ -134,7 +135,7 @@ impl World {
             .expect("the node runs")
     }
 
-    /// Every node polls once; then the time advances by `step`.
+    /// Polls every node once, and then advances the time by `step`.
     pub(crate) fn step(&mut self, step: u64) {
         for (node, transport) in (1..).zip(&mut self.nodes) {
             let Some(transport) = transport else { continue };
@@ -152,7 +153,7 @@ impl World {
         }
     }
 
-    /// What happened at a node since the last call for it, frames put into words.
+    /// Removes a node's events from the log, and returns them as short texts.
     pub(crate) fn story(&mut self, node: u32) -> Vec<String> {
         let (mine, others) = std::mem::take(&mut self.log)
             .into_iter()

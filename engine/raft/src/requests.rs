@@ -3,10 +3,19 @@
 //!
 //! - Only a leader accepts configuration changes and transfers. A follower forwards reads to the
 //!   leader.
-//! - A leader makes one configuration change at a time, and only after an entry of its own term is
-//!   committed.
 //! - A transfer ends when the target leads. If it reaches its deadline first, the leader accepts
 //!   proposals again.
+//!
+//! Configuration changes follow these rules, which the tests cite by number:
+//!
+//! - Q1: A configuration takes effect when it is appended to the log, before it is committed.
+//! - Q2: A leader makes one change at a time, and only after an entry of its own term is committed.
+//! - Q3: A single step may change the quorum sizes only if old and new quorums intersect.
+//! - Q4: One size must therefore be raised before the other is lowered: the election size before
+//!   the commit size is lowered, and vice versa.
+//! - Q5: Lowering the commit size requires that an election quorum of voters is up to date.
+//! - Q6: A leader never commits with fewer copies than the newest configuration in its log
+//!   requires.
 
 use crate::change::{Change, ChangeError, Transition};
 use crate::durability::Class;

@@ -1,4 +1,4 @@
-//! The steady state allocates nothing per entry, counted by the test's allocator.
+//! Tests with a counting allocator that replicating entries in steady state allocates no memory.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
@@ -10,7 +10,7 @@ use raft::liveness::Liveness;
 use raft::membership::Membership;
 use raft::raft::Raft;
 
-/// The system's allocator, with a count per thread.
+/// The system allocator, wrapped to count the allocations of each thread.
 struct Counting;
 
 thread_local! {
@@ -32,13 +32,13 @@ unsafe impl GlobalAlloc for Counting {
         unsafe { System.alloc(layout) }
     }
 
-    // SAFETY: as the trait demands of its callers.
+    // SAFETY: the caller must pass a live allocation of this allocator, as `GlobalAlloc` requires.
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
         // SAFETY: the caller keeps the contract of `dealloc`.
         unsafe { System.dealloc(pointer, layout) }
     }
 
-    // SAFETY: as the trait demands of its callers.
+    // SAFETY: the caller must pass a live allocation and a valid size, as `GlobalAlloc` requires.
     unsafe fn realloc(&self, pointer: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         let _ = COUNT.try_with(|count| count.set(count.get() + 1));
         // SAFETY: the caller keeps the contract of `realloc`.

@@ -1,4 +1,7 @@
-//! Messages and configurations as bytes: what goes in comes out, and nothing else comes in.
+//! Property tests of the wire encoding of messages and configurations.
+//!
+//! Every message must survive a round trip, and altered or arbitrary bytes must be refused or be
+//! canonical.
 
 use proptest::prelude::*;
 use raft::change::Change;

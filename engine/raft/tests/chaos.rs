@@ -1,6 +1,8 @@
-//! Random schedules: loss, duplication, reordering, slow disks, crashes, cuts, restarts, compaction, changes.
+//! Property tests that run a group under random schedules of faults.
 //!
-//! - All invariants are checked after every step; in the end, when faults stop, the group agrees and continues.
+//! The schedules lose, duplicate and reorder messages, delay disks, crash and restart nodes,
+//! partition the network, compact logs, and change the configuration. All invariants are checked
+//! after every step. Once the faults stop, the group must agree and commit again.
 
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
@@ -48,7 +50,8 @@ fn event() -> impl Strategy<Value = Event> {
     ]
 }
 
-/// The number of cases from the environment (`QUORATE_CASES`), otherwise `usual`, from a fixed seed.
+/// Returns the proptest settings. `QUORATE_CASES` overrides the `usual` number of cases, and
+/// `QUORATE_SEED` overrides the fixed seed.
 pub(crate) fn cases(usual: u32) -> ProptestConfig {
     let asked = std::env::var("QUORATE_CASES")
         .ok()

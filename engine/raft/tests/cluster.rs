@@ -1,7 +1,9 @@
-//! A simulated group: the test decides when writes complete, packets arrive and the clock advances.
+//! A simulated Raft group, in which the test decides when writes complete, packets arrive and the
+//! clock advances.
 //!
-//! - Every message is encoded and decoded.
-//! - After every step all invariants are checked, and all replicas' applied sequences agree.
+//! - Every message is encoded and decoded on its way.
+//! - After every step, all invariants are checked, and the commands that the replicas have applied
+//!   must agree.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -18,7 +20,7 @@ use raft::{config::ConfigError, effects::ReadAborted, wire};
 
 pub(crate) const TIMEOUT: u64 = 1_000_000;
 
-/// What an entry carries.
+/// The payload of a log entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Data {
     Empty,
@@ -32,12 +34,12 @@ pub(crate) struct Entry {
     pub(crate) data: Data,
 }
 
-/// A log with contents; index 1 is at `entries[0]` when `snapshot` is zero.
+/// A log with its payloads and its snapshot. `entries[0]` is the first entry after the snapshot.
 #[derive(Clone, Debug)]
 pub(crate) struct Contents {
     pub(crate) snapshot: EntryId,
     pub(crate) membership: Membership,
-    /// What was applied up to the snapshot.
+    /// The commands that were applied up to the snapshot.
     pub(crate) state: Vec<u64>,
     pub(crate) entries: Vec<Entry>,
 }
@@ -86,7 +88,7 @@ impl Contents {
     }
 }
 
-/// Work for a disk.
+/// A pending operation of a simulated disk.
 #[derive(Clone, Debug)]
 pub(crate) enum Task {
     Write {
@@ -102,11 +104,12 @@ pub(crate) enum Task {
 
 #[derive(Clone, Debug)]
 pub(crate) struct Disk {
-    /// A hint at what was committed; 0: none.
+    /// A stored lower bound on the commit index, or 0 if there is none.
     pub(crate) commit: Index,
-    /// What was lost and not restored: remembered until the core reports that it is complete.
+    /// The kind of state that the disk has lost, which it remembers until the replica reports that
+    /// it has recovered.
     pub(crate) damage: Damage,
-    /// Where the log ended before entries were lost, where that is known.
+    /// The last entry of the log before entries were lost, if that is known.
     pub(crate) lost_end: Option<EntryId>,
     pub(crate) hard_state: HardState,
     pub(crate) contents: Contents,
@@ -119,7 +122,7 @@ pub(crate) struct Node {
     pub(crate) memory: Contents,
     pub(crate) disk: Disk,
     pub(crate) tasks: VecDeque<Task>,
-    /// The bytes that came with the call in progress: the first index and the entries.
+    /// The payloads that belong to the current call: the index of the first entry, and the entries.
     pub(crate) stash: Option<(Index, Vec<Entry>)>,
     pub(crate) applied: Vec<u64>,
     pub(crate) applied_upto: Index,
@@ -127,15 +130,15 @@ pub(crate) struct Node {
     pub(crate) liveness: Liveness,
     pub(crate) incarnation: u64,
     pub(crate) reads: BTreeMap<ReadId, Result<Index, ReadAborted>>,
-    /// How fast its clock runs: thousandths more or less than the world's.
+    /// The drift of this node's clock against the simulation's clock, in thousandths.
     pub(crate) rate: i64,
-    /// An entry whose bytes it cannot read for others.
+    /// The index of an entry whose payload this node cannot read, and therefore cannot send.
     pub(crate) unreadable: Option<Index>,
 }
 
 #[derive(Clone, Debug)]
 pub(crate) struct Packet {
-    /// Its number among all that were sent.
+    /// The packet's sequence number among all packets sent.
     pub(crate) serial: u64,
     pub(crate) from: NodeId,
     pub(crate) to: NodeId,
@@ -143,7 +146,7 @@ pub(crate) struct Packet {
     pub(crate) entries: Vec<Entry>,
 }
 
-/// A leader's statement in flight: the leader, its process, and the receiver.
+/// A closed timestamp in flight from one incarnation of a leader to another node.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Statement {
     pub(crate) from: NodeId,
@@ -152,7 +155,7 @@ pub(crate) struct Statement {
     pub(crate) closed: Closed,
 }
 
-/// The world.
+/// The simulated group: its nodes, the network and the clock.
 #[derive(Clone, Debug)]
 pub(crate) struct Cluster {
     pub(crate) nodes: BTreeMap<NodeId, Node>,
@@ -163,11 +166,11 @@ pub(crate) struct Cluster {
     pub(crate) next_command: u64,
     pub(crate) sent: u64,
     pub(crate) watch: bool,
-    /// Heartbeats as they arrived last, by sender and receiver: what the sender's clock showed.
+    /// The sender's clock reading in the latest heartbeat, for each pair of sender and receiver.
     beats: BTreeMap<(NodeId, NodeId), Time>,
-    /// The leaders' statements about the past, the latest of each to each.
+    /// The closed timestamps that are in flight, oldest first.
     pub(crate) statements: VecDeque<Statement>,
-    /// When, by the world's clock, each index was first seen committed anywhere.
+    /// The simulated time at which each index was first seen committed on any node.
     committed_at: Vec<Time>,
 }
 
@@ -200,7 +203,7 @@ impl Cluster {
         }
     }
 
-    /// What the node's clock shows.
+    /// Returns the current time on the node's own, drifting clock.
     pub(crate) fn local(&self, id: NodeId) -> Time {
         self.local_at(id, self.now)
     }
@@ -211,7 +214,7 @@ impl Cluster {
         Time(u64::try_from(fast).expect("clocks run forward"))
     }
 
-    /// Voters 1..=count with an empty log.
+    /// Creates a group of the voters 1 to `count`, with empty logs.
     pub(crate) fn of(count: u32) -> Self {
         Self::with(count, |_| {})
     }
@@ -336,7 +339,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Ends the node's process: memory and unfinished disk work are gone.
+    /// Crashes the node, which loses its memory and its unfinished disk operations.
     pub(crate) fn crash(&mut self, id: NodeId) {
         let node = self.nodes.get_mut(&id).expect("known");
         node.raft = None;
@@ -361,14 +364,14 @@ impl Cluster {
         self.nodes[&NodeId(id)].raft.as_ref().expect("alive")
     }
 
-    /// The leader of the highest term.
+    /// Returns the leader with the highest term, if any node leads.
     pub(crate) fn leader(&self) -> Option<NodeId> {
         let leaders = self.nodes.values().filter_map(|node| node.raft.as_ref());
         let leaders = leaders.filter(|raft| raft.role() == Role::Leader);
         leaders.max_by_key(|raft| raft.term()).map(Raft::id)
     }
 
-    /// One call, then everything that follows from it on this node.
+    /// Makes one call on a node's replica, carries out the effects, and checks the invariants.
     pub(crate) fn mutate<T>(
         &mut self,
         id: NodeId,
@@ -421,7 +424,7 @@ impl Cluster {
             );
         }
         if let Some(install) = effects.install {
-            // The state travelled with the packet and waits in `pending`.
+            // Fetch the snapshot directly from the node that offered it, if that node still has it.
             let offer = self.pending_state(install.from, install.last);
             if let Some((membership, state)) = offer {
                 let node = self.nodes.get_mut(&id).expect("known");
@@ -434,7 +437,8 @@ impl Cluster {
         }
     }
 
-    /// The state that `from` offers as of `last`, if it still has it.
+    /// Returns the configuration and state in the snapshot of `from`, if that snapshot still ends
+    /// at `last`.
     fn pending_state(&self, from: NodeId, last: EntryId) -> Option<(Membership, Vec<u64>)> {
         let contents = &self.nodes[&from].memory;
         (contents.snapshot == last).then(|| (contents.membership.clone(), contents.state.clone()))
@@ -452,7 +456,7 @@ impl Cluster {
         self.check_freshness();
     }
 
-    /// No replica claims that its state reflects more than it does.
+    /// Checks that no replica reports its state as fresher than it is.
     fn check_freshness(&mut self) {
         let committed = self.invariants.committed().0 as usize;
         self.committed_at
@@ -517,7 +521,7 @@ impl Cluster {
         self.nodes.get_mut(&to).expect("known").stash = None;
     }
 
-    /// Completes the oldest unfinished disk work of a node.
+    /// Completes a node's oldest pending disk operation. Returns false if there is none.
     pub(crate) fn complete(&mut self, id: NodeId) -> bool {
         let node = self.nodes.get_mut(&id).expect("known");
         let Some(task) = node.tasks.pop_front() else {
@@ -551,7 +555,8 @@ impl Cluster {
         true
     }
 
-    /// Delivers and completes everything until nothing is left to do. Returns the number of deliveries.
+    /// Delivers all packets and completes all disk operations until the group is idle. Returns the
+    /// number of deliveries.
     pub(crate) fn settle(&mut self) -> usize {
         let mut deliveries = 0;
         loop {
@@ -582,8 +587,8 @@ impl Cluster {
         !self.cut.contains(&(from, to)) && self.nodes[&from].raft.is_some()
     }
 
-    /// Heartbeats between all connected, running nodes. Each contains its clock and the last heartbeat received; leaders
-    /// add their statement about the past.
+    /// Exchanges heartbeats between all connected, running nodes. Each heartbeat carries the
+    /// sender's clock and echoes the last one received. Leaders also send their closed timestamp.
     pub(crate) fn hear(&mut self) {
         let ids: Vec<NodeId> = self.nodes.keys().copied().collect();
         let mut arrived = Vec::new();
@@ -615,7 +620,8 @@ impl Cluster {
         self.beats.extend(arrived);
     }
 
-    /// A statement sets out; some stay on their way for long.
+    /// Queues a closed timestamp for later delivery, and drops the oldest if too many are in
+    /// flight.
     fn state(&mut self, statement: Statement) {
         if self.statements.len() == 32 {
             self.statements.pop_front();
@@ -623,7 +629,7 @@ impl Cluster {
         self.statements.push_back(statement);
     }
 
-    /// The statement at position `at` arrives.
+    /// Delivers the closed timestamp at position `at`.
     pub(crate) fn tell(&mut self, at: usize) {
         let Some(Statement {
             from,
@@ -641,7 +647,8 @@ impl Cluster {
         }
     }
 
-    /// Moves the clock by `span`, in steps, with heartbeats and ticks as a shard would give them.
+    /// Advances the clock by `span` in small steps, with the heartbeats and ticks that a shard
+    /// would provide.
     pub(crate) fn pass(&mut self, span: u64) {
         let until = self.now.plus(span);
         while self.now < until {
@@ -665,7 +672,7 @@ impl Cluster {
         }
     }
 
-    /// For each node, the nodes that it does not hear.
+    /// Returns, for each node, which nodes it considers silent.
     fn silences(&self) -> Vec<(NodeId, Vec<bool>)> {
         let silent = |id: &NodeId, node: &Node| {
             let (others, now) = (self.nodes.keys(), self.local(*id));
@@ -679,7 +686,8 @@ impl Cluster {
             .collect()
     }
 
-    /// Advances the time until a leader has a quorum of followers.
+    /// Advances the time until a connected leader has committed an entry of its own term, and
+    /// returns that leader.
     pub(crate) fn elect(&mut self) -> NodeId {
         self.settle();
         for _ in 0..400 {
@@ -696,7 +704,7 @@ impl Cluster {
         panic!("nobody was elected\n{}", self.describe());
     }
 
-    /// One line per node.
+    /// Describes the state of every node, for failure messages.
     pub(crate) fn describe(&self) -> String {
         let mut text = String::new();
         for (id, node) in &self.nodes {
@@ -747,7 +755,7 @@ impl Cluster {
         self.try_propose(id).expect("a leader")
     }
 
-    /// No packets, in both directions; what is in progress is lost.
+    /// Cuts all links of a node in both directions. Packets in flight are lost.
     pub(crate) fn isolate(&mut self, id: NodeId) {
         for other in self
             .nodes
@@ -769,7 +777,7 @@ impl Cluster {
         self.network.retain(|packet| !between(packet));
     }
 
-    /// All links work again; both ends of a link that was cut notice.
+    /// Restores all links, and reports a reconnection to both ends of each link that was cut.
     pub(crate) fn heal(&mut self) {
         let cut = std::mem::take(&mut self.cut);
         self.hear();
@@ -789,7 +797,8 @@ impl Cluster {
         self.compact_to(id, upto);
     }
 
-    /// Takes a snapshot as of `index`, which is applied and durable, and truncates the log before it.
+    /// Takes a snapshot as of `index`, which is applied and durable, and truncates the log before
+    /// it.
     pub(crate) fn compact_to(&mut self, id: NodeId, index: Index) {
         let node = self.nodes.get_mut(&id).expect("known");
         let raft = node.raft.as_mut().expect("alive");
@@ -813,7 +822,7 @@ impl Cluster {
         self.mutate(id, |_, _, _| ());
     }
 
-    /// All alive nodes have applied the same, and it contains `command`.
+    /// Asserts that every running node has applied `command`.
     pub(crate) fn assert_all_applied(&self, command: u64) {
         for id in self.alive() {
             let applied = &self.nodes[&id].applied;
@@ -826,7 +835,7 @@ impl Cluster {
 }
 
 impl Node {
-    /// Keeps the bytes of the entries that the core took or made.
+    /// Stores the payloads of newly appended entries in the node's in-memory log.
     fn remember(&mut self, persist: &Persist) {
         let Some(append) = &persist.append else {
             return;
@@ -854,7 +863,8 @@ impl Node {
         }
     }
 
-    /// The first entry of a message with an entry that cannot be read.
+    /// Returns the index of the message's first entry, if the message covers the entry that this
+    /// node cannot read.
     fn cannot_send(&self, message: &Message) -> Option<Index> {
         let Body::Append(append) = &message.body else {
             return None;

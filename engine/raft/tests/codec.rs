@@ -1,9 +1,10 @@
-//! What must hold of any bytes as a message or a configuration: shared by the property tests and the fuzz target.
+//! The round-trip check for messages and configurations, which the property tests and the fuzz
+//! target share.
 
 use raft::membership::Membership;
 use raft::wire::{decode, encode};
 
-/// Whatever decodes encodes to the same bytes.
+/// Asserts that bytes which decode as a message or a configuration encode to the same bytes again.
 pub(crate) fn check(bytes: &[u8]) {
     if let Ok(message) = decode(bytes) {
         let mut again = Vec::new();

@@ -1,4 +1,7 @@
-//! Reads files of directives: a command with arguments, input lines, `----`, expected output.
+//! Parses data-driven test files.
+//!
+//! A file is a list of directives. Each has a command with arguments, optional input lines, the
+//! separator `----`, and the expected output.
 
 use std::path::{Path, PathBuf};
 
@@ -7,7 +10,8 @@ use std::path::{Path, PathBuf};
 pub(crate) struct Directive {
     pub(crate) line: usize,
     pub(crate) command: String,
-    /// Plain arguments, and `key=value` ones; a list in parentheses is one value.
+    /// The positional arguments. `keyed` holds the `key=value` arguments, where a list in
+    /// parentheses is one value.
     pub(crate) plain: Vec<String>,
     pub(crate) keyed: Vec<(String, String)>,
     pub(crate) input: Vec<String>,
@@ -22,7 +26,7 @@ impl Directive {
             .map(|(_, value)| value.as_str())
     }
 
-    /// The numbers of a list argument; underscores are `None`.
+    /// Returns the numbers in the list argument `key`. An underscore becomes `None`.
     pub(crate) fn list(&self, key: &str) -> Option<Vec<Option<u64>>> {
         let value = self.get(key)?;
         let inner = value.trim_matches(|c| c == '(' || c == ')');
@@ -115,7 +119,7 @@ pub(crate) fn parse(text: &str) -> Vec<Directive> {
     found
 }
 
-/// The folder of the peers' data, when it is there.
+/// Returns the folder with the test data of other Raft libraries, or `None` if it is missing.
 pub(crate) fn folder() -> Option<PathBuf> {
     let named = std::env::var_os("QUORATE_TESTDATA").map(PathBuf::from);
     let beside = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared/testdata");
@@ -130,7 +134,7 @@ pub(crate) fn folder() -> Option<PathBuf> {
     None
 }
 
-/// All text files below a folder, by name.
+/// Returns the name and content of every `.txt` file in a folder, sorted by name.
 pub(crate) fn texts(folder: &Path) -> Vec<(String, String)> {
     let mut found = Vec::new();
     let Ok(entries) = std::fs::read_dir(folder) else {

@@ -1,4 +1,5 @@
-//! Elections: which replica leads, and which does not.
+//! Tests of leader election: which replica wins, when a leader steps down, and that an idle group
+//! sends nothing.
 
 use raft::change::{Change, Transition};
 use raft::effects::Role;
@@ -92,7 +93,8 @@ fn a_restarted_leader_is_followed_by_somebody() {
     cluster.assert_all_applied(command);
 }
 
-/// The node of the leader that resigned lives on: a replica that followed it again would wait for ever.
+/// The node of a resigned leader keeps sending heartbeats, so a replica that followed it again
+/// would never start an election.
 #[test]
 fn a_leader_that_resigned_is_not_followed_again_for_what_it_said_before() {
     let mut cluster = Cluster::of(3);
@@ -108,7 +110,7 @@ fn a_leader_that_resigned_is_not_followed_again_for_what_it_said_before() {
     };
     let taken = cluster.mutate(leader, |raft, _, _| raft.change_membership(&removal));
     assert!(taken.is_ok());
-    // It transfers leadership, and the messages are lost.
+    // Let the removed leader step down, but drop its `TimeoutNow` so that nobody takes over.
     while cluster.raft(leader.0).role() == Role::Leader || !cluster.network.is_empty() {
         let is_lost = |packet: &Packet| matches!(packet.message.body, Body::TimeoutNow);
         cluster.network.retain(|packet| !is_lost(packet));

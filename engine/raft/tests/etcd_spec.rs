@@ -1,11 +1,16 @@
-//! What etcd-raft's TLA+ trace specification allows, restated for the tests, so that errors in our traces are found.
+//! A Rust version of etcd-raft's TLA+ trace specification, which checks Quorate's traces without
+//! TLC.
 //!
-//! - A line must be one of the events, with its fields, and a step that the specification has from the state before; the
-//!   states that it names must be those that the steps led to.
-//! - Messages wait at their sender until its `Ready`, which also makes its state durable; a restart goes back to there.
-//! - After each line: one leader a term, logs that match, committed prefixes that agree, leaders that hold them, and a
-//!   leader that has made durable what it committed.
-//! - Steps that our traces do not have (heartbeats, changes of configuration) are refused.
+//! - Each line of a trace must be a known event with all its fields, and a step that the
+//!   specification allows from the previous state. The state in the line must match the state that
+//!   the steps have produced.
+//! - Messages wait at their sender until its `Ready` event, which also makes its state durable. A
+//!   restart returns to that state.
+//! - After each line, the checker verifies election safety, log matching, agreement on committed
+//!   entries, and leader completeness. It also verifies that a leader's committed entries are
+//!   durable on it.
+//! - Steps that Quorate's traces never contain, such as heartbeats and configuration changes, are
+//!   refused.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,7 +40,7 @@ enum Body {
         commit: u64,
     },
     Appended {
-        /// The answer to a snapshot: no line of the trace can express its arrival.
+        /// True if this is the reply to a snapshot, whose arrival no line of a trace can express.
         snapshot: bool,
         success: bool,
         matched: u64,
@@ -63,7 +68,7 @@ struct Server {
     granted: BTreeSet<String>,
     matched: BTreeMap<String, u64>,
     pending: Vec<Sent>,
-    /// The event before, for the events that follow from it.
+    /// The server's previous event, which some events need in order to be explained.
     before: Value,
 }
 
@@ -74,7 +79,7 @@ pub(crate) struct Spec {
     config: BTreeSet<String>,
     messages: Vec<Sent>,
     leaders: BTreeMap<u64, String>,
-    /// How often each event was seen.
+    /// The number of times that each kind of event has occurred.
     pub(crate) seen: BTreeMap<String, usize>,
 }
 
@@ -97,7 +102,7 @@ fn ensure(holds: bool, what: &str) -> Result<(), String> {
     if holds { Ok(()) } else { Err(what.to_string()) }
 }
 
-/// Checks a trace; returns the wrong line and the reason.
+/// Checks a trace against the specification. The error names the first invalid line and the reason.
 pub(crate) fn judge(trace: &str) -> Result<Spec, String> {
     let mut lines = Vec::new();
     for (at, line) in trace.lines().enumerate() {
@@ -165,7 +170,7 @@ impl Spec {
         self.servers.get_mut(id).expect("it has begun")
     }
 
-    /// The state that a line names is the server's.
+    /// Checks that the state in a trace line equals the server's state in the specification.
     fn agrees(&self, id: &str, event: &Value) -> Result<(), String> {
         let (server, state) = (&self.servers[id], &event["state"]);
         ensure(server.term == number(state, "term")?, "another term")?;
@@ -230,7 +235,8 @@ impl Spec {
         self.agrees(id, event)
     }
 
-    /// By the message before, or by itself.
+    /// Checks a `BecomeFollower` event, which either follows from the message just received or is a
+    /// voluntary step down.
     fn become_follower(&mut self, id: &str, event: &Value) -> Result<(), String> {
         let before = self.server(id).before.clone();
         let term = number(&event["state"], "term")?;
@@ -347,7 +353,7 @@ impl Spec {
         self.send(id, to, body, event)
     }
 
-    /// The line and the sent message are equal.
+    /// Queues a message, after checking that it is the one that the trace line describes.
     fn send(&mut self, id: &str, to: String, body: Body, event: &Value) -> Result<(), String> {
         let server = self.server(id);
         let sent = Sent {
@@ -519,7 +525,7 @@ impl Spec {
         self.reply(id, &sent.from, body);
     }
 
-    /// The safety properties of the specification.
+    /// Checks the safety properties of the specification.
     fn check(&mut self) -> Result<(), String> {
         for (id, server) in &self.servers {
             if server.role == LEADER {
@@ -561,7 +567,8 @@ impl Spec {
     }
 }
 
-/// Whether a line is about this message, as defined by `LoglineIs...` of the trace specification.
+/// Returns whether a trace line describes this message, as the `LoglineIs...` operators of the
+/// trace specification define it.
 fn is_told(sent: &Sent, told: &Value) -> Result<bool, String> {
     let addressed = sent.from == text(told, "from")?
         && sent.to == text(told, "to")?

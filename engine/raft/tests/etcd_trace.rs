@@ -1,11 +1,16 @@
-//! Writes the actions of a group as a trace for etcd-raft's TLA+ trace specification: one event per line.
+//! Records the actions of a group as a trace for etcd-raft's TLA+ trace specification, with one
+//! event per line.
 //!
-//! - The events, their fields and their order are those of `state_trace.go` and `tla/Traceetcdraft.tla` in etcd-io/raft;
-//!   `etcd_spec.rs` checks that. docs/consensus.md says how to check a trace with TLC.
-//! - The specification has no pre-votes and no slow disks, and its configurations change when they are applied. So the
-//!   group runs without pre-votes and changes, and each disk completes its writes before the next event.
-//! - Connections are ordered and break as a whole, after the acknowledgements on them have arrived.
-//! - In etcd, an append without entries names the last entry that was sent on the connection.
+//! - The events, their fields and their order are those of `state_trace.go` and
+//!   `tla/Traceetcdraft.tla` in etcd-io/raft, which `etcd_spec.rs` checks. `docs/consensus.md`
+//!   explains how to check a trace with TLC.
+//! - The specification has no pre-vote and no slow disks, and its configurations take effect when
+//!   they are applied. The group therefore runs without pre-vote and configuration changes, and
+//!   each disk completes its writes before the next event.
+//! - Connections deliver in order. A connection breaks only after the acknowledgements on it have
+//!   arrived.
+//! - In etcd, an append without entries refers to the last entry sent on the connection, so the
+//!   trace translates such appends.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +24,7 @@ use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, Packet, Task};
 
-/// A replica as an event shows it.
+/// The state of a replica, as a trace event records it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct View {
     term: u64,
@@ -35,7 +40,8 @@ pub(crate) struct Traced {
     pub(crate) lines: Vec<Value>,
     /// The last index sent on a connection, by sender and receiver.
     sent: BTreeMap<(NodeId, NodeId), u64>,
-    /// What was written down of the packets.
+    /// The trace's name and form of each packet in flight, by serial number, or `None` if etcd has
+    /// no such message.
     told: BTreeMap<u64, Option<(&'static str, Value)>>,
     conf: Vec<String>,
 }
@@ -47,7 +53,8 @@ impl Traced {
             config.check_quorum = false;
             config.mutant = mutant;
         });
-        // A planted fault is for the specification to find.
+        // With an injected bug, disable the cluster's own checks so that the specification must
+        // find it.
         cluster.watch = mutant.is_none();
         let mut traced = Self {
             cluster,
@@ -62,7 +69,7 @@ impl Traced {
         traced
     }
 
-    /// The trace, a line an event; it begins as loggers write it, and sorts by its time.
+    /// Returns the trace as JSON log lines, one per event, with increasing timestamps.
     pub(crate) fn text(&self) -> String {
         let mut text = String::new();
         for (at, event) in self.lines.iter().enumerate() {
@@ -110,7 +117,7 @@ impl Traced {
         self.lines.push(event);
     }
 
-    /// One call of a node, everything that follows, and its disk.
+    /// Makes one call on a node, completes its disk writes, and records all resulting events.
     pub(crate) fn call(&mut self, id: NodeId, call: impl FnOnce(&mut Cluster)) {
         let (before, waiting) = (self.view(id), self.cluster.network.len());
         let lines = self.lines.len();
@@ -122,7 +129,8 @@ impl Traced {
         }
     }
 
-    /// The disk keeps up: a leader and a candidate count what it holds, by a message to themselves.
+    /// Completes the node's disk writes. As in etcd, a leader or candidate counts its own durable
+    /// state by sending itself a message.
     fn finish(&mut self, id: NodeId) {
         while let Some(task) = self.cluster.nodes[&id].tasks.front() {
             let (voted, upto) = match task {
@@ -149,7 +157,7 @@ impl Traced {
         }
     }
 
-    /// Writes down what one step of a node did.
+    /// Records the events of one step of a node, by comparing its state with `before`.
     fn follow(&mut self, id: NodeId, before: View, waiting: usize) {
         let after = self.view(id);
         let became = |role, log| View {
@@ -204,7 +212,7 @@ impl Traced {
             if packet.from != id || self.told.contains_key(&packet.serial) {
                 continue;
             }
-            // The message stays the same until it arrives.
+            // Translate the message once, so that its send and receive events are identical.
             let told = self.translate(&packet);
             if let Some((name, message)) = &told {
                 self.event(&format!("Send{name}"), id, view, Some(message.clone()));
@@ -213,7 +221,8 @@ impl Traced {
         }
     }
 
-    /// A message as etcd has it; what etcd has not is not written down.
+    /// Translates a packet to etcd's event name and message. Returns `None` if etcd has no
+    /// equivalent.
     fn translate(&mut self, packet: &Packet) -> Option<(&'static str, Value)> {
         let Packet {
             from, to, message, ..
@@ -281,7 +290,8 @@ impl Traced {
         });
     }
 
-    /// The first packet on the connection of the packet at `at` arrives, unless the specification has no place for it.
+    /// Delivers the oldest packet on the same connection as the packet at `at`. The packet is
+    /// dropped if the specification cannot express its arrival.
     pub(crate) fn deliver(&mut self, at: usize) {
         let Some(packet) = self.cluster.network.get(at) else {
             return;
@@ -311,8 +321,11 @@ impl Traced {
         self.call(to, |cluster| cluster.arrive(packet));
     }
 
-    /// Whether the specification can express this arrival. It has no messages that etcd lacks, which then must not bring a
-    /// new term; and its voters forget which leader of the term they follow, while etcd's and Quorate's do not.
+    /// Returns whether the specification can express this arrival.
+    ///
+    /// A message that etcd lacks must not bring a new term. Also, the specification's voters forget
+    /// which leader they follow in a term, whereas etcd's and Quorate's voters remember it and
+    /// refuse other candidates.
     fn is_told(&self, to: NodeId, message: &Message, from: NodeId) -> bool {
         let raft = self.cluster.raft(to.0);
         match message.body {
@@ -328,7 +341,7 @@ impl Traced {
         }
     }
 
-    /// Whether the leader resends entries because the packet, perhaps an outdated one, says that they did not fit.
+    /// Returns whether this packet, a possibly outdated rejection, makes the leader resend entries.
     fn goes_back(&self, leader: NodeId, packet: &Packet) -> bool {
         let node = &self.cluster.nodes[&leader];
         let next = |raft: &Raft| {
@@ -346,8 +359,9 @@ impl Traced {
         next(&told).is_some_and(|after| Some(after) < before)
     }
 
-    /// Another acknowledgement follows on the connection. The first may have been given before the disk was done: such a
-    /// one etcd's followers do not send.
+    /// Returns whether this packet is an acknowledgement and another one follows on the same
+    /// connection. The earlier one may have been sent before the disk write completed, which etcd's
+    /// followers never do.
     fn is_superseded(&self, packet: &Packet) -> bool {
         let accepts = |packet: &Packet| match &packet.message.body {
             Body::AppendReply(reply) => matches!(reply.outcome, AppendOutcome::Accepted { .. }),
@@ -358,7 +372,7 @@ impl Traced {
         accepts(packet) && later.any(|later| (later.from, later.to) == connection && accepts(later))
     }
 
-    /// What is on its way to `id` from its followers, and from it, arrives.
+    /// Delivers all acknowledgements that are in flight to or from `id`.
     fn flush(&mut self, id: NodeId) {
         let acknowledges = |packet: &Packet| {
             (packet.from == id || packet.to == id)
@@ -406,7 +420,7 @@ impl Traced {
         self.resume(waiting);
     }
 
-    /// Connections were reopened: their ends have sent something.
+    /// Records the messages that nodes have sent because connections were reopened.
     fn resume(&mut self, waiting: usize) {
         // Unrequested acknowledgements are dropped: etcd's followers send none.
         let fresh = self.cluster.network.split_off(waiting);
@@ -422,7 +436,7 @@ impl Traced {
         }
     }
 
-    /// Everything that is on its way arrives.
+    /// Delivers all packets in flight.
     pub(crate) fn settle(&mut self) {
         while !self.cluster.network.is_empty() {
             self.deliver(0);
@@ -430,7 +444,7 @@ impl Traced {
     }
 }
 
-/// A message with only its kind, term and nodes.
+/// Returns an etcd message with the given kind, term, nodes and index. All other fields are zero.
 fn plain(kind: &str, term: u64, from: NodeId, to: NodeId, index: u64) -> Value {
     json!({
         "type": kind,

@@ -1,6 +1,6 @@
-//! The events of a schedule, and their encoding as arbitrary bytes.
+//! The events of a fault schedule, and their decoding from arbitrary bytes.
 
-/// One thing that happens; numbers are taken modulo what exists.
+/// One event of a schedule. Its numbers select a node or a packet, modulo the number that exist.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Event {
     Deliver(u16),
@@ -29,7 +29,8 @@ pub(crate) enum Event {
 }
 
 impl Event {
-    /// The next event: a byte for its kind, and its numbers. Frequent kinds have more bytes.
+    /// Decodes the next event from one byte for its kind and further bytes for its numbers. More
+    /// byte values map to the kinds that should be frequent.
     pub(crate) fn read(bytes: &mut impl Iterator<Item = u8>) -> Option<Self> {
         let kind = bytes.next()?;
         let mut byte = || bytes.next();

@@ -1,7 +1,8 @@
-//! Reads of bounded staleness: what replicas claim to reflect is true, and not needlessly old.
+//! Tests of bounded-staleness reads: the freshness that a replica reports must be true, and not
+//! needlessly old.
 //!
-//! - That no claim is too young is checked after every step of every test (`Cluster::check_freshness`), in the random
-//!   schedules with clocks that drift.
+//! In addition, `Cluster::check_freshness` checks after every step of every test that no replica
+//! overstates its freshness. The random schedules run that check with drifting clocks.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -10,7 +11,8 @@ use raft::mutants::Mutant;
 
 use crate::cluster::{Cluster, TIMEOUT, node};
 
-/// Three nodes with an elected leader; clocks differ by up to `rate` thousandths of what may be at most a tenth.
+/// Returns three nodes with an elected leader. The clock of node 1 runs `rate` thousandths fast,
+/// and that of node 2 as much slow. The configured bound on drift is a tenth.
 fn group(rate: i64, mutant: Option<Mutant>) -> Cluster {
     let mut cluster = Cluster::with(3, |config| {
         config.lease_drift = Some(TIMEOUT / 10);
@@ -28,7 +30,7 @@ fn reflects(cluster: &Cluster, id: u32) -> Option<Time> {
     cluster.raft(id).reflects(cluster.local(node(id)))
 }
 
-/// How old the state of a node is known to be at most.
+/// Returns the upper bound that a node reports for the staleness of its state.
 fn age(cluster: &Cluster, id: u32) -> Option<u64> {
     let now = cluster.local(node(id));
     reflects(cluster, id).map(|at| now.since(at))
@@ -40,7 +42,7 @@ fn renew(cluster: &mut Cluster) {
     cluster.settle();
 }
 
-/// Heartbeats go round, and everything that was stated arrives.
+/// Exchanges heartbeats, and delivers the closed timestamps that they carry.
 fn tell(cluster: &mut Cluster) {
     cluster.statements.clear();
     cluster.hear();
@@ -58,11 +60,12 @@ fn followers_know_how_old_their_state_is_without_a_round_of_their_own() {
     renew(&mut cluster);
     tell(&mut cluster);
     for id in [2, 3] {
-        // One exchange of heartbeats is a tenth of a timeout old; the drift adds a tenth of that.
+        // The last exchange of heartbeats is a tenth of a timeout old, and the allowance for drift
+        // adds a little to that.
         let age = age(&cluster, id).expect("the leader has stated something");
         assert!(age <= TIMEOUT / 10 + TIMEOUT / 50, "node {id}: {age}");
     }
-    // Nothing is stated for a while: the state ages with the clock.
+    // Without new closed timestamps, the reported staleness grows with the clock.
     cluster.pass(5 * TIMEOUT);
     assert!(age(&cluster, 2).is_some_and(|age| age >= 4 * TIMEOUT));
     assert!(cluster.raft(1).term() == cluster.raft(2).term());
@@ -79,7 +82,7 @@ fn what_is_not_applied_is_not_reflected() {
     cluster.settle();
     cluster.pass(TIMEOUT / 5);
     renew(&mut cluster);
-    // The statement goes to node 3 by another way than entries.
+    // Hand the closed timestamp directly to node 3, which still lacks the entry.
     let closed = cluster
         .raft(1)
         .closed(cluster.local(node(1)))
@@ -144,7 +147,8 @@ fn without_a_bound_on_drift_no_statement_is_believed() {
     assert!(reflects(&cluster, 1).is_some(), "its own clock it knows");
 }
 
-/// A deposed leader that is cut off, and a follower that still hears it.
+/// Cuts the leader off while the others elect a new one and commit, and checks that no node
+/// overstates its freshness.
 fn deposed(mutant: Option<Mutant>) {
     let mut cluster = group(0, mutant);
     cluster.sever(node(1), node(2));
@@ -162,7 +166,8 @@ fn deposed(mutant: Option<Mutant>) {
 fn a_deposed_leader_does_not_close_the_present() {
     let run = |mutant| {
         let result = catch_unwind(AssertUnwindSafe(|| {
-            // Node 1 keeps its role: its clock stands still while the others elect.
+            // Node 1 gets no ticks, so it still considers itself the leader while the others elect
+            // a new one.
             let mut cluster = group(0, mutant);
             cluster.isolate(node(1));
             cluster.nodes.get_mut(&node(1)).expect("known").wake = None;
@@ -194,13 +199,14 @@ fn clocks_drift_and_the_claim_allows_for_it() {
             let mut cluster = group(45, mutant);
             renew(&mut cluster);
             tell(&mut cluster);
-            // The clocks are not compared for two timeouts; the leader's is the fastest, node 2's the slowest.
+            // Let the clocks drift for two timeouts without heartbeats. The leader's is the
+            // fastest, and node 2's is the slowest.
             cluster.now = cluster.now.plus(2 * TIMEOUT);
             renew(&mut cluster);
             let closed = cluster.raft(1).closed(cluster.local(node(1)));
             let closed = closed.expect("a round was confirmed");
             cluster.propose(node(1));
-            // Committed at the leader, on its way to node 2.
+            // Commit the entry through node 3, while the packet for node 2 stays in flight.
             let cut: Vec<NodeId> = vec![node(2)];
             while let Some(at) = cluster
                 .network

@@ -1,4 +1,5 @@
-//! Tests of the core from outside: small worlds, scenarios, peers' data, models.
+//! The integration tests of the Raft crate: simulated groups, scripted scenarios, test data of
+//! other Raft libraries, and a model checker.
 
 #![allow(
     clippy::print_stdout,

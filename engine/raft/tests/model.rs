@@ -1,10 +1,12 @@
-//! Every behaviour of small groups: the core itself driven through all orders of events, not a restatement.
+//! A model checker that drives the real Raft code of small groups through every order of events.
 //!
-//! - Nodes exchange messages in rounds between two of them; whatever goes to others is lost. Any round may
-//!   fail to happen, so loss and partitions are covered; disks may lag behind and be forgotten by a crash.
-//! - A state is what the replicas are, what is on their disks, and what was ever committed; states that differ
-//!   in clocks and counters alone are one.
-//! - All invariants are checked in every state; planted faults are found, the core as it is has none.
+//! - Nodes exchange messages in rounds between two of them, and messages to other nodes are lost.
+//!   Any round may be left out, which covers message loss and partitions. Disk writes may lag
+//!   behind and be lost in a crash.
+//! - A state consists of the replicas, their disks, and the history of committed entries. States
+//!   that differ only in clocks and counters are merged.
+//! - All invariants are checked in every state. The search must find no violation in the real code,
+//!   and must find each injected bug.
 
 use core::hash::{Hash, Hasher};
 use std::collections::{BTreeSet, VecDeque};
@@ -24,7 +26,7 @@ use raft::raft::Raft;
 
 const NOW: Time = Time(1);
 
-/// What a node has on its disk.
+/// The durable state of one node.
 #[derive(Clone, Debug, Default, Hash)]
 struct Disk {
     hard_state: HardState,
@@ -47,15 +49,16 @@ struct Node {
     raft: Raft,
     disk: Disk,
     writes: VecDeque<Write>,
-    /// Reads in progress, and the highest index committed anywhere when each began.
+    /// The reads in progress, each with the highest index that was committed on any node when it
+    /// began.
     reads: Vec<(ReadId, Index)>,
-    /// Some of what was promised is lost; remembered over restarts.
+    /// The kind of durable state that the node has lost, which it remembers across restarts.
     damage: Damage,
-    /// Where the log ended before entries were lost, where that is known.
+    /// The last entry of the log before entries were lost, if that is known.
     lost_end: Option<EntryId>,
 }
 
-/// One group in one state.
+/// One state of the group, with the counts of events that the model limits.
 #[derive(Clone, Debug)]
 struct World {
     nodes: Vec<Node>,
@@ -66,40 +69,41 @@ struct World {
     reads: u32,
     losses: u32,
     forgets: u32,
-    /// The quorum read in progress, what was committed when it began, and whether it was answered too early.
+    /// The quorum read in progress, with the highest index that was committed when it began.
     question: Option<(QuorumRead, Index)>,
     asked: u32,
     stale: bool,
 }
 
-/// How far to look.
+/// The bounds of one exhaustive search.
 #[derive(Clone, Debug)]
 struct Model {
     nodes: u32,
-    /// How many of the nodes ever campaign.
+    /// The number of nodes that may campaign.
     candidates: usize,
     terms: u64,
     entries: u32,
     crashes: u32,
     reads: u32,
-    /// How often a disk loses everything but term and vote.
+    /// The number of times that a disk may lose its entries while keeping its term and vote.
     losses: u32,
-    /// A replica that lost entries knows where its log ended.
+    /// True if a replica that lost entries knows where its log ended.
     knows_ends: bool,
-    /// How often a disk is exchanged for an empty one.
+    /// The number of times that a disk may be replaced by an empty one.
     forgets: u32,
     /// The number of quorum reads.
     questions: u32,
-    /// Disks may lag behind.
+    /// True if disk writes may complete later than the event that caused them.
     lag: bool,
-    /// Rounds may break off, and appends carry one entry each.
+    /// True if every round stops after one request and its reply, and each append carries only one
+    /// entry.
     broken: bool,
-    /// Sizes that a leader may request.
+    /// The pairs of election and commit sizes that a leader may request.
     sizes: Vec<(usize, usize)>,
     changes: u32,
     start: (usize, usize),
     mutant: Option<Mutant>,
-    /// Stop after this many states: then nothing was shown.
+    /// The number of states after which the search gives up without a result.
     limit: usize,
 }
 
@@ -130,24 +134,26 @@ impl Default for Model {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Event {
     Campaign(usize),
-    /// An exchange between a candidate or leader and another node, whose disk keeps up or lags.
+    /// A candidate or leader exchanges messages with another node. The flag is true if that node's
+    /// disk writes complete at once.
     Round(usize, usize, bool),
-    /// A round that breaks off after one question and its answer.
+    /// A round that stops after one request and its reply.
     Broken(usize, usize),
     Complete(usize),
     Crash(usize),
     Propose(usize),
     Sizes(usize, usize),
     Read(usize),
-    /// The disk loses its entries and reports it; the process restarts.
+    /// The node's disk loses its entries, and the node restarts knowing that.
     Lose(usize),
-    /// The disk is replaced by an empty one, and the process knows it.
+    /// The node's disk is replaced by an empty one, and the node restarts knowing that.
     Forget(usize),
-    /// A quorum read asks a node, the first one or another.
+    /// A quorum read queries this node. The event starts a read if none is in progress.
     Ask(usize),
 }
 
-/// What was found: how many states, or how it went wrong.
+/// The result of a search: the number of states explored, or a violation with the events that lead
+/// to it.
 #[derive(Debug)]
 enum Found {
     Clean(usize),
@@ -203,7 +209,8 @@ impl Model {
     }
 
     fn quorum(&self, (election, commit): (usize, usize)) -> Quorum {
-        // Unsound sizes are requested as well: the core refuses them, its planted bugs do not.
+        // Also request invalid sizes. The real code refuses them, but an injected bug may accept
+        // them.
         let sound = Quorum::new(self.nodes as usize, election, commit, election);
         sound.unwrap_or(Quorum::unchecked(
             self.nodes as u8,
@@ -212,7 +219,7 @@ impl Model {
         ))
     }
 
-    /// Everything that may happen next.
+    /// Returns all events that are possible in this state.
     fn events(&self, world: &World) -> Vec<Event> {
         let mut events = Vec::new();
         for (at, node) in world.nodes.iter().enumerate() {
@@ -265,7 +272,8 @@ impl Model {
     fn explore(&self) -> Found {
         let start = self.world();
         let mut seen = BTreeSet::from([start.fingerprint()]);
-        // States to continue from, and where each came from.
+        // Search breadth-first. `history` links each state to its predecessor, to reconstruct a
+        // counterexample.
         let mut worlds = VecDeque::from([(start, 0)]);
         let mut history: Vec<(usize, Option<Event>)> = vec![(0, None)];
         while let Some((world, origin)) = worlds.pop_front() {
@@ -412,7 +420,8 @@ impl World {
         }
     }
 
-    /// Writes are queued, messages returned.
+    /// Drains a node's effects: queues its disk writes, checks its read results, and returns its
+    /// messages.
     fn drain(&mut self, at: usize) -> Vec<(NodeId, Message)> {
         let node = &mut self.nodes[at];
         let mut effects = Effects::default();
@@ -454,7 +463,7 @@ impl World {
         effects.send
     }
 
-    /// The oldest write reaches the disk.
+    /// Completes a node's oldest disk write, and returns the messages that this releases.
     fn complete(&mut self, at: usize) -> Vec<(NodeId, Message)> {
         let node = &mut self.nodes[at];
         let Some(write) = node.writes.pop_front() else {
@@ -476,7 +485,7 @@ impl World {
         self.drain(at)
     }
 
-    /// All disks complete their writes. Messages sent meanwhile are lost.
+    /// Completes all writes on all disks. The messages that this releases are lost.
     fn complete_all(&mut self) {
         for at in 0..self.nodes.len() {
             while !self.nodes[at].writes.is_empty() {
@@ -485,7 +494,7 @@ impl World {
         }
     }
 
-    /// The process ends and starts again from its disk.
+    /// Crashes a node and restarts it from its disk.
     fn crash(&mut self, model: &Model, at: usize) {
         let node = &mut self.nodes[at];
         let id = node.raft.id();
@@ -517,7 +526,8 @@ impl World {
         self.drain(at);
     }
 
-    /// A quorum read asks a node; its result must cover every commit from before it began.
+    /// Adds a node's answer to the quorum read. The read's result must cover every entry that was
+    /// committed before it began.
     fn ask(&mut self, model: &Model, at: usize) {
         if self.question.is_none() {
             self.asked += 1;
@@ -539,7 +549,8 @@ impl World {
         }
     }
 
-    /// `from` and `to` exchange messages until both have none left.
+    /// Lets `from` and `to` exchange messages until none is left, or until `most` have been
+    /// delivered.
     fn round(&mut self, from: usize, to: usize, durable: bool, most: usize) {
         let ids = [self.nodes[from].raft.id(), self.nodes[to].raft.id()];
         self.nodes[from].raft.peer_reset(ids[1], NOW);
@@ -599,7 +610,7 @@ fn caught(mutant: Mutant, model: &Model) {
     }
 }
 
-/// Votes and their durability.
+/// Returns a model that exercises votes and their durability.
 fn elections() -> Model {
     Model {
         crashes: 1,
@@ -610,7 +621,7 @@ fn elections() -> Model {
     }
 }
 
-/// Lagging disks: what is acknowledged, and what a late completion acknowledges.
+/// Returns a model with lagging disks, which exercises when entries are acknowledged.
 fn disks() -> Model {
     Model {
         crashes: 1,
@@ -622,7 +633,7 @@ fn disks() -> Model {
     }
 }
 
-/// Entries over three terms, disks keep up.
+/// Returns a model that replicates entries over three terms, with disks that never lag.
 fn replication() -> Model {
     Model {
         terms: 3,
@@ -631,7 +642,8 @@ fn replication() -> Model {
     }
 }
 
-/// Entries of earlier terms, of which only some arrive (Raft paper, figure 8).
+/// Returns a model in which only some entries of earlier terms are replicated (Raft paper, figure
+/// 8).
 fn old_terms() -> Model {
     Model {
         terms: 4,
@@ -687,7 +699,8 @@ fn entries_of_old_terms() {
     caught(Mutant::LogUnchecked, &old_terms());
 }
 
-/// The events lead to something wrong with the mutant, and to nothing wrong without.
+/// A scripted schedule must violate an invariant with the injected bug `StaleAcknowledgement`, and
+/// none without it.
 #[test]
 fn a_late_completion_acknowledges_nothing() {
     let events = [
@@ -733,8 +746,9 @@ fn a_late_completion_acknowledges_nothing() {
     println!("{:?}: caught: {wrong}", Mutant::StaleAcknowledgement);
 }
 
-/// A leader reports its commit index with an empty append behind an entry that both have; the follower's later entries are
-/// an earlier leader's. The leader's entries were lost on the way. This schedule is too long for a search.
+/// A leader sends its commit index in an empty append, after an entry that both logs contain. The
+/// follower's later entries come from an earlier leader, so it must not commit them. The schedule
+/// that leads here is too long for the search.
 #[test]
 fn a_commit_index_vouches_for_no_more_than_was_compared() {
     let run = |mutant: Option<Mutant>| {
@@ -783,7 +797,8 @@ fn quorum_sizes_change() {
     caught(Mutant::OverlappingChanges, &sizes());
 }
 
-/// From (2, 2) to (3, 1) in one entry: an election quorum of the old sizes misses a commit of the new ones.
+/// Changing the election and commit sizes from (2, 2) to (3, 1) in one entry is unsafe, because an
+/// old election quorum can miss a new commit quorum.
 #[test]
 fn quorum_sizes_do_not_jump() {
     let jump = Model {
@@ -795,7 +810,7 @@ fn quorum_sizes_do_not_jump() {
     caught(Mutant::IncompatibleQuorumStep, &jump);
 }
 
-/// The commit size is lowered before the election size is raised (rule Q4).
+/// Lowering the commit size before raising the election size must be refused (rule Q4).
 #[test]
 fn quorum_sizes_change_in_the_right_order() {
     let order = Model {
@@ -806,7 +821,8 @@ fn quorum_sizes_change_in_the_right_order() {
     caught(Mutant::IncompatibleQuorumStep, &order);
 }
 
-/// Quorum reads need as many answers as an election, while the commit size is being lowered.
+/// A quorum read needs as many answers as an election, or it can miss a commit while the commit
+/// size is being lowered.
 #[test]
 fn quorum_reads_are_never_stale() {
     let questions = Model {
@@ -835,7 +851,8 @@ fn damaged_replicas_do_not_vote() {
     caught(Mutant::DamagedVotes, &losses);
 }
 
-/// Two replicas lost entries and know where their logs ended: together they elect only a candidate that has those entries.
+/// Two replicas lost entries and know where their logs ended: together they elect only a candidate
+/// that has those entries.
 #[test]
 fn whoever_knows_where_its_log_ended_votes_as_that_log_would() {
     let losses = Model {
@@ -849,7 +866,8 @@ fn whoever_knows_where_its_log_ended_votes_as_that_log_would() {
     caught(Mutant::EndForgotten, &losses);
 }
 
-/// A new disk under an old number: the votes that it forgot matter until an entry is committed without it.
+/// A node that restarts with an empty disk under its old id must not vote until a later entry is
+/// committed without it.
 #[test]
 fn forgotten_votes_matter_until_a_later_entry_is_committed() {
     let forgets = Model {
@@ -868,7 +886,8 @@ fn reads_are_never_stale() {
     caught(Mutant::ReadWithoutRound, &reads());
 }
 
-/// A new leader that has its predecessor's entries but does not know that they are committed.
+/// A new leader has its predecessor's entries but does not know yet that they are committed, so it
+/// must not serve reads.
 #[test]
 fn a_new_leader_answers_no_read_before_an_entry_of_its_own() {
     let reads = Model {

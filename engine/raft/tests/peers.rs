@@ -1,8 +1,9 @@
-//! Test data of etcd-raft and raft-rs: every text file below the two folders is run, or listed with the reason why it is
-//! not.
+//! Runs the test data of etcd-raft and raft-rs against Quorate's Raft.
 //!
-//! - New files are run automatically; a file of an unknown kind fails the test.
-//! - Each file is reported by name.
+//! - Every text file in the two folders is either run, or listed here with the reason why it does
+//!   not apply.
+//! - New files are run automatically, and a file of an unknown kind fails the test.
+//! - The result of each file is printed with its name.
 
 use std::path::Path;
 
@@ -10,7 +11,8 @@ use crate::datadriven::{folder, texts};
 use crate::peers_quorum::{run_changes, run_quorums};
 use crate::peers_scenarios::{facts, run_scenario};
 
-/// Files that do not apply to us, and why. They need not be there: other versions of the peers have them.
+/// The files that do not apply to Quorate, each with the reason. A listed file may be absent,
+/// because only some versions of those libraries have it.
 const NOT_APPLICABLE: &[(&str, &str)] = &[
     (
         "etcd-raft/testdata/confchange_disable_validation",
@@ -30,7 +32,8 @@ const NOT_APPLICABLE: &[(&str, &str)] = &[
     ),
 ];
 
-/// All text files below `folder`, as paths from `root` without their extension.
+/// Collects all text files below `folder`, each with its path relative to `root` and without its
+/// extension.
 fn walk(root: &Path, folder: &Path, found: &mut Vec<(String, String)>) {
     let within = folder.strip_prefix(root).expect("below the root");
     let within = within.to_string_lossy().replace('\\', "/");

@@ -1,4 +1,5 @@
-//! The quorum and configuration cases of etcd-raft and raft-rs, run against Quorate's.
+//! Runs the quorum and configuration-change cases of etcd-raft and raft-rs against Quorate's
+//! implementation.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +11,8 @@ use raft::quorum::{Quorum, VoteResult, committed};
 
 use crate::datadriven::{Directive, parse};
 
-/// The voters of both halves, and each distinct voter's value in the order of appearance.
+/// One quorum case: the voters of each half, and the index or other value that the case gives each
+/// voter.
 struct Case {
     halves: Vec<Vec<u64>>,
     values: BTreeMap<u64, Option<u64>>,
@@ -95,7 +97,8 @@ fn vote_of(directive: &Directive) -> VoteResult {
         .expect("a half")
 }
 
-/// raft-rs: an index that also reaches a second group.
+/// Computes raft-rs's group commit: the highest committed index that voters of two different groups
+/// store.
 fn group_committed_of(directive: &Directive) -> Index {
     let indexes = case(directive, "idx");
     let groups = case(directive, "gid");
@@ -144,19 +147,20 @@ fn answer(directive: &Directive) -> String {
     }
 }
 
-/// Runs a file of quorum cases; returns how many there are.
+/// Runs a file of quorum cases, and returns their number.
 pub(crate) fn run_quorums(place: &str, text: &str) -> usize {
     let directives = parse(text);
     for directive in &directives {
         let expected = directive.expected.last().expect("an answer").trim();
-        // The picture may stand on the same line: `<empty majority quorum>∞`.
+        // Strip a description that precedes the result on the same line, as in
+        // `<empty majority quorum>∞`.
         let expected = expected.rsplit('>').next().unwrap_or(expected);
         assert_eq!(answer(directive), expected, "{place}:{}", directive.line);
     }
     directives.len()
 }
 
-/// The configuration as etcd prints it.
+/// Formats a configuration as etcd prints it.
 pub(crate) fn print(membership: &Membership) -> String {
     let list = |filter: &dyn Fn(&raft::membership::Member) -> bool| {
         let ids: Vec<String> = membership
@@ -186,7 +190,8 @@ pub(crate) fn print(membership: &Membership) -> String {
     text
 }
 
-/// `vN lN rN uN`; node 0 does not count.
+/// Parses etcd's changes `vN` (voter), `lN` (learner), `rN` (remove) and `uN` (update). Updates and
+/// changes of node 0 are ignored.
 pub(crate) fn changes(input: &str) -> Vec<Change> {
     let mut found = Vec::new();
     for token in input.split_whitespace() {
@@ -203,7 +208,8 @@ pub(crate) fn changes(input: &str) -> Vec<Change> {
     found
 }
 
-/// The first configuration of a file, which etcd makes out of an empty one and we do not have.
+/// Builds a file's first configuration. etcd derives it from an empty configuration, which Quorate
+/// cannot represent.
 fn found(changes: &[Change], joint: bool) -> Result<Membership, &'static str> {
     let mut members: BTreeMap<NodeId, Kind> = BTreeMap::new();
     for change in changes {
@@ -241,8 +247,8 @@ fn error_text(error: ChangeError, entering: bool) -> &'static str {
     }
 }
 
-/// These files test that a removed id may come back, which Quorate forbids. The runner forgets removed ids, so that the
-/// rest of each file can be run.
+/// These files test that a removed id may come back, which Quorate forbids. The runner forgets
+/// removed ids, so that the rest of each file can be run.
 fn forget_retired(membership: Membership) -> Membership {
     if membership.is_joint() || membership.retired().is_empty() {
         return membership;
@@ -252,7 +258,7 @@ fn forget_retired(membership: Membership) -> Membership {
     Membership::new(members, Some(membership.quorum())).expect("the same members")
 }
 
-/// Runs a file of configuration changes; returns how many cases there are.
+/// Runs a file of configuration changes, and returns the number of cases.
 pub(crate) fn run_changes(file: &str, text: &str) -> usize {
     let mut current: Option<Membership> = None;
     let directives = parse(text);
@@ -285,7 +291,8 @@ pub(crate) fn run_changes(file: &str, text: &str) -> usize {
     directives.len()
 }
 
-/// `3: StateProbe match=0 next=1 learner`: the tracked members and their roles.
+/// Checks the members and their roles against etcd's progress lines, such as
+/// `3: StateProbe match=0 next=1 learner`.
 fn check_learners(membership: &Membership, lines: &[String], place: &str) {
     let expected: Vec<(String, bool)> = lines
         .iter()

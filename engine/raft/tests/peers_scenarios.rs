@@ -1,10 +1,11 @@
-//! The interaction scenarios of etcd-raft, run by our own driver and compared by facts.
+//! Runs the interaction scenarios of etcd-raft on Quorate's simulated group, and compares the
+//! outcomes.
 //!
-//! - A scenario's commands are carried out on our cluster; the text that etcd prints is not compared.
-//! - Compared at fixed points (a `stabilize` of all nodes, and observers after one): what each node applied
-//!   and at which index and term, roles and terms, configurations, logs, matched indexes.
+//! - The text that etcd prints is not compared. Instead, *facts* extracted from it are: the entries
+//!   that each node applied, roles and terms, configurations, logs, and match indexes.
+//! - Facts are compared when the group is idle, which is after a `stabilize` command.
 //! - All invariants are checked after every step.
-//! - Where our rules differ by design, the differing facts are listed with the reason, not dropped.
+//! - Facts that differ because Quorate's rules differ by design are listed with the reason.
 
 use core::ops::RangeInclusive;
 use std::collections::BTreeMap;
@@ -22,7 +23,8 @@ use crate::cluster::{Cluster, Data, TIMEOUT};
 use crate::datadriven::{Directive, parse};
 use crate::peers_quorum::{changes, print};
 
-/// Facts that do not apply to us: the file, at which lines, which kinds, why.
+/// The facts that differ by design, each with its file, its range of lines, its kinds, and the
+/// reason.
 const DIFFERENT: &[(&str, RangeInclusive<usize>, &[&str], &str)] = &[
     (
         "confchange_v1_remove_leader",
@@ -53,7 +55,8 @@ struct Scenario {
     founders: Option<Membership>,
     words: Vec<String>,
     asynchronous: bool,
-    /// What each node is expected to have applied: index to term, kind of entry, data.
+    /// The entries that etcd has applied, by node and index. Each has its term, its kind and its
+    /// data.
     applied: BTreeMap<(u32, u64), (u64, String, String)>,
     roles: BTreeMap<u32, (String, u64)>,
     configs: BTreeMap<u32, String>,
@@ -169,7 +172,8 @@ impl Scenario {
                 max_inflight_messages: inflight.unwrap_or(256),
                 ..Config::of(id)
             };
-            // Terms are counted from the founders' snapshot, which etcd puts into term 1 and term 0 at once.
+            // Give the initial snapshot term 0. etcd gives it term 1 but starts its nodes in term
+            // 0, so the elected terms then agree.
             let snapshot = EntryId {
                 term: Term(0),
                 index: Index(index),
@@ -257,7 +261,8 @@ impl Scenario {
         panic!("{}: the group does not come to rest", self.name);
     }
 
-    /// Quorate's leaders send no heartbeats; the retry timer has the same effect as etcd's.
+    /// Emulates etcd's heartbeat tick. Quorate's leaders send no heartbeats per group, but their
+    /// retry timer has the same effect.
     fn tick(&mut self, id: NodeId, times: usize) {
         for _ in 0..times {
             self.cluster.now = self.cluster.now.plus(TIMEOUT);
@@ -276,7 +281,8 @@ impl Scenario {
         }
     }
 
-    /// Takes in what etcd did; compares when both stand still.
+    /// Records etcd's facts for a directive, and compares them with Quorate's state if the group is
+    /// idle.
     fn compare(&mut self, directive: &Directive, facts: &[Fact]) {
         for fact in facts {
             self.take(directive.line, fact);
@@ -348,7 +354,8 @@ impl Scenario {
                 );
                 self.compared += 1;
             }
-            // Terms, votes and commit indexes of single steps; errors: our calls answer with types.
+            // Ignore the terms, votes and commit indexes of single steps. Also ignore error texts,
+            // because Quorate returns typed errors.
             _ => {}
         }
     }
@@ -450,7 +457,7 @@ fn etcd_name(body: &Body) -> &'static str {
     }
 }
 
-/// The facts of all files: by file name and line.
+/// The facts of all scenarios, by file name and line.
 pub(crate) type Facts = BTreeMap<(String, usize), Vec<Fact>>;
 
 pub(crate) fn facts(text: &str) -> Facts {
@@ -473,7 +480,8 @@ pub(crate) fn facts(text: &str) -> Facts {
     found
 }
 
-/// Runs a file of interactions. `facts` are those of all files. Returns how many were compared.
+/// Runs one interaction scenario, and returns the number of facts compared. `facts` holds the facts
+/// of all scenarios.
 pub(crate) fn run_scenario(name: &str, text: &str, facts: &Facts) -> usize {
     let mut scenario = Scenario::new(name);
     for directive in parse(text) {

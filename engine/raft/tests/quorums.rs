@@ -1,9 +1,12 @@
-//! Any two quorums that must intersect do: every size of a group up to seven voters, and every legal change of it.
+//! Checks by brute force that quorums intersect, for every group of up to seven voters and every
+//! legal change of it.
 //!
-//! - Changes of sizes, of members, and of both at once; in one step, and through a joint configuration.
-//! - Checked by brute force over the sets of nodes, with the object that elections, commits and reads use.
-//! - Sets that differ only in the ids of equivalent nodes count as one; up to seven nodes, all sets are tried as well.
-//! - Configurations that the core refuses really have two quorums that do not intersect.
+//! - The changes cover quorum sizes, members, and both at once, in a single step and through joint
+//!   consensus.
+//! - The checks use the same `Membership` methods that elections, commits and reads use.
+//! - Sets that differ only in the ids of equivalent nodes are tested once. For up to seven nodes in
+//!   total, all sets are tested as well.
+//! - Every change that is refused as incompatible must really have two disjoint quorums.
 
 use raft::change::{Change, ChangeError};
 use raft::ids::{Index, NodeId};
@@ -12,7 +15,7 @@ use raft::quorum::{Quorum, VoteResult, committed};
 
 const VOTERS: usize = 7;
 
-/// All sound sizes for `voters` voters, with the smallest read quorum.
+/// Returns all valid quorum sizes for `voters` voters, each with the smallest read quorum.
 fn sizes(voters: usize) -> Vec<Quorum> {
     let mut found = Vec::new();
     for election in 1..=voters {
@@ -23,7 +26,8 @@ fn sizes(voters: usize) -> Vec<Quorum> {
     found
 }
 
-/// The voters of two configurations: so many of the first alone, of both, of the second alone.
+/// The voters of two configurations, as the numbers that are only in the first, in both, and only
+/// in the second.
 #[derive(Clone, Copy, Debug)]
 struct Sets {
     first: usize,
@@ -32,7 +36,8 @@ struct Sets {
 }
 
 impl Sets {
-    /// Every pair of voter sets of up to `VOTERS` each, up to names.
+    /// Returns every pair of voter sets with up to `VOTERS` voters each, ignoring the ids of the
+    /// nodes.
     fn all() -> impl Iterator<Item = Self> {
         (0..=VOTERS)
             .flat_map(|first| {
@@ -54,7 +59,8 @@ impl Sets {
         self.first + self.common + self.second
     }
 
-    /// Nodes count from 1: those of the first alone, of both, of the second alone.
+    /// Returns the first configuration. Node ids count from 1: those only in the first set, then
+    /// the common ones, then those only in the second.
     fn old(self, quorum: Quorum) -> Membership {
         let nodes: Vec<NodeId> = (1..=self.first + self.common).map(id).collect();
         let membership = Membership::of_voters(&nodes).expect("voters");
@@ -70,7 +76,8 @@ impl Sets {
         removed.chain(added).collect()
     }
 
-    /// One set of nodes for each way to pick some of each kind, as a mask, together with what is left.
+    /// Returns one subset of the nodes for each combination of counts from the three groups, as a
+    /// bit mask together with its complement.
     fn picks(self) -> impl Iterator<Item = (u32, u32)> {
         let low = |count: usize| (1_u32 << count) - 1;
         let all = low(self.union());
@@ -106,8 +113,9 @@ fn reads(membership: &Membership, mask: u32) -> bool {
     membership.is_read_quorum(holds(mask))
 }
 
-/// No quorum of the one is beside a quorum of the other, among these sets and what they leave: elections meet
-/// elections, commits and reads of the other.
+/// Returns whether the two configurations' quorums intersect: no subset in `picks` is a quorum of
+/// one while its complement is a conflicting quorum of the other. Elections conflict with elections
+/// and commits, and commits conflict with reads.
 fn meet(one: &Membership, other: &Membership, picks: impl Iterator<Item = (u32, u32)>) -> bool {
     let mut picks = picks;
     picks.all(|(picked, left)| {
@@ -118,7 +126,8 @@ fn meet(one: &Membership, other: &Membership, picks: impl Iterator<Item = (u32, 
     })
 }
 
-/// Two configurations that follow each other, each of which follows itself.
+/// Returns whether the quorums of two configurations intersect. For small groups, it also checks
+/// that testing all subsets gives the same result.
 fn check_pair(sets: Sets, one: &Membership, other: &Membership) -> bool {
     let meets = meet(one, other, sets.picks());
     if sets.union() <= VOTERS {
@@ -171,7 +180,8 @@ fn every_legal_change_of_up_to_seven_voters_keeps_quorums_that_meet() {
     assert!(steps > 500 && refused > 500 && joint > 10_000);
 }
 
-/// Every way in which up to seven voters hold one of four indexes, and answer a poll.
+/// Compares commit indexes and election results with brute force, for every way in which up to
+/// seven voters can have one of three indexes or answers.
 #[test]
 fn commits_and_polls_are_those_of_brute_force() {
     for voters in 1..=VOTERS {

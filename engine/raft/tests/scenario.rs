@@ -1,4 +1,5 @@
-//! Each scenario is a test, so that one can be run by its name: a line here for each file in `scenarios`.
+//! Declares one test for each file in the folder `scenarios`, so that a scenario can be run by its
+//! name.
 
 use std::path::Path;
 

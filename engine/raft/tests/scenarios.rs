@@ -1,17 +1,22 @@
-//! Scenarios: text files named by behaviour, with a command, `----`, and its output.
+//! The interpreter for scenario scripts, which are text files named after the behaviour that they
+//! test.
 //!
-//! - `QUORATE_REWRITE=1` writes the output back into the files; read the difference before you keep it.
-//! - All invariants are checked after every step.
+//! A script lists commands, each followed by `----` and its expected output. All invariants are
+//! checked after every step. `QUORATE_REWRITE=1` writes the actual output back into the files, so
+//! review the difference before you keep it.
 //!
 //! ```text
-//! cluster nodes=3 [learners=(..)] [witnesses=(..)] [sites=(1,1,2)] [election=n commit=n] [lease] [nocheckquorum]
-//!         [noprevote] [inflight=n] [entries=n] [bytes=n] [append=n] [uncommitted=n] [uncommittedbytes=n]
-//! elect | campaign N | pass TENTHS | settle [most=n] [skip=N] | deliver N.. [most=n] | drop [N..] | reverse
-//! complete N.. [most=n] | sent
-//! propose N [count] | read N | reads N | transfer FROM TO | change N vI lI wI rI [transition=..] | leave N
-//! sizes N election=n commit=n | class N count=n sites=n regions=n witnesses=n | durable N class | add N
+//! cluster nodes=3 [learners=(..)] [witnesses=(..)] [sites=(1,1,2)] [election=n commit=n] [lease]
+//!         [nocheckquorum] [noprevote] [inflight=n] [entries=n] [bytes=n] [append=n]
+//!         [uncommitted=n] [uncommittedbytes=n]
+//! elect | campaign N | pass TENTHS | settle [most=n] [skip=N] | deliver N.. [most=n]
+//! drop [N..] | reverse | complete N.. [most=n] | sent
+//! propose N [count] | read N | reads N | transfer FROM TO
+//! change N vI lI wI rI [transition=..] | leave N | add N | sizes N election=n commit=n
+//! class N count=n sites=n regions=n witnesses=n | durable N class
 //! waits N index class [touched=index/class] | ask N.. | renew N | tell | age N
-//! crash N | start N [damage=entries|votes] [known=end] | forget N index | unreadable N index | isolate N | sever N M | heal | compact N
+//! crash N | start N [damage=entries|votes] [known=end] | forget N index | unreadable N index
+//! isolate N | sever N M | heal | compact N
 //! state [N..] | peers N | members N | quiet
 //! ```
 
@@ -43,7 +48,7 @@ fn number(directive: &Directive, key: &str) -> Option<usize> {
     directive.get(key).and_then(|value| value.parse().ok())
 }
 
-/// `Ok` or the error, in words.
+/// Formats a result as `ok`, or as `refused:` with the error's text.
 fn show<T, E: core::fmt::Display>(result: Result<T, E>) -> String {
     match result {
         Ok(_) => "ok".into(),
@@ -189,7 +194,7 @@ impl Scenario {
         self.founders = Some(membership);
     }
 
-    /// The node cannot read an entry of its log for others any more.
+    /// Makes the payload of one entry unreadable, so that the node cannot send it to others.
     fn lose(&mut self, id: NodeId, index: Index) {
         let node = self.cluster.nodes.get_mut(&id).expect("known");
         node.unreadable = Some(index);
@@ -204,7 +209,8 @@ impl Scenario {
             .add_restored(config, &founders, start, hard_state, vec![]);
     }
 
-    /// Delivers and completes everything until nothing is left, or this many messages, or without the disk of one node.
+    /// Delivers messages and completes disk writes until the group is idle. The argument `most`
+    /// limits the messages, and `skip` names a node whose writes stay pending.
     fn settle(&mut self, directive: &Directive) -> String {
         let most = number(directive, "most").unwrap_or(usize::MAX);
         let skipped = number(directive, "skip").map(|id| NodeId(id as u32));
@@ -245,7 +251,7 @@ impl Scenario {
         }
     }
 
-    /// A quorum read asks these nodes, in this order, until it has enough answers.
+    /// Runs a quorum read that queries these nodes in order, until it has enough answers.
     fn ask(&self, ids: &[NodeId]) -> String {
         let mut read = QuorumRead::new();
         for (asked, id) in ids.iter().enumerate() {
@@ -257,7 +263,7 @@ impl Scenario {
         "not enough answers".into()
     }
 
-    /// Delivers heartbeats, and the leaders' statements.
+    /// Delivers heartbeats, and the closed timestamps that they carry.
     fn tell(&mut self) {
         self.cluster.statements.clear();
         self.cluster.hear();
@@ -388,7 +394,7 @@ impl Scenario {
         self.cluster.start(id, damage).expect("a sound disk");
     }
 
-    /// The disk loses the entries from `index` on.
+    /// Removes the entries from `index` on from a node's disk, to simulate data loss.
     fn forget(&mut self, id: NodeId, index: Index) {
         let disk = &mut self.cluster.nodes.get_mut(&id).expect("known").disk;
         disk.lost_end = Some(disk.contents.last_id());
@@ -461,7 +467,8 @@ impl Scenario {
         )
     }
 
-    /// No timers, no messages.
+    /// Returns `yes` if no timer is set and no message is in flight, and otherwise lists what is
+    /// pending.
     fn quiet(&self) -> String {
         let awake: Vec<String> = self
             .cluster
@@ -478,7 +485,7 @@ impl Scenario {
     }
 }
 
-/// Runs one file; returns its text with what was shown.
+/// Runs a script, and returns its text with the actual output in place of the expected output.
 fn run(text: &str) -> String {
     let mut scenario = Scenario {
         cluster: Cluster::empty(),
@@ -490,7 +497,7 @@ fn run(text: &str) -> String {
     let mut result = String::new();
     let mut from = 0;
     for directive in parse(text) {
-        // Comments and the command as they are.
+        // Copy the comments and the command unchanged.
         for line in &lines[from..directive.line] {
             result += line;
             result.push('\n');
@@ -504,7 +511,8 @@ fn run(text: &str) -> String {
     result
 }
 
-/// Runs one scenario, by the name of its file; `QUORATE_REWRITE` puts what it shows into the file.
+/// Runs the scenario with this file name and compares its output. With `QUORATE_REWRITE`, it first
+/// writes the output into the file.
 pub(crate) fn check(name: &str) {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scenarios");
     let path = folder.join(format!("{name}.txt"));
@@ -518,7 +526,8 @@ pub(crate) fn check(name: &str) {
     assert!(shown == text, "{name} shows something else, see above");
 }
 
-/// The scenarios are the list of rules that docs/consensus.md refers to.
+/// Each scenario must begin with a comment that states its rule, because `docs/consensus.md` refers
+/// to these as the list of rules.
 #[test]
 fn every_scenario_begins_with_its_rule() {
     let scenarios = texts(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scenarios"));

@@ -1,7 +1,8 @@
-//! Schedules of faults, and the properties that must hold: shared by the property test and the fuzz target.
+//! Runs a schedule of faults on a simulated group, for the property test and the fuzz target.
 //!
-//! - All invariants are checked after every step; in the end, when faults stop, the group agrees and continues.
-//! - Any bytes are a schedule.
+//! - All invariants are checked after every step. Once the faults stop, the group must agree and
+//!   commit again.
+//! - Any sequence of bytes can be decoded as a schedule.
 
 use std::collections::BTreeMap;
 
@@ -14,24 +15,28 @@ use raft::requests::MembershipChange;
 
 use crate::cluster::{Cluster, Disk, TIMEOUT, config, node};
 
-// By its path: the fuzz target finds it, too.
+// The explicit path lets the fuzz target, which includes this file, find the module too.
 #[path = "event.rs"]
 mod event;
 
 pub(crate) use self::event::Event;
 
-/// The most events of a schedule read from bytes: longer ones find nothing more and take long.
+/// The maximum number of events in a schedule that is decoded from bytes. Longer schedules take
+/// more time and find nothing more.
 const EVENTS_MAX: usize = 1_000;
 
-/// How fast the nodes' clocks run, in thousandths: any two differ by less than the bound on drift, a tenth.
+/// The drift of each node's clock, in thousandths. Any two differ by less than the configured bound
+/// of a tenth.
 const RATES: [i64; 6] = [0, 45, -45, 20, -30, 10];
 
 struct Chaos {
     cluster: Cluster,
-    /// Disks as they were when the group began, and as they were put aside since.
+    /// The initial content of each node's disk. `aside` holds the copies taken later, which a
+    /// schedule may restore.
     first: BTreeMap<NodeId, Disk>,
     aside: BTreeMap<NodeId, Disk>,
-    /// Reads that began, with what had been acknowledged by then.
+    /// The reads in progress, each with its node, that node's incarnation, its id, and the highest
+    /// index committed when it began.
     reads: Vec<(NodeId, u64, raft::ids::ReadId, u64)>,
 }
 
@@ -39,7 +44,7 @@ impl Chaos {
     fn new(count: u32, leases: bool) -> Self {
         let lease_drift = leases.then_some(TIMEOUT / 10);
         let mut cluster = Cluster::with(count, |config| config.lease_drift = lease_drift);
-        // One more node that may be invited.
+        // Start one extra node, which a membership change may add to the group.
         let membership = cluster.raft(1).membership().clone();
         cluster.add(
             Config {
@@ -76,7 +81,8 @@ impl Chaos {
             Event::Deliver(at) => {
                 let waiting = cluster.network.len();
                 if waiting > 0 {
-                    // Mostly in order.
+                    // Deliver the oldest packet three times out of four, and a random one
+                    // otherwise.
                     let at = usize::from(at);
                     let at = if at % 4 == 0 { at / 4 % waiting } else { 0 };
                     cluster.deliver(at);
@@ -139,7 +145,7 @@ impl Chaos {
                 let node = cluster.nodes.get_mut(&id).expect("known");
                 let contents = &mut node.disk.contents;
                 let last = contents.last_id();
-                // Sometimes it is known where the log ended.
+                // In half of the cases, the node knows where its log ended before the loss.
                 node.disk.lost_end = match node.disk.damage {
                     Damage::None => Some(last).filter(|_| who % 2 == 0),
                     _ => node.disk.lost_end,
@@ -189,14 +195,16 @@ impl Chaos {
         self.check_reads();
     }
 
-    /// The node has another disk, and finds out that it is none that it remembers all by.
+    /// Restarts a node with an empty or outdated disk. The node knows that it may have forgotten
+    /// votes.
     fn exchange(&mut self, id: NodeId, disk: Disk) {
         self.cluster.crash(id);
         self.cluster.nodes.get_mut(&id).expect("known").disk = disk;
         self.cluster.start(id, Damage::Votes).expect("a sound disk");
     }
 
-    /// Asks running nodes in some order; if enough answer, the result must cover every commit.
+    /// Runs a quorum read over the running nodes, in an order that `order` selects. If enough
+    /// answer, the result must cover every committed entry.
     fn quorum_read(&self, order: u16) {
         let mut alive = self.cluster.alive();
         let turn = usize::from(order) % alive.len().max(1);
@@ -236,7 +244,8 @@ impl Chaos {
         }
     }
 
-    /// A read never answers with less than what was committed anywhere before it began.
+    /// Checks that no read returns an index below what was committed on any node before the read
+    /// began.
     fn check_reads(&mut self) {
         let nodes = &self.cluster.nodes;
         self.reads.retain(|(id, incarnation, read, acknowledged)| {
@@ -298,7 +307,8 @@ impl Chaos {
         });
     }
 
-    /// Faults stop: all nodes that may take part agree and continue.
+    /// Stops all faults, and checks that the group elects a leader and that every member applies a
+    /// new command.
     fn recover(&mut self) {
         let cluster = &mut self.cluster;
         for id in cluster.nodes.keys().copied().collect::<Vec<_>>() {
@@ -313,7 +323,7 @@ impl Chaos {
             membership.is_election_quorum(is_whole) && membership.is_commit_quorum(is_whole)
         };
         if !cluster.alive().iter().all(suffice) {
-            // Recovery may need an operator: then only safety is checked.
+            // Too many replicas are damaged to recover without an operator, so check only safety.
             cluster.pass(10 * TIMEOUT);
             return;
         }
@@ -340,7 +350,8 @@ impl Chaos {
     }
 }
 
-/// Runs a schedule on a group of `count` voters, then lets it recover. Shared by the property test and the fuzz target.
+/// Runs a schedule on a group of `count` voters, then lets it recover. Shared by the property test
+/// and the fuzz target.
 pub(crate) fn check(count: u32, leases: bool, events: &[Event]) {
     let mut chaos = Chaos::new(count, leases);
     for event in events {
@@ -349,7 +360,7 @@ pub(crate) fn check(count: u32, leases: bool, events: &[Event]) {
     chaos.recover();
 }
 
-/// Runs the schedule that any bytes are.
+/// Decodes arbitrary bytes as a schedule, and runs it.
 pub(crate) fn check_bytes(bytes: &[u8]) {
     let Some((head, rest)) = bytes.split_first() else {
         return;

@@ -1,8 +1,8 @@
-//! A replica that gets arbitrary well-formed messages answers or ignores them, and never panics. Shared by the property
-//! test and the fuzz target.
+//! Feeds arbitrary well-formed messages to one replica, which must answer or ignore them without
+//! panicking.
 //!
-//! - A frame is a sender, a length and a message; frames that are no message are skipped.
-//! - Writes complete now and then; after every message the replica's own indexes must make sense.
+//! The property test and the fuzz target share this code. Some disk writes complete along the way,
+//! and the replica's indexes must be consistent after every message.
 
 use raft::config::{Config, Restored};
 use raft::effects::Effects;
@@ -35,7 +35,8 @@ impl Stranded {
         }
     }
 
-    /// A message arrives; `mood` decides what else happens.
+    /// Delivers a message. The random byte `mood` decides how much time passes, which other call
+    /// follows, and whether disk operations complete.
     pub(crate) fn take(&mut self, from: NodeId, message: &Message, mood: u8) {
         self.now += u64::from(mood) * 10_000_000;
         let now = Time(self.now);
@@ -73,7 +74,8 @@ impl Stranded {
     }
 }
 
-/// Any bytes are frames: a sender and a mood, a length, a message.
+/// Splits arbitrary bytes into frames and delivers each that holds a valid message. A frame has one
+/// byte each for the sender, the `mood` and the length, and then the message.
 pub(crate) fn check(mut bytes: &[u8]) {
     let mut stranded = Stranded::new();
     while let [from, mood, length, rest @ ..] = bytes {

@@ -1,4 +1,5 @@
-//! Well-formed messages that no faithful peer would send: random ones, with numbers close to each other.
+//! Property tests that send a replica random, well-formed messages which no correct peer would
+//! send.
 
 use proptest::prelude::*;
 use raft::ids::{EntryId, Index, NodeId, Term};
@@ -9,7 +10,8 @@ use crate::bytes::body;
 use crate::chaos::cases;
 use crate::stranger::{self, Stranded};
 
-/// Small numbers: they meet what the replica holds.
+/// Generates small terms and indexes, so that they often coincide with the entries in the replica's
+/// log.
 fn near() -> impl Strategy<Value = EntryId> {
     (0..6_u64, 0..12_u64).prop_map(|(term, index)| EntryId {
         term: Term(term),

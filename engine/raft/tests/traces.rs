@@ -1,7 +1,8 @@
-//! Traces for etcd-raft's TLA+ trace specification: written, checked here, and optionally kept for TLC.
+//! Records traces of a group and checks them against etcd-raft's TLA+ trace specification.
 //!
-//! - `QUORATE_TRACE=FOLDER` keeps the traces as `FOLDER/*.ndjson`; docs/consensus.md says how to check them with TLC.
-//! - The checker is tested, too: it finds changed lines and planted bugs.
+//! - `QUORATE_TRACE=FOLDER` keeps the traces as `FOLDER/*.ndjson`. `docs/consensus.md` explains how
+//!   to check them with TLC.
+//! - The checker itself is tested too: it must detect altered lines and injected bugs.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +27,8 @@ fn accept(name: &str, traced: &Traced) -> Spec {
     spec
 }
 
-/// A few hundred events of a group of three or five, drawn from `seed`.
+/// Runs `events` random events, drawn from `seed`, on a group of three or five nodes, and returns
+/// the trace.
 fn random(seed: u64, events: usize, mutant: Option<Mutant>) -> Traced {
     let count = if seed.is_multiple_of(3) { 5 } else { 3 };
     let mut traced = Traced::new(count, mutant);
@@ -119,7 +121,8 @@ fn a_snapshot_is_a_step_of_the_specification() {
     traced.settle();
     traced.cluster.compact(node(1));
     traced.heal();
-    // The answer has no place in the trace specification: it gives it a kind that no line names.
+    // Stop before the reply to the snapshot arrives, because the trace specification cannot express
+    // that event.
     while traced.cluster.raft(3).commit().0 < 3 {
         traced.deliver(0);
     }
@@ -161,7 +164,7 @@ fn random_schedules_are_steps_of_the_specification() {
     }
 }
 
-/// Each spoils a sound trace in one place.
+/// Each case alters one line of a valid trace, and the checker must refuse the result.
 #[test]
 fn spoilt_traces_are_refused() {
     let mut traced = Traced::new(3, None);
@@ -224,7 +227,8 @@ fn spoilt_traces_are_refused() {
     }
 }
 
-/// The specification is an oracle of its own: it finds faults of the core that the traces show.
+/// The specification is an independent oracle, so it must detect injected bugs from the traces
+/// alone.
 #[test]
 fn planted_faults_are_found_in_their_traces() {
     for mutant in [

@@ -1,5 +1,7 @@
-//! Arbitrary bytes as a certificate, a name, a list of revoked certificates or the beginning of a connection; and a valid
-//! certificate with some bytes changed.
+//! Fuzzes the parsers of certificates, holders' names, revocation lists and the first bytes of a
+//! TLS connection.
+//!
+//! The input is parsed as it is, and is also used to alter bytes of a valid certificate.
 
 #![no_main]
 

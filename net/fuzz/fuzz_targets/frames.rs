@@ -1,5 +1,7 @@
-//! Quorate's own frames: any heads and envelopes, and streams with right header checksums, which random bytes hardly ever
-//! have.
+//! Fuzzes the decoders of Quorate's frames, heads and envelopes.
+//!
+//! The target gives the first header a valid magic number and checksum, which random bytes would
+//! hardly ever have.
 
 #![no_main]
 
@@ -7,7 +9,7 @@ use libfuzzer_sys::fuzz_target;
 use net::checksum::crc;
 use net::fuzz;
 
-/// Offsets of a header's kind and of its checksum.
+/// The bytes with which every frame begins.
 const MAGIC: [u8; 4] = net::frame::MAGIC;
 const HEADER_CRC_AT: usize = 60;
 

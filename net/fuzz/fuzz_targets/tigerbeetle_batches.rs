@@ -1,4 +1,6 @@
-//! Any body as a list of batches: no panic, and what is accepted is written back the same.
+//! Fuzzes the parser of TigerBeetle's multi-batch bodies.
+//!
+//! It must not panic, and every accepted body must encode to the same bytes again.
 
 #![no_main]
 

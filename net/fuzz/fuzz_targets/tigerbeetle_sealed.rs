@@ -1,4 +1,5 @@
-//! The same behind right checksums, which chance does not find: what is fuzzed are the fields and the body.
+//! Fuzzes the reader of TigerBeetle messages with valid checksums, so that the input reaches the
+//! checks of the fields and the body.
 
 #![no_main]
 

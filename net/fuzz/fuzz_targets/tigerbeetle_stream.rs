@@ -1,4 +1,8 @@
-//! Any stream of bytes, cut anywhere: no panic, bounded memory, and what is accepted is written back the same.
+//! Fuzzes the reader of TigerBeetle messages with an arbitrary stream that arrives in arbitrary
+//! pieces.
+//!
+//! The reader must not panic or exceed its memory bound, and every accepted message must encode to
+//! the same bytes again.
 
 #![no_main]
 

@@ -1,4 +1,6 @@
-//! Bytes that are altered or cut on the way: the connection continues or is refused, and nothing panics.
+//! Tests of TLS streams whose bytes are altered or split in transit.
+//!
+//! Altered data must never be delivered, and nothing may panic.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -51,7 +53,8 @@ impl Socket for Pipe {
     }
 }
 
-/// A client sends this many bytes; returns how many arrive before the node closes the connection, if it does.
+/// Sends `bytes` bytes from a client to a node, and returns how many arrive. The stream is split
+/// into pieces of `cut` bytes, and its byte at offset `at` is XORed with `flip`.
 fn arrived(
     (node, client): (&Reception, &wrong::Shown),
     (at, flip): (usize, u8),
@@ -121,7 +124,7 @@ fn bytes_that_are_altered_on_the_way_never_arrive() {
         ..ProptestConfig::default()
     };
     let (begun, whole) = (Cell::new(0), Cell::new(0));
-    // Half of them in the handshake.
+    // Alter a byte of the handshake in half of the cases.
     let places = prop_oneof![0..1500_usize, 0..BYTES];
     let altered = (places, 1..=255_u8, prop_oneof![1..100_usize, Just(1 << 20)]);
     proptest::test_runner::TestRunner::new(config)
@@ -133,11 +136,13 @@ fn bytes_that_are_altered_on_the_way_never_arrive() {
         })
         .expect("no case fails");
     assert!(begun.get() > 50, "some are altered behind good bytes");
-    // The version in the header of a handshake's first records is not checked.
+    // A few alterations are harmless, because TLS does not check the version in the headers of the
+    // first handshake records.
     assert!(whole.get() < 8, "{whole:?}");
 }
 
-/// Carries what the client has to say to the node, and what the node answers back; returns how the node's last read ended.
+/// Passes the client's pending bytes to the node and the node's answer back, and returns the result
+/// of the node's read.
 fn carry(wire: &mut Wire<Pipe>, tls: &mut rustls::ClientConnection) -> std::io::Result<usize> {
     while tls.wants_write() {
         let mut flight = Vec::new();
@@ -158,7 +163,7 @@ fn is_waiting(read: &std::io::Result<usize>) -> bool {
     matches!(read, Err(error) if error.kind() == ErrorKind::WouldBlock)
 }
 
-/// A node's end of an open connection, and its client.
+/// Returns the node's side and the client's side of a connection after the TLS handshake.
 fn greeted() -> (Wire<Pipe>, rustls::ClientConnection) {
     let authorities = Authorities::new();
     let node = Reception {

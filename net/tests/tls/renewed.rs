@@ -1,4 +1,4 @@
-//! Certificates that are replaced while connections are open.
+//! Tests of replacing certificates and traffic keys while connections are open.
 
 use net::frame::{Codec, Kind};
 use net::handshake::Hello;
@@ -50,7 +50,8 @@ fn certificates_are_exchanged_while_connections_go_on() {
     });
 }
 
-/// With `QUORATE_RENEW_MS=1000` each round is followed by a second of load, so that it takes a minute.
+/// Repeated certificate replacements must not fail any request. With `QUORATE_RENEW_MS=1000`, a
+/// second of load follows each round, so the test takes a minute.
 #[test]
 fn certificates_exchanged_again_and_again_cost_no_request() {
     const ROUNDS: u64 = 60;
@@ -102,7 +103,7 @@ fn keys_of_a_connection_are_exchanged_with_a_foreign_tls_library() {
             inbound.filled(count, 0);
         };
         assert_eq!(next(&mut stream).kind, Kind::WELCOME);
-        // A test's node has new keys every megabyte.
+        // In a debug build, the node updates its traffic key after every megabyte.
         for round in 0..16 {
             let body = bulk(round, MIB / 2);
             let request = Outgoing {

@@ -1,10 +1,11 @@
-//! Revoked certificates: refused from the next handshake on, and open connections end.
+//! Tests that a revoked certificate is refused in new handshakes, and that its open connections are
+//! closed.
 
 use net::tls::credentials::Files;
 
 use super::*;
 
-/// The files of node 1 with this list.
+/// Returns a copy of `files` with `list` as the revocation list.
 fn with_list(files: &Files, list: &str) -> Files {
     Files {
         revoked: Some(list.as_bytes().to_vec()),
@@ -76,7 +77,8 @@ fn a_node_that_is_revoked_loses_its_peers() {
     revoked.expect("a good list");
     nodes.until("node 1 ends the connection", |nodes| {
         if let Some(to) = nodes.peer(1, 1) {
-            // Any frame will do; the queue may be full of them.
+            // Any frame triggers the check. Ignore `Busy`, because the queue may be full of earlier
+            // ones.
             let _ = nodes.transports[1].send(to, envelope(1, 10));
         }
         nodes.peer(0, 2).is_none()

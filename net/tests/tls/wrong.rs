@@ -1,4 +1,4 @@
-//! Every invalid certificate that a client may show, and the node's answer.
+//! Tests that a node refuses every kind of invalid client certificate, and logs the right reason.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -17,7 +17,8 @@ use crate::authority::{Authorities, Authority, Wish};
 use crate::sockets::{PATIENCE, bytes_of, serve_on};
 use crate::world::CLUSTER;
 
-/// Takes any server, to show it a certificate that our own client would not.
+/// A verifier that accepts any server. The tests use it in a plain rustls client, which presents
+/// certificates that Quorate's client would refuse to load.
 #[derive(Debug)]
 struct Credulous;
 
@@ -62,10 +63,10 @@ impl ServerCertVerifier for Credulous {
 /// A certificate and its key.
 pub(super) type Shown = (Vec<u8>, Vec<u8>);
 
-/// A connection by rustls itself, as programs of others make them.
+/// A connection made with plain rustls, as a third-party client would make it.
 pub(super) type Stranger = StreamOwned<rustls::ClientConnection, TcpStream>;
 
-/// The handshake of a client that shows this certificate.
+/// Creates a rustls client that presents this certificate, or none.
 pub(super) fn greeting(shown: Option<Shown>) -> rustls::ClientConnection {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let builder = ClientConfig::builder_with_provider(provider);
@@ -99,11 +100,12 @@ pub(super) fn stranger(address: SocketAddr, shown: Option<Shown>) -> Stranger {
     StreamOwned::new(greeting(shown), stream)
 }
 
-/// Greets a node and shows it these; it must end the connection with an alert.
+/// Connects to a node with this certificate, and asserts that the node ends the connection with a
+/// TLS alert.
 fn show(address: SocketAddr, shown: Option<Shown>) {
     let mut stream = stranger(address, shown);
     let hello = bytes_of(Hello::from_client(CLUSTER, Codec::None).encode());
-    // It may have been refused already.
+    // The write may fail, because the node may already have refused the certificate.
     let _ = stream.write_all(&hello);
     let refused = stream
         .read(&mut [0; 100])
@@ -117,7 +119,7 @@ fn show(address: SocketAddr, shown: Option<Shown>) {
     );
 }
 
-/// A certificate of each invalid kind, and the node's answer.
+/// Returns a certificate of each invalid kind, with the reason that the node must log.
 fn wrong(authorities: &Authorities) -> Vec<(Option<Shown>, &'static str)> {
     let Authorities { nodes, clients } = authorities;
     let stranger = Authority::new("clients");

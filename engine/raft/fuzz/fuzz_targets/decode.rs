@@ -1,4 +1,6 @@
-//! Any bytes as a message or a configuration: one encoding or none.
+//! Fuzzes the decoders of Raft messages and configurations.
+//!
+//! Any input must either be refused or encode to the same bytes again.
 #![no_main]
 
 #[path = "../../tests/codec.rs"]

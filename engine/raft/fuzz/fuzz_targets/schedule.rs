@@ -1,4 +1,7 @@
-//! Any bytes as a schedule of messages, faults and requests in a small group: safe, and it recovers.
+//! Fuzzes a small group with a schedule of messages, faults and requests that is derived from the
+//! input.
+//!
+//! The group must keep all safety properties, and recover once the faults stop.
 #![no_main]
 
 #[path = "../../tests/cluster.rs"]

@@ -1,4 +1,4 @@
-//! Any bytes as messages to one replica: it never panics.
+//! Fuzzes one replica with arbitrary messages, none of which may make it panic.
 #![no_main]
 
 #[path = "../../tests/stranger.rs"]
