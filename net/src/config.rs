@@ -44,7 +44,7 @@ pub enum ConfigError {
     #[error("node id 0 is reserved")]
     NodeZero,
     /// A node is named twice, among the peers or as this node and a peer.
-    #[error("node {0} is named twice")]
+    #[error("node {0} is listed twice")]
     NodeTwice(u32),
     /// The core's number is not below the number of cores.
     #[error("core {core} of {cores} does not exist")]
@@ -55,7 +55,7 @@ pub enum ConfigError {
         cores: u16,
     },
     /// The limits and the peers together need more than [`CONNECTIONS_MAX`] connections.
-    #[error("{0} connections are more than a core can hold")]
+    #[error("the limits allow {0} connections, more than the 65536 that a core supports")]
     TooManyConnections(usize),
 }
 

@@ -39,7 +39,7 @@ impl fmt::Display for Ended {
         match (self.dialled, self.from) {
             (Some(node), _) => write!(f, "connection to node {node}")?,
             (None, Some(from)) => write!(f, "connection from {}", from.to_canonical())?,
-            (None, None) => f.write_str("connection from elsewhere")?,
+            (None, None) => f.write_str("connection from an unknown address")?,
         }
         if let (Some(holder), None) = (self.holder, self.dialled) {
             write!(f, " ({holder})")?;
@@ -49,7 +49,7 @@ impl fmt::Display for Ended {
                 f.write_str(" refused: ")?;
                 write_refusal(f, refusal)
             }
-            End::Damaged(error) => write!(f, " closed, what came cannot be read: {error}"),
+            End::Damaged(error) => write!(f, " closed, the received data is invalid: {error}"),
             End::Insecure(fault) if fault.is_told() => write!(f, " closed: {fault}"),
             End::Insecure(fault) => write!(f, " refused: {fault}"),
             End::Told(refusal) => write!(f, " closed by the other end, it says: {refusal}"),
@@ -66,7 +66,7 @@ fn write_refusal(f: &mut fmt::Formatter<'_>, refusal: Refusal) -> fmt::Result {
         }
         Refusal::UnknownVersion { min, max } => write!(
             f,
-            "it speaks none of the protocol versions {min} to {max}, one of the programs is too old"
+            "it supports none of the protocol versions {min} to {max}; upgrade the older side"
         ),
         Refusal::UnknownNode(node) => write!(f, "node {node} is no member of this cluster"),
         Refusal::LayoutDiffers(_) => {
@@ -75,13 +75,13 @@ fn write_refusal(f: &mut fmt::Formatter<'_>, refusal: Refusal) -> fmt::Result {
         Refusal::WrongCore { core, cores } => {
             write!(
                 f,
-                "it looks for another core, here is core {core} of {cores}"
+                "it expects another core, but this is core {core} of {cores}; check the addresses and the number of cores"
             )
         }
         Refusal::NotExpected(node) => {
             write!(
                 f,
-                "it looks for another node, or it is for node {node} to connect"
+                "it expects another node, or node {node} should open this connection; check the addresses"
             )
         }
         Refusal::SelfConnection => f.write_str("this node connected to itself"),
@@ -89,16 +89,16 @@ fn write_refusal(f: &mut fmt::Formatter<'_>, refusal: Refusal) -> fmt::Result {
             Some(node) => write!(f, "it is a second process that runs as node {node}"),
             None => write!(f, "there are too many connections, at most {most}"),
         },
-        Refusal::Malformed(_) => f.write_str("what came is malformed"),
+        Refusal::Malformed(_) => f.write_str("it sent a malformed or unexpected frame"),
         Refusal::TooSlow => f.write_str("the other end is too slow, or silent"),
         Refusal::ShuttingDown => f.write_str("this node is shutting down"),
-        Refusal::Superseded => f.write_str("a newer connection took its place"),
+        Refusal::Superseded => f.write_str("a newer connection replaced it"),
         Refusal::NotThatNode(node) => {
-            write!(f, "it speaks as node {node} and shows another certificate")
+            write!(f, "it claims to be node {node} without its certificate")
         }
         Refusal::NotAllowed(kind) => f.write_str(rights_of(kind)),
-        Refusal::TlsNeeded => f.write_str("it does not speak TLS, and nothing else is taken here"),
-        Refusal::WrongPort => f.write_str("clients of TigerBeetle are served at this port alone"),
+        Refusal::TlsNeeded => f.write_str("it does not use TLS, which this node requires"),
+        Refusal::WrongPort => f.write_str("this port serves only TigerBeetle clients"),
     }
 }
 

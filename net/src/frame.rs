@@ -91,7 +91,7 @@ impl TryFrom<u8> for Codec {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum FrameError {
     /// The magic is missing: the other end uses another protocol.
-    #[error("not a frame of this protocol")]
+    #[error("the bytes are not a frame of Quorate's protocol")]
     NotAFrame,
     /// The header's checksum does not match, so the header was corrupted in transit.
     #[error("checksum of the header does not match")]
@@ -100,40 +100,40 @@ pub enum FrameError {
     #[error("unknown protocol version {0}")]
     UnknownVersion(u16),
     /// The frame has a kind that this version does not know.
-    #[error("unknown kind {0}")]
+    #[error("unknown frame kind {0}")]
     UnknownKind(u8),
     /// The frame has flags that this version does not know.
-    #[error("unknown flags {0:#04x}")]
+    #[error("unknown frame flags {0:#04x}")]
     UnknownFlags(u8),
     /// The frame uses a compression that this version does not know.
-    #[error("unknown codec {0}")]
+    #[error("unknown compression codec {0}")]
     UnknownCodec(u8),
     /// The header's reserved bytes are not zero.
     #[error("reserved bytes are not zero")]
     Reserved,
     /// The head's length exceeds this connection's limit.
-    #[error("a head of {0} bytes is over the limit")]
+    #[error("the frame's head has {0} bytes, which is over the limit")]
     HeadTooLong(u32),
     /// The bulk's length exceeds this connection's limit.
-    #[error("a bulk of {0} bytes is over the limit")]
+    #[error("the frame's payload has {0} bytes, which is over the limit")]
     BulkTooLong(u32),
     /// The bulk's compressed and uncompressed lengths are impossible for its codec.
-    #[error("lengths of the bulk contradict its codec")]
+    #[error("the payload's lengths are impossible for its compression codec")]
     CodecLengths,
     /// The frame belongs to another cluster.
-    #[error("frame of cluster {0:#x}")]
+    #[error("the frame belongs to another cluster, {0:#x}")]
     WrongCluster(u64),
     /// The head's checksum does not match, so the head was corrupted in transit.
     #[error("checksum of the head does not match")]
     HeadChecksum,
     /// The bulk's checksum does not match, so the bulk was corrupted in transit or at the sender.
-    #[error("checksum of the bulk does not match")]
+    #[error("checksum of the payload does not match")]
     BulkChecksum,
     /// The padding after the head or the bulk is not zero.
     #[error("padding is not zero")]
     Padding,
     /// The compressed bulk does not decompress to the length that the header gives.
-    #[error("bulk does not unpack to its announced length")]
+    #[error("the payload does not decompress to the length in its header")]
     Unpack,
 }
 

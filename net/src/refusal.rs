@@ -37,7 +37,7 @@ pub enum Refusal {
     #[error("members, groups or limits differ (the other end's digest is {0:#x})")]
     LayoutDiffers(u64),
     /// (5) The two sides have different core numbers or different numbers of cores.
-    #[error("core {core} of {cores} is listening there")]
+    #[error("that address belongs to core {core} of {cores}, not to the expected core")]
     WrongCore {
         /// The number of the refusing side's core.
         core: u16,
@@ -60,7 +60,7 @@ pub enum Refusal {
     #[error("a frame was malformed (check {0} in docs/formats-net.md)")]
     Malformed(u64),
     /// (10) The handshake or a frame was not finished in time, or nothing was read for too long.
-    #[error("too slow")]
+    #[error("the connection timed out during the handshake or a frame, or stopped reading")]
     TooSlow,
     /// (11) The node is shutting down.
     #[error("the node is shutting down")]

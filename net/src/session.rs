@@ -28,10 +28,10 @@ pub enum SessionError {
     #[error("this is not the expected node: {0}")]
     Unfit(#[source] Refusal),
     /// The node sent bytes that are not a valid frame.
-    #[error("what the node sent cannot be read: {0}")]
+    #[error("the node sent invalid data: {0}")]
     Damaged(#[from] FrameError),
     /// The node sent a frame of this kind that a client does not expect, or whose head is invalid.
-    #[error("the node sent a frame of kind {0}, which is not for clients, or not yet")]
+    #[error("the node sent an unexpected or invalid frame of kind {0}")]
     WrongKind(u8),
 }
 

@@ -73,13 +73,13 @@ pub enum Transition {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeError {
     /// The group is in a joint configuration, which it must leave before the next change.
-    #[error("the configuration is joint")]
+    #[error("the group is in a joint configuration; finish that membership change first")]
     Joint,
     /// There is no joint configuration to leave.
-    #[error("the configuration is not joint")]
+    #[error("the group is not in a joint configuration, so there is none to leave")]
     NotJoint,
     /// No voter would remain.
-    #[error("no voter would remain")]
+    #[error("no voter would remain after the change")]
     NoVoters,
     /// More than one voter would change in a simple step.
     #[error("more than one voter would change in one step")]

@@ -180,21 +180,21 @@ impl Restored {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
     /// A limit or the election timeout is zero.
-    #[error("a limit is zero")]
+    #[error("a Raft limit or the election timeout is zero; all of them must be positive")]
     ZeroLimit,
     /// Leases are enabled, but pre-vote or check-quorum is not.
     #[error("leases need pre-vote and check-quorum")]
     LeaseUnprotected,
     /// The allowed clock drift is at least one election timeout, so a lease would have no duration.
-    #[error("the clock drift leaves no lease")]
+    #[error("the clock drift allowed for leases must be less than the election timeout")]
     LeaseTooShort,
     /// The restored term runs do not describe a valid log.
     #[error(transparent)]
     Log(#[from] LogError),
     /// The restored configuration entries lie outside the log or are out of order.
-    #[error("configuration entries do not fit the log")]
+    #[error("the restored configuration entries are out of order or outside the log")]
     Configurations,
     /// The commit or applied index is outside the log.
-    #[error("commit or applied index does not fit the log")]
+    #[error("the restored commit or applied index is beyond the end of the log")]
     Indexes,
 }

@@ -106,7 +106,7 @@ pub enum MembershipError {
     Unordered,
     /// A member belongs to neither half, is a learner in the outgoing half, or has an outgoing role
     /// although the configuration is not joint.
-    #[error("a member has no part in the configuration")]
+    #[error("a member has no valid role in the configuration")]
     NoPart,
     /// The quorum sizes were chosen for a different number of voters.
     #[error("quorum sizes do not fit the number of voters")]

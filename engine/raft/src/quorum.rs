@@ -29,7 +29,7 @@ pub struct Quorum {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum QuorumError {
     /// The group has no voter.
-    #[error("no voters")]
+    #[error("the group has no voters")]
     NoVoters,
     /// The group has more than `VOTERS_MAX` voters.
     #[error("too many voters")]

@@ -438,14 +438,14 @@ pub enum RestoreError {
 impl fmt::Display for RestoreError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Unsupported => write!(f, "the machine keeps no snapshots"),
+            Self::Unsupported => write!(f, "the state machine does not support snapshots"),
             Self::Version(version) => {
-                write!(f, "the snapshot has version {version}, which is not known")
+                write!(f, "the snapshot has the unknown format version {version}")
             }
-            Self::Malformed(offset) => write!(f, "the snapshot makes no sense at byte {offset}"),
-            Self::Incomplete => write!(f, "the snapshot ends early"),
+            Self::Malformed(offset) => write!(f, "the snapshot is corrupt at byte {offset}"),
+            Self::Incomplete => write!(f, "the snapshot is truncated"),
             Self::MissingChapter(chapter) => write!(f, "chapter {chapter} is missing"),
-            Self::Full => write!(f, "the snapshot holds more than the machine may"),
+            Self::Full => write!(f, "the snapshot exceeds the configured limits"),
         }
     }
 }

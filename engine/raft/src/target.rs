@@ -57,10 +57,12 @@ pub enum Sizes {
 pub enum TargetError {
     /// A list of nodes contains node 0, contains a node twice, or is too long. Alternatively, an
     /// address is too long, or a resting node is not a voter.
-    #[error("its lists of nodes are malformed")]
+    #[error(
+        "a list of nodes is invalid: it has node 0, a repeated node, too many nodes, too long an address, or a resting node that is not a voter"
+    )]
     Malformed,
     /// Every voter is resting, so no node would be left to lead.
-    #[error("every node would rest, and none lead")]
+    #[error("every node would rest, and none lead; keep at least one voter available as a leader")]
     AllRest,
     /// The quorum sizes are invalid for the number of voters.
     #[error(transparent)]
@@ -69,7 +71,7 @@ pub enum TargetError {
     #[error("node {0} was removed, and its number cannot be used again")]
     Retired(NodeId),
     /// The group already has a target with the same or a higher number, or with a higher level.
-    #[error("another order was given meanwhile")]
+    #[error("another change to the cluster was made meanwhile; check the status and try again")]
     Superseded,
 }
 

@@ -31,7 +31,7 @@ pub struct TermLog {
 pub enum LogError {
     /// The runs do not increase strictly, do not begin right after the snapshot, or do not agree
     /// with the last index.
-    #[error("the term runs do not describe a log")]
+    #[error("the restored terms and indexes do not form a valid log")]
     Runs,
 }
 

@@ -15,7 +15,8 @@
 //! 3 Vote         last id | bits u8
 //! 4 VoteReply    bits u8
 //! 5 Append       prev id | entries u32 | bits u8 | commit u64 | round u64
-//!                | runs u8 | (index u64, term u64)* | configurations u16 | (index u64, membership)*
+//!                | runs u8 | (index u64, term u64)*
+//!                | configurations u16 | (index u64, membership)*
 //! 6 AppendReply  bits u8 | index u64 | hint id if rejected | commit u64 | round u64
 //! 7 Snapshot     last id | membership
 //! 8 SnapshotRefused  last id

@@ -21,7 +21,7 @@ const UNUSED: u8 = 0xff;
 
 /// The error for a body whose trailer does not describe its batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[error("the body is no list of batches")]
+#[error("the body is not a valid list of batches")]
 pub struct BadBatches;
 
 /// A parsed view of the batches in a body, which borrows the body's bytes.

@@ -57,23 +57,23 @@ const _: () = assert!(size_of::<Header>() == HEADER_BYTES);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum BadMessage {
     /// The header's checksum does not match.
-    #[error("the header's checksum does not fit")]
+    #[error("the header's checksum does not match")]
     HeaderChecksum,
     /// The body's checksum does not match.
-    #[error("the body's checksum does not fit")]
+    #[error("the body's checksum does not match")]
     BodyChecksum,
     /// The message's size is below that of a header, above the limit, or impossible for its
     /// command.
-    #[error("a message of {0} bytes")]
+    #[error("{0} bytes is not a valid size for this message")]
     Size(u32),
     /// A reserved byte is set, or a field that must be zero is not.
     #[error("a reserved field is set")]
     Reserved,
     /// The message has a protocol version other than 0.
-    #[error("version {0} of the protocol")]
+    #[error("protocol version {0} is not supported")]
     Protocol(u16),
     /// The command is not one that a client sends or receives.
-    #[error("command {0} is none between a client and a replica")]
+    #[error("command {0} is not part of the client protocol")]
     Command(u8),
     /// A field has a value that its message forbids.
     #[error("a field has a value that its message forbids")]

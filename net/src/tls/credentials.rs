@@ -84,7 +84,7 @@ pub enum CredentialsError {
     #[error("key.pem is not the key of cert.pem, or of an unknown kind: {0}")]
     WrongKey(String),
     /// An authority's certificate cannot be read.
-    #[error("{0} holds a certificate that is no authority's")]
+    #[error("{0} holds a certificate that cannot be used as a certificate authority")]
     BadAuthority(&'static str),
     /// The list of revoked certificates cannot be read.
     #[error("revoked.txt: {0}")]
@@ -93,7 +93,9 @@ pub enum CredentialsError {
     #[error("cert.pem: {0}")]
     Own(Fault),
     /// The new certificate names another holder.
-    #[error("cert.pem is now that of {new}, and was that of {old}")]
+    #[error(
+        "the new cert.pem names {new}, but the running process is {old}; a renewal must keep the holder"
+    )]
     OtherName {
         /// The new holder.
         new: String,

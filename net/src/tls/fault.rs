@@ -73,7 +73,7 @@ impl fmt::Display for Fault {
             ),
             Fault::OtherDomain(holder) => write!(f, "the certificate of {holder} is for another domain than this end's own"),
             Fault::OtherCluster(holder, cluster) => {
-                write!(f, "the certificate of {holder} is for cluster {cluster}, which is another one")
+                write!(f, "the certificate of {holder} is for cluster {cluster}, not for this cluster")
             }
             Fault::UnknownAuthority(holder) => {
                 let file = if holder.listens() { "nodes.pem" } else { "clients.pem" };
@@ -81,7 +81,7 @@ impl fmt::Display for Fault {
             }
             Fault::Revoked(holder) => write!(
                 f,
-                "the certificate of {holder} is revoked (revoked.txt); a new one: quorate cert renew"
+                "the certificate of {holder} is revoked (revoked.txt); issue a new one with quorate cert renew"
             ),
             Fault::Expired(holder, at) => {
                 write!(f, "the certificate of {holder} ended on {}, if the clock here is right; renew it: quorate cert renew", Date(at))
@@ -102,10 +102,10 @@ impl fmt::Display for Fault {
                 "the other end does not have the key of the certificate of {holder}"
             ),
             Fault::Told(alert) => told(f, alert),
-            Fault::NotTls => f.write_str("the other end does not use TLS; start it with --tls, or omit that here"),
+            Fault::NotTls => f.write_str("the other end does not use TLS; start it with --tls, or omit --tls here"),
             Fault::PlainRefused => f.write_str("the other end does not use TLS, which this one requires; give it --tls DIR"),
             Fault::OtherProtocol => f.write_str(
-                "the other end serves another protocol at this port; TigerBeetle's clients have one of their own",
+                "the other end serves another protocol at this port; TigerBeetle clients and Quorate clients use different ports",
             ),
             Fault::Broken => f.write_str("the other end violates the TLS 1.3 protocol"),
         }

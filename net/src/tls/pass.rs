@@ -99,7 +99,7 @@ pub const fn rights_of(kind: u64) -> &'static str {
         1 => "a client's certificate only uses the ledger; use that of an operator or auditor",
         2 => "an auditor's certificate only reads",
         3 => {
-            "an operator's certificate reads the state of nodes and gives orders; it cannot use the ledger"
+            "an operator's certificate reads the state of nodes and administers the cluster; it cannot use the ledger"
         }
         4 => "a region's certificate is only for peering ports",
         _ => "the certificate is invalid or has expired; read the node's log",
