@@ -1,13 +1,15 @@
-//! A token bucket: limits bytes per second.
+//! A token bucket that limits a rate in bytes per second.
 //!
-//! - In any period it allows the rate times the period, and a quarter of a second's worth more.
-//! - With an empty bucket a piece waits; pieces are never split.
+//! - In any period it allows the rate times the period, plus a burst of a quarter of a second's
+//!   worth.
+//! - A request is granted completely or not at all. One that is larger than the burst waits until
+//!   enough tokens have accumulated.
 
 use raft::ids::Time;
 
 const SECOND: u64 = 1_000_000_000;
 
-/// One bound.
+/// A token bucket in which one token stands for one byte.
 #[derive(Clone, Copy, Debug)]
 pub struct Bucket {
     per_second: u64,
@@ -16,7 +18,7 @@ pub struct Bucket {
 }
 
 impl Bucket {
-    /// A bucket with this rate in bytes per second; 0 is no limit.
+    /// Creates a full bucket with a rate in bytes per second. A rate of 0 means no limit.
     #[must_use]
     pub fn new(per_second: u64, now: Time) -> Self {
         Self {
@@ -26,10 +28,10 @@ impl Bucket {
         }
     }
 
-    /// Takes `bytes` if any are left. A large piece may leave the bucket in debt.
+    /// Takes `bytes` tokens from the bucket, or none if it holds too few.
     ///
     /// # Errors
-    /// The time to try again.
+    /// Returns the time at which the bucket will hold enough tokens.
     pub fn take(&mut self, bytes: u64, now: Time) -> Result<(), Time> {
         if self.per_second == 0 {
             return Ok(());

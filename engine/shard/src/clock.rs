@@ -1,12 +1,14 @@
-//! The clock interface of a turn.
+//! The interface through which a shard reads the time.
 
 use raft::ids::Time;
 
-/// Read a few times per turn, never inside the consensus core.
+/// A source of time. The shard reads it a few times per turn and passes the readings to Raft, which
+/// never reads a clock itself.
 pub trait Clock {
-    /// Nanoseconds on this node's monotonic clock.
+    /// Returns the reading of this node's monotonic clock, in nanoseconds.
     fn now(&self) -> Time;
 
-    /// Nanoseconds since the Unix epoch; may step. Only ever a suggestion to the state machine.
+    /// Returns the wall-clock time in nanoseconds since the Unix epoch. It may jump in either
+    /// direction, so a state machine treats it only as a hint.
     fn wall(&self) -> u64;
 }

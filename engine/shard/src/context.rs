@@ -1,4 +1,8 @@
-//! The context that a service gets: the parts of the shard that it may use, its budget for a turn, and what it wants next.
+//! The context that the shard lends to its background services, such as snapshots, sealing and log
+//! repair.
+//!
+//! A service borrows the shared parts of the shard through `Context`, works within the budget of a
+//! `Slice`, and returns a `Wants` that says when it has to run again.
 
 use net::fetch::FetchHead;
 use net::frame::Kind;
@@ -16,7 +20,7 @@ use crate::peers::cluster::Cluster;
 use crate::setup::Setup;
 use crate::turn::Turn;
 
-/// The types of a core's I/O interfaces, and of its groups' state machines.
+/// Bundles the disk, transport and state machine types of a shard into one type parameter.
 pub(crate) trait Interfaces {
     type Device: Device;
     type Transport: Transport;
@@ -29,7 +33,7 @@ impl<D: Device, T: Transport, M: StateMachine> Interfaces for (D, T, M) {
     type Machine = M;
 }
 
-/// Lent to a service by the shard for the time of a call.
+/// The shared parts of a shard, which a background service borrows for the duration of one call.
 pub(crate) struct Context<'a, I: Interfaces> {
     pub(crate) setup: &'a Setup,
     pub(crate) io: &'a mut Io<I::Device, I::Transport>,
@@ -40,7 +44,8 @@ pub(crate) struct Context<'a, I: Interfaces> {
 }
 
 impl<I: Interfaces> Context<'_, I> {
-    /// The next connected peer in turn, or the same one.
+    /// Returns the next connected peer after `from` in round-robin order, or `from` itself if no
+    /// peer is connected.
     pub(crate) fn other_peer(&self, from: NodeId) -> NodeId {
         let connected = || {
             let peers = self.cluster.peers.iter();
@@ -51,7 +56,7 @@ impl<I: Interfaces> Context<'_, I> {
         after.or_else(|| connected().next()).unwrap_or(from)
     }
 
-    /// Records damage of the log for later requests.
+    /// Reports damage in the log as a notice, and records it for later status requests.
     pub(crate) fn found_damage(&mut self, damage: Damage) {
         self.turn.notices.tell(Notice::LogDamaged(damage));
         let condition = &mut self.metrics.condition;
@@ -61,7 +66,8 @@ impl<I: Interfaces> Context<'_, I> {
         }
     }
 
-    /// Requests part of a group's files from a peer; returns the number of the question if it was sent.
+    /// Sends a fetch request for a log entry or for part of a group's file to a peer. Returns the
+    /// id of the request, or `None` if it could not be sent.
     pub(crate) fn ask(
         &mut self,
         to: NodeId,
@@ -85,12 +91,13 @@ impl<I: Interfaces> Context<'_, I> {
     }
 }
 
-/// When background work has to run again.
+/// The time at which a background service has to run again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Wants {
-    /// Another turn at once.
+    /// The service has work left and needs another turn immediately.
     Again,
-    /// A turn when an interface has news, or at this instant.
+    /// The service can wait for the next I/O event, but no longer than the deadline, if there is
+    /// one.
     Wait(Option<Time>),
 }
 
@@ -103,10 +110,10 @@ impl Wants {
     }
 }
 
-/// What one turn may still spend.
+/// The budget of bytes and time that background work may still use in this turn.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Slice {
     pub(crate) bytes: usize,
-    /// When to stop.
+    /// The time at which background work must stop for this turn.
     pub(crate) until: Time,
 }

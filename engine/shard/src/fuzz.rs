@@ -1,6 +1,9 @@
-//! Entry points for fuzz targets and property tests: every reader of this crate, on any bytes.
+//! Entry points that let fuzz targets and property tests run this crate's parsers on arbitrary
+//! bytes.
 //!
-//! - Nothing panics, and memory follows what came, not what it claims.
+//! - No input makes a parser panic.
+//! - A parser allocates in proportion to the bytes that it received, never to a length that they
+//!   claim.
 
 use std::collections::VecDeque;
 
@@ -20,26 +23,28 @@ use crate::peers::{distances, packet};
 use crate::sessions::snapshot::{self, Restoring};
 use crate::sessions::table::Table;
 
-/// Reads some bytes as the head of an entry, a hard state, a manifest, and a packet with a bulk.
+/// Parses `bytes` as an entry head, a hard state, a manifest, and a packet whose payloads are in
+/// `bulk`.
 ///
 /// # Panics
-/// If a manifest that was accepted is written in another way.
+/// If a manifest is accepted but does not encode back to the same bytes.
 pub fn check_record(bytes: &[u8], bulk: &[u8]) {
     check_payload(bulk);
     let _ = EntryHead::parse(bytes);
     let _ = HardStateRecord::parse(bytes);
     let _ = packet::decode(bytes, &Bytes::copy_from_slice(bulk), &mut VecDeque::new());
-    // Behind the right digest, which chance does not find.
+    // Append the correct checksum, which a fuzzer would never find by chance.
     let sealed = [bytes, &xxh3_128(bytes).to_le_bytes()].concat();
     if let Ok((manifest, digest)) = Manifest::parse(&sealed) {
         assert_eq!(manifest.encode(), (sealed, digest));
     }
 }
 
-/// Reads some bytes as packed rows, a receipt, round trips, a label, a single entry, and an answer about history.
+/// Parses `bytes` as a packed payload, a receipt, a list of round-trip times, a relay label, a
+/// single entry, and a reply to a history read.
 ///
 /// # Panics
-/// If a label that was accepted is written in another way.
+/// If a relay label is accepted but does not encode back to the same bytes.
 pub fn check_payload(bytes: &[u8]) {
     let _ = Packed::parse(bytes).map(|packed| packed.unpack(&mut Vec::new()).len());
     let _ = Receipt::parse(bytes);
@@ -51,10 +56,11 @@ pub fn check_payload(bytes: &[u8]) {
     let _ = crate::history::parse(bytes);
 }
 
-/// Parses bytes as the sessions of a snapshot, in pieces, after a valid head.
+/// Parses `bytes` as the session table of a snapshot, in pieces of `cut` bytes and after a valid
+/// magic number and version.
 ///
 /// # Panics
-/// If accepted sessions cannot be written and read again.
+/// If the table is accepted but cannot be written and read back.
 pub fn check_sessions(bytes: &[u8], cut: usize) {
     let sealed = [snapshot::START.as_slice(), bytes].concat();
     let restored = |bytes: &[u8], cut: usize| {

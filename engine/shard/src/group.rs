@@ -1,4 +1,4 @@
-//! The groups of a core: their entries, their replicas, and the files that hold their state.
+//! The Raft groups of a core: their entries, their replicas, and the files that hold their state.
 
 pub mod entry;
 pub(crate) mod era;
@@ -23,9 +23,9 @@ use rustc_hash::FxHashMap;
 
 use crate::group::replica::Replica;
 
-/// One per shard.
+/// The replicas of all groups of one shard.
 pub(crate) struct Groups<M> {
-    /// In the order of their ids; a group's place among them is its slot.
+    /// The replicas, sorted by group id. The index of a group in this list is called its *slot*.
     pub(crate) replicas: Vec<Replica<M>>,
     pub(crate) slots: FxHashMap<GroupId, u32>,
 }

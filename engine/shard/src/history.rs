@@ -1,4 +1,8 @@
-//! Entries that left the log: sealed, merged, put into the object store, fetched from peers, and read.
+//! The history of a group, which consists of the entries that were truncated from its log.
+//!
+//! Entries are sealed into immutable files before the log drops them. These files are merged,
+//! uploaded to the object store, and read by clients. A node that lacks old entries backfills them
+//! from its peers.
 
 mod answer;
 pub(crate) mod backfill;
@@ -17,7 +21,7 @@ use crate::history::offload::Offloading;
 use crate::history::reader::Reads;
 use crate::history::sealing::Sealing;
 
-/// One per shard.
+/// The state of one shard's sealing, uploads, backfill and history reads.
 pub(crate) struct Histories {
     pub(crate) sealing: Sealing,
     pub(crate) offloading: Offloading,
@@ -26,7 +30,7 @@ pub(crate) struct Histories {
 }
 
 impl Histories {
-    /// Whether nothing is in progress.
+    /// Returns whether no sealing, upload, backfill or history read is in progress.
     pub(crate) fn is_idle(&self) -> bool {
         self.sealing.is_idle()
             && self.backfill.is_idle()

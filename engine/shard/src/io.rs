@@ -1,4 +1,4 @@
-//! The I/O interfaces of a core, as its parts share them.
+//! The I/O interfaces that all parts of a shard share.
 
 use raft::ids::Time;
 use wal::archive::{Archive, Completion, Name};
@@ -6,14 +6,14 @@ use wal::{Device, Wal};
 
 use crate::setup::Setup;
 
-/// One per shard.
+/// One shard's write-ahead log, archive of immutable files, and network transport.
 pub(crate) struct Io<D: Device, T> {
     pub(crate) wal: Wal<D>,
     pub(crate) archive: Box<dyn Archive>,
     pub(crate) transport: T,
-    /// Removals that have not ended.
+    /// The number of file deletions that are in progress.
     pub(crate) removing: usize,
-    /// Reused for every look at the archive.
+    /// A scratch buffer that is reused whenever the archive is polled.
     pub(crate) completions: Vec<Completion>,
 }
 
@@ -28,20 +28,22 @@ impl<D: Device, T> Io<D, T> {
         }
     }
 
-    /// A file is not needed any more.
+    /// Starts deleting a file from the archive.
     pub(crate) fn remove(&mut self, name: Name, now: Time) {
         self.removing += 1;
         self.archive.remove(now.0, name);
     }
 
-    /// Segments that the log may have before it is truncated.
+    /// Returns the number of segments that the log may have before truncation begins.
     pub(crate) fn segments_kept(&self, setup: &Setup) -> usize {
         let most = self.wal.segments().1;
         let keep = usize::try_from(setup.retention.log_bytes / self.wal.segment_bytes());
         keep.unwrap_or(usize::MAX).min(most / 2).max(1)
     }
 
-    /// Three quarters of the further growth are used: entries are no longer kept for peers that lag.
+    /// Returns whether the log is short of space, because it has grown three quarters of the way
+    /// from its retention size to its maximum size. Entries are then no longer kept for lagging
+    /// peers.
     pub(crate) fn presses(&self, setup: &Setup) -> bool {
         let (segments, most) = self.wal.segments();
         let (kept, usable) = (self.segments_kept(setup), most.saturating_sub(2));

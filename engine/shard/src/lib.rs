@@ -1,23 +1,30 @@
-//! Runs the groups of one core, a turn at a time.
+//! Runs the Raft groups of one processor core as an event loop.
 //!
-//! A [`shard::Shard`] owns everything one core owns: its groups' consensus and state machines, the core's log, its peers
-//! and clients. It is one synchronous function, [`shard::Shard::turn`], over four I/O interfaces: the disk
-//! ([`wal::device::Device`]), the network ([`net::transport::Transport`]), time ([`clock::Clock`]) and a seed. It has no
-//! threads and no async, and is independent of the operating system.
+//! A [`shard::Shard`] holds everything that one core owns: the Raft instances and state machines of
+//! its groups, the core's write-ahead log, and its peers and clients. Each call of the synchronous
+//! function [`shard::Shard::turn`] is one pass of the event loop, called a *turn*. The shard
+//! reaches the outside only through interfaces for the disk ([`wal::device::Device`]), immutable
+//! files (`wal::archive::Archive`), the network ([`net::transport::Transport`]) and time
+//! ([`clock::Clock`]), and takes its randomness from a seed. It has no threads and no async code
+//! and does not depend on the operating system, so the simulator can run it deterministically.
 //!
-//! One turn has six stages, each with a file in `turn/`, a function and a histogram:
+//! A turn has six stages, each with its own module and latency histogram:
 //!
 //! | stage | in -> out |
 //! |---|---|
 //! | [`turn::receive`] | frames -> valid requests and messages |
-//! | [`turn::decide`] | requests and messages -> the core's effects |
+//! | [`turn::decide`] | requests and messages -> Raft's effects |
 //! | [`turn::persist`] | effects of all groups -> one log |
 //! | [`turn::replicate`] | effects of all groups -> one envelope per peer |
-//! | [`turn::apply`] | committed entries -> outcomes |
-//! | [`turn::reply`] | outcomes -> clients, stamps -> histograms |
+//! | [`turn::apply`] | committed entries -> results |
+//! | [`turn::reply`] | results -> clients, timestamps -> histograms |
 //!
-//! Persist and replicate leave in the same turn: the leader's disk and its followers' disks work at the same time, and the
-//! core withholds every acknowledgement until it is durable.
+//! Entries are written to the log and sent to the followers in the same turn, so the leader's disk
+//! works in parallel with the followers' disks. That is safe because Raft withholds every
+//! acknowledgement until its entries are durable.
+//!
+//! Throughout this crate, a group is identified by its *slot*, which is its index in the shard's
+//! list of replicas.
 
 pub mod bucket;
 pub mod clock;
@@ -43,7 +50,7 @@ pub mod turn;
 
 pub use crate::shard::Shard;
 
-// Where programs look for them.
+// These re-exports keep the module paths of earlier releases working.
 #[doc(hidden)]
 pub use crate::group::{
     entry, group_files, hard_state, manifest, packing, receipt, replica, sealed_segments, window,
@@ -63,7 +70,7 @@ pub use crate::snapshot::{maintenance, restoring};
 #[doc(hidden)]
 pub use crate::turn::timers;
 
-// Former names of modules.
+// These aliases keep the module names of earlier releases working.
 #[doc(hidden)]
 pub use crate::{
     fuzz as hostile, group::group_files as shelf, group::hard_state as promise,

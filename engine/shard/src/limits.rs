@@ -1,199 +1,229 @@
-//! Every bound of a shard, with the relations between them.
+//! The limits of a shard, with compile-time checks of the relations between them.
 
-/// Payloads up to this size are copied out of the receive buffer, so that a small request does not
-/// pin a large pooled buffer; larger ones are lent.
+/// The largest payload, in bytes, that is copied out of its receive buffer. Copying keeps a small
+/// request from pinning a large pooled buffer. Larger payloads share the buffer.
 pub const PAYLOAD_COPY_MAX: usize = 16 * 1024;
 
-/// Largest payload of one entry: a full client batch (8,190 records of 128 bytes fit).
+/// The largest payload of one entry, in bytes. A full client batch of 8,190 records of 128 bytes
+/// fits.
 pub const PAYLOAD_BYTES_MAX: usize = 1024 * 1024;
 
-/// Bytes of client requests that may wait on one core to enter their groups' logs; beyond it the
-/// answer is "busy".
+/// The maximum bytes of client requests that wait on one core to be proposed. Further requests are
+/// answered with "busy".
 pub const WAITING_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// Client requests that may wait on one core to enter their groups' logs.
+/// The maximum number of client requests that wait on one core to be proposed.
 pub const WAITING_REQUESTS_MAX: usize = 64 * 1024;
 
-/// Requests of one client connection that may be unanswered; beyond it the answer is "busy".
+/// The maximum number of unanswered requests on one client connection. Further requests are
+/// answered with "busy".
 pub const CONNECTION_REQUESTS_MAX: u32 = 4096;
 
-/// Bytes of applied and durable entries that one core keeps in memory for followers that lag a little,
-/// shared equally by its groups.
+/// The bytes of applied and durable entries that one core keeps in memory for followers that lag
+/// slightly. The core's groups share them equally.
 pub const WINDOW_BYTES_MAX: usize = 32 * 1024 * 1024;
 
-/// Payload bytes after which a turn applies no more and looks at its I/O interfaces again: one full entry, or thousands of
-/// small ones.
+/// The payload bytes after which a turn stops applying entries and polls for I/O again. That is one
+/// full batch, or thousands of small entries.
 pub const APPLY_BYTES_PER_TURN: usize = PAYLOAD_BYTES_MAX / 2;
 
-/// Entries that one turn applies before it looks at its I/O interfaces again.
+/// The maximum number of entries that one turn applies before it polls for I/O again.
 pub const APPLY_ENTRIES_PER_TURN: usize = 4096;
 
-/// Committed bytes that a follower may have yet to apply when it answers its leader: a tenth of a second of work.
+/// The bytes of committed but unapplied entries above which a follower delays its replies to the
+/// leader (backpressure). Applying them takes about a tenth of a second.
 pub(crate) const UNAPPLIED_BYTES_MAX: usize = 32 * 1024 * 1024;
 
-/// Bytes of one peer's envelopes that wait because its connection is full; beyond it the connection
-/// is closed and the groups start over with that peer when it is re-made.
+/// The maximum bytes of envelopes that wait for one peer's congested connection. Beyond it, the
+/// connection is closed, and replication to that peer restarts on the next connection.
 pub const OUTBOX_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// Entries of one message: their descriptors fit the envelope's head.
+/// The maximum number of entries in one append message, chosen so that their descriptors fit into
+/// the envelope's head.
 pub const APPEND_ENTRIES_MAX: u32 = 1024;
 
-/// Payload bytes in one envelope.
+/// The maximum bytes of payloads in one envelope.
 pub const ENVELOPE_BULK_MAX: usize = 4 * 1024 * 1024;
 
-/// Findings of damage in the log that are reported one by one; more are counted.
+/// The number of findings of damage that are kept in detail for the status. Further findings are
+/// only counted.
 pub const DAMAGE_TOLD_MAX: usize = 64;
 
-/// Reads of old entries from the log that may be in flight at once for followers that lag far.
+/// The maximum number of concurrent log reads for followers that need entries which are no longer
+/// in memory.
 pub const CATCH_UP_READS_MAX: usize = 8;
 
-/// Bytes of one such read.
+/// The maximum bytes that one read of old entries from the log returns.
 pub const CATCH_UP_BYTES: u64 = 2 * 1024 * 1024;
 
-/// Bytes of a snapshot or a chapter that a state machine writes at once.
+/// The bytes of a snapshot or a chapter that a state machine produces in one step.
 pub const SNAPSHOT_PIECE_BYTES: usize = 64 * 1024;
 
-/// Chapters of one core that may wait for the archive's thread, so that a slow disk does not delay the next chapter.
+/// The maximum number of one core's chapters that wait for the archive's thread. The queue keeps a
+/// slow disk from delaying the next chapter.
 pub const CHAPTERS_HANDED_MAX: usize = 4;
 
-/// Bytes of a chapter that are made at once where no client waits.
+/// The bytes of a chapter that are produced in one step on the archive's thread, where no client
+/// waits.
 pub const CHAPTER_PIECE_BYTES: usize = 256 * 1024;
 
-/// Bytes of snapshots, chapters and restores that one turn handles at most.
+/// The maximum bytes of snapshots, chapters and restores that one turn processes.
 pub const MAINTENANCE_BYTES_PER_TURN: usize = 1024 * 1024;
 
-/// Bytes of relocated entries after which a turn leaves the other groups to the next turn.
+/// The bytes of relocated entries after which a turn leaves the remaining groups to the next turn.
 pub const RELOCATED_BYTES_PER_TURN: u64 = 8 << 20;
 
-/// The newest chapters of a group that may stay in the page cache: twice as many as are indexed together.
+/// The number of a group's newest chapters that stay in the page cache. It is twice the number of
+/// chapters that are indexed together.
 pub const CHAPTERS_WARM: u64 = 64;
 
-/// Time that an otherwise idle turn spends on chapters, snapshots and restores, in nanoseconds.
+/// The time that an otherwise idle turn spends on chapters, snapshots and restores, in nanoseconds.
 pub const MAINTENANCE_NS_IDLE: u64 = 200_000;
 
-/// The least that a busy turn spends on them when memory or the log is short of space, in nanoseconds.
+/// The minimum time that a busy turn spends on background work when memory or the log is short of
+/// space, in nanoseconds.
 pub(crate) const MAINTENANCE_NS_URGENT: u64 = 500_000;
 
-/// How long they wait for an idle turn before they take their share of busy ones, in nanoseconds.
+/// The time for which background work waits for an idle turn before it takes a share of busy turns,
+/// in nanoseconds.
 pub(crate) const MAINTENANCE_PATIENCE_NS: u64 = 50_000_000;
 
-/// Time that one turn spends on chapters, snapshots and restores at least, in nanoseconds.
+/// The minimum time that a turn gives to pending chapters, snapshots and restores, in nanoseconds.
 pub const MAINTENANCE_NS_MIN: u64 = 20_000;
 
-/// Maintenance may take the time of a turn's other work divided by this.
+/// The divisor for background work under sustained load, which may take the time of the turn's
+/// other work divided by this number.
 pub const MAINTENANCE_SHARE: u64 = 4;
 
-/// Pause before something that the disk refused is tried again, in nanoseconds.
+/// The pause before a file operation that failed is retried, in nanoseconds.
 pub const MAINTENANCE_RETRY_NS: u64 = 200_000_000;
 
-/// When leftovers of an interrupted installation are removed if none continues, in nanoseconds.
+/// The time after a start at which the unused files of an interrupted snapshot installation are
+/// deleted, unless an installation is in progress, in nanoseconds.
 pub const STRAYS_NS: u64 = 60_000_000_000;
 
-/// Largest manifest: more chapters than a ledger can have.
+/// The maximum size of a manifest in bytes, which is enough for more chapters than a ledger can
+/// have.
 pub const MANIFEST_BYTES_MAX: usize = 1 << 30;
 
-/// Bytes of a file in one request.
+/// The maximum bytes of a file that one request fetches from a peer.
 pub const FETCH_PIECE_BYTES: usize = 256 * 1024;
 
-/// Pieces of a file on their way at once.
+/// The maximum number of outstanding requests for pieces of one file.
 pub const FETCH_WINDOW: usize = 8;
 
-/// Groups whose state is fetched at once; others wait.
+/// The maximum number of groups that fetch a snapshot at the same time. Other groups wait.
 pub const FETCHES_MAX: usize = 4;
 
-/// Tries to fetch a state before its offer is refused.
+/// The number of failed attempts to fetch a snapshot after which the failure is reported to Raft.
 pub const FETCH_TRIES_MAX: u32 = 8;
 
-/// Pieces that peers may be waiting for at once; more are answered "busy".
+/// The maximum number of fetch requests from peers that wait for a reply. Further requests are
+/// answered with "busy".
 pub const SERVE_QUEUE_MAX: usize = 128;
 
-/// Corrupt blocks of the log that are repaired at once; the scrubber finds others again.
+/// The maximum number of corrupt log blocks that are repaired at the same time. The next scrub
+/// finds the others again.
 pub const REPAIRS_MAX: usize = 8;
 
-/// Entries of one block that are requested from peers; a snapshot replaces a block that lost more.
+/// The maximum number of entries that are fetched to repair one log block. A block that lost more
+/// entries is covered by a snapshot.
 pub const REPAIR_ENTRIES_MAX: usize = 64;
 
-/// Requests to peers for one entry before a snapshot replaces its block.
+/// The number of requests to peers for one corrupt entry after which its block is covered by a
+/// snapshot.
 pub const REPAIR_TRIES_MAX: u32 = 8;
 
-/// Failed reads of a corrupt entry that may still be repaired, after which sealing continues without it: half a minute.
+/// The number of failed reads after which sealing skips a corrupt entry that may still be repaired.
+/// The retries take about half a minute.
 pub const SEAL_TRIES_CORRUPT: u32 = 150;
 
-/// How long a state is kept after the last request of a peer, in nanoseconds.
+/// The time for which a snapshot is kept after a peer last requested part of it, in nanoseconds.
 pub const PIN_NS: u64 = 30_000_000_000;
 
-/// States kept for peers at once; the longest unused makes room.
+/// The maximum number of snapshots that are kept for fetching peers. The least recently used one is
+/// released first.
 pub const PINS_MAX: usize = 64;
 
-/// Bytes of entries that are compressed at once: about a tenth of a millisecond.
+/// The bytes of entries that sealing compresses in one step, which takes about a tenth of a
+/// millisecond.
 pub const SEAL_SLICE_BYTES: usize = 64 * 1024;
 
-/// Bytes of a sealed segment that are handed to the archive at once, about.
+/// The approximate size in bytes of the pieces in which a sealed segment is passed to the archive.
 pub const SEALED_PIECE_BYTES: usize = 256 * 1024;
 
-/// Small sealed segments of one group that are joined, at least.
+/// The minimum number of small adjacent sealed segments that are merged into one.
 pub const SEALED_MERGE_MIN: usize = 8;
 
-/// Failed reads of an entry after which it is passed over.
+/// The number of failed reads after which sealing skips an entry, if the cause is not corruption.
 pub const SEAL_TRIES_MAX: u32 = 3;
 
-/// How often a core looks for old entries that are not here, in nanoseconds.
+/// The interval at which a core checks its groups' histories for gaps to backfill, in nanoseconds.
 pub const BACKFILL_LOOK_NS: u64 = 2_000_000_000;
 
-/// Bytes of old entries that are requested from a peer at once, roughly; each counts for a piece at least.
+/// The approximate bytes of old entries that backfill requests from a peer at once. Each entry
+/// counts as at least `FETCH_PIECE_BYTES`.
 pub const BACKFILL_BYTES: usize = 4 << 20;
 
-/// What an old entry counts for, at least.
+/// The minimum bytes that one backfilled entry is charged against the rate limit.
 pub const BACKFILL_LEAST_BYTES: usize = 4096;
 
-/// How long a group seals the entries of its log before a fetched state replaces them.
+/// The longest time for which a group delays fetching a snapshot in order to seal the log entries
+/// that the snapshot will replace, in nanoseconds.
 pub const SEAL_FIRST_NS: u64 = 10_000_000_000;
-/// Pause before a busy log is asked again for entries to seal, in nanoseconds.
+/// The pause before a read is retried when the log is busy, in nanoseconds.
 pub const SEAL_BUSY_NS: u64 = 1_000_000;
 
-/// Files of one core that are on their way to the object store at once.
+/// The maximum number of concurrent uploads from one core to the object store.
 pub const UPLOADS_MAX: usize = 4;
 
-/// How long work that frees a full log may make no progress before clients are told that the storage is full, in
-/// nanoseconds.
+/// The time for which work that frees a full log may make no progress before clients get "storage
+/// full", in nanoseconds.
 pub const ROOM_PATIENCE_NS: u64 = 5_000_000_000;
 
-/// Pause after the object store failed, in nanoseconds.
+/// The pause before a failed upload to the object store is retried, in nanoseconds.
 pub const STORE_RETRY_NS: u64 = 2_000_000_000;
 
-/// Reads of groups' histories on one core at a time; more are answered "busy".
+/// The maximum number of concurrent history reads on one core. Further reads are answered with
+/// "busy".
 pub const HISTORY_READS_MAX: usize = 8;
 
-/// Bytes of an answer to one of them.
+/// The maximum size in bytes of the reply to a history read.
 pub const HISTORY_REPLY_BYTES: usize = 768 * 1024;
 
-/// How long one may take, in nanoseconds; then it is answered "unavailable".
+/// The time after which a history read is answered with "unavailable", in nanoseconds.
 pub const HISTORY_WAIT_NS: u64 = 10_000_000_000;
 
-/// Notices that wait to be taken; more are counted.
+/// The maximum number of notices that wait for the driver. Further notices are only counted.
 pub const NOTICES_MAX: usize = 64;
 
-/// A table is called nearly full from this many percent of its rows on.
+/// The percentage of a table's capacity from which the table is reported as nearly full.
 pub const TABLE_CROWDED_PERCENT: u64 = 90;
 
-/// The same is said of one that will be full within this time if it goes on filling as it did.
+/// The forecast horizon in nanoseconds. A table that will be full within this time at its present
+/// growth rate is also reported as nearly full.
 pub const TABLE_FULL_WITHIN_NS: u64 = 30 * 24 * 3_600 * 1_000_000_000;
 
-/// For that, it was looked at for so long.
+/// The time for which a table's growth must have been measured before it is used for a forecast, in
+/// nanoseconds.
 pub const TABLE_WATCHED_NS: u64 = 600_000_000_000;
-/// Tables of a state machine that are watched and reported.
+/// The maximum number of a state machine's tables that are monitored and reported.
 pub const TABLES_MAX: usize = 4;
 
-/// For so long after a request found no room its table counts as full; those that wait are repeated more often.
+/// The time for which a table counts as full after a request was refused for it, in nanoseconds.
+/// Requests that wait for capacity are retried more often than this.
 pub const TABLE_REFUSAL_NS: u64 = 2_000_000_000;
 
-/// Things that are wrong and named in one page of a status; more are only counted.
+/// The maximum number of troubles that one page of a status lists. Further troubles are only
+/// counted.
 pub const TROUBLES_MAX: usize = 64;
 
-/// After this many nanoseconds without a completed durable write, a disk is reported as stalled.
+/// The time without a completed write after which a disk with pending writes is reported as
+/// stalled, in nanoseconds.
 pub const DISK_STALLS_NS: u64 = 500_000_000;
 
-/// How often the object store is told which groups this core leads, in nanoseconds.
+/// The interval at which the object store's client is informed which groups this core leads, in
+/// nanoseconds.
 pub const TEND_NS: u64 = 1_000_000_000;
 
 const _: () = assert!(HISTORY_REPLY_BYTES <= net::limits::CLIENT_BULK_BYTES_MAX);
@@ -211,17 +241,21 @@ const _: () = assert!(
     MAINTENANCE_BYTES_PER_TURN >= SNAPSHOT_PIECE_BYTES,
     "a turn handles a piece"
 );
-/// How long a leader waits for a proposal of its own, such as an expiry, before it proposes it again.
+/// The time after which a leader repeats a proposal of its own, such as an expiry, that has not
+/// been applied, in nanoseconds.
 pub const PULSE_AGAIN_NS: u64 = 1_000_000_000;
 
-/// Clients whose last reply one group remembers ([`crate::sessions`]); the longest idle one is removed for a new one.
+/// The maximum number of clients whose last reply one group remembers ([`crate::sessions`]). A new
+/// session evicts an idle one.
 pub const SESSIONS_MAX: usize = 256;
 
-/// Origins for which a group remembers separately which of their sessions it has forgotten.
+/// The maximum number of origins (client networks) for which a group separately remembers the
+/// highest evicted session.
 pub const SESSION_FLOORS_MAX: usize = 256;
 
-/// Longest reply that a session keeps: the results of a full body of 128-byte events, 16 bytes each, the counts of as
-/// many batches as there may be, and a verdict.
+/// The maximum size in bytes of the reply that a session keeps. It fits a 16-byte result for each
+/// 128-byte event of a full request, the counts of the most batches that a request may have, and
+/// the trailing `Verdict`.
 pub const SESSION_REPLY_MAX: usize = 256 * 1024;
 
 const _: () = assert!(

@@ -1,4 +1,4 @@
-//! Space in a core's log: repairs damage, moves old entries and truncates.
+//! Keeps a core's log usable by repairing damage, relocating old entries and truncating.
 
 pub(crate) mod corruption_snapshot;
 pub(crate) mod gap_repair;
@@ -9,14 +9,15 @@ mod truncation;
 use crate::log_space::gap_repair::GapRepairs;
 use crate::log_space::repairing::Repairs;
 
-/// One per shard.
+/// The state of the repairs and the truncation of one shard's log.
 pub(crate) struct LogSpace {
-    /// Segments in use at the last look at the log; a change triggers the next look.
+    /// The number of log segments that were in use at the last check for truncation. A change
+    /// triggers the next check.
     pub(crate) seen_segments: usize,
-    /// Groups of which the log holds something corrupt that no snapshot covers yet.
+    /// The slots of the groups with corrupt log entries that no snapshot covers yet.
     pub(crate) corrupt: Vec<u32>,
-    /// Blocks of the log that are repaired.
+    /// The repairs of corrupt log blocks that are in progress.
     pub(crate) repairs: Repairs,
-    /// Replicas that take back what they lost.
+    /// The replicas that are fetching the entries that they lost.
     pub(crate) gap_repairs: GapRepairs,
 }

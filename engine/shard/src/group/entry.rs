@@ -1,22 +1,25 @@
-//! One entry of a shard: a 48-byte head and the client's bytes.
+//! The format of a Raft log entry, which consists of a 48-byte head and the client's payload.
 //!
-//! Offsets of the head, little-endian (docs/formats.md, "Entry head"):
+//! The fields of the head are little-endian (docs/formats-shard.md, "Entry head"):
 //!
 //! ```text
 //!  0  u64  commit     the leader's commit index when it proposed the entry
-//!  8  u64  time       the leader's wall clock then, ns since the Unix epoch
+//!  8  u64  time       the leader's wall clock at that moment, ns since the Unix epoch
 //! 16  u128 client     the client's id
-//! 32  u64  number     the client's number of the request
+//! 32  u64  number     the number that the client gave the request
 //! 40  u8   operation  the state machine's operation
 //! 41  u8   kind       0 command, 1 empty, 2 configuration, 3 receipt of the object store
 //! 42  u8   packing    0 the client's bytes, 1 packed rows (`packing`)
-//! 43  u8   level      what the leader's program could write: see [`LEVEL`]
-//! 44  u8   guard      1 from level 2 on: programs of level 1 take any level, but only 0 here
+//! 43  u8   level      the group's format level: see [`LEVEL`]
+//! 44  u8   guard      1 from level 2 on, else 0
 //! 45  3 B  zero
 //! ```
 //!
-//! - The head and the payload are the same bytes in the log of every replica.
-//! - `payload_crc` is the checksum of the stored payload: the client's own, unless the leader packed it.
+//! - The head and the payload have the same bytes in the log of every replica.
+//! - `payload_crc` is the checksum of the stored payload. It is the client's own checksum unless
+//!   the leader packed the payload.
+//! - Versions of level 1 ignore `level` but reject a non-zero `guard`, so they cannot misread an
+//!   entry of a higher level.
 
 use bytes::Bytes;
 use raft::ids::{Index, Term};
@@ -27,34 +30,37 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 use crate::group::packing::Packed;
 use crate::limits;
 
-/// What leaders of this version write once every node can read it; 0 is format version 1. State machines learn of a higher
-/// level with the first entry that has it ([`raft::state_machine::StateMachine::raise`]), so that all replicas change
-/// their formats at the same entry.
+/// The highest format level that this version can write. Level 0 is the first format version.
+///
+/// A state machine learns of a higher level from the first entry that carries it
+/// ([`raft::state_machine::StateMachine::raise`]), so all replicas change their formats at the same
+/// entry.
 pub const LEVEL: u8 = net::handshake::LEVEL_MAX;
 
-/// Bytes of an entry's head.
+/// The size of an entry's head in bytes.
 pub const HEAD_BYTES: usize = size_of::<EntryHead>();
 
 const _: () = assert!(HEAD_BYTES == 48);
 
-/// The fixed part of an entry.
+/// The fixed-size header of a log entry.
 #[derive(Clone, Copy, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
 pub struct EntryHead {
-    /// The leader's commit index when it proposed the entry: everything up to it was committed then, so a restart may
-    /// apply that far at once.
+    /// The leader's commit index when it proposed the entry. A restart that reads this entry may
+    /// immediately apply the log up to that index.
     pub commit: U64,
-    /// The leader's wall clock, nanoseconds since the Unix epoch.
+    /// The leader's wall-clock time when it proposed the entry, in nanoseconds since the Unix
+    /// epoch.
     pub time: U64,
-    /// The client's session.
+    /// The id of the client that sent the request.
     pub client: U128,
-    /// The request's number in its session.
+    /// The number that the client gave the request, by which a retry is recognized.
     pub number: U64,
-    /// The machine's operation.
+    /// The operation that the state machine executes for this entry.
     pub operation: u8,
     kind: u8,
     packing: u8,
-    /// See [`LEVEL`].
+    /// The group's format level when the entry was proposed. See [`LEVEL`].
     pub level: u8,
     guard: u8,
     zero: [u8; 3],
@@ -63,50 +69,51 @@ pub struct EntryHead {
 /// The kind of an entry's content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EntryKind {
-    /// A client's, for the state machine.
+    /// A command for the state machine.
     Command,
-    /// No content: the first entry of a term.
+    /// An entry without a payload, such as the first entry of a leader's term.
     Empty,
-    /// The group's own membership.
+    /// A change of the group's membership.
     Configuration,
-    /// What is in the object store, see [`crate::history::offload`].
+    /// A confirmation that a range of entries is in the object store. See
+    /// [`crate::history::offload`].
     Receipt,
 }
 
-/// An entry with its bytes.
+/// A log entry with its payload.
 #[derive(Clone, Debug)]
 pub struct Entry {
-    /// Its position.
+    /// The entry's index in the group's log.
     pub index: Index,
-    /// The term in which it was proposed.
+    /// The term in which the entry was proposed.
     pub term: Term,
-    /// Its head.
+    /// The entry's fixed-size header.
     pub head: EntryHead,
     /// The client's bytes, packed if the head says so.
     pub payload: Bytes,
-    /// Their CRC-32 (IEEE), as they are here.
+    /// The CRC-32 (IEEE) of `payload` as it is stored, which may be the packed form.
     pub payload_crc: u32,
 }
 
-/// An entry head that this version cannot read.
+/// The reason why this version cannot read an entry's head.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EntryHeadError {
-    /// Wrong length.
+    /// The head has the wrong length.
     #[error("an entry head of {0} bytes; {HEAD_BYTES} expected")]
     Length(usize),
-    /// Unknown kind.
+    /// The head names an unknown kind of entry.
     #[error("an entry of unknown kind {0}")]
     Kind(u8),
     /// The head says that the payload is packed, but it cannot be unpacked.
     #[error("a packed payload that cannot be read")]
     Packing,
-    /// Reserved bytes are not zero.
+    /// The head has an unknown level or packing, or its reserved bytes are not zero.
     #[error("reserved bytes of an entry head are not zero: a newer program may have written it")]
     Reserved,
 }
 
 impl EntryHead {
-    /// The head of a client's command.
+    /// Creates the head of a client's command.
     #[must_use]
     pub fn command(commit: Index, time: u64, client: u128, number: u64, operation: u8) -> Self {
         Self {
@@ -123,14 +130,14 @@ impl EntryHead {
         }
     }
 
-    /// The same, of a payload that the leader packed.
+    /// Marks the head as that of a payload which the leader packed.
     #[must_use]
     pub const fn packed(mut self) -> Self {
         self.packing = 1;
         self
     }
 
-    /// The same head with this level, once every node supports it.
+    /// Sets the format level of the head. Every node must support that level.
     #[must_use]
     pub const fn at_level(mut self, level: u8) -> Self {
         self.level = level;
@@ -138,20 +145,20 @@ impl EntryHead {
         self
     }
 
-    /// The same head for readers without packing and levels.
+    /// Clears the packing flag and the level, for readers that know neither.
     #[must_use]
     pub const fn plain(mut self) -> Self {
         self.packing = 0;
         self.at_level(0)
     }
 
-    /// Whether the payload is packed ([`crate::group::packing`]).
+    /// Returns whether the payload is packed ([`crate::group::packing`]).
     #[must_use]
     pub const fn is_packed(&self) -> bool {
         self.packing != 0
     }
 
-    /// The head of an entry that the group itself made.
+    /// Creates the head of an entry that the group proposes itself, without a client.
     #[must_use]
     pub fn made(commit: Index, time: u64, kind: EntryKind) -> Self {
         let mut head = Self::command(commit, time, 0, 0, 0);
@@ -164,7 +171,7 @@ impl EntryHead {
         head
     }
 
-    /// Reads a head that came from disk or wire.
+    /// Parses and validates a head that was read from the disk or the network.
     pub fn parse(bytes: &[u8]) -> Result<Self, EntryHeadError> {
         let head = Self::read_from_bytes(bytes).map_err(|_| EntryHeadError::Length(bytes.len()))?;
         if head.kind > 3 {
@@ -184,7 +191,7 @@ impl EntryHead {
         is_sound.then_some(()).ok_or(EntryHeadError::Packing)
     }
 
-    /// The client.
+    /// Returns the client's id and the number of its request.
     #[must_use]
     pub fn asker(&self) -> Asker {
         Asker {
@@ -193,7 +200,7 @@ impl EntryHead {
         }
     }
 
-    /// The kind of the content.
+    /// Returns the kind of the entry's content.
     #[must_use]
     pub fn kind(&self) -> EntryKind {
         match self.kind {
@@ -205,7 +212,8 @@ impl EntryHead {
     }
 }
 
-/// Small bodies are copied, large ones lent.
+/// Prepares a received payload for being kept in memory. A small payload is copied, so that it does
+/// not pin a large receive buffer. A large one keeps sharing the buffer.
 #[must_use]
 pub fn keep(bytes: Bytes) -> Bytes {
     if bytes.len() <= limits::PAYLOAD_COPY_MAX {

@@ -1,15 +1,18 @@
-//! Eras are ranges of terms, and a group begins a new one whenever a loss is accepted.
+//! Eras are ranges of Raft terms, and a group begins a new era whenever an operator accepts a loss
+//! of data.
 //!
-//! After an accepted loss, a replica that was away may hold committed entries that the group no
-//! longer has. The jump in terms keeps the group from using their terms again, and it tells that
-//! replica to compare its log with the leader's before it follows. The wall clock chooses the era,
-//! because replicas with new disks do not remember the earlier ones.
+//! After an accepted loss, a replica that was offline may hold committed entries that the group no
+//! longer has. The jump in terms keeps the group from reusing the terms of those entries. It also
+//! signals to that replica that it must compare its log with the leader's before it follows. The
+//! new era is derived from the wall clock, because replicas with new disks do not remember the
+//! earlier eras.
 
 use raft::ids::Term;
 
 /// All terms below this one belong to the era in which a group is founded.
 const FIRST_ERA_TERMS: u64 = 1_000_000_000_000;
-/// The number of terms in each later era. A group that uses them up merely compares its logs once.
+/// The number of terms in each later era. If a group uses them up, its replicas merely compare
+/// their logs once more than necessary.
 const ERA_TERMS: u64 = 1_000_000;
 const MINUTE_NS: u64 = 60_000_000_000;
 

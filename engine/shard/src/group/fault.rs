@@ -1,4 +1,4 @@
-//! What can be wrong with a file of a group.
+//! The errors of a group's snapshots, chapters, manifests and sealed segments.
 
 use raft::state_machine::RestoreError;
 use wal::Shortage;
@@ -6,43 +6,45 @@ use wal::archive::{ArchiveError, Name};
 
 use crate::group::manifest::ManifestError;
 
-/// A file that is not what it should be.
+/// A file that is missing, damaged or unusable, together with the reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{name}: {why}")]
 pub struct Fault {
-    /// Which file.
+    /// The name of the file.
     pub name: Name,
-    /// What is wrong with it.
+    /// The reason why the file cannot be used.
     pub why: FaultKind,
 }
 
-/// What is wrong with a file.
+/// The reason why a file cannot be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FaultKind {
-    /// It cannot be read, or is not there.
+    /// The file is missing or cannot be read.
     #[error(transparent)]
     Archive(#[from] ArchiveError),
-    /// A manifest that cannot be read.
+    /// The file is a manifest that cannot be parsed.
     #[error(transparent)]
     Manifest(#[from] ManifestError),
-    /// It has another length than in its manifest.
+    /// The file's length differs from the length in its manifest.
     #[error("it holds {found} bytes, {expected} expected")]
     Length {
-        /// Its length in bytes.
+        /// The actual length in bytes.
         found: u64,
-        /// The manifest's value.
+        /// The length in bytes according to the manifest.
         expected: u64,
     },
-    /// Its hash differs from the one in its manifest.
+    /// The file's hash differs from the hash in its manifest.
     #[error("its hash does not match")]
     Hash,
-    /// The machine does not take it.
+    /// The state machine refused to restore from the file.
     #[error(transparent)]
     Machine(#[from] RestoreError),
-    /// It is no sealed segment of its group and first entry, or its header, footer or envelope is damaged.
+    /// The file is a sealed segment whose header, footer or envelope is damaged, or whose content
+    /// does not match the group and first entry in its name.
     #[error("it is not a sound sealed segment; `quorate inspect segment` shows the damage")]
     Sealed,
-    /// The state machine restored it, and the resulting digest differs from the manifest's.
+    /// The state machine restored the snapshot, but the resulting digest differs from the one in
+    /// the manifest.
     #[error("the restored state has another digest")]
     Digest,
 }
@@ -57,7 +59,7 @@ impl FaultKind {
         }
     }
 
-    /// The file is whole, and of a version that this program does not read.
+    /// Returns whether the file is intact but has a format version that this binary cannot read.
     pub(crate) fn is_of_another_version(self) -> bool {
         matches!(
             self,

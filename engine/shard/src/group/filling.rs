@@ -1,31 +1,35 @@
-//! Whether a table of the machine is nearly full, or will be before long.
+//! Detects that a table of the state machine is nearly full, or will soon be full at its present
+//! growth rate.
 
 use raft::ids::Time;
 use raft::state_machine::TableFill;
 
 use crate::limits::{self, TABLES_MAX};
 
-/// How fast each table fills, since this node looks at it.
+/// Tracks how fast each table of a state machine has grown since this node first measured it.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Filling {
     first: [Option<(TableFill, Time)>; TABLES_MAX],
-    /// The first and the last of the recent refusals for lack of room.
+    /// The times of the first and the last recent request that was refused because a table was
+    /// full.
     refused: Option<(Time, Time)>,
 }
 
 impl Filling {
-    /// A request found no room in a table.
+    /// Records that a request was refused because a table was full.
     pub(crate) fn refuses(&mut self, now: Time) {
         self.refused = Some((self.refuses_since(now).unwrap_or(now), now));
     }
 
-    /// Since when requests find no room. A large one does not before the table is full to its last row.
+    /// Returns since when requests have been refused for a full table. The row count alone does not
+    /// show this, because a large request is refused before the last row is used.
     pub(crate) fn refuses_since(&self, now: Time) -> Option<Time> {
         let (first, last) = self.refused?;
         (now.since(last) < limits::TABLE_REFUSAL_NS).then_some(first)
     }
 
-    /// Is the machine's `nth` table nearly full, or will it be full soon if it goes on as it did?
+    /// Returns whether the state machine's `nth` table is nearly full, or will soon be full at its
+    /// present growth rate.
     pub(crate) fn is_crowded(&mut self, nth: usize, table: &TableFill, now: Time) -> bool {
         let known = &mut self.first[nth.min(TABLES_MAX - 1)];
         let is_same = |first: &TableFill| first.name == table.name && first.rows <= table.rows;
@@ -59,7 +63,7 @@ mod tests {
             let mut filling = Filling::default();
             (0..2_000).find(|day| {
                 let now = Time(day * DAY);
-                // A fuller one that does not grow hides nothing.
+                // A fuller table that does not grow must not hide the one that does.
                 assert!(!filling.is_crowded(1, &table(890_000), now));
                 filling.is_crowded(0, &table(day * per_day), now)
             })

@@ -1,12 +1,15 @@
-//! The files that a group has beside the log: the manifest of its durable state, its chapters, and its sealed segments.
+//! The files that a group keeps beside the log: the manifest of its durable state, its chapters,
+//! and its sealed segments.
 //!
-//! - `manifest` is durable, and so is every file that it names. The group's hard state in the log names its digest.
-//! - A chapter is in `chapters` when it is durable and its machine reads it in place.
-//! - `strays` are durable files that the machine does not use: those of a state that a start could
-//!   not load, and those fetched for an installation that did not end. The next installation uses
-//!   them. They are removed only while the group has a complete state without them.
-//! - While a chapter of `manifest` is fetched again, the machine is empty and the other chapters
-//!   are strays.
+//! - `manifest` is durable, and so is every file that it names. The group's hard state in the log
+//!   contains the manifest's digest.
+//! - A chapter is listed in `chapters` once it is durable and the state machine reads it in place.
+//! - `strays` are durable files that the state machine does not use. They belong to a state that
+//!   could not be loaded at startup, or were fetched for a snapshot installation that did not
+//!   finish. The next installation reuses them. They are removed only while the group has a
+//!   complete state without them.
+//! - While a chapter of `manifest` is being fetched again, the state machine is empty and the other
+//!   chapters are strays.
 
 use std::collections::BTreeMap;
 
@@ -17,39 +20,42 @@ use crate::group::manifest::{FileId, Manifest, chapter_name};
 use crate::group::receipt::Receipt;
 use crate::group::sealed_segments::SealedSegments;
 
-/// One per group.
+/// The files of one group, and the flags that schedule background work on them.
 #[derive(Debug, Default)]
 pub struct GroupFiles {
-    /// The newest durable state.
+    /// The manifest of the newest durable state.
     pub manifest: Option<Manifest>,
-    /// Finished chapters, from number 0 on.
+    /// The lengths and hashes of the finished chapters, indexed by chapter number.
     pub chapters: Vec<FileId>,
-    /// Files that the machine does not use.
+    /// Durable files that the state machine does not use, but that a snapshot installation may
+    /// reuse.
     pub strays: BTreeMap<Name, FileId>,
-    /// Older states, kept while a peer fetches them: their indexes and snapshots.
+    /// The log indexes and snapshot files of older states that are kept while a peer fetches them.
     pub retired: Vec<(u64, FileId)>,
-    /// The last entry that the log holds and cannot return; 0 when there is none.
+    /// The index of the last corrupt entry in the log, which a snapshot has yet to cover, or 0 if
+    /// there is none.
     pub corrupt: Index,
-    /// Bytes of entries that entered the log since the manifest's snapshot was begun.
+    /// The bytes of entries that were appended to the log since the latest snapshot was begun.
     pub log_bytes: u64,
-    /// The machine keeps no snapshots.
+    /// True if the state machine does not support snapshots.
     pub is_plain: bool,
-    /// A newer state is being fetched, so this one gets no snapshots or chapters.
+    /// True while a newer state is being fetched. No snapshots or chapters of the present state are
+    /// written meanwhile.
     pub is_fetching: bool,
-    /// What was sealed of its log, and what of it is in the object store.
+    /// The group's sealed segments, and the ranges of entries that are in the object store.
     pub sealed: SealedSegments,
-    /// A receipt was applied since the files were looked at.
+    /// True if a receipt was applied and the shard has not reacted to it yet.
     pub has_receipt: bool,
-    /// Whether it is in the list of those with something to seal.
+    /// True while the group is queued for sealing.
     pub wants_sealing: bool,
-    /// Whether it is in the list of groups that need a snapshot.
+    /// True while the group is queued for a snapshot.
     pub wants_snapshot: bool,
-    /// Whether it is in the list of those with a chapter due.
+    /// True while the group is queued for writing a chapter.
     pub wants_chapter: bool,
 }
 
 impl GroupFiles {
-    /// The group's log confirms that these entries are in the object store.
+    /// Records that the entries named by an applied receipt are in the object store.
     pub(crate) fn received(&mut self, receipt: &Receipt) {
         let (first, last) = receipt.range();
         self.sealed.store(first, last);
@@ -74,7 +80,7 @@ impl GroupFiles {
         in_use.or_else(|| self.strays.get(&name)).copied()
     }
 
-    /// Lists the files of a state that are not on the disk, or have other bytes there.
+    /// Lists the files of a state that are missing from the disk or have different content there.
     pub(crate) fn missing<'a>(
         &'a self,
         state: &'a Manifest,
@@ -83,13 +89,15 @@ impl GroupFiles {
         state.files().filter(is_missing)
     }
 
-    /// Turns the chapters of an emptied machine into strays.
+    /// Moves all chapters to the list of unused files (`strays`), after the state machine was
+    /// emptied.
     pub(crate) fn detach_chapters(&mut self, group: u64) {
         let names = (0..).map(|number| chapter_name(group, number));
         self.strays.extend(names.zip(self.chapters.drain(..)));
     }
 
-    /// Makes a state that lacks chapters the group's own. The present one becomes a stray.
+    /// Adopts a state as the group's own although some of its chapters are missing. The files of
+    /// the previous state become unused files (`strays`).
     pub(crate) fn adopt_incomplete(&mut self, state: Manifest) {
         self.detach_chapters(state.group);
         self.strays.remove(&state.name());
@@ -100,7 +108,8 @@ impl GroupFiles {
         }
     }
 
-    /// The last entry in the newest durable state; 0 without one.
+    /// Returns the index of the last entry that the newest durable snapshot covers, or 0 without a
+    /// snapshot.
     #[must_use]
     pub fn snapshot_index(&self) -> Index {
         self.manifest
@@ -109,7 +118,7 @@ impl GroupFiles {
     }
 }
 
-/// A file's bytes as a machine is lent them.
+/// The contents of a file, wrapped so that a state machine can read them in place.
 pub(crate) struct Lent(pub(crate) Contents);
 
 impl AsRef<[u8]> for Lent {

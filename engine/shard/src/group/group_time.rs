@@ -1,27 +1,31 @@
-//! The time that a leader writes into a group's entries: its wall clock, or the group's own time where that is ahead.
+//! The time that a leader writes into a group's entries, which is its wall clock unless the group's
+//! own time is ahead of that.
 //!
-//! If a clock was once ahead by days, the group has future timestamps. Its time must not go back, but must not stop until
-//! the clocks have caught up either: a reservation of a minute would be held for days.
+//! If a clock was once ahead by days, the group has timestamps in the future. Its time must not go
+//! back. It must not stand still until the clocks have caught up either, because a pending transfer
+//! with a timeout of a minute would then be held for days.
 //!
-//! - It never goes back. While it is ahead, it runs at nine tenths of the speed, so that clocks catch up. A reservation is
-//!   then held a ninth longer, never shorter.
-//! - Like the wall clock it is only a suggestion to the state machine, which decides by the time in the log.
+//! - The group's time never goes back. While it is ahead, it is slewed to nine tenths of real
+//!   speed, so that the clocks catch up. A pending transfer is then held a ninth longer, and never
+//!   shorter.
+//! - Like the wall clock, it is only a hint to the state machine, which decides by the times in the
+//!   log.
 
 use raft::ids::Time;
 
-/// Tenths of a nanosecond by which a group's time advances per nanosecond while it is ahead.
+/// The speed of a group's time while it is ahead of the wall clock, in tenths of real speed.
 const TENTHS: u64 = 9;
 
-/// One per replica.
+/// One replica's estimate of its group's time.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct GroupTime {
-    /// The group's time, ns since the Unix epoch, and the node's clock when it was computed.
+    /// The group's time in nanoseconds since the Unix epoch, as of the monotonic time `at`.
     shown: u64,
     at: Time,
 }
 
 impl GroupTime {
-    /// What was applied has this time, at least.
+    /// Advances the group's time to at least `newest`, which is the time of an applied entry.
     pub(crate) fn saw(&mut self, newest: u64, now: Time) {
         if newest > self.passed(now) {
             (self.shown, self.at) = (newest, now);
@@ -33,7 +37,7 @@ impl GroupTime {
         self.shown.saturating_add(passed)
     }
 
-    /// The time for an entry that is proposed now.
+    /// Returns the timestamp for an entry that is proposed now.
     pub(crate) fn now(&self, now: Time, wall: u64) -> u64 {
         if self.shown <= wall {
             return wall;
@@ -41,7 +45,8 @@ impl GroupTime {
         self.passed(now).max(wall)
     }
 
-    /// The wall clock's reading when the group's time will reach a moment, or a little less.
+    /// Estimates the wall-clock time at which the group's time will reach `moment`. The estimate
+    /// may be early, but not late.
     pub(crate) fn to_wall(self, moment: u64, now: Time, wall: u64) -> u64 {
         moment.saturating_sub(self.now(now, wall) - wall)
     }
@@ -72,7 +77,7 @@ mod tests {
         let ahead = WALL + 30 * DAY;
         assert_eq!(after(time, 0), ahead);
         assert_eq!(after(time, 10 * SECOND), ahead + 9 * SECOND);
-        // Entries applied meanwhile do not advance it further.
+        // Entries that are applied meanwhile do not advance the group's time any further.
         time.saw(ahead + 9 * SECOND, Time(10 * SECOND));
         assert_eq!(after(time, 20 * SECOND), ahead + 18 * SECOND);
         assert_eq!(after(time, 400 * DAY), WALL + 400 * DAY);

@@ -1,19 +1,23 @@
-//! A replica's hard state as a record of the log: term, vote, a commit hint, and where its log begins.
+//! The log record that stores a replica's hard state: its term, its vote, a known commit index, and
+//! the snapshot on which its log is based.
 //!
 //! ```text
 //!  0  u64  term
-//!  8  u64  commit   known committed when the record was written
-//! 16  u32  vote     node id; 0 none
-//! 20  u32  flags    1: acknowledged entries are lost here, 8: term or vote may be older than what was promised,
-//!                   2: a base follows, 4: the base came from a peer
+//!  8  u64  commit   an index that was known to be committed when the record was written
+//! 16  u32  vote     node id, or 0 for no vote
+//! 20  u32  flags    1: this replica has lost entries that it acknowledged
+//!                   2: a base follows
+//!                   4: the base was fetched from a peer
+//!                   8: this replica may have forgotten a later term or vote
 //!    with flag 2:
-//! 24  u64  index    the base: entries up to here may be gone, a manifest holds their effect
-//! 32  u64  term     of the entry there
-//! 40  u128 digest   XXH3 of the manifest's bytes
+//! 24  u64  index    the base: a snapshot replaces the entries up to this index
+//! 32  u64  term     the term of the entry at that index
+//! 40  u128 digest   XXH3 of the snapshot's manifest
 //! ```
 //!
-//! - The newest record of a group is complete: each repeats the earlier ones.
-//! - With flag 1, the record's own index and term are where the log ended before the loss; index 0 if that is unknown.
+//! - Each record contains the full hard state, so only a group's newest record matters.
+//! - With flag 1, the index and term in the log's record header say where the log ended before the
+//!   loss. The index is 0 if that is unknown.
 
 use raft::config::Damage;
 use raft::effects::HardState;
@@ -21,9 +25,9 @@ use raft::ids::{EntryId, Index, NodeId, Term};
 use zerocopy::little_endian::{U32, U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-/// Bytes of a hard state without a base.
+/// The size in bytes of an encoded hard state that names no snapshot as its base.
 pub const HARD_STATE_BYTES: usize = size_of::<Fixed>();
-/// Bytes of a hard state with a base.
+/// The size in bytes of an encoded hard state that names a snapshot as its base.
 pub const HARD_STATE_BYTES_MAX: usize = HARD_STATE_BYTES + size_of::<WireBase>();
 
 const ENTRIES_LOST: u32 = 1;
@@ -31,27 +35,29 @@ const VOTES_LOST: u32 = 8;
 const BASED: u32 = 2;
 const FETCHED: u32 = 4;
 
-/// The contents of a record.
+/// A replica's hard state as it is stored in the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HardStateRecord {
-    /// Term and vote.
+    /// The replica's current term and its vote in that term.
     pub state: HardState,
-    /// Known to be committed: a restart may apply the entries before the record up to this index.
+    /// An index that is known to be committed. A restart may apply the entries that precede this
+    /// record up to this index.
     pub commit: Index,
-    /// Losses of this replica that are not repaired yet.
+    /// The kind of data that this replica has lost and not yet recovered.
     pub damage: Damage,
-    /// Where the log begins, once it does not begin at 1.
+    /// The snapshot on which the log is based, if there is one.
     pub base: Option<Base>,
 }
 
-/// The durable state that replaces the entries up to an index.
+/// The durable snapshot that replaces a group's log entries up to an index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Base {
-    /// The last entry in it.
+    /// The last entry that the snapshot covers.
     pub last: EntryId,
-    /// XXH3 of the manifest that lists it.
+    /// The XXH3 hash of the snapshot's manifest.
     pub digest: u128,
-    /// It came from a peer: what the log held before it does not lead to it.
+    /// True if the snapshot was fetched from a peer. The entries that precede it in this node's log
+    /// may then belong to a different history.
     pub is_fetched: bool,
 }
 
@@ -75,13 +81,13 @@ struct WireBase {
 const _: () = assert!(HARD_STATE_BYTES == 24 && HARD_STATE_BYTES_MAX == 56);
 const _: () = assert!(HARD_STATE_BYTES_MAX <= wal::HEAD_BYTES_MAX);
 
-/// Bytes that are no hard state.
+/// The error for bytes that are not a valid hard state record. It holds their length.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a hard state record of {0} bytes cannot be read")]
 pub struct HardStateError(pub usize);
 
 impl HardStateRecord {
-    /// Appends the record's bytes.
+    /// Appends the encoded record to `to`.
     pub fn encode(&self, to: &mut Vec<u8>) {
         let mut flags = match self.damage {
             Damage::None => 0,
@@ -108,10 +114,10 @@ impl HardStateRecord {
         }
     }
 
-    /// Parses a record from the disk.
+    /// Parses a record that was read from the disk.
     ///
     /// # Errors
-    /// When its length or a value is invalid.
+    /// If its length or one of its values is invalid.
     pub fn parse(bytes: &[u8]) -> Result<Self, HardStateError> {
         let error = HardStateError(bytes.len());
         let (fixed, rest) = Fixed::read_from_prefix(bytes).map_err(|_| error)?;

@@ -1,4 +1,5 @@
-//! One entry as it travels alone, from one node's log to another one's.
+//! The wire format of a single log entry that one node fetches from another outside of Raft's
+//! replication.
 
 use bytes::Bytes;
 use raft::ids::{Index, Term};
@@ -7,15 +8,16 @@ use zerocopy::{FromBytes, IntoBytes};
 
 use crate::group::entry::{Entry, EntryHead, HEAD_BYTES};
 
-/// Bytes before the payload of an entry that is sent alone: its term and its head.
+/// The number of bytes that precede the payload of a fetched entry, which hold its term and its
+/// head.
 const LONE_HEAD_BYTES: usize = 8 + HEAD_BYTES;
 
-/// The bytes of an entry that is sent alone, before its payload.
+/// Encodes the term and the head that precede the payload of a fetched entry.
 pub(crate) fn lone_head(term: u64, head: &[u8]) -> Vec<u8> {
     [&term.to_le_bytes(), head].concat()
 }
 
-/// Reads an entry that was sent alone.
+/// Parses and validates an entry that was fetched from a peer.
 pub(crate) fn lone_entry(bulk: &Bytes, index: Index) -> Option<Entry> {
     let term = u64::read_from_bytes(bulk.get(..8)?).ok()?;
     let head = EntryHead::parse(bulk.get(8..LONE_HEAD_BYTES)?).ok()?;

@@ -1,5 +1,5 @@
-//! The manifest: the files of a group's state at an index (snapshot, chapters, sealed segments), each with length and
-//! hash.
+//! The manifest, which lists the files of a group's state at one log index with their lengths and
+//! hashes.
 //!
 //! ```text
 //!  0  4 B  "QRMF"          48  u32 membership bytes    64  file  the snapshot
@@ -10,9 +10,10 @@
 //! 32  u128 digest of the state           file: u64 length, u128 XXH3 of its bytes
 //! ```
 //!
-//! - A restart or a peer needs nothing else to restore the state. Its last 16 bytes are checked before anything else is
-//!   used.
-//! - Two replicas that took a snapshot at one index write the same manifest, but for sealed segments.
+//! - A restart or a peer needs only the manifest and the files that it lists to restore the state.
+//! - The checksum in the last 16 bytes is verified before any field is used.
+//! - Two replicas that take a snapshot at the same index write the same manifest, except for the
+//!   list of sealed segments.
 
 use raft::ids::{EntryId, Index, Term};
 use raft::membership::Membership;
@@ -25,21 +26,23 @@ use crate::limits;
 
 const MAGIC: [u8; 4] = *b"QRMF";
 const VERSION: u32 = 1;
-/// The membership has a target, which older programs would take for damage.
+/// The format version of a manifest whose membership includes a target configuration. Older
+/// binaries would otherwise report such a manifest as damaged.
 const VERSION_WITH_TARGET: u32 = 2;
 const DIGEST_BYTES: usize = size_of::<u128>();
 
 /// Identifies a file's content.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FileId {
-    /// Bytes.
+    /// The length of the file in bytes.
     pub length: u64,
-    /// XXH3 (128 bits) of them. Finds every accident; it is no protection against an adversary among the nodes.
+    /// The 128-bit XXH3 hash of the file. It detects accidental corruption, but does not protect
+    /// against a malicious node.
     pub hash: u128,
 }
 
 impl FileId {
-    /// Of these bytes.
+    /// Computes the length and hash of `bytes`.
     #[must_use]
     pub fn of(bytes: &[u8]) -> Self {
         Self {
@@ -49,46 +52,46 @@ impl FileId {
     }
 }
 
-/// A sealed segment of the log.
+/// The manifest's record of one sealed segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SealedId {
-    /// Its first entry.
+    /// The index of the segment's first entry.
     pub first: Index,
-    /// Its last entry.
+    /// The index of the segment's last entry.
     pub last: Index,
-    /// Its file.
+    /// The length and hash of the segment's file.
     pub file: FileId,
 }
 
-/// The list.
+/// The list of files that make up a group's state at one log index.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Manifest {
-    /// The group of the state.
+    /// The group to which the state belongs.
     pub group: u64,
-    /// The last entry included.
+    /// The last entry that the state includes.
     pub last: EntryId,
-    /// The state hash there.
+    /// The digest of the state after that entry was applied.
     pub digest: u128,
-    /// The configuration there.
+    /// The group's membership as of that entry.
     pub membership: Membership,
-    /// The snapshot.
+    /// The length and hash of the snapshot file.
     pub image: FileId,
-    /// The chapters that the snapshot counts on, from number 0 on.
+    /// The chapters that the snapshot refers to, indexed by chapter number.
     pub chapters: Vec<FileId>,
-    /// Sealed segments of the log before it, ascending.
+    /// The sealed segments with entries before the snapshot, in ascending order.
     pub sealed: Vec<SealedId>,
 }
 
-/// Bytes that are no manifest.
+/// The reason why some bytes are not a valid manifest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ManifestError {
-    /// The last 16 bytes do not match the ones before.
+    /// The checksum in the last 16 bytes does not match the content.
     #[error("its checksum does not match")]
     Damaged,
-    /// A version that this program does not read.
+    /// The manifest has a format version that this binary cannot read.
     #[error("its version {0} is not known")]
     Version(u32),
-    /// Whole, and yet not a manifest.
+    /// The checksum matches, but the fields are invalid or inconsistent.
     #[error("its fields contradict each other")]
     Malformed,
 }
@@ -148,7 +151,7 @@ fn count(number: usize) -> U32 {
 }
 
 impl Manifest {
-    /// Its bytes, and the digest that ends them.
+    /// Returns the encoded manifest and the checksum with which it ends.
     #[must_use]
     pub fn encode(&self) -> (Vec<u8>, u128) {
         let mut membership = Vec::new();
@@ -184,10 +187,10 @@ impl Manifest {
         (to, digest)
     }
 
-    /// Reads a manifest that came from disk or wire; also returns the digest that ends it.
+    /// Parses a manifest from the disk or the network, and returns it with its checksum.
     ///
     /// # Errors
-    /// When the bytes are damaged or no manifest.
+    /// If the bytes are damaged or are not a manifest.
     pub fn parse(bytes: &[u8]) -> Result<(Self, u128), ManifestError> {
         let (body, end) = bytes
             .split_last_chunk::<DIGEST_BYTES>()
@@ -245,32 +248,32 @@ impl Manifest {
         target.map_or(VERSION, |_| VERSION_WITH_TARGET)
     }
 
-    /// Its own name.
+    /// Returns the name of the manifest's own file.
     #[must_use]
     pub fn name(&self) -> Name {
         manifest_name(self.group, self.last.index)
     }
 
-    /// The snapshot's name.
+    /// Returns the name of the snapshot file.
     #[must_use]
     pub fn snapshot_name(&self) -> Name {
         snapshot_name(self.group, self.last.index)
     }
 
-    /// The chapters' files, in order.
+    /// Returns the name, length and hash of each chapter, in order.
     pub fn chapter_files(&self) -> impl Iterator<Item = (Name, FileId)> + '_ {
         let chapters = (0..).zip(&self.chapters);
         chapters.map(|(number, file)| (chapter_name(self.group, number), *file))
     }
 
-    /// The files that the state is made of: the chapters, then the snapshot.
+    /// Returns the files that make up the state: first the chapters, then the snapshot.
     pub fn files(&self) -> impl Iterator<Item = (Name, FileId)> + '_ {
         self.chapter_files()
             .chain([(self.snapshot_name(), self.image)])
     }
 }
 
-/// The manifest of a group at an index.
+/// Returns the file name of a group's manifest at a log index.
 #[must_use]
 pub fn manifest_name(group: u64, index: Index) -> Name {
     Name {
@@ -280,7 +283,7 @@ pub fn manifest_name(group: u64, index: Index) -> Name {
     }
 }
 
-/// The snapshot of a group at an index.
+/// Returns the file name of a group's snapshot at a log index.
 #[must_use]
 pub fn snapshot_name(group: u64, index: Index) -> Name {
     Name {
@@ -290,7 +293,7 @@ pub fn snapshot_name(group: u64, index: Index) -> Name {
     }
 }
 
-/// A chapter of a group.
+/// Returns the file name of a group's chapter.
 #[must_use]
 pub fn chapter_name(group: u64, number: u64) -> Name {
     Name {
@@ -365,7 +368,7 @@ mod tests {
         }
     }
 
-    /// Changes a byte and makes the digest right again.
+    /// Changes one byte of a manifest, corrects the checksum, and parses the result.
     fn forged(at: usize, value: u8) -> Result<(Manifest, u128), ManifestError> {
         let (mut bytes, _) = manifest(2, 1).encode();
         bytes[at] = value;

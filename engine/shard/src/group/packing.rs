@@ -1,18 +1,21 @@
-//! Packs large payloads: sends and stores them without the bytes that their rows share.
+//! Packing, which compresses a payload by leaving out the bytes that all of its rows have in
+//! common.
 //!
-//! A batch of transfers is an array of rows of 128 bytes, most of which are the same in all of them. The leader packs it
-//! before it is proposed; log, peers, sealed segments and the object store have the packed form. State machines and
-//! clients see what the client sent.
+//! A batch of transfers is an array of 128-byte rows, and most byte positions hold the same value
+//! in every row. The leader packs the batch before it proposes it. The log, the peers, sealed
+//! segments and the object store hold the packed form, while state machines and clients see the
+//! original bytes.
 //!
 //! ```text
-//! 0  u32  crc     CRC-32 of the client's bytes, as the client computed it
-//! 4  u32  bytes   how many they are
-//! 8       blocks of up to 512 rows each (crate `rows`), of all whole rows but the last
-//!         the rest as it was: the last whole row, and what follows it
+//! 0  u32  crc     CRC-32 of the original payload, as the client computed it
+//! 4  u32  bytes   length of the original payload
+//! 8       all complete rows except the last, in blocks of up to 512 rows (crate `rows`)
+//!         the last complete row and any bytes after it, unchanged
 //! ```
 //!
-//! - An entry's head says whether its payload is packed. Entries from a peer or the log are checked once.
-//! - A payload is packed only if it becomes smaller by a quarter at least.
+//! - An entry's head says whether its payload is packed. A packed payload is validated once, when
+//!   it arrives from a peer or is read from the log.
+//! - A payload is packed only if that makes it at least a quarter smaller.
 
 use bytes::Bytes;
 use rows::{BLOCK_ROWS, Block, ROW_BYTES};
@@ -20,13 +23,13 @@ use rows::{BLOCK_ROWS, Block, ROW_BYTES};
 use crate::group::entry::Entry;
 use crate::limits::PAYLOAD_BYTES_MAX;
 
-/// Payloads with fewer rows are left as they are.
+/// The minimum number of rows that a payload must have to be packed.
 const ROWS_MIN: usize = 4;
 
-/// Rows that show whether it is worth while.
+/// The number of leading rows that are sampled to estimate whether packing pays off.
 const ROWS_TRIED: usize = 16;
 
-/// The packed form of a payload with this checksum; `None` if it would not be much smaller.
+/// Packs a payload whose checksum is `crc`. Returns `None` if that would save less than a quarter.
 #[must_use]
 pub fn pack(plain: &[u8], crc: u32) -> Option<Bytes> {
     let (all, _) = plain.as_chunks::<ROW_BYTES>();
@@ -49,7 +52,7 @@ pub fn pack(plain: &[u8], crc: u32) -> Option<Bytes> {
     is_smaller(to.len(), plain.len()).then(|| to.into())
 }
 
-/// A packed payload, read in place.
+/// A view of a packed payload that borrows its bytes.
 #[derive(Clone, Copy, Debug)]
 pub struct Packed<'a> {
     crc: u32,
@@ -58,7 +61,7 @@ pub struct Packed<'a> {
 }
 
 impl<'a> Packed<'a> {
-    /// The packed payload of these bytes; `None` if they are none.
+    /// Parses and validates a packed payload. Returns `None` if it is malformed.
     #[must_use]
     pub fn parse(bytes: &'a [u8]) -> Option<Self> {
         let packed = Self::trusted(bytes)?;
@@ -69,7 +72,7 @@ impl<'a> Packed<'a> {
         (rest.len() == packed.rest_bytes()).then_some(packed)
     }
 
-    /// The same of an entry that was checked before.
+    /// Parses only the header of a packed payload that was validated earlier.
     fn trusted(bytes: &'a [u8]) -> Option<Self> {
         let (crc, rest) = bytes.split_first_chunk()?;
         let (bytes, blocks) = rest.split_first_chunk()?;
@@ -80,7 +83,7 @@ impl<'a> Packed<'a> {
             .then_some(Self { crc, bytes, blocks })
     }
 
-    /// Rows of each block.
+    /// Returns the number of rows in each block.
     fn rows_of_blocks(&self) -> impl Iterator<Item = usize> + use<> {
         let rows = self.bytes / ROW_BYTES - 1;
         (0..rows)
@@ -88,21 +91,22 @@ impl<'a> Packed<'a> {
             .map(move |first| BLOCK_ROWS.min(rows - first))
     }
 
-    /// Bytes that stand as they were, behind the blocks.
+    /// Returns the number of bytes that follow the blocks unpacked.
     const fn rest_bytes(&self) -> usize {
         ROW_BYTES + self.bytes % ROW_BYTES
     }
 
-    /// The client's own checksum of its bytes.
+    /// Returns the checksum that the client computed over the original payload.
     #[must_use]
     pub const fn crc(&self) -> u32 {
         self.crc
     }
 
-    /// The client's bytes, written to `to`, which only grows.
+    /// Unpacks the original payload into the buffer `to` and returns it. The buffer grows as needed
+    /// and never shrinks.
     ///
     /// # Panics
-    /// If the payload was not checked.
+    /// If the payload was not validated.
     pub fn unpack<'b>(&self, to: &'b mut Vec<u8>) -> &'b [u8] {
         if to.len() < self.bytes {
             to.resize(self.bytes, 0);
@@ -121,7 +125,7 @@ impl<'a> Packed<'a> {
 }
 
 impl Entry {
-    /// Its payload's packed form, if it has one.
+    /// Returns a view of the payload if it is packed.
     #[must_use]
     pub fn packed(&self) -> Option<Packed<'_>> {
         let packed = self
@@ -131,14 +135,15 @@ impl Entry {
         packed.map(|packed| packed.expect("it was checked when it came here"))
     }
 
-    /// Bytes of what the client sent.
+    /// Returns the length of the payload as the client sent it.
     #[must_use]
     pub fn plain_bytes(&self) -> usize {
         self.packed()
             .map_or(self.payload.len(), |packed| packed.bytes)
     }
 
-    /// What the client sent; `room` is used for it where it is packed.
+    /// Returns the payload as the client sent it. A packed payload is unpacked into the scratch
+    /// buffer `room`.
     #[must_use]
     pub fn plain<'a>(&'a self, room: &'a mut Vec<u8>) -> &'a [u8] {
         match self.packed() {
@@ -152,7 +157,8 @@ impl Entry {
 mod tests {
     use super::{Packed, pack};
 
-    /// Rows that rise in their first bytes, and a rest.
+    /// Builds a payload of `rows` rows that differ only in their first two bytes, followed by
+    /// `rest` more bytes.
     fn payload(rows: usize, rest: usize) -> Vec<u8> {
         let mut payload = vec![0; rows * 128 + rest];
         for (number, row) in payload.chunks_mut(128).enumerate() {

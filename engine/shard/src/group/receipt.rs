@@ -1,17 +1,23 @@
-//! Receipts: entries in a group's log that confirm what is in the object store.
+//! Receipts, which are entries in a group's log that confirm that a range of entries is in the
+//! object store.
 //!
-//! A receipt is the payload of an entry of kind 3, little-endian:
+//! A receipt is the payload of an entry of kind 3. Its fields are little-endian:
 //!
 //! ```text
-//!  0  u64 since    everything from here to `last` is in the store      24  u64 bytes   of that file
-//!  8  u64 first    of the file that this receipt is for                32  u64 number  of the manifest that names it
-//! 16  u64 last                                                         40  u64 zero    48  32 B  BLAKE3 of the file
+//!  0  u64  since   all entries from this index up to `last` are in the store
+//!  8  u64  first   the first entry of the uploaded file
+//! 16  u64  last    the last entry of the uploaded file
+//! 24  u64  bytes   the length of that file
+//! 32  u64  number  the number of the store's manifest that lists the file
+//! 40  u64  zero
+//! 48  32 B hash    BLAKE3 of the file
 //! ```
 
 use zerocopy::little_endian::U64;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-/// What the store holds, read back and named by its manifest.
+/// A confirmation that a sealed segment was uploaded to the object store, read back, and listed in
+/// the store's manifest.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
@@ -29,8 +35,9 @@ pub struct Receipt {
 const _: () = assert!(size_of::<Receipt>() == 80, "as drawn");
 
 impl Receipt {
-    /// For the file `first..=last` of `bytes` bytes with this BLAKE3 hash, named by manifest `number`; everything from
-    /// `since` on up to it is in the store too.
+    /// Creates the receipt for a file with the entries `first..=last`, a length of `bytes` and the
+    /// BLAKE3 hash `hash`. The store's manifest `number` lists the file, and the store also holds
+    /// all earlier entries from `since` on.
     #[must_use]
     pub fn new(
         since: u64,
@@ -50,7 +57,8 @@ impl Receipt {
         }
     }
 
-    /// Reads the payload of an entry; `None` when it is no receipt that could be right.
+    /// Parses the payload of a receipt entry. Returns `None` if it is malformed or its indexes are
+    /// out of order.
     #[must_use]
     pub fn parse(payload: &[u8]) -> Option<Self> {
         let receipt = Self::read_from_bytes(payload).ok()?;
@@ -59,7 +67,7 @@ impl Receipt {
         (is_sound && receipt.zero.get() == 0).then_some(receipt)
     }
 
-    /// The entries that it confirms: first and last.
+    /// Returns the first and the last index of the entries that are confirmed to be in the store.
     #[must_use]
     pub const fn range(&self) -> (u64, u64) {
         (self.since.get(), self.last.get())

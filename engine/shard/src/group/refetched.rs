@@ -1,7 +1,9 @@
-//! Entries from peers that fill holes of the log in memory only, kept until they are sealed.
+//! Keeps entries that were fetched from peers to fill holes in a damaged log, until they are
+//! sealed.
 //!
-//! - Where all replicas are damaged, the first one that is complete sends its state to the others, which replaces their logs:
-//!   these copies are then the last ones of the history.
+//! These entries exist only in memory on this node. If all replicas are damaged, the first one that
+//! is repaired sends its snapshot to the others, and that replaces their logs. The entries kept
+//! here are then the last copies of that part of the history.
 
 use std::collections::BTreeMap;
 
@@ -9,10 +11,10 @@ use bytes::Bytes;
 use raft::ids::{Index, Term};
 use wal::OwnedRecord;
 
-/// Bytes that one group keeps; later entries are left to backfill.
+/// The maximum bytes of fetched entries that one group keeps. Further entries are left to backfill.
 const BYTES_MAX: usize = 16 << 20;
 
-/// One per replica.
+/// The entries that one replica fetched to fill holes in its log, by index.
 #[derive(Debug, Default)]
 pub(crate) struct Refetched {
     records: BTreeMap<u64, OwnedRecord>,
@@ -23,14 +25,15 @@ impl Refetched {
     pub(crate) fn keep(&mut self, record: OwnedRecord) {
         self.bytes += size_of::<OwnedRecord>() + record.head.len() + record.payload.len();
         if self.bytes <= BYTES_MAX {
-            // A slice would hold its whole receive buffer.
+            // Copy the payload, because a slice would pin its entire receive buffer.
             let payload = Bytes::copy_from_slice(&record.payload);
             self.records
                 .insert(record.index, OwnedRecord { payload, ..record });
         }
     }
 
-    /// The entry, unless one of another term has superseded it.
+    /// Returns the kept entry at `index` if it has the term `term`. An entry of another term was
+    /// superseded.
     pub(crate) fn get(&self, index: Index, term: Term) -> Option<OwnedRecord> {
         let record = self.records.get(&index.0);
         record.filter(|record| record.term == term.0).cloned()

@@ -1,9 +1,11 @@
-//! One group's replica on this core: its consensus, its state machine, and the requests that wait for entries.
+//! One group's replica on this core: its Raft instance, its state machine, and the requests that
+//! wait for them.
 //!
-//! - `applied <= commit`; entries are applied once, in order.
-//! - `asked` is sorted by index and holds only entries that this replica proposed in `asked_term`.
+//! - `applied <= commit`, and each entry is applied once and in order.
+//! - `asked` is sorted by index and holds only requests that this replica proposed in `asked_term`.
 //! - The window holds every entry above `min(applied, durable)`.
-//! - While `is_void` the machine holds no state that belongs to `applied`: it applies and reads nothing.
+//! - While `is_void` is set, the state machine does not hold the state at `applied`. The replica
+//!   then applies no entries and serves no reads.
 
 use std::collections::VecDeque;
 
@@ -29,136 +31,147 @@ use crate::group::stall::Stall;
 use crate::group::window::Window;
 use crate::mutants::{Mutant, is_planted};
 
-/// One per group and core.
+/// This node's replica of one Raft group.
 #[derive(Debug)]
 pub struct Replica<M> {
-    /// Its group.
+    /// The group to which the replica belongs.
     pub group: GroupId,
-    /// The group's agreement, as far as this node is concerned.
+    /// This node's Raft instance for the group.
     pub raft: Raft,
-    /// The group's state.
+    /// The state machine to which committed entries are applied.
     pub machine: M,
-    /// The newest entries' bytes.
+    /// The newest log entries, which are kept in memory.
     pub window: Window,
-    /// Requests admitted and not yet proposed, in order of arrival.
+    /// Write requests that were admitted but not yet proposed, in order of arrival.
     pub waiting: VecDeque<Request>,
-    /// Requests proposed and not yet answered.
+    /// Write requests that were proposed but not yet answered.
     pub asked: VecDeque<Asked>,
-    /// How many of `asked`, from the front, have a durable timestamp.
+    /// The number of requests at the front of `asked` whose `durable` timestamp is set.
     pub asked_durable: usize,
-    /// How many of `asked`, from the front, have a committed timestamp.
+    /// The number of requests at the front of `asked` whose `committed` timestamp is set.
     pub asked_committed: usize,
-    /// The term in which `asked` was proposed.
+    /// The term in which the requests in `asked` were proposed.
     pub asked_term: Term,
-    /// Linearizable reads that were admitted and not yet passed to the core.
+    /// Linearizable reads that were admitted but not yet passed to Raft.
     pub waiting_reads: Vec<Request>,
-    /// Linearizable reads that wait for their confirmation, many to one.
+    /// Linearizable reads that wait for Raft to confirm a read index. Each batch shares one
+    /// confirmation.
     pub reads: Vec<(ReadId, Vec<Request>)>,
-    /// Confirmed reads that wait until the index is applied.
+    /// Linearizable reads with a confirmed read index, which wait until that index is applied.
     pub confirmed: Vec<(Index, Request)>,
-    /// Everything up to it may be applied.
+    /// The commit index, up to which entries may be applied.
     pub commit: Index,
-    /// Everything up to it is applied.
+    /// The index of the last entry that was applied to the state machine.
     pub applied: Index,
-    /// Entries up to it are durable here, unless they were superseded since.
+    /// The index up to which this node's log is durable. It is lowered when entries are superseded.
     pub durable: Index,
-    /// How often a suffix was superseded: distinguishes a completed write from an outdated one.
+    /// The number of times that a suffix of the log was superseded. A write that began under an
+    /// older count does not advance `durable`.
     pub cuts: u64,
-    /// Term and vote as last written to the log.
+    /// The term and vote that were last written to the log.
     pub recorded: HardState,
-    /// The beginning of the log, which every hard state repeats.
+    /// The snapshot on which the log is based. Every hard state record repeats it.
     pub base: Option<Base>,
-    /// Losses according to the newest hard state in the log.
+    /// The kind of data loss that the newest hard state in the log records.
     pub marked: Damage,
-    /// The newest configuration that the log shows behind a loss. It counts for nothing, but names peers to repair from.
+    /// The newest configuration that was found in the log after a damaged part. Raft does not use
+    /// it, but it names peers from which the log can be repaired.
     pub(crate) behind_loss: Option<Box<Membership>>,
     pub(crate) shown_terms: ShownTerms,
-    /// The last reported leader and term.
+    /// The term and the leader that were last reported in a notice.
     pub led_by: Option<(Term, NodeId)>,
-    /// When the leader last changed or was lost, and when the replica last lost data; the start, at first.
+    /// The time at which the leader last changed or was lost. `damaged_since` is the time at which
+    /// the replica last lost data. Both are initially the time of the start.
     pub(crate) led_since: Time,
     pub(crate) damaged_since: Time,
-    /// The table of the state machine that is full or nearly full, and since when.
+    /// The table of the state machine that is full or nearly full, and the time since which it has
+    /// been.
     pub(crate) crowded: Option<(TableFill, Time)>,
     pub(crate) filling: Filling,
     pub(crate) stall: Stall,
-    /// The replica may follow the leader of this term, although that term is of a later era.
+    /// The term of a leader that this replica may follow although a data loss was accepted before
+    /// that term, because their logs were compared or need no comparison.
     pub(crate) compared_term: Term,
     pub(crate) refetched: Refetched,
-    /// Older chapters that are still to be read.
+    /// The numbers of older chapters that stay in the page cache because the state machine will
+    /// read them again.
     pub(crate) warm: Vec<u64>,
-    /// The highest level that the machine was told.
+    /// The highest format level that was passed to the state machine.
     pub level: u8,
-    /// Every node can read packed entries: all have confirmed it, or the log already has some.
+    /// True if every node can read packed entries, because all nodes have confirmed it or the log
+    /// already has such entries.
     pub packs: bool,
-    /// The group's level, as far as it is known here: its new entries have it.
+    /// The group's format level as far as this replica knows it. New entries carry this level.
     pub writes: u8,
-    /// The machine is being given another state.
+    /// True while the state machine has no valid state, because a snapshot is being restored or a
+    /// chapter is missing.
     pub is_void: bool,
-    /// What is kept beside the log.
+    /// The group's snapshot, chapters and sealed segments.
     pub files: GroupFiles,
-    /// The time of its entries.
+    /// The source of the timestamps for new entries.
     pub(crate) time: GroupTime,
-    /// It is in the list of replicas with something to propose or to confirm.
+    /// True while the replica is queued for proposing writes or confirming reads.
     pub is_asking: bool,
-    /// It is in the list of replicas with something to apply.
+    /// True while the replica is queued for applying entries.
     pub is_ready: bool,
-    /// It is in the list of replicas that were touched.
+    /// True while the replica is in the shard's list of replicas that received input.
     pub is_touched: bool,
 }
 
-/// A client's request, checked.
+/// A client's request that has passed validation.
 #[derive(Clone, Debug)]
 pub struct Request {
     /// The client's connection.
     pub connection: ConnectionId,
     /// The request's head.
     pub head: RequestHead,
-    /// Its body.
+    /// The body of the request.
     pub payload: Bytes,
-    /// CRC-32 of the body: as the client computed it and the transport verified it, or of the packed one.
+    /// The CRC-32 of `payload`. It is the client's own checksum, which the transport verified,
+    /// unless the body was packed.
     pub payload_crc: u32,
-    /// The body is packed.
+    /// True if the body was packed.
     pub is_packed: bool,
-    /// Its way so far.
+    /// The times at which the request completed each stage so far.
     pub stamps: Stamps,
 }
 
-/// A request that is in the log.
+/// A write request that was proposed and waits for its entry to be applied.
 #[derive(Clone, Copy, Debug)]
 pub struct Asked {
-    /// Where.
+    /// The log index of the request's entry.
     pub index: Index,
     /// The client's connection.
     pub connection: ConnectionId,
     /// The request's head.
     pub head: RequestHead,
-    /// Its way so far.
+    /// The times at which the request completed each stage so far.
     pub stamps: Stamps,
 }
 
-/// When a request passed from one stage to the next; each is the end of a stage and the beginning of
-/// the following one.
+/// The times at which a request passed from one stage to the next. Each time ends one stage and
+/// begins the following one.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Stamps {
-    /// First byte there.
+    /// The time at which the first byte of the request arrived.
     pub began: Time,
-    /// Whole and verified.
+    /// The time at which the request had arrived completely and its checksum was verified.
     pub arrived: Time,
-    /// Checked by a turn.
+    /// The time at which a turn validated the request.
     pub received: Time,
-    /// In the group's log.
+    /// The time at which the request was proposed to Raft.
     pub decided: Time,
-    /// Durable here, or committed if that came first.
+    /// The time at which the entry became durable on this node, or was committed if that came
+    /// first.
     pub durable: Time,
-    /// Committed.
+    /// The time at which the entry was committed.
     pub committed: Time,
-    /// Applied.
+    /// The time at which the entry was applied.
     pub applied: Time,
 }
 
 impl Stamps {
-    /// Of a request that is answered without the log.
+    /// Creates the timestamps of a request that is answered without a log entry.
     pub(crate) fn without_entry(received: Time, answered: Time) -> Self {
         Self {
             began: received,
@@ -171,9 +184,12 @@ impl Stamps {
 }
 
 impl<M: StateMachine> Replica<M> {
-    /// How many bytes of the state wait in memory for their chapter, and the limit. A burst may use the whole limit. The
-    /// closer the next snapshot, which is taken after `snapshot_bytes` of log, the lower the limit, because the snapshot
-    /// contains these bytes as well.
+    /// Returns the bytes of state that wait in memory to be written to a chapter, and their current
+    /// limit.
+    ///
+    /// A burst may use the state machine's full limit. A snapshot has to include these bytes, so
+    /// the limit falls to a quarter as the log approaches `snapshot_bytes`, where the next snapshot
+    /// is taken.
     #[must_use]
     pub fn backlog(&self, snapshot_bytes: u64) -> (u64, u64) {
         let (waits, most) = self.machine.backlog();
@@ -183,21 +199,26 @@ impl<M: StateMachine> Replica<M> {
         (waits, most - u64::try_from(taken).unwrap_or(most))
     }
 
-    /// Half of the memory is near, where a learner stops taking entries, or the lower limit before a snapshot.
+    /// Returns whether chapters must be written urgently. That is so when the state that waits for
+    /// them approaches half of its limit, where a learner stops taking entries, or the lower limit
+    /// that applies before a snapshot.
     pub(crate) fn needs_chapters_soon(&self, snapshot_bytes: u64) -> bool {
         let (waits, most) = self.machine.backlog();
         8 * waits > 3 * most || 4 * waits > 3 * self.backlog(snapshot_bytes).1
     }
 
-    /// The limit of bytes that wait for a chapter is reached, and a chapter is being made.
+    /// Returns whether new writes must wait (backpressure), because the state that waits for a
+    /// chapter has reached its limit and a chapter is due.
     #[must_use]
     pub fn is_crowded(&self, snapshot_bytes: u64) -> bool {
         let (waits, most) = self.backlog(snapshot_bytes);
         most > 0 && waits >= most && self.machine.due_chapter().is_some()
     }
 
-    /// The limit is exceeded by half: the leader, which keeps to its own limit, makes chapters faster than this replica.
-    /// A learner stops at half of the limit, so that it has room when it gets a vote or the lead.
+    /// Returns whether this follower must stop taking entries because it writes chapters more
+    /// slowly than its leader. A voter stops when the state that waits for chapters exceeds its
+    /// limit by half. A learner stops at half of the limit, so that it has capacity left when it
+    /// becomes a voter or the leader.
     pub(crate) fn is_overrun(&self) -> bool {
         let (waits, most) = self.machine.backlog();
         let is_learner = || !self.raft.membership().is_voter(self.raft.id());
@@ -205,13 +226,13 @@ impl<M: StateMachine> Replica<M> {
         most > 0 && is_over && self.machine.due_chapter().is_some()
     }
 
-    /// The time for entries that are proposed now.
+    /// Returns the timestamp for entries that are proposed now.
     pub(crate) fn entry_time(&mut self, now: Time, wall: u64) -> u64 {
         self.time.saw(self.machine.time(), now);
         self.time.now(now, wall)
     }
 
-    /// The wall clock's reading when the group's time will reach this moment.
+    /// Estimates the wall-clock time at which the group's time will reach `moment`.
     pub(crate) fn on_wall(&mut self, moment: u64, now: Time, wall: u64) -> u64 {
         self.time.saw(self.machine.time(), now);
         self.time.to_wall(moment, now, wall)
@@ -219,7 +240,8 @@ impl<M: StateMachine> Replica<M> {
 }
 
 impl<M> Replica<M> {
-    /// A replica that has applied everything up to `applied`; the window holds the rest of its log.
+    /// Creates a replica that has applied all entries up to `applied`. `window` must hold the rest
+    /// of its log.
     #[must_use]
     pub fn new(group: GroupId, raft: Raft, machine: M, window: Window, applied: Index) -> Self {
         Self {
@@ -265,25 +287,25 @@ impl<M> Replica<M> {
         }
     }
 
-    /// The group has this level at least.
+    /// Records that the group's format level is at least `level`.
     pub fn reach(&mut self, level: u8) {
         self.writes = self.writes.max(level);
         self.packs |= level > 0;
     }
 
-    /// The newest configuration that is known to be committed.
+    /// Returns the newest configuration that is known to be committed.
     #[must_use]
     pub fn committed_membership(&self) -> &Membership {
         self.raft.membership_at(self.raft.commit())
     }
 
-    /// The hard state record for this moment.
+    /// Returns the hard state record that would be written to the log now.
     #[must_use]
     pub fn hard_state(&self) -> HardStateRecord {
         HardStateRecord {
             state: self.recorded,
-            // Recovery applies all entries before a hard state up to its commit index. So this index may not cover
-            // committed entries that are not in the log yet.
+            // Recovery applies the entries that precede a hard state up to its commit index. So
+            // that index must not cover committed entries that are not in the log yet.
             commit: if is_planted(Mutant::PromiseVouchesForAll) {
                 self.commit
             } else {
@@ -294,7 +316,8 @@ impl<M> Replica<M> {
         }
     }
 
-    /// The entries that are lost here, first and last, when it is known where the log ended.
+    /// Returns the first and the last index of the entries that this replica has lost, if it knows
+    /// where its log ended before the loss.
     #[must_use]
     pub fn missing_entries(&self) -> Option<(Index, Index)> {
         let first = self.raft.last_index().next();
@@ -302,7 +325,8 @@ impl<M> Replica<M> {
         (self.raft.knows_lost_end() && first <= last).then_some((first, last))
     }
 
-    /// Writes this replica's log position, vote and losses to the marks beside the log.
+    /// Writes this replica's term, vote, log position and losses to the marks, which are kept
+    /// beside the log so that a restart can detect missing records.
     pub fn mark<D: Device>(&self, slot: u32, wal: &mut Wal<D>) {
         let raft = &self.raft;
         let (remembers, index) = (raft.knows_lost_end(), raft.durable());
@@ -328,13 +352,14 @@ impl<M> Replica<M> {
         wal.mark(slot as usize, &mark);
     }
 
-    /// Whether reads without a bound on staleness may use the state.
+    /// Returns whether the replica has a valid state and has lost no data, so that it may serve
+    /// local reads.
     #[must_use]
     pub fn is_sound(&self) -> bool {
         !self.is_void && self.raft.damage() == Damage::None
     }
 
-    /// The core has new input: adds the replica to `touched` once.
+    /// Adds the replica to the list of replicas that received input, unless it is already there.
     pub fn touch(&mut self, slot: u32, touched: &mut Vec<u32>) {
         if !self.is_touched {
             self.is_touched = true;
@@ -342,20 +367,21 @@ impl<M> Replica<M> {
         }
     }
 
-    /// Entries from `first` on are superseded.
+    /// Records that the entries from `first` on were superseded and no longer count as durable.
     pub fn cut(&mut self, first: Index) {
         self.cuts += 1;
         self.durable = self.durable.min(Index(first.0 - 1));
     }
 
-    /// Entries up to `last`, written after `cuts` cuts, are durable.
+    /// Records that the entries up to `last` are durable. `cuts` is the value of `self.cuts` when
+    /// the write began, and the write is ignored if entries were superseded since.
     pub fn written(&mut self, last: Index, cuts: u64) {
         if cuts == self.cuts || is_planted(Mutant::CutForgotten) {
             self.durable = self.durable.max(last);
         }
     }
 
-    /// Sets the durable timestamp of requests up to `upto`.
+    /// Sets the `durable` timestamp of the proposed requests up to the index `upto`.
     pub fn stamp_durable(&mut self, upto: Index, now: Time) {
         while let Some(asked) = self.asked.get_mut(self.asked_durable) {
             if asked.index > upto {
@@ -366,7 +392,7 @@ impl<M> Replica<M> {
         }
     }
 
-    /// Sets the committed timestamp of requests up to `upto`.
+    /// Sets the `committed` timestamp of the proposed requests up to the index `upto`.
     pub fn stamp_committed(&mut self, upto: Index, now: Time) {
         self.stamp_durable(upto, now);
         while let Some(asked) = self.asked.get_mut(self.asked_committed) {
@@ -378,7 +404,8 @@ impl<M> Replica<M> {
         }
     }
 
-    /// Takes the request that proposed the entry at `index`, if one waits here.
+    /// Removes and returns the request that proposed the entry at `index`, if it waits on this
+    /// node.
     pub fn take_asked(&mut self, index: Index) -> Option<Asked> {
         if self.asked.front()?.index != index {
             return None;
@@ -388,7 +415,8 @@ impl<M> Replica<M> {
         self.asked.pop_front()
     }
 
-    /// Takes all waiting requests; true for those in the log, whose outcome is unknown here once leadership is lost.
+    /// Removes all unanswered writes after a loss of leadership. The flag is true for requests that
+    /// were already proposed, whose outcome this node cannot know.
     pub fn abandon(&mut self) -> impl Iterator<Item = (ConnectionId, RequestHead, bool)> + use<M> {
         self.asked_durable = 0;
         self.asked_committed = 0;

@@ -1,9 +1,12 @@
-//! The sealed segments of a group: which ranges of truncated entries this node has, and which are in the object store.
+//! Tracks which ranges of a group's truncated entries are in sealed segments on this node, and
+//! which are in the object store.
 //!
-//! - A file is in the list once it is durable and open; then it may be read in place.
-//! - `stored` has the entries that the group's log confirms to be in the object store. Only their local copies may be
-//!   deleted, unless the history is kept on this node only and exceeds its limit.
-//! - Files may overlap for a while: a replacement is durable before the files that it replaces are deleted.
+//! - A file is listed once it is durable and open. It may then be read in place.
+//! - `stored` holds the entries that the group's log confirms to be in the object store. Only the
+//!   local copies of these entries may be deleted, unless there is no object store and the local
+//!   files exceed their limit.
+//! - Files may overlap for a while, because a replacement becomes durable before the files that it
+//!   replaces are deleted.
 
 mod index_ranges;
 
@@ -15,22 +18,23 @@ use wal::archive::{Contents, FileKind, Name};
 pub use self::index_ranges::IndexRanges;
 use crate::group::group_files::Lent;
 
-/// Whether and how a core keeps truncated entries.
+/// The options with which a core keeps truncated log entries in sealed segments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct History {
-    /// The cluster, which every file names.
+    /// The id of the cluster, which is written into every file.
     pub cluster: u128,
-    /// How blocks are compressed.
+    /// The compression of the blocks in a file.
     pub codec: Codec,
-    /// A file ends when it has this many bytes.
+    /// The size in bytes at which a file is closed and the next one begins.
     pub file_bytes: u64,
-    /// Maximum bytes of local files. Beyond it, sealing pauses until the object store has taken some; without a store the
-    /// oldest files are deleted.
+    /// The maximum total bytes of local files. Beyond it, sealing pauses until some files have been
+    /// uploaded to the object store. Without an object store, the oldest files are deleted.
     pub bytes_max: u64,
 }
 
 impl History {
-    /// The defaults: Zstandard at its fastest level, files of 32 MiB, 16 GiB of them.
+    /// Returns the default options for a cluster: Zstandard at level 1, files of 32 MiB, and at
+    /// most 16 GiB of local files.
     #[must_use]
     pub const fn of(cluster: u128) -> Self {
         Self {
@@ -42,18 +46,18 @@ impl History {
     }
 }
 
-/// A sealed segment of this node.
+/// An open sealed segment on this node.
 #[derive(Clone)]
 pub struct SealedSegment {
-    /// Its first entry.
+    /// The index of the segment's first entry.
     pub first: u64,
-    /// Its last entry.
+    /// The index of the segment's last entry.
     pub last: u64,
-    /// Its length in bytes.
+    /// The length of the file in bytes.
     pub bytes: u64,
-    /// The latest time of an entry in it, nanoseconds since the Unix epoch.
+    /// The latest timestamp of any entry in the segment, in nanoseconds since the Unix epoch.
     pub newest: u64,
-    /// Its bytes, in place.
+    /// The contents of the file, which are read in place.
     pub contents: Contents,
 }
 
@@ -67,10 +71,11 @@ impl fmt::Debug for SealedSegment {
 }
 
 impl SealedSegment {
-    /// Opens and verifies a segment of this cluster and group.
+    /// Opens a segment and verifies that it belongs to this cluster and group.
     ///
     /// # Errors
-    /// The damage of header, footer or envelope; `None` for a segment of another cluster or group.
+    /// Returns the damage if the header, footer or envelope is invalid, and `None` if the segment
+    /// belongs to another cluster or group.
     pub fn open(cluster: u128, group: u64, contents: Contents) -> Result<Self, Option<Damage>> {
         let segment = SegmentReader::open(Lent(contents.clone())).map_err(Some)?;
         if (segment.spec().cluster, segment.spec().group) != (cluster, group) {
@@ -85,10 +90,10 @@ impl SealedSegment {
         })
     }
 
-    /// The segment in it.
+    /// Returns a reader for the segment's entries.
     ///
     /// # Errors
-    /// When the bytes have changed since they were opened.
+    /// If the file's bytes have changed since it was opened.
     pub(crate) fn segment(&self) -> Result<SegmentReader<Lent>, Damage> {
         SegmentReader::open(Lent(self.contents.clone()))
     }
@@ -98,53 +103,57 @@ impl SealedSegment {
     }
 }
 
-/// One per group.
+/// The sealed segments of one group, and the status of the entries that none of them holds.
 #[derive(Clone, Debug, Default)]
 pub struct SealedSegments {
     files: Vec<SealedSegment>,
     stored: IndexRanges,
-    /// Ranges that will not be sealed here: no node has them, or they were deleted.
+    /// Ranges of entries that will never be sealed on this node, because no node has them or
+    /// retention deleted them.
     passed: IndexRanges,
-    /// Ranges that this node's log lost: they are requested from peers.
+    /// Ranges of entries that this node's log lost before they were sealed. Backfill requests them
+    /// from peers.
     lost: IndexRanges,
 }
 
 impl SealedSegments {
-    /// The sealed segments, by their first entries.
+    /// Returns the sealed segments, sorted by their first entries.
     #[must_use]
     pub fn files(&self) -> &[SealedSegment] {
         &self.files
     }
 
-    /// Bytes of them.
+    /// Returns the total size of the sealed segments in bytes.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.files.iter().map(|file| file.bytes).sum()
     }
 
-    /// The entries that are in the object store, according to the group's log.
+    /// Returns the ranges of entries that the group's log confirms to be in the object store.
     #[must_use]
     pub const fn stored(&self) -> &IndexRanges {
         &self.stored
     }
 
-    /// The log confirms that these entries are in the object store.
+    /// Records that the entries `first..=last` are in the object store.
     pub(crate) fn store(&mut self, first: u64, last: u64) {
         self.stored.insert(first, last);
     }
 
-    /// This will not be sealed here.
+    /// Records that the entries `first..=last` will never be sealed on this node.
     pub(crate) fn pass(&mut self, first: u64, last: u64) {
         self.passed.insert(first, last);
         self.lost.remove(first, last);
     }
 
-    /// The log cannot read this entry any more.
+    /// Records that the entry at `index` cannot be read from the log and must be fetched from a
+    /// peer.
     pub(crate) fn lose(&mut self, index: u64) {
         self.lost.insert(index, index);
     }
 
-    /// A file is durable; one with the same first entry has lost its name to it.
+    /// Adds a durable file to the list. It replaces a file with the same first entry, because both
+    /// have the same name.
     pub(crate) fn insert(&mut self, file: SealedSegment) {
         self.lost.remove(file.first, file.last);
         let nth = self.files.partition_point(|other| other.first < file.first);
@@ -156,13 +165,15 @@ impl SealedSegments {
         self.files.splice(nth..nth + same, [file]);
     }
 
-    /// Forgets the file that begins here.
+    /// Removes the file that begins with the entry `first` from the list, and returns it.
     pub(crate) fn forget(&mut self, first: u64) -> Option<SealedSegment> {
         let nth = self.files.iter().position(|file| file.first == first)?;
         Some(self.files.remove(nth))
     }
 
-    /// The last entry up to which everything from `first` on is sealed, stored or passed over; `first - 1` when it is not.
+    /// Returns the highest index up to which all entries from `first` on need no more sealing,
+    /// because they are sealed, in the object store, skipped or lost. Returns `first - 1` if
+    /// `first` itself still needs sealing.
     #[must_use]
     pub fn reach(&self, first: u64) -> u64 {
         let mut next = first;
@@ -180,7 +191,8 @@ impl SealedSegments {
         }
     }
 
-    /// What the log lost, or the first range before an index of which nothing is sealed, stored or skipped.
+    /// Returns the next range of entries to backfill. That is a range which the log lost, or else
+    /// the first range before `end` that is neither sealed, in the object store nor skipped.
     pub(crate) fn gap_before(&self, end: u64) -> Option<(u64, u64)> {
         if let Some(lost) = self.lost.all().first() {
             return Some(*lost);
@@ -193,17 +205,17 @@ impl SealedSegments {
         (first < end).then(|| (first, end - 1))
     }
 
-    /// An old entry, read in place; `None` when no file here holds it.
+    /// Reads the entry at `index` from a sealed segment. Returns `None` if no local file holds it.
     ///
     /// # Errors
-    /// The damage that the entry is in.
+    /// If the part of the file that holds the entry is damaged.
     pub fn entry(&self, index: u64) -> Result<Option<OwnedEntry>, Damage> {
         let file = self.files.iter().find(|file| file.holds(index));
         file.map_or(Ok(None), |file| file.segment()?.entry(index))
     }
 
-    /// Files that can be deleted: all of their entries are in the object store or in another file, and they are not in
-    /// use.
+    /// Returns the first indexes of the files that can be deleted, because they are not in use and
+    /// all their entries are in the object store or in another file.
     pub(crate) fn unneeded(&self, is_busy: &dyn Fn(u64) -> bool) -> Vec<u64> {
         let mut gone: Vec<u64> = Vec::new();
         for file in self.files.iter().filter(|file| !is_busy(file.first)) {
@@ -223,7 +235,8 @@ impl SealedSegments {
         gone
     }
 
-    /// The first file that holds something which is not in the object store, and what that is.
+    /// Returns the first file with entries that are not in the object store, and the range of those
+    /// entries.
     pub(crate) fn next_to_store(&self) -> Option<(&SealedSegment, (u64, u64))> {
         let mut rests = self.files.iter().filter_map(|file| {
             let rest = self.stored.rest_of(file.first, file.last);
@@ -232,7 +245,8 @@ impl SealedSegments {
         rests.next()
     }
 
-    /// Small neighbours, at least `least` of them, that make one file of at most `bytes`.
+    /// Finds at least `least` small adjacent files that can be merged into one file of at most
+    /// `bytes` bytes, and returns their range of entries.
     pub(crate) fn mergeable(&self, least: usize, bytes: u64) -> Option<(u64, u64)> {
         let is_small = |file: &SealedSegment| {
             file.bytes <= bytes / 4
@@ -256,28 +270,29 @@ impl SealedSegments {
     }
 }
 
-/// Counts of sealed and deleted segments since the start.
+/// Counters of sealed, uploaded and deleted segments since the core started.
 #[derive(Clone, Copy, Debug, Default, serde::Serialize)]
 pub struct SealCounts {
-    /// Sealed segments finished.
+    /// The number of sealed segments that were written.
     pub sealed_files: u64,
-    /// Bytes of them.
+    /// The total bytes of the sealed segments that were written.
     pub sealed_bytes: u64,
-    /// Of them, files in the place of several smaller ones, or of a part of one.
+    /// The number of sealed segments that were made by merging smaller ones or by splitting one.
     pub sealed_anew: u64,
-    /// Files that the disk refused, or returned with other bytes.
+    /// The number of attempts to write a sealed segment that failed.
     pub seal_failures: u64,
-    /// Entries that could not be read to be sealed.
+    /// The number of entries that could not be sealed because they could not be read from the log.
     pub unsealable_entries: u64,
-    /// Deleted files: stored elsewhere, replaced, or beyond the size limit.
+    /// The number of sealed segments that were deleted because they were uploaded, replaced, or
+    /// beyond the size limit.
     pub sealed_files_gone: u64,
-    /// Receipts of the object store that were applied here.
+    /// The number of receipts for uploads to the object store that this core applied.
     pub receipts: u64,
-    /// Tries to store a file that failed.
+    /// The number of uploads to the object store that failed.
     pub store_failures: u64,
 }
 
-/// The file of a group that begins with this entry.
+/// Returns the file name of the group's sealed segment that begins with the entry `first`.
 #[must_use]
 pub const fn sealed_segment_name(group: u64, first: u64) -> Name {
     Name {

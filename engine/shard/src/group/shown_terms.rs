@@ -1,25 +1,27 @@
-//! The terms of the entries that a damaged log showed around its holes when it was read.
+//! Remembers the terms of the entries that were found around the holes of a damaged log at startup.
 //!
-//! They were one log, so each precedes the later ones in any log that has those (log matching, Raft paper, 5.3). That stays
-//! true whatever is written here afterwards.
+//! These entries once belonged to one log. By the log matching property (Raft paper, 5.3), any log
+//! that contains one of them also contains the earlier ones. That stays true whatever this node
+//! writes afterwards, so it can use them to repair the log of a peer.
 
 use raft::ids::{EntryId, Index, Term};
 
-/// Entries of one term without a hole.
+/// A run of consecutive entries with the same term.
 #[derive(Clone, Copy, Debug)]
 struct Run {
     first: Index,
     last: EntryId,
 }
 
-/// One per replica; empty without a loss.
+/// The terms of the entries that were found in one replica's damaged log. It is empty if the
+/// replica lost nothing.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ShownTerms {
     runs: Vec<Run>,
 }
 
 impl ShownTerms {
-    /// Adds an entry, which supersedes those from its index on.
+    /// Adds an entry, which supersedes all recorded entries from its index on.
     pub(crate) fn push(&mut self, id: EntryId) {
         self.cut(id.index);
         match self.runs.last_mut() {
@@ -41,7 +43,7 @@ impl ShownTerms {
         }
     }
 
-    /// Puts the entries before the first hole in front.
+    /// Inserts the entries that precede the first hole before the recorded ones.
     pub(crate) fn prepend(&mut self, entries: impl Iterator<Item = EntryId>) {
         let behind = std::mem::take(&mut self.runs);
         if let Some(next) = behind.first() {
@@ -56,7 +58,8 @@ impl ShownTerms {
         (run.first <= index).then_some(run.last.term)
     }
 
-    /// The term of the entry at `index` in any log that has `end`, if both were shown.
+    /// Returns the term that the entry at `index` has in any log that contains `end`. Returns
+    /// `None` unless both entries were found in the damaged log.
     pub(crate) fn leading_to(&self, index: Index, end: EntryId) -> Option<Term> {
         let has_end = self.term_at(end.index) == Some(end.term);
         self.term_at(index).filter(|_| has_end)

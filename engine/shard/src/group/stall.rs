@@ -1,18 +1,20 @@
-//! Notices that a replica makes no progress although writes are waiting or cannot be accepted.
+//! Detects that a replica makes no progress although writes are waiting or cannot be accepted.
 
 use raft::ids::{Index, Time};
 
-/// The applied index at the last check, and since when work has been waiting at that index.
+/// The applied index at the last check, and the time since which work has been waiting at that
+/// index.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Stall {
     applied: Index,
     since: Option<Time>,
-    /// The group could not take a write at the last check.
+    /// True if the group could not accept a write at the last check.
     is_blocked: bool,
 }
 
 impl Stall {
-    /// Records a check. An election alone is no progress, so changing leaders do not hide a stall.
+    /// Records the result of a periodic check. An election does not count as progress, so changing
+    /// leaders cannot hide a stall.
     pub(crate) fn check(&mut self, applied: Index, has_work: bool, can_write: bool, now: Time) {
         self.is_blocked = !can_write;
         let before = self.since.filter(|_| self.goes_on(applied));
@@ -25,7 +27,8 @@ impl Stall {
         (self.since).filter(|since| self.goes_on(applied) && now.since(*since) >= limit_ns)
     }
 
-    /// A replica under repair applies old entries without a leader, which is no progress for a write.
+    /// Returns whether the stall continues. Applied entries do not end it while writes are
+    /// impossible, because a replica under repair applies old entries without a leader.
     fn goes_on(&self, applied: Index) -> bool {
         self.is_blocked || applied == self.applied
     }

@@ -1,9 +1,12 @@
-//! The newest entries of one group, in memory: those not yet applied or durable, and some more for followers that lag a
-//! little.
+//! The window, which keeps the newest entries of one group in memory.
 //!
-//! - Indexes are contiguous: `first..=last`.
-//! - An entry leaves only when it is applied here and in the log; later reads use the log.
-//! - A conflicting suffix is cut before its replacement is pushed.
+//! It holds all entries that are not yet applied or not yet durable, and some older ones for
+//! followers that lag slightly.
+//!
+//! - The indexes are contiguous.
+//! - An entry is evicted only when it is both applied and durable on this node. After that it is
+//!   read from the log.
+//! - A conflicting suffix is removed before its replacement is appended.
 
 use std::collections::VecDeque;
 
@@ -11,17 +14,17 @@ use raft::ids::Index;
 
 use crate::group::entry::Entry;
 
-/// One per group.
+/// The newest log entries of one group, in memory.
 #[derive(Debug)]
 pub struct Window {
-    /// Index of the front entry, or of the next entry to come when there is none.
+    /// The index of the oldest entry, or of the next entry to be appended if the window is empty.
     first: Index,
     entries: VecDeque<Entry>,
     bytes: usize,
 }
 
 impl Window {
-    /// An empty window; its first entry will be `first`.
+    /// Creates an empty window whose first entry will have the index `first`.
     #[must_use]
     pub fn starting_at(first: Index) -> Self {
         Self {
@@ -31,25 +34,25 @@ impl Window {
         }
     }
 
-    /// Index of the oldest entry held.
+    /// Returns the index of the oldest entry in the window.
     #[must_use]
     pub fn first(&self) -> Index {
         self.first
     }
 
-    /// Index of the newest entry held; one before `first` when there is none.
+    /// Returns the index of the newest entry, or the index before `first` if the window is empty.
     #[must_use]
     pub fn last(&self) -> Index {
         Index(self.first.0 + self.entries.len() as u64 - 1)
     }
 
-    /// Bytes held: payloads, and what an entry costs besides.
+    /// Returns the bytes that the entries occupy, including a fixed overhead per entry.
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// The entry at `index`, when held.
+    /// Returns the entry at `index` if it is in the window.
     #[must_use]
     pub fn get(&self, index: Index) -> Option<&Entry> {
         let offset = index.0.checked_sub(self.first.0)?;
@@ -59,7 +62,7 @@ impl Window {
     /// Appends the entry that follows the newest one.
     ///
     /// # Panics
-    /// When it does not follow: indexes are contiguous.
+    /// If the entry's index does not directly follow the newest one.
     pub fn push(&mut self, entry: Entry) {
         if self.entries.is_empty() && entry.index > self.first {
             self.first = entry.index;
@@ -73,7 +76,7 @@ impl Window {
         self.entries.push_back(entry);
     }
 
-    /// Forgets `index` and everything after it.
+    /// Removes the entry at `index` and all later ones.
     pub fn cut(&mut self, index: Index) {
         while self.last() >= index {
             let Some(entry) = self.entries.pop_back() else {
@@ -84,8 +87,8 @@ impl Window {
         }
     }
 
-    /// Forgets entries up to `upto`, oldest first, until at most `keep_bytes` are held.
-    /// Returns the bytes freed.
+    /// Evicts the oldest entries, but none after `upto`, until at most `keep_bytes` remain. Returns
+    /// the number of bytes freed.
     pub fn trim(&mut self, upto: Index, keep_bytes: usize) -> usize {
         let before = self.bytes;
         while self.bytes > keep_bytes && self.first <= upto {
@@ -99,7 +102,7 @@ impl Window {
     }
 }
 
-/// Memory that an entry holds.
+/// Returns the bytes of memory that an entry occupies.
 fn cost(entry: &Entry) -> usize {
     size_of::<Entry>() + entry.payload.len()
 }

@@ -1,66 +1,78 @@
-//! The format of requests for a group's history, and of the answers.
+//! The wire format of requests that read a group's history, and of their replies.
 //!
-//! A request has the operation [`ENTRIES`] and a body of 16 bytes, its answer is a head of 24 and pieces of entries:
+//! A request has the operation [`ENTRIES`] and a body of 16 bytes. The reply has a head of 24
+//! bytes, followed by pieces of entries. A large entry may be split over several replies.
 //!
 //! ```text
-//! request   0  u64 index        8  u64 offset    in that entry's payload, 0 to begin with
-//! answer    0  u64 next         8  u64 offset    where to continue           16  u64 applied   the last entry there is
-//! entry     0  u64 index       16  u32 bytes     of the whole payload         24  u32 from      where this piece begins
-//!           8  u64 term        20  u32 crc       CRC-32 of the whole payload  28  u32 here      bytes of this piece
-//!          32  48 B the entry's head   80  the piece
+//! request   0  u64  index    the first entry to read
+//!           8  u64  offset   where to begin in that entry's payload, normally 0
+//! reply     0  u64  next     the index for the next request
+//!           8  u64  offset   the offset for the next request
+//!          16  u64  applied  the last entry that the replica has applied
+//! piece     0  u64  index
+//!           8  u64  term
+//!          16  u32  bytes    the length of the complete payload
+//!          20  u32  crc      CRC-32 of the complete payload
+//!          24  u32  from     the offset of this piece in the payload
+//!          28  u32  here     the length of this piece
+//!          32  48 B          the entry's head
+//!          80                the bytes of the piece
 //! ```
 //!
-//! An answer without an entry means that nothing up to `next` is kept, or that `next` does not exist yet. A request for
-//! the rest of an entry that does not exist here yet is answered "unavailable": another replica sent its beginning.
+//! A reply without a piece means that the entries before `next` are no longer kept, or that `next`
+//! does not exist yet. A request for the rest of an entry that this replica has not applied is
+//! answered with "unavailable", because a replica that is further ahead must have sent its
+//! beginning.
 
 use crate::group::entry::HEAD_BYTES;
 use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-/// The operation that reads a group's history. No state machine has it.
+/// The operation that reads a group's history. The shard handles it itself, so no state machine may
+/// use this number.
 pub const ENTRIES: u8 = 255;
 
-/// Where to read on.
+/// The position in a group's history at which a read begins or continues.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
 pub struct Cursor {
-    /// The entry.
+    /// The index of the entry.
     pub index: U64,
-    /// Where in its payload.
+    /// The byte offset in the entry's payload.
     pub offset: U64,
 }
 
-/// What an answer begins with.
+/// The head of a reply to a history read.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
 pub struct AnswerHead {
-    /// Where to continue.
+    /// The position at which the next request should continue.
     pub next: Cursor,
-    /// The last entry that exists here.
+    /// The index of the last entry that the replica has applied.
     pub applied: U64,
 }
 
-/// What a piece of an entry begins with.
+/// The head that precedes each piece of an entry in a reply.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
 pub struct PieceHead {
-    /// The entry.
+    /// The index of the entry.
     pub index: U64,
-    /// Its term.
+    /// The term of the entry.
     pub term: U64,
-    /// Bytes of its payload.
+    /// The length of the entry's complete payload in bytes.
     pub bytes: U32,
-    /// CRC-32 of its payload.
+    /// The CRC-32 of the entry's complete payload.
     pub crc: U32,
-    /// Where in the payload this piece begins.
+    /// The byte offset of this piece in the payload.
     pub from: U32,
-    /// Bytes of this piece.
+    /// The length of this piece in bytes.
     pub here: U32,
     /// The entry's head.
     pub head: [u8; HEAD_BYTES],
@@ -69,10 +81,11 @@ pub struct PieceHead {
 const _: () = assert!(size_of::<Cursor>() == 16 && size_of::<AnswerHead>() == 24);
 const _: () = assert!(size_of::<PieceHead>() == 80, "as drawn");
 
-/// A piece of an entry, in an answer.
+/// The head and the bytes of one piece of an entry in a reply.
 pub type Piece<'a> = (PieceHead, &'a [u8]);
 
-/// The pieces of an answer; `None` when it is no answer.
+/// Parses the reply to a history read into its head and its pieces. Returns `None` if it is
+/// malformed.
 #[must_use]
 pub fn parse(body: &[u8]) -> Option<(AnswerHead, Vec<Piece<'_>>)> {
     let (head, mut rest) = AnswerHead::read_from_prefix(body).ok()?;

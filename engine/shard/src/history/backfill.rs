@@ -1,15 +1,20 @@
-//! Backfill: a node that got a group's state from a peer fetches the older entries from its peers and seals them, too.
+//! Backfill, which fetches from peers the old entries that are missing from this node's history and
+//! seals them.
 //!
 //! ```text
-//! gap found -> its entries requested from a peer, a window of them at once -> sealed, as entries of the log are
+//! gap found -> entries requested from a peer, several at once -> entries sealed
 //! ```
 //!
-//! - A node that lost its disks gets the state and the log. Older entries are in its peers' sealed segments; without its
-//!   own it would be no copy of the history.
-//! - A peer sends only entries that it has applied: they are committed, and the same everywhere.
-//! - Entries that no other node has are skipped; while a node is unreachable, all are asked again.
-//! - Entries that are in the object store, according to the log, are not sent and need no copy here.
-//! - Lowest priority: sealing the log's own entries, or fetching a state, ends the current backfill early.
+//! A node that lost its disks receives only a snapshot and the log after it. Without backfill it
+//! would not hold a copy of the older history.
+//!
+//! - A peer sends only entries that it has applied, so they are committed and identical on all
+//!   nodes.
+//! - An entry is skipped once every other node has said that it lacks it. While a node is
+//!   unreachable, the request is repeated later.
+//! - Entries that the log confirms to be in the object store need no local copy and are not sent.
+//! - Backfill has the lowest priority. Sealing entries of the log or fetching a snapshot ends the
+//!   current backfill early.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -26,33 +31,35 @@ use crate::history::segment_builder::SegmentBuilder;
 use crate::limits;
 use crate::peers::question::OLD_ENTRY;
 
-/// The result of a question.
+/// A peer's reply to the request for one old entry.
 enum Answer {
     Entry(OwnedRecord),
-    /// The peer does not have it; the next that it has.
+    /// The peer does not have the entry. The value is the index of the next entry that it has.
     Nothing(u64),
 }
 
-/// An entry that was requested.
+/// A request for one old entry, and its reply once that has arrived.
 struct Asked {
     id: u64,
     index: u64,
     answer: Option<Answer>,
 }
 
-/// One per shard.
+/// The state of one shard's backfill.
 pub(crate) struct Backfill {
     wanted: VecDeque<u32>,
-    /// Questions of the segment that is being made, in order.
+    /// The outstanding requests for the segment that is being built, in index order.
     asked: VecDeque<Asked>,
     from: NodeId,
-    /// The time of the last arrival, or of the first request.
+    /// The time at which the last reply arrived, or at which the first request was sent.
     progress_at: Time,
-    /// Bytes of the largest entry that came recently.
+    /// The payload size of the entry that arrived last, which serves as the estimate for the next
+    /// ones.
     largest: usize,
-    /// When gaps are looked for again.
+    /// The time of the next check for gaps in the history.
     pub(crate) look_at: Time,
-    /// A gap's group and first entry, and the nodes that lack this entry, each with the next one that it has.
+    /// The slot and first index of the current gap, and the nodes that lack that entry, each with
+    /// the next index that it has.
     lacking: ((u32, u64), BTreeMap<NodeId, u64>),
 }
 
@@ -69,7 +76,7 @@ impl Backfill {
         }
     }
 
-    /// No group waits for a backfill.
+    /// Returns whether no group waits for a backfill.
     pub(crate) fn is_idle(&self) -> bool {
         self.wanted.is_empty()
     }
@@ -80,7 +87,7 @@ impl Backfill {
         }
     }
 
-    /// Bytes of entries that came and wait for others before them.
+    /// Returns the bytes of the entries that have arrived and wait for earlier ones.
     pub(crate) fn bytes(&self) -> usize {
         let answer = self.asked.iter().filter_map(|one| match &one.answer {
             Some(Answer::Entry(record)) => Some(record.payload.len()),
@@ -91,7 +98,7 @@ impl Backfill {
 }
 
 impl Histories {
-    /// Looks for groups with a gap in their history.
+    /// Queues the groups that have a gap in their history, if the periodic check is due.
     pub(crate) fn look_for_gaps<I: Interfaces>(&mut self, context: &mut Context<'_, I>, now: Time) {
         if self.sealing.history.is_none() || now < self.backfill.look_at {
             return;
@@ -104,7 +111,8 @@ impl Histories {
         }
     }
 
-    /// The first range before the group's log that is neither here nor in the object store, if there is space for it.
+    /// Returns the first range of entries before the group's log that is neither sealed on this
+    /// node nor in the object store. Returns `None` if there is no space to backfill it.
     pub(crate) fn gap<I: Interfaces>(
         &self,
         context: &Context<'_, I>,
@@ -121,7 +129,7 @@ impl Histories {
         replica.files.sealed.gap_before(begins)
     }
 
-    /// The next segment to backfill.
+    /// Returns a builder for the next segment to backfill, if a queued group still has a gap.
     pub(crate) fn next_backfill<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -129,7 +137,7 @@ impl Histories {
         is_installing: bool,
     ) -> Option<SegmentBuilder> {
         if is_installing {
-            // Fetching states has priority; the next look finds the gaps again.
+            // Fetching snapshots has priority. The next periodic check finds the gaps again.
             self.backfill.wanted.clear();
         }
         while let Some(slot) = self.backfill.wanted.pop_front() {
@@ -143,7 +151,8 @@ impl Histories {
         None
     }
 
-    /// Discards the segment in progress. Its group is tried again later.
+    /// Discards the segment that is being backfilled, and queues its group again if `is_wanted` is
+    /// true.
     fn stop_backfill<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -159,7 +168,8 @@ impl Histories {
         }
     }
 
-    /// A peer does not have the entry with which the gap begins.
+    /// Handles a peer's reply that it lacks the first entry of the gap. Tries another peer, or
+    /// skips the entries if no node has them.
     fn lacks<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -196,7 +206,9 @@ impl Histories {
         self.stop_backfill(context, other.is_some(), now);
     }
 
-    /// Requests these entries for the segment from peers. `None` if it can continue, or was discarded.
+    /// Requests the entries `next..=last` from a peer, and passes those that have arrived to the
+    /// segment builder. Returns `None` if sealing can continue immediately, and otherwise when to
+    /// run again.
     pub(crate) fn request_backfill<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -245,7 +257,7 @@ impl Histories {
         }
         let later = self.ask_for_old_entries(context, slot, next, last, now);
         if self.backfill.asked.is_empty() && later.is_none() {
-            // That peer is not connected.
+            // The peer is not connected, so the next attempt uses another one.
             self.backfill.from = context.other_peer(self.backfill.from);
             self.stop_backfill(context, false, now);
             return None;
@@ -255,7 +267,8 @@ impl Histories {
         Some(Wants::Wait(later.into_iter().chain(gives_up_at).min()))
     }
 
-    /// Sends requests as far as the window and the rate allow; returns when to continue if the rate is the limit.
+    /// Sends as many requests for old entries as the request window and the rate limit allow.
+    /// Returns the time at which to continue if the rate limit was reached.
     fn ask_for_old_entries<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -286,7 +299,8 @@ impl Histories {
         None
     }
 
-    /// Handles an old entry from a peer; false if none was requested under this number.
+    /// Handles a peer's reply to a backfill request. Returns false if no backfill request has the
+    /// reply's id.
     pub(crate) fn backfilled(&mut self, head: &PartHead, bulk: &Bytes, now: Time) -> bool {
         let backfill = &mut self.backfill;
         let Some(asked) = backfill.asked.iter_mut().find(|one| one.id == head.id) else {
@@ -295,7 +309,7 @@ impl Histories {
         let entry = match head.status {
             PartStatus::Ok if head.number == asked.index => lone_entry(bulk, Index(asked.index)),
             PartStatus::Ok => None,
-            // A busy peer is asked again after a timeout.
+            // If the peer is busy, the request times out and is repeated later.
             PartStatus::Busy => return true,
             PartStatus::Missing => None,
         };

@@ -1,7 +1,9 @@
-//! Merges neighbouring sealed segments into one, which keeps the object store from filling with small files.
+//! Merges adjacent sealed segments into one, which keeps the object store from filling with small
+//! files.
 //!
-//! - The result is the file that sealing all their entries at once would have made: any node makes the same bytes.
-//! - Files that are damaged, or are no neighbours, are left as they are.
+//! - The result is the file that sealing all the entries at once would have produced, so every node
+//!   produces the same bytes.
+//! - Files that are damaged or not adjacent are not merged.
 
 use std::sync::Arc;
 
@@ -9,10 +11,11 @@ use sealed::{Merge, SegmentReader, SegmentSpec};
 
 use crate::group::sealed_segments::History;
 
-/// Bytes that are joined at a time.
+/// The number of bytes that one step of a merge processes.
 const BUDGET_BYTES: usize = 8 << 20;
 
-/// These files as one, in the shape that is kept here; nothing when they cannot be.
+/// Merges adjacent sealed segments into one file with the codec of `shape`. Returns `None` if they
+/// are damaged, not adjacent, or of different groups.
 #[must_use]
 pub fn merge_segments(files: &[Arc<Vec<u8>>], shape: &History) -> Option<Vec<u8>> {
     let open = |file: &Arc<Vec<u8>>| SegmentReader::open(file.to_vec()).ok().map(Arc::new);
@@ -75,7 +78,7 @@ mod tests {
             ];
             assert_eq!(joined(&parts, codec), Some(seal(4, 1..=99, codec)));
         }
-        // Segments with another compression are compressed again with this node's.
+        // Segments with another codec are recompressed with this node's codec.
         let parts = [seal(4, 5..=9, Codec::Plain), seal(4, 10..=20, Codec::Lz4)];
         assert_eq!(
             joined(&parts, Codec::Zstd(3)),

@@ -1,13 +1,16 @@
-//! Offloading: leaders upload sealed segments to the object store, and the group's log confirms it before any copy is
-//! deleted.
+//! Offloading, in which leaders upload sealed segments to the object store and confirm each upload
+//! in the group's log.
 //!
 //! ```text
-//! sealed segment -> uploaded, read back, published -> receipt in the group's log -> applied -> local copies deleted
+//! sealed segment -> uploaded, read back, published -> receipt in the group's log
+//!     -> receipt applied -> local copies deleted
 //! ```
 //!
-//! - Only leaders upload. A new one reads from the store how far its predecessor had come.
-//! - A receipt is an entry like any other: a replica may delete its own copies only after applying it.
-//! - A step that fails, or whose answer is lost, is begun anew: names in the store are derived from content.
+//! - Only leaders upload. A new leader reads from the store how far its predecessor got.
+//! - A receipt is an ordinary log entry. A replica may delete its local copies only after it has
+//!   applied the receipt.
+//! - A step that fails or whose reply is lost is repeated. That is idempotent, because the names of
+//!   objects are derived from their content.
 
 use std::sync::Arc;
 
@@ -32,138 +35,148 @@ use crate::turn::decide;
 /// A sealed segment that is to be uploaded.
 #[derive(Clone)]
 pub struct Upload {
-    /// The group of the file.
+    /// The group to which the segment belongs.
     pub group: u64,
-    /// Its first entry.
+    /// The index of the segment's first entry.
     pub first: u64,
-    /// Its last entry.
+    /// The index of the segment's last entry.
     pub last: u64,
-    /// Its bytes.
+    /// The contents of the segment's file.
     pub contents: Contents,
 }
 
 /// The result of an upload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UploadResult {
-    /// The group of the job.
+    /// The group whose segment was uploaded.
     pub group: u64,
-    /// The range that the store has, which may differ from the uploaded one; `None` if the upload failed for now.
+    /// The receipt for the range that the store holds, which may differ from the uploaded range. It
+    /// is `None` if the upload failed and must be retried.
     pub receipt: Option<Receipt>,
 }
 
-/// What the store has of an entry.
+/// The outcome of looking up an entry in the object store.
 #[derive(Clone)]
 pub enum LookupOutcome {
-    /// The stored file that holds it, whole.
+    /// The complete sealed segment that holds the entry.
     File(Contents),
-    /// The store does not have the entry; the next entry that it has, if any.
+    /// The store does not have the entry. The value is the index of the next entry that it has, if
+    /// any.
     Nowhere(Option<u64>),
-    /// It does not answer.
+    /// The store did not answer.
     Failed,
 }
 
 /// The result of a lookup.
 pub struct LookupResult {
-    /// The question's.
+    /// The token that was passed to `StoreClient::find`.
     pub token: u64,
-    /// The answer.
+    /// The outcome of the lookup.
     pub found: LookupOutcome,
 }
 
-/// Counters of a node's object store since the start; the same for all of its cores.
+/// Counters of a node's use of the object store since the node started. All of its cores report the
+/// same values.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, FromBytes, IntoBytes, Immutable,
 )]
 #[repr(C)]
 pub struct StoreCounts {
-    /// Requests to the store.
+    /// The number of requests that were sent to the store.
     pub requests: u64,
-    /// Of them repetitions.
+    /// The number of requests to the store that were retries.
     pub repeated: u64,
-    /// Jobs that failed and will be tried again.
+    /// The number of jobs that failed and will be tried again.
     pub failed: u64,
-    /// Bytes of files stored.
+    /// The bytes of files that were uploaded.
     pub uploaded_bytes: u64,
-    /// Bytes of files brought back.
+    /// The bytes of files that were downloaded.
     pub downloaded_bytes: u64,
-    /// Reads answered from the cache.
+    /// The number of reads that were answered from the local cache.
     pub cache_hits: u64,
-    /// Reads that had to wait for the store.
+    /// The number of reads that had to wait for the store.
     pub cache_misses: u64,
-    /// Bytes in the cache.
+    /// The bytes that the local cache holds.
     pub cache_bytes: u64,
-    /// Bytes that were prefetched.
+    /// The bytes that were prefetched.
     pub guessed_bytes: u64,
-    /// Of them, read later.
+    /// The prefetched bytes that were read later.
     pub guessed_used_bytes: u64,
-    /// Of them, dropped without having been read.
+    /// The prefetched bytes that were evicted without having been read.
     pub guessed_wasted_bytes: u64,
-    /// Groups looked after: expired, joined, swept.
+    /// The number of times that a group's chores ran, which expire, merge and delete its files in
+    /// the store.
     pub chores: u64,
-    /// Groups whose chores failed, to be tried again.
+    /// The number of times that a group's chores failed and had to be tried again.
     pub chores_failed: u64,
-    /// Segments that expired.
+    /// The number of segments in the store that expired.
     pub expired_segments: u64,
-    /// Segments that others were made of in their place.
+    /// The number of segments in the store that were merged into larger ones.
     pub joined_segments: u64,
-    /// Objects deleted since no manifest named them.
+    /// The number of objects that were deleted because no manifest lists them.
     pub swept_objects: u64,
-    /// Such objects that the store holds under a lock.
+    /// The number of unlisted objects that could not be deleted because the store has locked them.
     pub locked_objects: u64,
-    /// Multipart uploads that were abandoned and then aborted.
+    /// The number of abandoned multipart uploads that were aborted.
     pub uploads_given_up: u64,
 }
 
-/// A shard's client of the object store: uploads and lookups, submitted and polled, never waited for.
+/// A shard's non-blocking client of the object store. The shard submits uploads and lookups, and
+/// polls for their results.
 pub trait StoreClient {
-    /// Takes an upload; its result follows from `poll`.
+    /// Submits an upload, whose result `poll` returns later.
     ///
     /// # Errors
-    /// The upload, when too many wait: offer it again later.
+    /// Returns the upload if too many are waiting. The caller should offer it again later.
     fn offer(&mut self, upload: Upload) -> Result<(), Upload>;
 
-    /// Appends the results of uploads that have ended.
+    /// Appends the results of the uploads that have finished to `upload_results`.
     fn poll(&mut self, upload_results: &mut Vec<UploadResult>);
 
-    /// Looks up the stored segment that holds an entry of a group; a result with this token follows. False if too many
-    /// lookups are in progress: try again later.
+    /// Submits a lookup of the stored segment that holds an entry of a group. `poll_found` later
+    /// returns a result with the same token. Returns false if too many lookups are in progress, and
+    /// the caller should then try again later.
     fn find(&mut self, token: u64, group: u64, index: u64) -> bool;
 
-    /// Appends what was found.
+    /// Appends the results of the lookups that have finished to `lookup_results`.
     fn poll_found(&mut self, lookup_results: &mut Vec<LookupResult>);
 
-    /// Sets the groups that are led here, whose stored segments need chores.
+    /// Sets the groups that this core leads. The client expires, merges and deletes the stored
+    /// segments of these groups.
     fn tend(&mut self, groups: &[u64]);
 
-    /// What was done since the start.
+    /// Returns the counters since the node started.
     fn counts(&self) -> StoreCounts;
 
-    /// The last error of the store, and the second since the Unix epoch when it happened.
+    /// Returns the time of the store's last error, in seconds since the Unix epoch, and the error's
+    /// text.
     fn trouble(&self) -> Option<(u64, Arc<str>)> {
         None
     }
 
-    /// The second since the Unix epoch from which on the store has refused files, and its last answer; `None` while it
-    /// accepts them.
+    /// Returns since when the store has been refusing files, in seconds since the Unix epoch, and
+    /// its last response. Returns `None` while it accepts files.
     fn refusal(&self) -> Option<(u64, Arc<str>)> {
         None
     }
 }
 
-/// One per shard.
+/// The state of one shard's uploads to the object store.
 #[derive(Default)]
 pub(crate) struct Offloading {
     store_client: Option<Box<dyn StoreClient>>,
-    /// Groups with an upload in flight.
+    /// The slots of the groups whose upload is in flight, or whose receipt is not yet applied.
     under_way: FxHashMap<u32, ()>,
     retry_at: Time,
     space: SpaceProgress,
-    /// Files were sealed, or receipts applied, since the last look at the groups.
+    /// True if the groups must be checked again for files to upload or delete, for example after a
+    /// file was sealed or a receipt applied.
     pub(crate) look_again: bool,
     upload_results: Vec<UploadResult>,
-    /// Receipts on their way through the log: the group, the term of their leader, their index.
+    /// The receipts that were proposed but not yet applied, each as the group's slot and the
+    /// entry's term and index.
     told: Vec<(u32, Term, Index)>,
-    /// When to report the next time which groups this core leads.
+    /// The time at which the store client is next informed which groups this core leads.
     tend_at: Time,
 }
 
@@ -176,7 +189,7 @@ impl Offloading {
         self.store_client.as_deref_mut()
     }
 
-    /// The store, for its statistics, if there is one.
+    /// Returns the store client for reading its statistics, if an object store is configured.
     pub(crate) fn store(&self) -> Option<&dyn StoreClient> {
         self.store_client.as_deref()
     }
@@ -191,13 +204,14 @@ impl Offloading {
 }
 
 impl Histories {
-    /// Sets the store that gets sealed segments of groups that this node leads.
+    /// Sets the client that uploads the sealed segments of the groups that this node leads.
     pub(crate) fn set_store_client(&mut self, store_client: Box<dyn StoreClient>) {
         self.offloading.store_client = Some(store_client);
         self.offloading.look_again = true;
     }
 
-    /// Handles the store's results, and submits the next tasks.
+    /// Handles finished uploads, deletes local files that are no longer needed, and submits the
+    /// next uploads.
     pub(crate) fn offload<I: Interfaces>(&mut self, context: &mut Context<'_, I>, now: Time) {
         let Some(store_client) = &mut self.offloading.store_client else {
             if std::mem::take(&mut self.offloading.look_again) {
@@ -222,9 +236,12 @@ impl Histories {
         }
     }
 
-    /// Sealed segments cannot leave, so the log cannot be truncated, and little space is left. That space is reserved for
-    /// receipts, which use this same log and free space once the store accepts files again. Clients get "storage full"; if
-    /// they filled the log completely, it could take no receipt and would stay full for ever.
+    /// Returns whether writes must be refused because the object store takes no files and the log
+    /// is almost full.
+    ///
+    /// The log cannot be truncated until sealed segments are uploaded, and each upload needs a
+    /// receipt in this same log. So the remaining space is reserved for receipts, and clients get
+    /// "storage full". If clients filled the log completely, it would stay full permanently.
     pub(crate) fn is_cut_off<D: Device, T>(&self, io: &Io<D, T>, setup: &Setup) -> bool {
         let Some(history) = self.sealing.history.filter(|_| self.offloading.has_store()) else {
             return false;
@@ -233,12 +250,13 @@ impl Histories {
         is_held || (self.sealing.bytes > 0 && io.wal.is_tight())
     }
 
-    /// A full log is about to get space, from this node's files or from the store.
+    /// Returns whether a full log is likely to get free space soon, because local files or uploads
+    /// are making progress.
     pub(crate) fn expects_space(&self, files: &SpaceProgress, now: Time) -> bool {
         files.is_expected(now) || self.offloading.space.is_expected(now)
     }
 
-    /// Regularly tells the store which groups this core leads.
+    /// Periodically informs the store client which groups this core leads.
     pub(crate) fn tend<I: Interfaces>(&mut self, context: &mut Context<'_, I>, now: Time) {
         let Some(store_client) = &mut self.offloading.store_client else {
             return;
@@ -247,8 +265,8 @@ impl Histories {
             return;
         }
         self.offloading.tend_at = now.plus(limits::TEND_NS);
-        // A new leader offers what its predecessor could not upload: if sealing has stopped for want of space, nothing
-        // else would trigger that.
+        // A new leader must upload what its predecessor could not. If sealing has stopped for lack
+        // of space, nothing else would trigger that.
         self.offloading.look_again = true;
         let is_led = |replica: &&Replica<_>| replica.raft.role() == Role::Leader;
         let led = context.groups.replicas.iter().filter(is_led);
@@ -256,7 +274,8 @@ impl Histories {
         store_client.tend(&groups);
     }
 
-    /// Unblocks groups whose receipt was applied or whose leader stepped down.
+    /// Allows the next upload for each group whose receipt was applied, or which this node no
+    /// longer leads.
     fn receipts_applied<I: Interfaces>(&mut self, context: &mut Context<'_, I>) {
         let (replicas, offloading) = (&context.groups.replicas, &mut self.offloading);
         let under_way = &mut offloading.under_way;
@@ -300,7 +319,8 @@ impl Histories {
             return;
         };
         if rest != (file.first, file.last) {
-            // The store already has a part of it, so the rest is sealed as a file of its own first.
+            // The store already has part of this file, so the rest is first sealed as a separate
+            // file.
             self.sealing.want(slot, replica);
             return;
         }
@@ -327,7 +347,7 @@ impl Histories {
         }
     }
 
-    /// An upload has ended: if this node still leads, a receipt goes into the group's log.
+    /// Handles a finished upload by proposing its receipt, if this node still leads the group.
     fn upload_ended<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -354,7 +374,7 @@ impl Histories {
         let payload = Bytes::copy_from_slice(receipt.as_bytes());
         let is_told = decide::propose_receipt(replica, slot, payload, context.turn, now);
         if is_told {
-            // Nothing more of this group is offered until the receipt is applied.
+            // The group uploads nothing more until the receipt is applied.
             self.offloading.under_way.insert(slot, ());
             let (term, index) = (replica.raft.term(), replica.raft.last_index());
             self.offloading.told.push((slot, term, index));

@@ -1,11 +1,12 @@
-//! History: answers requests for entries of a group from any index on, from the log, sealed segments and the object store.
+//! Serves clients that read a group's entries from any index on, using the log, sealed segments and
+//! the object store.
 //!
-//! - Any sound replica answers, with the entries that it has applied. Gaps are reported with the next index that is kept,
-//!   never skipped.
-//! - A turn never waits: reads from log and store are submitted and polled, and files are unpacked within the slice of
-//!   background work.
-//! - The number of reads and their duration are limited; beyond the limits the answer is "busy" or "unavailable", and the
-//!   client tries again.
+//! - Any undamaged replica answers, with the entries that it has applied. A gap is never skipped
+//!   silently: the reply names the next index that is kept.
+//! - A turn never blocks. Reads of the log and the store are submitted and polled, and files are
+//!   decompressed within the budget for background work.
+//! - The number and the duration of reads are limited. Beyond the limits the reply is "busy" or
+//!   "unavailable", and the client retries.
 
 mod reading;
 mod reply;
@@ -28,12 +29,13 @@ use crate::limits;
 use crate::metrics::counts::HistoryCounts;
 use crate::turn::reply::Status;
 
-/// Tokens of our reads of the log have this bit.
+/// The bit that marks the token of a log read as belonging to a history read.
 const READ_BIT: u64 = 1 << 61;
-/// Entries of one read of the log: each may need a read of the disk.
+/// The number of entries that one log read covers at most, since each may need a separate disk
+/// read.
 const STEP_ENTRIES: u64 = 128;
 
-/// One per shard.
+/// The history reads that are in progress on one shard.
 #[derive(Default)]
 pub(crate) struct Reads {
     reading: VecDeque<Reading>,
@@ -42,13 +44,13 @@ pub(crate) struct Reads {
     pub(crate) counts: HistoryCounts,
 }
 
-/// What a reading comes to in a turn.
+/// The outcome of one step of a history read.
 enum ReadStep {
-    /// It continues at once.
+    /// The read can continue immediately.
     Goes,
-    /// It waits for the log or the store.
+    /// The read waits for a result from the log or the object store.
     Waits,
-    /// It waits for room.
+    /// The log or the object store is busy, so the step is retried shortly.
     Later,
     Answer,
     Refuse,
@@ -59,13 +61,14 @@ impl Reads {
         self.reading.is_empty()
     }
 
-    /// Drops the reads of a closed connection.
+    /// Drops the history reads of a connection that was closed.
     pub(crate) fn closed(&mut self, connection: ConnectionId) {
         self.reading
             .retain(|reading| reading.connection != connection);
     }
 
-    /// Handles a result of the log if a read waits for it; otherwise returns it.
+    /// Handles the result of a log read if it belongs to a history read, and otherwise returns it
+    /// to the caller.
     pub(crate) fn have_read(
         &mut self,
         token: u64,
@@ -96,14 +99,14 @@ impl Reads {
                 }
             }
             Err(ReadError::Damaged { .. }) => reading.is_damaged = true,
-            // No longer in the log: it is elsewhere.
+            // The entry was truncated meanwhile, so the next step looks for it in another source.
             Err(_) => {}
         }
         None
     }
 }
 
-/// The next entry behind `index` that is kept here.
+/// Returns the first index after `index` that this node keeps in a sealed segment or in the log.
 fn kept_after(sealed: &SealedSegments, log: Option<(u64, u64)>, index: u64) -> Option<u64> {
     let files = sealed.files().iter().map(|file| file.first);
     files
@@ -113,7 +116,7 @@ fn kept_after(sealed: &SealedSegments, log: Option<(u64, u64)>, index: u64) -> O
 }
 
 impl Histories {
-    /// A client requests a group's entries.
+    /// Validates a client's request for a group's history, and queues or refuses it.
     pub(crate) fn asked_for_entries<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -130,7 +133,8 @@ impl Histories {
         let refused = match from {
             None => Some(Status::Malformed),
             Some(_) if !replica.is_sound() => Some(Status::Unavailable),
-            // The request is for the rest of an entry whose beginning came from a replica that is ahead of this one.
+            // The request is for the rest of an entry whose beginning came from a replica that is
+            // ahead of this one.
             Some(from) if from.offset.get() > 0 && from.index.get() > replica.applied.0 => {
                 Some(Status::Unavailable)
             }
@@ -162,7 +166,7 @@ impl Histories {
         });
     }
 
-    /// Continues all reads within the slice.
+    /// Advances all history reads as far as the turn's budget allows.
     pub(crate) fn remember<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -220,7 +224,7 @@ impl Histories {
         wants
     }
 
-    /// What the store has found meanwhile.
+    /// Passes finished lookups in the object store to the history reads that wait for them.
     fn arrived<I: Interfaces>(&mut self, context: &mut Context<'_, I>) {
         let mut lookup_results = std::mem::take(&mut self.reads.lookup_results);
         if let Some(store_client) = self.offloading.store_client() {
@@ -238,7 +242,8 @@ impl Histories {
                     // If the file is invalid, the read is repeated until it times out.
                     reading.open(group, contents, true);
                 }
-                // What is damaged here may be sound elsewhere: that is no gap.
+                // The local copy is damaged, but another replica may have the entry, so this must
+                // not be reported as a gap.
                 LookupOutcome::Nowhere(_) if reading.is_damaged => reading.has_failed = true,
                 LookupOutcome::Nowhere(next) => {
                     self.reads.counts.history_gaps += 1;
@@ -246,7 +251,7 @@ impl Histories {
                     let sealed = &context.groups.replicas[reading.slot as usize].files.sealed;
                     let kept = kept_after(sealed, log, reading.next).into_iter();
                     let next = kept.chain(next).min();
-                    // Behind everything that is kept and applied there is nothing to skip to.
+                    // Do not skip beyond the last applied entry.
                     reading.next = next.unwrap_or(reading.last + 1).min(reading.last + 1);
                     (reading.offset, reading.last) = (0, 0);
                 }
@@ -298,7 +303,8 @@ impl Histories {
         }
     }
 
-    /// Finds the next entry: in the log, in a file, in the store, or nowhere.
+    /// Looks for the read's next entry in the log, then in the sealed segments, then in the object
+    /// store. Reports a gap if none has it.
     fn look_for<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,

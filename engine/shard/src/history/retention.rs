@@ -1,7 +1,9 @@
-//! Retention: removes sealed segments from this node.
+//! Retention, which deletes sealed segments from this node.
 //!
-//! - Unneeded ones: replaced by others, or in the object store according to the group's log.
-//! - The oldest ones, if the history is kept on this node only and exceeds its limit.
+//! - A segment is deleted when another one has replaced it, or when the group's log confirms that
+//!   it is in the object store.
+//! - Without an object store, the oldest segments are deleted when the history exceeds its size
+//!   limit.
 
 use raft::ids::Time;
 
@@ -10,7 +12,8 @@ use crate::group::sealed_segments::{History, sealed_segment_name};
 use crate::history::Histories;
 
 impl Histories {
-    /// Whether there is space for another file, after deleting old ones if necessary.
+    /// Returns whether there is space for another sealed segment. Without an object store, it first
+    /// deletes the oldest segments as needed.
     pub(crate) fn has_room<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -25,7 +28,8 @@ impl Histories {
         true
     }
 
-    /// Removes the file with the oldest entries; false if there is none.
+    /// Deletes the sealed segment with the oldest entries of any group. Returns false if there is
+    /// none.
     fn remove_oldest<I: Interfaces>(&mut self, context: &mut Context<'_, I>, now: Time) -> bool {
         let oldest = (0..)
             .zip(&context.groups.replicas)
@@ -44,7 +48,7 @@ impl Histories {
         true
     }
 
-    /// Removes a sealed segment that is no longer needed here.
+    /// Deletes the group's sealed segment that begins with the entry `first`.
     pub(crate) fn remove_sealed<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -62,7 +66,8 @@ impl Histories {
         context.io.remove(name, now);
     }
 
-    /// Deletes files that are no longer needed, except the one that is being uploaded.
+    /// Deletes the group's sealed segments whose entries are all held elsewhere, unless an upload
+    /// of the group is in progress.
     pub(crate) fn remove_unneeded<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,

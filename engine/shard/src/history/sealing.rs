@@ -1,13 +1,16 @@
-//! Sealing: before entries are truncated from the log, they are written to sealed segments; small segments are merged.
+//! Sealing, which copies entries into sealed segments before they are truncated from the log, and
+//! merges small segments.
 //!
 //! ```text
-//! segment durable under its name -> in the group's list -> the log may be truncated -> segments that it replaces are removed
+//! segment durable -> segment listed for its group -> log may be truncated
+//!     -> segments that it replaces are deleted
 //! ```
 //!
-//! - One file at a time, a slice of a turn at a time.
-//! - Only applied and durable entries are sealed: they cannot be superseded.
-//! - A crash leaves the entries in the log, or in a file with its name, or in both.
-//! - An entry that can neither be read nor repaired is counted and requested from peers ([`crate::history::backfill`]).
+//! - One file is built at a time, in small steps within each turn's budget.
+//! - Only entries that are applied and durable are sealed, because those cannot be superseded.
+//! - After a crash, every entry is in the log, in a complete sealed segment, or in both.
+//! - An entry that can be neither read nor repaired is counted and requested from peers
+//!   ([`crate::history::backfill`]).
 
 use std::collections::VecDeque;
 
@@ -25,35 +28,36 @@ use crate::history::segment_builder::{BuildStep, SegmentBuilder, taste};
 use crate::limits;
 use crate::mutants::{Mutant, is_planted};
 
-/// Tokens of our reads of the log have this bit; those of followers that lag count from 1.
+/// The bit that marks the token of a log read as belonging to sealing. The tokens of reads for
+/// lagging followers count up from 1.
 const READ_BIT: u64 = 1 << 62;
 
-/// What a read of the log came to.
+/// The result of a log read.
 type Read = Result<Vec<OwnedRecord>, ReadError>;
 
-/// One per shard.
+/// The state of one shard's sealing.
 #[derive(Default)]
 pub(crate) struct Sealing {
     pub(crate) history: Option<History>,
     pub(crate) wanted: VecDeque<u32>,
     pub(crate) builder: Option<SegmentBuilder>,
-    /// A read of the log is in progress; answers of others are stale.
+    /// The token of the log read in progress. Results with other tokens are stale.
     token: Option<u64>,
     next_token: u64,
     retry_at: Time,
-    /// The segment's first entry could not be read.
+    /// The index of the current segment's first entry, if that entry could not be read.
     trouble: Option<u64>,
-    /// How many times in a row the read of this entry failed.
+    /// The index of the last entry that could not be read, and the number of consecutive failures.
     failed: (u64, u32),
-    /// It was there, and is damaged.
+    /// True if that read failed because the entry is corrupt, and not for another reason.
     is_damaged: bool,
-    /// Bytes of all sealed segments.
+    /// The total bytes of the sealed segments of all groups.
     pub(crate) bytes: u64,
     pub(crate) counts: SealCounts,
 }
 
 impl Sealing {
-    /// Requests that the group's log is sealed as far as possible.
+    /// Queues the group so that its log is sealed as far as possible.
     pub(crate) fn want<M>(&mut self, slot: u32, replica: &mut Replica<M>) {
         if self.history.is_some() && !replica.files.wants_sealing {
             replica.files.wants_sealing = true;
@@ -65,12 +69,14 @@ impl Sealing {
         self.builder.is_none() && self.wanted.is_empty()
     }
 
-    /// The file that is being made, or would be replaced under the same name.
+    /// Returns whether the segment that is being built has this name. It will replace an existing
+    /// file of that name.
     pub(crate) fn is_making(&self, name: Name) -> bool {
         self.builder.as_ref().is_some_and(|one| one.name == name)
     }
 
-    /// Handles a result of the log if sealing waits for it; otherwise returns it.
+    /// Handles the result of a log read if it belongs to sealing, and otherwise returns it to the
+    /// caller.
     pub(crate) fn have_read(&mut self, token: u64, read: Read) -> Option<(u64, Read)> {
         if token & READ_BIT == 0 {
             return Some((token, read));
@@ -95,14 +101,14 @@ impl Sealing {
         None
     }
 
-    /// The first entry of the segment cannot be read.
+    /// Records that the first entry of the current segment cannot be read.
     fn unreadable(&mut self, index: u64, is_damaged: bool) {
         let times = 1 + u32::from(self.failed.0 == index) * self.failed.1;
         (self.failed, self.is_damaged) = ((index, times), is_damaged);
         self.trouble = Some(index);
     }
 
-    /// Discards the file in progress for this group.
+    /// Discards the segment that is being built, if it belongs to this group.
     pub(crate) fn stop(&mut self, slot: u32, archive: &mut dyn Archive, now: Time) {
         if let Some(builder) = self.builder.take_if(|builder| builder.slot == slot) {
             (self.token, self.trouble) = (None, None);
@@ -112,10 +118,11 @@ impl Sealing {
 }
 
 impl Histories {
-    /// Keeps truncated entries from here on, and opens existing sealed segments.
+    /// Turns on sealing, and opens the sealed segments that already exist.
     ///
     /// # Errors
-    /// When the folder cannot be listed. Segments that cannot be opened are added to `faults`.
+    /// If the folder cannot be listed. A segment that cannot be opened is added to `faults` and is
+    /// no error.
     pub(crate) fn keep<M>(
         &mut self,
         history: History,
@@ -154,7 +161,8 @@ impl Histories {
         Ok(())
     }
 
-    /// The entry up to which the group's log may be truncated without losing history.
+    /// Returns the index up to which the group's log may be truncated without losing history.
+    /// Queues the group for sealing if that index is below `last`.
     pub(crate) fn reaches<M>(
         &mut self,
         slot: u32,
@@ -175,7 +183,8 @@ impl Histories {
         reach
     }
 
-    /// The next segment of the group: from its log, or from smaller files.
+    /// Returns a builder for the group's next segment, which takes its entries from existing
+    /// segments or from the log.
     fn next_builder<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -188,7 +197,7 @@ impl Histories {
             return None;
         }
         let may_replace = !self.offloading.is_under_way(slot);
-        // A file that is partly in the object store is cut anew.
+        // If part of a file is in the object store, the rest is sealed as a separate file.
         let cut = sealed.next_to_store().filter(|(file, rest)| {
             let is_whole = *rest == (file.first, file.last);
             may_replace && self.offloading.has_store() && !is_whole
@@ -213,7 +222,8 @@ impl Histories {
         SegmentBuilder::new(slot, group, builder, files, history).ok()
     }
 
-    /// Continues sealing within the slice. While states are installed nothing is backfilled.
+    /// Continues sealing within the turn's budget. Backfill pauses while a snapshot is being
+    /// installed.
     pub(crate) fn seal<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -314,7 +324,7 @@ impl Histories {
         }
     }
 
-    /// Discards the segment; it is begun anew later.
+    /// Discards the segment that is being built, and schedules another attempt.
     pub(crate) fn seal_failed<I: Interfaces>(&mut self, context: &mut Context<'_, I>, now: Time) {
         let Some(builder) = self.sealing.builder.take() else {
             return;
@@ -328,7 +338,8 @@ impl Histories {
         self.sealing.want(builder.slot, replica);
     }
 
-    /// Skips the segment's first entry, which could not be read, or tries it again.
+    /// Handles a first entry of a segment that could not be read. The read is retried several
+    /// times, and then the entry is left to backfill.
     fn pass_over<I: Interfaces>(&mut self, context: &mut Context<'_, I>, index: u64, now: Time) {
         let Some(slot) = self.sealing.builder.as_ref().map(|builder| builder.slot) else {
             return;
@@ -353,7 +364,8 @@ impl Histories {
         }
     }
 
-    /// A sealed segment is durable.
+    /// Adds a segment that has become durable to its group, and deletes the segments that it
+    /// replaces.
     pub(crate) fn sealed<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -372,7 +384,7 @@ impl Histories {
         let (cluster, file_bytes) = history.map_or((0, 0), |it| (it.cluster, it.file_bytes));
         let file = SealedSegment::open(cluster, name.group, contents);
         let Some(file) = file.ok().filter(|file| file.first == name.number) else {
-            // The disk returned other bytes than were written.
+            // The disk returned different bytes from those that were written.
             self.sealing.builder = Some(builder);
             self.seal_failed(context, now);
             return;

@@ -1,8 +1,10 @@
-//! Builds a sealed segment from a range of entries, a slice at a time.
+//! Builds a sealed segment from a range of entries in small steps.
 //!
-//! - Entries come from the log, from sealed segments of this node that are cut anew or joined, or from peers.
-//! - A slice is about 64 KiB of entries: what compressing them takes bounds how long a turn is held up.
-//! - An entry that cannot be read ends the segment before it; a segment that would begin with it is not built.
+//! - The entries come from the log, from local sealed segments that are split or merged, or from
+//!   peers.
+//! - One step compresses about 64 KiB of entries, which bounds how long it delays a turn.
+//! - A segment ends before an entry that cannot be read. If that is its first entry, the segment is
+//!   not built.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -23,10 +25,10 @@ use crate::mutants::{Mutant, is_planted};
 use raft::ids::NodeId;
 use sealed::Codec;
 
-/// Where the leader's clock is in an entry's head.
+/// The byte range of the timestamp in an entry's head.
 const TIME_AT: std::ops::Range<usize> = 8..16;
 
-/// An entry on its way into the file.
+/// An entry that was read and waits to be written to the segment.
 struct Held {
     index: u64,
     term: u64,
@@ -36,7 +38,8 @@ struct Held {
 }
 
 impl Held {
-    /// The leader's wall clock when it proposed the entry; 0 for those that the group itself made.
+    /// Returns the leader's wall-clock time when it proposed the entry, or 0 for entries without a
+    /// time, such as configurations.
     fn time(&self) -> u64 {
         let time = self.head.get(TIME_AT).and_then(|time| time.first_chunk());
         time.map_or(0, |time| u64::from_le_bytes(*time))
@@ -56,7 +59,7 @@ impl Held {
 
 type Walk = SegmentEntries<Arc<SegmentReader<Lent>>, Lent>;
 
-/// Where the entries come from.
+/// The source of a segment's entries.
 enum Source {
     Log,
     Peers,
@@ -66,48 +69,49 @@ enum Source {
     },
 }
 
-/// What the builder does next.
+/// The outcome of one step of a segment builder.
 pub(crate) enum BuildStep {
-    /// It went on by about this many bytes.
+    /// The builder did about this many bytes' worth of work and can continue.
     Goes(usize),
-    /// It needs these entries of the log, from the first one on.
+    /// The builder needs the entries between these indexes from the log.
     Reads(u64, u64),
-    /// It needs these entries from peers, from the first one on.
+    /// The builder needs the entries between these indexes from peers.
     Backfill(u64, u64),
-    /// It waits for the archive.
+    /// The builder waits for the archive to accept a piece or to finish the file.
     Waits,
-    /// Its first entry cannot be read.
+    /// The segment's first entry, which has this index, cannot be read.
     Unreadable(u64),
-    /// It cannot be made of these entries.
+    /// The segment cannot be built from these entries.
     Fails,
 }
 
-/// A segment that is being built.
+/// A sealed segment that is being built.
 pub(crate) struct SegmentBuilder {
     pub(crate) slot: u32,
     pub(crate) name: Name,
     pub(crate) first: u64,
-    /// The last entry to seal; the file may end earlier.
+    /// The index of the last entry to seal. The file ends earlier if it reaches its size limit.
     last: u64,
     file_bytes: u64,
     writer: SegmentWriter,
     source: Source,
     entries: VecDeque<Held>,
-    /// The newest time of an entry so far; entries without a time get it.
+    /// The latest timestamp so far, which is also given to entries that have none.
     time: u64,
-    /// The next entry to read.
+    /// The index of the next entry to read.
     next: u64,
     out: Vec<u8>,
-    /// A piece that the archive had no room for, and whether it is the last.
+    /// A piece that the archive could not accept yet, and whether it is the file's last piece.
     refused: Option<(Vec<u8>, bool)>,
     has_begun: bool,
     has_ended: bool,
-    /// Every piece was handed over.
+    /// True once the archive has accepted all pieces.
     is_whole: bool,
 }
 
 impl SegmentBuilder {
-    /// Of entries `first..=last` of a group, from the log or from these files.
+    /// Creates a builder for a group's entries `first..=last`. It reads them from `files`, or from
+    /// the log if `files` is empty.
     pub(crate) fn new(
         slot: u32,
         group: u64,
@@ -142,7 +146,7 @@ impl SegmentBuilder {
         })
     }
 
-    /// Of entries `first..=last` of a group that are not here, from peers.
+    /// Creates a builder for a range of a group's entries that must be fetched from peers.
     pub(crate) fn backfilled(
         slot: u32,
         group: u64,
@@ -154,17 +158,18 @@ impl SegmentBuilder {
         Ok(backfilled)
     }
 
-    /// Whether it consists of entries from peers.
+    /// Returns whether the entries come from peers.
     pub(crate) const fn is_backfill(&self) -> bool {
         matches!(self.source, Source::Peers)
     }
 
-    /// It is made of other files.
+    /// Returns whether the entries come from existing sealed segments.
     pub(crate) const fn is_anew(&self) -> bool {
         matches!(self.source, Source::Files { .. })
     }
 
-    /// The log, or a peer, gave entries back.
+    /// Queues entries that were read from the log or received from a peer. Stops at the first one
+    /// that is out of order.
     pub(crate) fn take(&mut self, records: Vec<OwnedRecord>) {
         for record in records {
             if record.index != self.next || self.has_ended {
@@ -187,13 +192,14 @@ impl SegmentBuilder {
         }
     }
 
-    /// An entry cannot be read: the file ends before it. False when nothing is before it.
+    /// Ends the segment before the unreadable entry at `index`. Returns false if that leaves the
+    /// segment empty.
     pub(crate) fn end_before(&mut self, index: u64) -> bool {
         self.last = self.last.min(index.saturating_sub(1));
         self.last >= self.first
     }
 
-    /// Continues by a slice.
+    /// Performs one bounded step of reading, compressing or writing.
     pub(crate) fn step(&mut self, archive: &mut dyn Archive, now: Time) -> BuildStep {
         if let Some((piece, is_last)) = self.refused.take() {
             return self.hand_over(piece, is_last, archive, now);
@@ -271,7 +277,7 @@ impl SegmentBuilder {
                 });
                 BuildStep::Goes(bytes)
             }
-            // A corrupt block: the files stay as they are.
+            // A block of the source is corrupt, so the existing files are left unchanged.
             Some(_) => BuildStep::Fails,
             None => {
                 let opened = next.pop_front().map(|file| file.segment());
@@ -310,7 +316,8 @@ impl SegmentBuilder {
     }
 }
 
-/// The history options of a test.
+/// Returns the history options unchanged, unless a test has planted the fault that makes nodes seal
+/// with different codecs.
 pub(crate) fn taste(history: &History, node: NodeId) -> History {
     let mut history = *history;
     if is_planted(Mutant::SealedByTaste) && node.0.is_multiple_of(2) {

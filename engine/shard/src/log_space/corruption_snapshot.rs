@@ -1,16 +1,20 @@
-//! Takes a snapshot over corrupt log entries that no peer can supply, so that a restart does not need them.
+//! Takes a snapshot that covers corrupt log entries which no peer can supply, so that a restart
+//! does not need them.
 //!
 //! ```text
-//! found -> the group's hard state is written again and a snapshot taken -> it covers the corrupt entries -> they are truncated
+//! corruption found -> hard state rewritten, snapshot taken -> corrupt entries truncated
 //! ```
 //!
-//! - The state in memory includes these entries from when they were intact, so a snapshot of it replaces them; later
-//!   entries are in the log or still in memory.
-//! - Until the snapshot is durable, a restart finds the damage as usual: the group neither votes nor counts until its
-//!   peers have sent what is missing. So every acknowledgement stays true.
-//! - Corrupt records without a readable group may belong to any: then a snapshot of every group of the core is taken.
-//! - This happens also if other snapshots are off (`snapshot_bytes` is 0).
-//! - A state machine without snapshots gets the entries from its peers at the next start; the ledger has snapshots.
+//! - The state in memory was built while the entries were intact, so a snapshot of it can replace
+//!   them. Later entries are in the log or still in memory.
+//! - If the node restarts before the snapshot is durable, it finds the damage as usual. The replica
+//!   then neither votes nor counts in quorums until its peers have sent the missing entries, so no
+//!   acknowledgement is broken.
+//! - A corrupt record whose group cannot be read may belong to any group, so every group of the
+//!   core takes a snapshot.
+//! - These snapshots are taken even if regular snapshots are off (`snapshot_bytes` is 0).
+//! - A state machine without snapshots gets the entries from its peers at the next start. The
+//!   ledger supports snapshots.
 
 use raft::ids::{EntryId, GroupId, Index, Time};
 use wal::Damage;
@@ -22,7 +26,7 @@ use crate::log_space::LogSpace;
 use crate::snapshot::Snapshots;
 
 impl LogSpace {
-    /// The scrubber found this, and it cannot be repaired.
+    /// Schedules snapshots that cover damage which the scrub found and which cannot be repaired.
     pub(crate) fn cover_damage<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -49,7 +53,8 @@ impl LogSpace {
         let held = context.io.wal.entries(replica.group.0);
         let held = held.map_or(0, |(first, count)| first + count - 1);
         let last = last.map_or(held, |last| last.min(held));
-        // Term, vote and base may have been there: the newest record of them counts.
+        // The damage may include the hard state, so write that again. Recovery uses the newest
+        // record.
         context.turn.write_queue.note(slot);
         if last > 0 && !replica.files.is_plain {
             if replica.files.corrupt == Index(0) {
@@ -59,7 +64,8 @@ impl LogSpace {
         }
     }
 
-    /// Continues repairs, truncates corrupt entries that a snapshot covers, and requests snapshots for the rest.
+    /// Continues repairs, truncates corrupt entries that a snapshot covers, and requests snapshots
+    /// for the rest.
     pub(crate) fn cover_corruption<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -94,7 +100,8 @@ impl LogSpace {
             .entries(group)
             .map_or(u64::MAX, |(first, _)| first);
         if first <= last.0 {
-            // Entries beside the corrupt ones are sealed first, where the history is kept.
+            // If the history is kept, the intact entries around the corrupt ones must be sealed
+            // first.
             if history.reaches(slot, replica, first, last.0) < last.0 {
                 context.turn.look_at_log = true;
                 return false;

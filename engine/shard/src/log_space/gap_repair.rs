@@ -1,18 +1,25 @@
-//! Gap repair: a replica that lost entries and has no leader to send them again fetches them from the other replicas.
+//! Gap repair, in which a replica that lost entries fetches them from the other replicas when no
+//! leader sends them.
 //!
 //! ```text
-//! entries up to the loss -> the lost ones from any peer that has them -> the entries behind them in the log -> durable -> may lead
+//! intact entries before the loss -> lost entries fetched from any peer
+//!     -> later entries read from the own log -> all durable -> replica may lead
 //! ```
 //!
-//! - For groups in which every replica lost other entries: none may lead, although each entry has a good copy somewhere.
-//! - The replica knows with which entry its log ended. A peer sends an entry only if it precedes that end: it is
-//!   committed, of the end's term, or the peer's log has the end, too (log matching, Raft paper, 5.3).
-//!   That holds behind the peer's own losses, too ([`crate::group::shown_terms`]).
-//! - Entries missing at the log's end are appended there. Entries missing in between are restored in memory, then written
-//!   again with all later ones in one block, or covered by a snapshot ([`crate::log_space::corruption_snapshot`]). Only then
-//!   may the replica lead: a leader overwrites the damaged logs of the others, which have the last copies.
-//! - A leader, if there is one, sends everything, as to any follower. Only entries that it lacks on its own disk are still
-//!   requested from the others.
+//! If every replica of a group lost different entries, none may become leader, although each entry
+//! has an intact copy somewhere. Gap repair ends that deadlock.
+//!
+//! - The replica knows the last entry that its log had before the loss. A peer sends an entry only
+//!   if it provably precedes that one: the entry is committed, or has the same term, or the peer's
+//!   log also has that last entry (log matching, Raft paper, 5.3). A peer can also prove this for
+//!   entries after its own losses ([`crate::group::shown_terms`]).
+//! - Entries that are missing at the end of the log are appended normally. Entries that are missing
+//!   in the middle are restored in memory. They are then rewritten in one block with all later
+//!   entries, or covered by a snapshot ([`crate::log_space::corruption_snapshot`]).
+//! - The replica may lead only after that, because a leader overwrites the damaged logs of the
+//!   others, which hold the last durable copies.
+//! - If the group has a leader, it sends the entries as it does to any follower. Only entries that
+//!   the leader lacks on its own disk are still requested from the others.
 
 use bytes::Bytes;
 use net::fetch::{PartHead, PartStatus};
@@ -31,42 +38,47 @@ use crate::mutants::{Mutant, is_planted};
 use crate::peers::question::LEADING_TO;
 use crate::turn::{decide, persist};
 
-/// Tokens of our reads of the log have this bit; the others are the group's slot.
+/// The bit that marks the token of a log read as belonging to a gap repair. The remaining bits hold
+/// the group's slot.
 const READ_BIT: u64 = 1 << 59;
 
-/// How long a group stays without a leader because a repair cannot be made durable, as on a full disk.
+/// The time after which a repaired replica may lead even though the repair is not durable yet, for
+/// example on a full disk, in nanoseconds.
 const STORING_NS: u64 = 15_000_000_000;
 
-/// One replica on its way back.
+/// The progress of one replica that is recovering lost entries.
 #[derive(Debug)]
 struct GapRepair {
     slot: u32,
-    /// Where the log ended.
+    /// The last entry of the log before the loss.
     lost_end: EntryId,
-    /// The log's own entries behind a loss are what was there last.
+    /// True if the entries that follow the loss in this node's log cannot have been superseded, so
+    /// that they can be reused.
     trusts_log: bool,
-    /// The first and the last entry that the disk lacks.
+    /// The first and the last index of the fetched entries that are only in memory.
     holes: Option<(u64, u64)>,
-    /// Since when they are all in memory.
+    /// The time at which all lost entries were back in memory.
     refilled_at: Option<Time>,
-    /// They were written again, and are durable with this record.
+    /// The log position at which the rewritten entries become durable.
     rewritten: Option<Lsn>,
-    /// The nearest entry of the own log behind a hole, once a peer could not verify that its entry leads to the log's end.
+    /// The first intact entry after the hole in this node's log. Requests name it as the reference
+    /// entry after a peer could not prove that its entry precedes the log's former end.
     behind_hole: Option<EntryId>,
     was_refused: bool,
-    /// The log cannot read this entry, although its index had it.
+    /// The index of an entry that the log lists but cannot read.
     unreadable: u64,
     is_reading: bool,
     asked: Option<u64>,
     asked_at: Time,
     from: NodeId,
-    /// The log's end when it last grew, and when that was.
+    /// The replica's last index, and the time at which it last changed.
     grown: (Index, Time),
-    /// No leader has sent anything for a while: request entries from peers that may have them.
+    /// True once no leader has sent entries for a timeout, so that the replica requests them from
+    /// its peers.
     is_left_alone: bool,
 }
 
-/// One per shard.
+/// The gap repairs that are in progress on one shard.
 #[derive(Debug, Default)]
 pub(crate) struct GapRepairs {
     list: Vec<GapRepair>,
@@ -94,7 +106,8 @@ impl GapRepairs {
         });
     }
 
-    /// Makes a replica fetch the entries up to `end`, in place of those that it had before.
+    /// Makes a replica fetch the entries up to `end`, which replaces the goal of any repair in
+    /// progress.
     pub(crate) fn redirect(&mut self, slot: u32, end: EntryId) {
         match self.of(slot) {
             Some(one) => (one.lost_end, one.trusts_log, one.behind_hole) = (end, false, None),
@@ -115,7 +128,8 @@ impl LogSpace {
         self.gap_repairs.list = list;
     }
 
-    /// False when the replica is whole, or lost more than entries.
+    /// Advances one gap repair. Returns false when the repair is over, because the replica is
+    /// complete or has also lost its votes.
     fn step_gap_repair<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -173,7 +187,8 @@ impl LogSpace {
             let end = one.behind_hole.unwrap_or(one.lost_end);
             one.from = context.other_peer(one.from);
             one.asked_at = now;
-            // The end that the entry is to lead to, as a distance: logs are never that long behind a loss.
+            // The request encodes the reference entry as a 32-bit distance. No log has more entries
+            // after a loss.
             let distance = usize::try_from(end.index.0 - next).unwrap_or(usize::MAX);
             let distance = distance.min(u32::MAX as usize);
             let which = (LEADING_TO, next);
@@ -182,7 +197,8 @@ impl LogSpace {
         true
     }
 
-    /// Brings the entries that are only in memory to the disk; true when they are there, or never can be.
+    /// Makes the fetched entries that are only in memory durable. Returns true when they are
+    /// durable, or when they never can be.
     fn store_holes<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -216,7 +232,7 @@ impl LogSpace {
         if one.rewritten.is_some() {
             return false;
         }
-        // Too much follows them. What is committed goes into a snapshot; the rest fits a block.
+        // The entries do not fit into one block, so a snapshot covers the committed ones first.
         let (committed, is_plain) = (replica.commit.0.min(last), replica.files.is_plain);
         if committed >= first && committed > covered && replica.files.corrupt.0 < committed {
             self.cover_group(context, one.slot, Some(committed));
@@ -225,7 +241,8 @@ impl LogSpace {
         is_plain
     }
 
-    /// Handles a result of the log if a gap repair waits for it; otherwise returns it.
+    /// Handles the result of a log read if it belongs to a gap repair, and otherwise returns it to
+    /// the caller.
     pub(crate) fn gap_read<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -273,7 +290,8 @@ impl LogSpace {
         None
     }
 
-    /// Handles an entry from a peer; false if it was not requested under this number.
+    /// Handles a peer's reply to a request for a lost entry. Returns false if no gap repair has a
+    /// request with the reply's id.
     pub(crate) fn gap_entry_came<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -289,7 +307,7 @@ impl LogSpace {
         let answer = lone_entry(bulk, Index(head.number));
         let held = context.io.wal.entries(head.group);
         let is_hole = held.is_some_and(|(first, count)| head.number < first + count);
-        // Otherwise another peer is asked after the timeout.
+        // If the reply is unusable, the request goes to another peer after the timeout.
         if let Some(entry) = answer.filter(|_| head.status == PartStatus::Ok)
             && self.refill(context, slot, entry, now)
         {
@@ -297,7 +315,8 @@ impl LogSpace {
             let last = context.groups.replicas[slot as usize].raft.last_index();
             if let Some(one) = self.gap_repairs.of(slot) {
                 one.asked = None;
-                // The entry did not come from a leader, so there is no need to wait for one before the next request.
+                // The entry did not come from a leader, so there is no need to wait for one before
+                // the next request.
                 one.grown.0 = last;
                 if is_hole {
                     let first = one.holes.map_or(head.number, |(first, _)| first);
@@ -308,13 +327,14 @@ impl LogSpace {
         } else if let Some(one) = self.gap_repairs.of(slot)
             && head.status == PartStatus::Missing
         {
-            // The next heartbeat asks another peer.
+            // The peer lacks the entry, so the next heartbeat sends the request to another peer.
             (one.asked, one.was_refused) = (None, true);
         }
         true
     }
 
-    /// An entry is behind the log's end again.
+    /// Appends a recovered entry to the replica's Raft log. Returns false if the entry is invalid
+    /// or Raft rejects it.
     fn refill<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -324,7 +344,8 @@ impl LogSpace {
     ) -> bool {
         let replica = &mut context.groups.replicas[slot as usize];
         let held = context.io.wal.entries(replica.group.0);
-        // An entry behind the end of the log on the disk is appended like any other: it replaces nothing.
+        // An entry beyond the end of the log on disk replaces nothing, so it is appended in the
+        // normal way.
         let is_in_log = held.is_some_and(|(first, count)| entry.index.0 < first + count);
         let membership = match entry.head.kind() {
             EntryKind::Configuration => match Membership::decode(&entry.payload) {

@@ -1,9 +1,14 @@
-//! Relocation: entries that keep the log's oldest segment from being recycled are written again at the end of the log.
+//! Relocation, which rewrites entries at the end of the log when they keep its oldest segment from
+//! being recycled.
 //!
-//! - A group without a leader, or without a quorum, commits nothing: no snapshot will ever cover its last entries. They must
-//!   not keep the core's log from recycling segments, or all groups of the core stop.
-//! - All that a group holds goes into one block, so that a crash leaves the old entries or the new ones.
-//! - Only entries that are durable, not known to be committed, and followed by nothing on its way into the log.
+//! A group without a leader or a quorum commits nothing, so no snapshot can cover its last entries.
+//! All groups of a core share one log, and they would all stop if those entries pinned a segment
+//! until the log was full.
+//!
+//! - All entries of a group are rewritten in one block, so a crash leaves either the old copies or
+//!   the new ones.
+//! - Entries are relocated only if they are durable, are not known to be committed, and no pending
+//!   write changes them.
 
 use raft::ids::{GroupId, Index};
 use wal::Record;
@@ -14,8 +19,8 @@ use crate::log_space::LogSpace;
 use crate::turn::persist;
 
 impl LogSpace {
-    /// Relocates the entries of these groups, if all can be relocated: one that stays holds the segment anyway. Many bytes take
-    /// several turns.
+    /// Relocates the entries of these groups, but only if all of them can be relocated, since one
+    /// remaining group would still pin the segment. A large amount is spread over several turns.
     pub(crate) fn relocate<I: Interfaces>(&mut self, context: &mut Context<'_, I>, groups: &[u64]) {
         let sizes = groups
             .iter()
@@ -23,7 +28,8 @@ impl LogSpace {
         let Some(bytes) = sizes.sum::<Option<u64>>() else {
             return;
         };
-        // Relocation writes as much as it frees: so it must free more, now or once all unfinished entries were moved.
+        // Relocation uses log space itself. It must free more than it writes, either now or once
+        // all uncommitted entries have been moved.
         if bytes > context.io.wal.segment_bytes() / 2 && !self.has_room_for_unfinished(context) {
             return;
         }
@@ -40,7 +46,8 @@ impl LogSpace {
         }
     }
 
-    /// Whether all that is not known to be committed takes at most half of what the log may become.
+    /// Returns whether the uncommitted entries of all groups take at most half of the log's maximum
+    /// size.
     fn has_room_for_unfinished<I: Interfaces>(&self, context: &Context<'_, I>) -> bool {
         let unfinished = context.groups.replicas.iter().map(|replica| {
             let finished = replica.commit.max(replica.applied);
@@ -53,7 +60,8 @@ impl LogSpace {
         unfinished.sum::<u64>() <= context.io.wal.segment_bytes() * segments as u64 / 2
     }
 
-    /// Bytes of what a group holds in the log; `None` when it is not to be moved now.
+    /// Returns the bytes of a group's entries in the log, or `None` if they cannot be relocated
+    /// now.
     fn unfinished_bytes<I: Interfaces>(&self, context: &Context<'_, I>, group: u64) -> Option<u64> {
         let (first, count) = context.io.wal.entries(group)?;
         let slot = *context.groups.slots.get(&GroupId(group))?;

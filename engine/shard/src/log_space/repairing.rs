@@ -1,15 +1,16 @@
-//! Repair: corrupt entries in the log of a running node are fetched from its peers and written again in place.
+//! Repairs corrupt blocks in the log of a running node by rewriting them in place from intact
+//! copies of their entries.
 //!
 //! ```text
-//! found -> the entries of the block collected from memory, sealed segments, or a peer -> the block written
+//! corruption found -> entries collected from memory, sealed segments or peers -> block rewritten
 //! ```
 //!
-//! - An entry of one index and term has the same bytes in every log, and the log writes a block only if all its checksums
-//!   are right. So neither the peer nor the network has to be trusted.
-//! - No acknowledged entry is cut or released, and the group keeps running.
-//! - Peers are asked one after the other. A snapshot covers entries that no peer has
+//! - An entry with a given index and term has the same bytes in every log, and the log rewrites a
+//!   block only if all its checksums match. So neither the peer nor the network has to be trusted.
+//! - No acknowledged entry is removed, and the group keeps running.
+//! - Peers are tried one after the other. A snapshot covers the entries that no peer has
 //!   ([`crate::log_space::corruption_snapshot`]).
-//! - A few blocks at a time; the scrubber's next pass finds the others again.
+//! - Only a few blocks are repaired at a time. The next pass of the scrub finds the others again.
 
 use bytes::Bytes;
 use net::fetch::{PartHead, PartStatus};
@@ -23,36 +24,37 @@ use crate::log_space::LogSpace;
 use crate::metrics::notice::Notice;
 use crate::peers::question::ENTRY;
 
-/// A block that is being repaired.
+/// A corrupt log block that is being repaired.
 struct Repair {
     corrupt: CorruptBlock,
     got: Vec<OwnedRecord>,
-    /// Entries that are still to be had: the group's slot, and the index.
+    /// The entries that have yet to be collected, each as the group's slot and the index.
     missing: Vec<(u32, u64)>,
     asked: Option<u64>,
     asked_at: Time,
     from: NodeId,
     tries: u32,
     is_writing: bool,
-    /// The damage found in it, to be covered by a snapshot if it cannot be repaired.
+    /// The damage that was found in the block. A snapshot covers it if the repair fails.
     damage: Vec<Damage>,
 }
 
-/// One per shard.
+/// The repairs of log blocks that are in progress on one shard.
 #[derive(Default)]
 pub(crate) struct Repairs {
     list: Vec<Repair>,
 }
 
 impl Repairs {
-    /// Nothing is being repaired.
+    /// Returns whether no block is being repaired.
     pub(crate) const fn is_empty(&self) -> bool {
         self.list.is_empty()
     }
 }
 
 impl LogSpace {
-    /// Handles damage found by the scrubber: repairs what is possible, and lets a snapshot cover the rest.
+    /// Handles damage found by the scrubber: repairs what is possible, and lets a snapshot cover
+    /// the rest.
     pub(crate) fn look_at_damage<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -139,7 +141,7 @@ impl LogSpace {
         self.repairs.list = list;
     }
 
-    /// False when there is no hope for it.
+    /// Advances one repair. Returns false if the block cannot be repaired.
     fn step_repair<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -191,7 +193,8 @@ impl LogSpace {
         true
     }
 
-    /// Handles an entry from a peer; false if none was requested under this number.
+    /// Handles a peer's reply to a request for a corrupt entry. Returns false if no repair has a
+    /// request with the reply's id.
     pub(crate) fn lone_came<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -211,7 +214,7 @@ impl LogSpace {
         let is_it = (head.group, head.number) == (replica.group.0, index);
         let term = replica.raft.term_at(Index(index));
         let answer = lone_entry(bulk, Index(index)).filter(|entry| Some(entry.term) == term);
-        // Otherwise the next heartbeat asks another peer.
+        // If the reply is unusable, the next heartbeat sends the request to another peer.
         if let Some(entry) = answer.filter(|_| is_it && head.status == PartStatus::Ok) {
             repair.got.push(record_of(replica.group.0, &entry));
             repair.missing.pop();

@@ -1,8 +1,10 @@
-//! Truncation: releases the oldest segments of a log that exceeds its limit.
+//! Truncation, which releases the oldest segments of a log that exceeds its retention size.
 //!
-//! - Oldest segment first, never beyond what a durable snapshot covers, nor before entries are sealed if the history is
-//!   kept.
-//! - Entries that live followers or fetching peers still need are kept until the log is short of space.
+//! - The oldest segment is released first.
+//! - An entry is released only if a durable snapshot covers it. If the history is kept, the entry
+//!   must also be sealed.
+//! - Entries that live followers or fetching peers still need are kept until the log is short of
+//!   space.
 
 use raft::effects::Role;
 use raft::ids::{EntryId, GroupId, Index};
@@ -15,7 +17,7 @@ use crate::log_space::LogSpace;
 use crate::snapshot::Snapshots;
 
 impl LogSpace {
-    /// Releases the log's oldest segments while it exceeds its limit.
+    /// Releases the log's oldest segments for as long as the log exceeds its retention size.
     pub(crate) fn relieve<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -58,7 +60,8 @@ impl LogSpace {
         }
     }
 
-    /// Releases a group's entries `first..=last` as far as allowed; true if all of them.
+    /// Releases as many of a group's entries `first..=last` as are no longer needed. Returns true
+    /// if it released all of them.
     fn release<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -101,7 +104,8 @@ impl LogSpace {
     }
 }
 
-/// The last entry that all of the group's live followers have; a leader keeps what they still lack while it can.
+/// Returns the highest index that all live followers have, so that the leader can keep the later
+/// entries for them. Returns `u64::MAX` if this replica does not lead.
 fn needed_from<M>(replica: &Replica<M>) -> u64 {
     if replica.raft.role() != Role::Leader {
         return u64::MAX;

@@ -1,11 +1,11 @@
-//! A set of indexes, as sorted ranges.
+//! A set of log indexes, stored as sorted ranges.
 
-/// Indexes as ascending ranges that neither overlap nor touch.
+/// A set of log indexes, stored as ascending inclusive ranges that neither overlap nor touch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct IndexRanges(Vec<(u64, u64)>);
 
 impl IndexRanges {
-    /// Adds `first..=last`.
+    /// Adds the indexes `first..=last` to the set.
     pub fn insert(&mut self, first: u64, last: u64) {
         if first > last {
             return;
@@ -24,7 +24,7 @@ impl IndexRanges {
         self.0.splice(from..to, [joined]);
     }
 
-    /// Takes `first..=last` out.
+    /// Removes the indexes `first..=last` from the set.
     pub fn remove(&mut self, first: u64, last: u64) {
         let parts = self.0.iter().flat_map(|&(begin, end)| {
             let before = (begin, end.min(first.saturating_sub(1)));
@@ -37,7 +37,7 @@ impl IndexRanges {
         self.0 = parts.filter(|(begin, end)| begin <= end).collect();
     }
 
-    /// The range that contains an index.
+    /// Returns the range that contains `index`, if there is one.
     #[must_use]
     pub fn holding(&self, index: u64) -> Option<(u64, u64)> {
         let nth = self.0.partition_point(|&(_, end)| end < index);
@@ -47,19 +47,20 @@ impl IndexRanges {
             .filter(|&(begin, _)| begin <= index)
     }
 
-    /// All of them, in order.
+    /// Returns all ranges in ascending order.
     #[must_use]
     pub fn all(&self) -> &[(u64, u64)] {
         &self.0
     }
 
-    /// How many indexes they hold.
+    /// Returns the number of indexes in the set.
     #[must_use]
     pub fn entries(&self) -> u64 {
         self.0.iter().map(|(begin, end)| end - begin + 1).sum()
     }
 
-    /// The rest of `first..=last` after removing known ranges at its two ends.
+    /// Trims the indexes that are in the set from both ends of `first..=last`, and returns the
+    /// remaining range. Returns `None` if nothing remains.
     #[must_use]
     pub fn rest_of(&self, first: u64, last: u64) -> Option<(u64, u64)> {
         let first = self

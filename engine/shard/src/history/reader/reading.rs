@@ -1,4 +1,4 @@
-//! One read of a group's history: its result so far, and where it continues.
+//! The state of one read of a group's history: the reply so far, and the source of the next entry.
 
 use crate::group::entry::{EntryHead, HEAD_BYTES};
 use crate::group::group_files::Lent;
@@ -18,13 +18,13 @@ use zerocopy::little_endian::U32;
 type Walk = SegmentEntries<Arc<SegmentReader<Lent>>, Lent>;
 
 pub(super) enum Source {
-    /// It is looked for.
+    /// The source of the next entry has yet to be determined.
     Look,
-    /// Waits for a read of the log with this token.
+    /// The read waits for a log read with this token.
     Log(u64),
-    /// In a file, of this node or of the store.
+    /// The next entry is in a sealed segment, which is local or came from the object store.
     File { walk: Box<Walk>, is_stored: bool },
-    /// Waits for a lookup in the store with this token.
+    /// The read waits for a lookup in the object store with this token.
     Store(u64),
 }
 
@@ -35,15 +35,17 @@ pub(super) struct Reading {
     pub(super) began: Time,
     pub(super) next: u64,
     pub(super) offset: usize,
-    /// The last entry that may be given.
+    /// The index of the last entry that the reply may include.
     pub(super) last: u64,
-    /// What was applied when the request came. With a later index, an empty answer would look like a gap.
+    /// The applied index when the request arrived. If the reply named a later index, the client
+    /// would mistake an empty reply for a gap.
     pub(super) applied: u64,
     pub(super) out: Vec<u8>,
     pub(super) source: Source,
-    /// A file of this node is damaged there: the store may have it.
+    /// True if the local copy of the next entry is damaged, so that only the object store can
+    /// supply it.
     pub(super) is_damaged: bool,
-    /// Every source has failed.
+    /// True if no source could supply the next entry.
     pub(super) has_failed: bool,
 }
 
@@ -53,24 +55,25 @@ impl Reading {
         is_cut || self.out.len() + size_of::<PieceHead>() >= limits::HISTORY_REPLY_BYTES
     }
 
-    /// It has taken long, and answers with what it has: a slow disk makes answers shorter instead of letting them time out.
+    /// Returns whether the read has taken so long that it should reply with the entries that it
+    /// has. A slow disk thus causes shorter replies and no timeouts.
     pub(super) fn is_late(&self, now: Time) -> bool {
         let is_between_reads = matches!(self.source, Source::Look) && !self.is_fresh();
         is_between_reads && now.since(self.began) >= limits::HISTORY_WAIT_NS / 10
     }
 
-    /// Nothing was given yet.
+    /// Returns whether the reply contains no entry yet.
     pub(super) fn is_fresh(&self) -> bool {
         self.out.len() == size_of::<AnswerHead>()
     }
 
-    /// Appends what fits of an entry, as its client sent it.
+    /// Appends as much of an entry as fits into the reply, unpacked as the client sent it.
     pub(super) fn give(&mut self, of: (u64, u64), head: &[u8], crc: u32, payload: &[u8]) {
         let Ok(entry_head) = EntryHead::parse(head) else {
             return self.give_plain(of, head, crc, payload);
         };
         let packed = entry_head.is_packed().then(|| Packed::parse(payload));
-        // Clients of the first version know neither packing nor levels.
+        // Clients of the first version understand neither packed payloads nor format levels.
         let head = entry_head.plain();
         match packed.flatten() {
             None => self.give_plain(of, head.as_bytes(), crc, payload),
@@ -120,7 +123,8 @@ impl Reading {
         self.give(of, &entry.head, entry.payload_crc, &entry.payload);
     }
 
-    /// Goes into a file, if it is one that holds the next entry.
+    /// Continues the read from a sealed segment. Returns false if the segment is invalid or does
+    /// not hold the next entry.
     pub(super) fn open(&mut self, group: u64, contents: Contents, is_stored: bool) -> bool {
         let Ok(segment) = SegmentReader::open(Lent(contents)) else {
             return false;

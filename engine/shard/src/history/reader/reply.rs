@@ -1,4 +1,4 @@
-//! The end of a read of history: its answer, or a refusal.
+//! Sends the reply or the refusal that ends a read of a group's history.
 
 use raft::ids::Time;
 use zerocopy::IntoBytes;
