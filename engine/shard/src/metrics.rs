@@ -1,4 +1,4 @@
-//! A core's measurements and reports.
+//! The counters, latency histograms, health checks and reports of a core.
 
 pub(crate) mod condition;
 pub mod counts;
@@ -18,23 +18,25 @@ use crate::metrics::incident::Incident;
 use crate::metrics::space_progress::SpaceProgress;
 use crate::metrics::stopwatch::Stopwatch;
 
-/// Adds to a core's status what something beside the core reports; called for each status request.
+/// A callback that returns the status of components outside the core, such as the gateway. It is
+/// called for each status request, and its result is included in the core's status.
 pub type StatusExtension = Box<dyn Fn() -> serde_json::Value + Send>;
 
-/// One per shard.
+/// The measurements and reported problems of one shard.
 pub(crate) struct Metrics {
     pub(crate) watch: Stopwatch,
     pub(crate) counts: Counts,
     pub(crate) maintenance: MaintenanceCounts,
     pub(crate) health: Health,
     pub(crate) condition: Condition,
-    /// Whether files that give the log space are being finished.
+    /// The progress of the snapshots and sealed segments that will let the log be truncated.
     pub(crate) space: SpaceProgress,
-    /// Damaged files found when the shard was opened, and chapters that became corrupt later.
+    /// The damaged files that were found when the shard was opened, and the chapters that became
+    /// corrupt later.
     pub(crate) faults: Vec<Fault>,
     /// Incidents that the driver has not taken yet.
     pub(crate) incidents: Vec<Incident>,
-    /// Status of what runs beside the core, reported with the core's own.
+    /// The callback that adds the status of components outside the core to the core's own.
     pub(crate) status_extension: Option<StatusExtension>,
 }
 
@@ -53,7 +55,7 @@ impl Metrics {
         }
     }
 
-    /// Queues an incident. A driver that never takes them loses the oldest.
+    /// Queues an incident for the driver. If the queue is full, the oldest incident is dropped.
     pub(crate) fn report(&mut self, incident: Incident) {
         if self.incidents.len() == limits::NOTICES_MAX {
             self.incidents.remove(0);

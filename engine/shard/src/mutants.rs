@@ -1,24 +1,27 @@
-//! Faults that tests plant into the turn to show that they would be noticed.
+//! Deliberate bugs that tests plant in the shard to show that the checks would catch them (mutation
+//! testing).
 //!
-//! - Without the feature `mutants` the question is a constant: a production build has no such branch.
+//! Without the feature `mutants`, `is_planted` is always false, so a production build contains none
+//! of these branches.
 
 #![cfg_attr(
     not(feature = "mutants"),
     expect(unreachable_pub, reason = "whoever plants a fault names it")
 )]
 
-/// A fault that tests plant into a turn; those of consensus are in `raft::mutants`.
+/// A deliberate bug that a test can plant in the shard. The bugs for Raft itself are in
+/// `raft::mutants`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Mutant {
     /// Reports writes as durable when the log has only accepted them.
     PersistedBeforeDurable,
-    /// Does not check whether the log has failed: an idle core continues.
+    /// An idle core does not check whether the log has failed, and keeps running.
     FailureUnnoticed,
-    /// A hard state has the commit index, whether or not the entries stand before it.
+    /// A hard state records the commit index even if the committed entries are not in the log yet.
     PromiseVouchesForAll,
-    /// Term and vote are not written.
+    /// The term and the vote are not written to the log.
     PromiseUnwritten,
-    /// Recovery finds the term and not the vote.
+    /// Recovery restores the term but forgets the vote.
     VoteForgotten,
     /// A leader applies and answers entries that are only in its own log.
     AppliesUncommitted,
@@ -26,63 +29,70 @@ pub enum Mutant {
     RecoversUncommitted,
     /// Recovery applies the newest committed entry twice.
     AppliedTwiceAfterRestart,
-    /// A write that was superseded meanwhile counts all the same.
+    /// A completed write counts as durable even if its entries were superseded meanwhile.
     CutForgotten,
-    /// Now and then a request goes to the neighbouring group.
+    /// Some requests are routed to the wrong group of the same core.
     WrongGroup,
     /// A confirmed read is answered before its index is applied.
     ReadsTooEarly,
-    /// A replica that is not a caught-up leader refuses operations that its state does not know yet.
+    /// A replica that is not a caught-up leader refuses operations that its state does not know
+    /// yet.
     AnyReplicaRefuses,
-    /// A deposed leader answers that requests in its log were not carried out.
+    /// A deposed leader tells clients that their proposed requests were not executed, although they
+    /// may still commit.
     DeposedRefuses,
-    /// A long append leaves out an entry in the middle.
+    /// An append with several entries leaves out one of them when it is written to the log.
     EntrySkipped,
     /// Truncates entries before they are sealed.
     GivenUpUnsealed,
-    /// What is applied and durable stays in memory.
+    /// Entries that are applied and durable are never evicted from memory.
     NothingTrimmed,
-    /// Every other node seals with another codec.
+    /// Nodes with an even id seal segments with a different codec.
     SealedByTaste,
-    /// Now and then an entry is sealed under another operation.
+    /// Some entries are sealed with a wrong operation number.
     SealedOtherwise,
-    /// A replica whose log lacks its end counts as complete.
+    /// A replica that has lost the end of its log counts as complete.
     EndNotMissed,
-    /// Only the marks have the end of a log that lost entries.
+    /// The former end of a log that lost entries is recorded only in the marks, and not in the hard
+    /// state.
     LostEndUnwritten,
-    /// A replica leads with entries that it fetched into memory alone.
+    /// A replica becomes leader before the entries that it fetched for a repair are durable.
     RepairNotStored,
-    /// A node whose log proves nothing votes without asking its peers how far they saw it.
+    /// A node that cannot prove its log complete votes without asking its peers how much of the log
+    /// they have seen.
     NobodyAsked,
     /// A node writes its own time into entries, regardless of the others' clocks.
     OwnClockBelieved,
-    /// Now and then returns an entry of a group's history with a changed byte.
+    /// A history read returns some entries with a changed byte.
     HistoryToldOtherwise,
     /// A quorum read does not wait for the entries that the other voters have.
     QuorumReadTooEarly,
-    /// A state that was confirmed once counts as fresh for ever.
+    /// A read with bounded staleness accepts a confirmation of any age.
     FreshForEver,
-    /// A write is answered at its commit, wherever it was to be stored.
+    /// A write is answered as soon as it commits, even if the client demanded more copies.
     CopiesNotAwaited,
-    /// A leader changes voters as if every node kept up.
+    /// A leader changes the voters without checking that the nodes have caught up.
     EverybodyFit,
-    /// Only the first leader of a group works off its target.
+    /// Only the first leader of a group carries out membership changes.
     TargetLeftBehind,
-    /// A node that is to rest keeps its leaderships.
+    /// A node whose leadership is to be drained keeps leading.
     RestIgnored,
-    /// A node that one group has removed is refused, though others need it.
+    /// A node is refused as soon as one group has removed it, although other groups still need it.
     RefusedTooEarly,
     /// A start removes a snapshot when one of its chapters cannot be opened.
     StartRemovesSnapshot,
-    /// A group whose founder starts late never reaches the level that it was formatted with.
+    /// A group never reaches the format level that it was formatted with if one of its founding
+    /// nodes starts late.
     LateNodeHoldsLevel,
-    /// A group raises its level without an order once all disks were replaced.
+    /// A group raises its format level without an upgrade command once all disks were replaced.
     NewDisksRaiseLevel,
-    /// A replica that accepts a loss continues from its own log, although another one has more.
+    /// A replica that accepts a loss continues from its own log, although another replica has more
+    /// entries.
     LossAcceptedBlindly,
-    /// A copied folder counts as an old one as soon as a peer with an original folder answers.
+    /// A copied data folder counts as outdated as soon as one peer with an original folder answers.
     MovedFolderLosesVotes,
-    /// A copied folder joins the cluster without checking who runs at its address.
+    /// A node with a copied data folder joins the cluster without checking whether the original
+    /// still runs at its address.
     CopyJoinsUnchecked,
     /// A group that commits nothing is not reported as long as it has a leader.
     StallUnnoticed,
@@ -113,7 +123,7 @@ pub(crate) use planted::is_planted;
 #[cfg(feature = "mutants")]
 pub use planted::plant;
 
-/// Nothing is planted where nothing can be.
+/// Returns false, because a build without the feature `mutants` cannot have planted faults.
 #[cfg(not(feature = "mutants"))]
 pub(crate) const fn is_planted(_mutant: Mutant) -> bool {
     false

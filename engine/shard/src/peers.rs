@@ -1,9 +1,11 @@
-//! The peers of this core: the same core of the other nodes, with their connections, liveness and waiting messages.
+//! The peers of a core, which are the cores with the same number on the other nodes.
 //!
-//! - Liveness is per pair of nodes, not per group: one heartbeat in every envelope, or alone if there is nothing else to
-//!   send.
-//! - Between two `Opened` events of a peer, envelopes arrive in order or not at all; what was lost with a connection is
-//!   requested again on the next one.
+//! Each peer has a connection, a liveness state and a queue of outgoing envelopes.
+//!
+//! - Liveness is tracked per pair of nodes, not per group. Every envelope carries a heartbeat, and
+//!   an empty envelope is sent when there is nothing else to send.
+//! - On one connection, envelopes arrive in order or not at all. Messages that were lost with a
+//!   connection are sent again on the next one.
 
 pub mod balance;
 pub mod catch_up;
@@ -29,58 +31,59 @@ use crate::limits;
 use crate::metrics::notice::Notice;
 use crate::peers::round_trip::RoundTrip;
 
-/// A link that failed so often within [`FAILURES_NS`] is unsteady.
+/// The number of failures within [`FAILURES_NS`] at which a link counts as unstable.
 const FAILURES: usize = 3;
 const FAILURES_NS: u64 = 15_000_000_000;
 
-/// One other node.
+/// The connection to one other node, and what this core knows about that node.
 #[derive(Debug)]
 pub struct Peer {
-    /// Its id.
+    /// The id of the node.
     pub node: NodeId,
-    /// The connection, while there is one.
+    /// The connection to the peer, if one is open.
     pub connection: Option<ConnectionId>,
-    /// Of the process behind the connection.
+    /// The incarnation of the peer's process, which changes with every restart.
     pub incarnation: u64,
-    /// The highest level that its program knows; 0 until it has said so.
+    /// The highest format level that the peer's version supports, or 0 until the peer has reported
+    /// it.
     pub level: u8,
-    /// The level that groups may reach without an order, as far as it is concerned.
+    /// The highest format level that the peer allows groups to reach without an upgrade command.
     pub(crate) level_unasked: u8,
-    /// It still has the disk with which the cluster began.
+    /// True if the peer still has the disk with which the cluster was founded.
     pub(crate) is_founder: bool,
     round_trip: RoundTrip,
-    /// When anything was last received.
+    /// The time at which the last envelope from the peer arrived.
     pub heard: Option<Time>,
-    /// Whether anything was received within the liveness timeout, as of the last heartbeat.
+    /// True if, at the last heartbeat, the peer had sent something within an election timeout.
     pub alive: bool,
-    /// Since when it is alive without a break.
+    /// The time at which `alive` last changed or the peer reconnected.
     pub alive_since: Time,
-    /// Since when nothing was received on the connection.
+    /// The time since which nothing has arrived on the current connection.
     pub quiet_since: Time,
-    /// When its connection last ended.
+    /// The time at which the last connection to the peer was closed.
     pub(crate) closed_at: Option<Time>,
-    /// Whether the peer was reported as silent, and its log as full.
+    /// True if a notice has reported the peer as silent. `was_full` is the same for its full log.
     pub(crate) was_silent: bool,
     pub(crate) was_full: bool,
-    /// Whether its log is full, by its last message.
+    /// True if the peer's last heartbeat said that its log is full.
     pub is_full: bool,
-    /// Whether this node's log is full, for the next envelope.
+    /// True if this core's log is full. The next envelope reports this to the peer.
     pub are_we_full: bool,
-    /// The health that it last reported.
+    /// The health that the peer last reported.
     pub fitness: Fitness,
-    /// This core's health, for the next envelope.
+    /// This core's health, which the next envelope reports to the peer.
     pub our_fitness: Fitness,
-    /// When the link last failed, the newest first.
+    /// The times of the link's most recent failures, newest first.
     failures: [Option<Time>; FAILURES],
-    /// The connection has failed, and nothing was received since.
+    /// True if the link has failed and nothing has arrived since.
     is_failing: bool,
-    /// When something was last sent.
+    /// The time at which the last envelope was queued for the peer.
     pub sent: Time,
     /// The envelope under construction.
     pub builder: EnvelopeBuilder,
-    /// Whether it was begun.
+    /// True while `builder` holds an unfinished envelope.
     pub building: bool,
-    /// Reused for every packet.
+    /// A scratch buffer that is reused to encode each packet.
     pub packet: Vec<u8>,
     outbox: VecDeque<Outgoing>,
     outbox_bytes: usize,
@@ -89,14 +92,14 @@ pub struct Peer {
     echo_at: Time,
 }
 
-/// All of them; one per shard.
+/// All peers of one shard.
 #[derive(Debug)]
 pub struct Peers {
     peers: Vec<Peer>,
 }
 
 impl Peers {
-    /// For these nodes, none of them connected.
+    /// Creates a peer without a connection for each of these nodes.
     #[must_use]
     pub fn new(nodes: impl Iterator<Item = NodeId>) -> Self {
         let peers = nodes
@@ -135,7 +138,7 @@ impl Peers {
         Self { peers }
     }
 
-    /// Adds a node that is no peer yet.
+    /// Adds a node that is not a peer yet.
     pub(crate) fn add(&mut self, node: NodeId) {
         self.peers.append(&mut Self::new([node].into_iter()).peers);
         self.peers.sort_by_key(|peer| peer.node);
@@ -145,25 +148,26 @@ impl Peers {
         self.peers.retain(|peer| peer.node != node);
     }
 
-    /// The peer with this id.
+    /// Returns the peer with this id for modification.
     pub fn get_mut(&mut self, node: NodeId) -> Option<&mut Peer> {
         self.peers.iter_mut().find(|peer| peer.node == node)
     }
 
-    /// The node with this id.
+    /// Returns the peer with this id.
     #[must_use]
     pub fn get(&self, node: NodeId) -> Option<&Peer> {
         self.peers.iter().find(|peer| peer.node == node)
     }
 
-    /// The peer behind this connection.
+    /// Returns the peer to which this connection belongs.
     pub fn by_connection(&mut self, connection: ConnectionId) -> Option<&mut Peer> {
         self.peers
             .iter_mut()
             .find(|peer| peer.connection == Some(connection))
     }
 
-    /// The node is connected, has been alive for `steady` nanoseconds, and has room in its log.
+    /// Returns whether the node could take over a leadership, has a stable link, and has been alive
+    /// for at least `steady` nanoseconds.
     #[must_use]
     pub fn is_steady(&self, node: NodeId, now: Time, steady: u64) -> bool {
         let steady = |peer: &Peer| {
@@ -172,23 +176,25 @@ impl Peers {
         self.get(node).is_some_and(steady)
     }
 
-    /// All of them.
+    /// Iterates over all peers for modification.
     pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut Peer> {
         self.peers.iter_mut()
     }
 
-    /// All of them.
+    /// Iterates over all peers.
     pub fn iter(&self) -> impl Iterator<Item = &Peer> {
         self.peers.iter()
     }
 }
 
 impl Peer {
-    /// A connection opened: everything queued for the previous one is discarded.
+    /// Records a new connection to the peer, and discards everything that was queued for the
+    /// previous one.
     pub fn opened(&mut self, connection: ConnectionId, incarnation: u64) {
         self.connection = Some(connection);
         if self.incarnation != incarnation {
-            // It may be another program, and its clock another one.
+            // The peer has restarted, so it may run another version and have another monotonic
+            // clock.
             (self.level, self.level_unasked, self.echo) = (0, 0, 0);
         }
         self.incarnation = incarnation;
@@ -197,25 +203,27 @@ impl Peer {
         self.building = false;
     }
 
-    /// Returns whether the peer is connected and was heard within an election timeout.
+    /// Returns whether the peer is connected and has sent something within an election timeout.
     pub(crate) const fn is_up(&self) -> bool {
         self.alive && self.connection.is_some()
     }
 
-    /// It could take over a leadership now: it is connected and alive, has space in its log, and is not stopping.
+    /// Returns whether the peer could take over a leadership now. It must be connected and alive,
+    /// have space in its log, and not be shutting down.
     #[must_use]
     pub fn is_reachable(&self) -> bool {
         let is_leaving = self.fitness.unsteady_links == Fitness::LEAVING;
         self.connection.is_some() && self.alive && !self.is_failing && !self.is_full && !is_leaving
     }
 
-    /// The link fails again and again.
+    /// Returns whether the link to the peer has failed repeatedly in the last seconds.
     #[must_use]
     pub fn is_unsteady(&self, now: Time) -> bool {
         self.failures[FAILURES - 1].is_some_and(|at| now.since(at) < FAILURES_NS)
     }
 
-    /// The connection is lost, or the peer silent for too long. Counts once until it sends again.
+    /// Records that the connection was lost or the peer was silent for too long. Further calls are
+    /// ignored until the peer sends again.
     pub fn failed(&mut self, now: Time) {
         if !std::mem::replace(&mut self.is_failing, true) {
             self.failures.rotate_right(1);
@@ -223,7 +231,7 @@ impl Peer {
         }
     }
 
-    /// The connection is gone.
+    /// Records that the connection was closed, and discards the queued envelopes.
     pub fn closed(&mut self) {
         self.connection = None;
         self.outbox.clear();
@@ -231,25 +239,26 @@ impl Peer {
         self.building = false;
     }
 
-    /// No envelope waits to be sent.
+    /// Returns whether no envelope waits to be sent.
     #[must_use]
     pub fn is_clear(&self) -> bool {
         self.outbox.is_empty()
     }
 
-    /// Bytes of the envelopes that wait to be sent.
+    /// Returns the payload bytes of the envelopes that wait to be sent.
     #[must_use]
     pub fn outbox_bytes(&self) -> usize {
         self.outbox_bytes
     }
 
-    /// The shortest round trip of the last seconds, in nanoseconds: the way itself, without the time in queues.
+    /// Returns the shortest round-trip time of the last seconds, in nanoseconds. The minimum
+    /// approximates the link's latency without queueing delays.
     #[must_use]
     pub const fn round_trip(&self) -> Option<u64> {
         self.round_trip.shortest()
     }
 
-    /// Takes the peer's heartbeat.
+    /// Processes a heartbeat that arrived from the peer.
     pub fn hear(&mut self, heartbeat: Heartbeat, now: Time) {
         self.heard = Some(now);
         self.quiet_since = now;
@@ -261,7 +270,7 @@ impl Peer {
         self.echo_at = now;
     }
 
-    /// The heartbeat for the next envelope.
+    /// Returns the heartbeat for the next envelope to the peer.
     pub fn heartbeat(&mut self, now: Time) -> Heartbeat {
         self.sequence += 1;
         Heartbeat {
@@ -283,7 +292,7 @@ impl Peer {
         }
     }
 
-    /// Puts the envelope under construction into the outbox.
+    /// Finishes the envelope under construction and queues it for sending.
     pub fn close_envelope(&mut self, now: Time) {
         if self.building {
             self.building = false;
@@ -294,8 +303,8 @@ impl Peer {
         }
     }
 
-    /// Offers the outbox to the transport. Returns false when more waits than may wait: the caller
-    /// closes the connection.
+    /// Passes queued envelopes to the transport until that is busy. Returns false if the remaining
+    /// ones exceed `OUTBOX_BYTES_MAX`, and the caller must then close the connection.
     pub fn send<T: Transport>(&mut self, transport: &mut T) -> bool {
         let Some(connection) = self.connection else {
             self.closed();
@@ -323,7 +332,8 @@ impl Peer {
 }
 
 impl Peer {
-    /// The next change to report, one at a time.
+    /// Returns a notice if the peer has gone silent, is sending again, or its log has become full
+    /// or free. Each call reports at most one change.
     pub(crate) fn change(&mut self, timeout: u64, now: Time) -> Option<Notice> {
         let is_silent = self.connection.is_some() && now.since(self.quiet_since) >= timeout;
         if is_silent != self.was_silent {
@@ -331,7 +341,8 @@ impl Peer {
             let is_heard = self.connection.is_some();
             return match is_silent {
                 true => Some(Notice::PeerSilent(self.node)),
-                // The loss of its connection was already reported.
+                // A peer without a connection needs no notice, because the disconnection was
+                // already reported.
                 false => is_heard.then_some(Notice::PeerHeard(self.node)),
             };
         }

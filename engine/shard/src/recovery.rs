@@ -1,4 +1,4 @@
-//! Recovery: creates a running shard from a core's log and files.
+//! Recovery, which builds a running shard from a core's log and files at startup.
 
 pub mod losses;
 pub mod open;

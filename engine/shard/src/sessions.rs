@@ -1,26 +1,32 @@
-//! Remembers the last reply to each client, so that a request is carried out once however often it arrives.
+//! Client sessions, which remember the last reply to each client so that a retried request is
+//! executed at most once.
 //!
-//! [`Sessions`] is a state machine around another one. The remembered replies are part of the group's state: in the log,
-//! the digest and snapshots. So a new leader has them, too.
+//! [`Sessions`] is a state machine that wraps another one. The remembered replies are part of the
+//! group's replicated state, and are included in its digest and its snapshots. So a new leader has
+//! them too (Raft dissertation, 6.3).
 //!
-//! | operation | | body | reply |
+//! | operation | purpose | body | reply |
 //! |---:|---|---|---|
-//! | 240 | register | nothing, or the client's origin, u32 | verdict |
-//! | 241 | session of (a read) | client, u128 | session, last request, origin and the group's level, u32 each; nothing if there is none |
-//! | a [`Once`]'s `operation` | once | batches of the inner operation's elements | batches of its results, and the verdict |
-//! | a [`Once`]'s `told` | once | the same, then the session's origin, u32 | the same |
+//! | 240 | register a session | nothing, or the client's origin as u32 | a `Verdict` |
+//! | 241 | look up a session (a read) | the client as u128 | the session, its last request, its origin and the group's level as u32 each, or nothing |
+//! | a [`Once`]'s `operation` | execute once | batches of events for the inner operation | batches of results, and a `Verdict` |
+//! | a [`Once`]'s `told` | execute once | the same, followed by the session's origin as u32 | the same |
 //!
-//! Other operations go to the inner machine unchanged. The entry's head has the client and `session << 32 | request` as
-//! the number. Group 0 assigns sessions their numbers and origins; other groups learn both from the session's first
-//! request.
+//! Other operations go to the inner state machine unchanged. An entry's head holds the client's id
+//! and the number `session << 32 | request`, which together form the idempotency key. The *origin*
+//! of a session identifies the network address from which a gateway's client connects. Group 0
+//! assigns each session its number and origin, and the other groups learn both from the session's
+//! first request.
 //!
-//! - A request number is carried out at most once in a group, and its reply is repeated byte for byte.
-//! - A forgotten session never counts as new: below an origin's highest forgotten session, a group answers only the
-//!   sessions that it still remembers.
-//! - A request of a session with an origin, which came through a gateway, is carried out only when all its events find room:
-//!   those clients know no status for a full table.
-//! - A request is not carried out while the inner machine says that its events are held; it is repeated later.
-//! - At most [`SESSIONS_MAX`] sessions. For a new one, the origin with the most of them loses its longest idle one.
+//! - A group executes each request number at most once, and repeats its reply byte for byte.
+//! - An evicted session is never mistaken for a new one. Up to the highest evicted session number
+//!   of an origin, a group serves only the sessions that it still remembers.
+//! - A request from a gateway's client is executed only if the tables have capacity for all its
+//!   events, because those clients know no status for a full table.
+//! - A request is not executed while the inner state machine says that its events must wait for
+//!   unfinished work. The client retries it later.
+//! - A group remembers at most [`SESSIONS_MAX`] sessions. A new session evicts the least recently
+//!   used one of the origin that has the most sessions.
 
 pub mod snapshot;
 pub mod table;
@@ -39,66 +45,69 @@ use crate::limits::SESSIONS_MAX;
 use crate::sessions::snapshot::Restoring;
 use crate::sessions::table::{Asked, Found, Table};
 
-/// Opens a session. Only group 0 takes it.
+/// The operation that opens a session. Only group 0 accepts it.
 pub const REGISTER: u8 = 240;
-/// Which session a client has.
+/// The read operation that returns a client's current session.
 pub const SESSION_OF: u8 = 241;
 
-/// An operation that is carried out once per request number.
+/// The description of an operation that is executed at most once per request number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Once {
-    /// Its number; no operation of the inner machine has it.
+    /// The operation's number, which the inner state machine must not use.
     pub operation: u8,
-    /// Its number where the session's origin is behind the batches; another one.
+    /// A second number for the same operation, which is used when the session's origin follows the
+    /// batches in the body.
     pub told: u8,
-    /// The inner machine's operation for each batch.
+    /// The operation that the inner state machine executes for each batch.
     pub inner: u8,
-    /// Bytes of an element of the request.
+    /// The size in bytes of one event in the request.
     pub event_bytes: usize,
-    /// Bytes of an element of the reply.
+    /// The size in bytes of one result in the reply.
     pub result_bytes: usize,
 }
 
-/// The outcome of a session's request; it follows the body of its reply.
+/// The trailer of the reply to a session's request, which says whether and where the request was
+/// executed.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
 pub struct Verdict {
-    /// Index of the entry that carried it out.
+    /// The log index of the entry that executed the request.
     pub index: U64,
-    /// The moment that the entry's leader gave it, ns since the Unix epoch, not 0.
+    /// The timestamp of that entry, in nanoseconds since the Unix epoch. It is never 0.
     pub time: U64,
-    /// The session.
+    /// The number of the session.
     pub session: U32,
-    /// An [`Outcome`].
+    /// The numeric value of an [`Outcome`].
     pub outcome: U32,
 }
 
-/// Bytes of a verdict.
+/// The size of a `Verdict` in bytes.
 pub const VERDICT_BYTES: usize = size_of::<Verdict>();
 
-/// How a request of a session fared.
+/// The outcome of a session's request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u32)]
 pub enum Outcome {
-    /// Carried out, now or before.
+    /// The request was executed, either now or by an earlier attempt.
     Done = 0,
-    /// The session is not known.
+    /// The session is unknown or was evicted.
     NoSession = 1,
-    /// The session has already carried out a later request, so no client waits for this one.
+    /// The session has already executed a later request, so no client waits for this one.
     Past = 2,
     /// The client has a newer session.
     Superseded = 3,
 }
 
-/// Which session, which of its requests: the number in an entry's head.
+/// Combines a session's number and a request's number into the `number` of an entry's head.
 #[must_use]
 pub fn number(session: u32, request: u32) -> u64 {
     u64::from(session) << 32 | u64::from(request)
 }
 
-/// Takes the verdict off the end of a reply.
+/// Splits a reply into its results, its trailing `Verdict` and the outcome in that. Returns `None`
+/// if the trailer is missing or has another outcome than those of `Outcome`.
 #[must_use]
 pub fn verdict(reply: &[u8]) -> Option<(&[u8], Verdict, Outcome)> {
     let (body, verdict) = Verdict::read_from_suffix(reply).ok()?;
@@ -112,23 +121,25 @@ pub fn verdict(reply: &[u8]) -> Option<(&[u8], Verdict, Outcome)> {
     Some((body, verdict, outcome))
 }
 
-/// In place of an [`Outcome`]: a table is full, nothing was done or remembered, and the request may be repeated.
+/// The value that replaces an [`Outcome`] when a table is full. The request was neither executed
+/// nor remembered, and may be retried.
 const NO_ROOM: u32 = 4;
 
-/// Returns true if this reply to a [`Once`] says that the request has to wait for unfinished work.
-/// It is a reply that [`lacks_room`], for session 0, so that older clients repeat the request too.
+/// Returns whether this reply to a [`Once`] says that the request has to wait for unfinished work.
+/// Such a reply has session 0 and also satisfies [`lacks_room`], so that older clients retry the
+/// request too.
 #[must_use]
 pub fn is_held(reply: &[u8]) -> bool {
     lacks_room(reply) && Verdict::read_from_bytes(reply).is_ok_and(|verdict| verdict.session == 0)
 }
 
-/// Whether this reply to a [`Once`] says that a table has no room for the request.
+/// Returns whether this reply to a [`Once`] says that a table has no capacity for the request.
 #[must_use]
 pub fn lacks_room(reply: &[u8]) -> bool {
     Verdict::read_from_bytes(reply).is_ok_and(|verdict| verdict.outcome.get() == NO_ROOM)
 }
 
-/// A machine that remembers its clients.
+/// A state machine that wraps another one and deduplicates the requests of client sessions.
 #[derive(Debug)]
 pub struct Sessions<M> {
     inner: M,
@@ -138,7 +149,8 @@ pub struct Sessions<M> {
 }
 
 impl<M: StateMachine> Sessions<M> {
-    /// Around `inner`, which is empty. `registers` in group 0 alone.
+    /// Wraps the empty state machine `inner`. `registers` must be true only in group 0, which
+    /// assigns the session numbers.
     #[must_use]
     pub fn new(inner: M, once: &'static [Once], registers: bool) -> Self {
         Self {
@@ -149,39 +161,42 @@ impl<M: StateMachine> Sessions<M> {
         }
     }
 
-    /// The machine within.
+    /// Returns the wrapped state machine.
     #[must_use]
     pub fn inner(&self) -> &M {
         &self.inner
     }
 
-    /// Sessions that are known.
+    /// Returns the number of sessions that the group remembers.
     #[must_use]
     pub fn len(&self) -> usize {
         self.table.len()
     }
 
-    /// Is none known?
+    /// Returns whether the group remembers no session.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.table.len() == 0
     }
 
-    /// The `Once` of an operation, its batches, and the session's origin if it is in the payload.
+    /// Returns the `Once` that describes an operation, the batches in its payload, and the
+    /// session's origin if the payload has one. Returns `None` for other operations.
     fn once<'a>(&self, operation: u8, payload: &'a [u8]) -> Option<(Once, &'a [u8], Option<u32>)> {
         let mut all = self.once.iter();
         let once = *all.find(|once| [once.operation, once.told].contains(&operation))?;
         if operation == once.operation {
             return Some((once, payload, None));
         }
-        // Without an origin it is no list of batches either.
+        // A payload that is too short for an origin yields no batches, and is later refused as
+        // malformed.
         let told = U32::read_from_suffix(payload).ok();
         Some(told.map_or((once, &[], None), |(batches, origin)| {
             (once, batches, Some(origin.get()))
         }))
     }
 
-    /// Is this a new request of a gateway's client for which a table has no room?
+    /// Returns whether this is a new request from a gateway's client for which a table has no
+    /// capacity.
     fn has_to_wait(
         &self,
         (once, origin): (Once, Option<u32>),
@@ -256,7 +271,8 @@ impl<M: StateMachine> Sessions<M> {
         }
     }
 
-    /// Each batch is a command of its own; an entry that is no list of batches was never admitted here.
+    /// Applies each batch of a request as a separate command. A payload that is not a list of
+    /// batches is ignored, since admission would have refused it.
     fn run(&mut self, once: Once, command: Command<'_>, reply: &mut Vec<u8>) {
         let Ok(batches) = Batches::parse(command.payload, once.event_bytes) else {
             return;
@@ -295,7 +311,8 @@ fn write_verdict(reply: &mut Vec<u8>, command: Command<'_>, session: u32, outcom
     reply.extend_from_slice(verdict.as_bytes());
 }
 
-// A wrapper that relied on a default method would hide the inner machine's.
+// Every method must be forwarded, because a default method would hide the inner state machine's
+// implementation.
 #[deny(clippy::missing_trait_methods)]
 impl<M: StateMachine> StateMachine for Sessions<M> {
     raft::former_methods!();
@@ -315,7 +332,8 @@ impl<M: StateMachine> StateMachine for Sessions<M> {
                         .map_err(|_| Refusal::MalformedBody)?;
                     for batch in batches.iter() {
                         match self.inner.admit(once.inner, batch) {
-                            // A request of a session is answered event for event, by a full machine too.
+                            // A full table does not refuse a session's request here, because each
+                            // event gets its own result.
                             Ok(_) | Err(Refusal::Full) => {}
                             Err(refusal) => return Err(refusal),
                         }

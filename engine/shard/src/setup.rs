@@ -1,4 +1,4 @@
-//! A shard's configuration: its node and core, its groups, and its limits.
+//! The configuration of a shard: its node and core, its groups, and its limits.
 
 use net::placement;
 use raft::ids::{GroupId, NodeId};
@@ -6,17 +6,20 @@ use raft::membership::{Membership, MembershipError};
 
 use crate::limits;
 
-/// How much of the log is kept, when snapshots are taken, and how fast they are transferred. All of it per core.
+/// The options that control how much of the log is kept, when snapshots are taken, and how fast
+/// they are transferred. They apply to each core separately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RetentionOptions {
-    /// Bytes by which a group's log grows before the next snapshot, which limits what a restart has to read and apply. 0
-    /// turns snapshots and chapters off: the log is never truncated.
+    /// The bytes by which a group's log grows between two snapshots, which limits what a restart
+    /// has to replay. The value 0 turns off snapshots and chapters, and the log is then never
+    /// truncated.
     pub snapshot_bytes: u64,
-    /// Bytes of log that are kept for followers that lag; beyond, entries covered by snapshots are truncated.
+    /// The bytes of log that are kept for lagging followers. Beyond that size, entries that
+    /// snapshots cover are truncated.
     pub log_bytes: u64,
-    /// Bytes per second that may be fetched from peers; 0 is without bound.
+    /// The maximum bytes per second that are fetched from peers, or 0 for no limit.
     pub fetch_bytes_per_second: u64,
-    /// Bytes per second that may be read for peers; 0 is without bound.
+    /// The maximum bytes per second that are served to fetching peers, or 0 for no limit.
     pub serve_bytes_per_second: u64,
 }
 
@@ -31,20 +34,20 @@ impl Default for RetentionOptions {
     }
 }
 
-/// Losses that an operator accepts.
+/// The groups for which an operator accepts the loss of data.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Accepted {
-    /// None.
+    /// No loss is accepted.
     #[default]
     Nothing,
-    /// Those of all groups.
+    /// The losses of all groups are accepted.
     Everything,
-    /// Those of these groups.
+    /// The losses of the listed groups are accepted.
     Groups(Vec<GroupId>),
 }
 
 impl Accepted {
-    /// Whether the losses of this group are accepted.
+    /// Returns whether the losses of this group are accepted.
     #[must_use]
     pub fn covers(&self, group: GroupId) -> bool {
         match self {
@@ -55,47 +58,50 @@ impl Accepted {
     }
 }
 
-/// Given once, at start.
+/// The configuration with which a shard is opened.
 #[derive(Clone, Debug)]
 pub struct Setup {
-    /// This node.
+    /// The id of this node.
     pub node: NodeId,
     /// This core's number.
     pub core: u16,
-    /// Cores of every node of the cluster.
+    /// The number of cores, which is the same on every node of the cluster.
     pub cores: u16,
-    /// The cluster's nodes, in the order of its layout: this node's peers. When members change, a running shard
-    /// keeps its own copy up to date: then `founders` counts the nodes that are meant to lead.
+    /// The cluster's nodes, including this one, in the order of the layout. A running shard updates
+    /// its own copy when the membership changes, and `founders` then counts the nodes that may
+    /// lead.
     pub nodes: Vec<NodeId>,
-    /// So many of them, from the first on, vote in every group when it begins; the others are spare until a group's
-    /// configuration names them.
+    /// The number of nodes at the front of `nodes` that are the initial voters of every group. The
+    /// others are spares until a group's configuration names them.
     pub founders: usize,
-    /// Groups of the cluster; group `g` is on core `g % cores` of every node.
+    /// The number of groups in the cluster. Group `g` runs on core `g % cores` of every node.
     pub groups: u64,
-    /// A follower that has received nothing from its leader's node for this long starts an election; nanoseconds.
+    /// The time in nanoseconds without a message from the leader's node after which a follower
+    /// starts an election.
     pub election_timeout: u64,
-    /// A node sends at least one heartbeat in this time; nanoseconds.
+    /// The interval between a node's heartbeats, in nanoseconds.
     pub heartbeat_interval: u64,
-    /// Whether stages are timed.
+    /// True if the latency of each stage is recorded in histograms.
     pub stopwatch: bool,
-    /// Bytes of applied entries that each group keeps in memory.
+    /// The bytes of applied entries that each group keeps in memory for lagging followers.
     pub window_bytes: usize,
-    /// The disk is known to be new, or to have an older state than the node has promised since: no replica votes here
-    /// until its group has committed something without it. A node usually notices this by itself.
+    /// True if the disk is known to be new, or older than the node's last votes and
+    /// acknowledgements. No replica on this node then votes until its group has committed something
+    /// without it. A node usually detects this situation by itself.
     pub is_rejoining: bool,
-    /// What is kept beside the log.
+    /// The options for snapshots and the truncation of the log.
     pub retention: RetentionOptions,
-    /// Seed of this core's dice.
+    /// The seed of this core's random number generators.
     pub seed: u64,
 }
 
-/// A setup, and the losses that an operator accepts. If too few replicas of such a group are
-/// complete, it continues from the most up-to-date log that can be reached.
+/// A setup together with the losses that an operator accepts. If too few replicas of such a group
+/// are undamaged, the group continues from the most up-to-date log that can be reached.
 #[derive(Clone, Debug)]
 pub struct Accepting {
-    /// The setup.
+    /// The configuration of the shard.
     pub setup: Setup,
-    /// The losses.
+    /// The groups whose losses are accepted.
     pub accepted: Accepted,
 }
 
@@ -106,7 +112,7 @@ impl From<Setup> for Accepting {
 }
 
 impl Setup {
-    /// With losses that are accepted.
+    /// Combines the setup with the losses that an operator accepts.
     #[must_use]
     pub const fn accepting(self, accepted: Accepted) -> Accepting {
         Accepting {
@@ -115,37 +121,38 @@ impl Setup {
         }
     }
 
-    /// The shard's groups.
+    /// Returns the groups that run on this core.
     pub fn own_groups(&self) -> impl Iterator<Item = GroupId> + use<> {
         placement::groups_of(self.core, self.cores, self.groups).map(GroupId)
     }
 
-    /// The core that holds a group.
+    /// Returns the number of the core that runs a group.
     #[must_use]
     pub fn core_of(&self, group: GroupId) -> u16 {
         placement::core_of(group.0, self.cores)
     }
 
-    /// How long to wait for a peer's answer before asking another one; nanoseconds.
+    /// Returns the timeout in nanoseconds after which a request to a peer is sent to another peer.
     #[must_use]
     pub fn patience(&self) -> u64 {
         (2 * self.election_timeout).max(1_000_000_000)
     }
 
-    /// Where this node is in the group's order of preference for leadership; 0 leads when it can.
-    /// The order of the founders rotates from group to group, so that leaders spread over the nodes; spare ones follow.
+    /// Returns this node's position in the group's order of preference for leadership, in which 0
+    /// is the preferred leader. The order of the founding nodes rotates from group to group, so
+    /// that leaders are spread over the nodes. Spare nodes come last.
     #[must_use]
     pub fn rank(&self, group: GroupId) -> u32 {
         self.rank_of(group, self.node)
     }
 
-    /// The node that should lead the group when it can.
+    /// Returns the node that should lead the group whenever it can.
     #[must_use]
     pub fn preferred(&self, group: GroupId) -> NodeId {
         self.by_rank(group).next().expect("a cluster has founders")
     }
 
-    /// The nodes in the group's order of preference for leadership.
+    /// Returns the nodes in the group's order of preference for leadership.
     pub fn by_rank(&self, group: GroupId) -> impl Iterator<Item = NodeId> + '_ {
         let founders = placement::ranks_of(group.0, self.founders);
         let spare = self.founders..self.nodes.len();
@@ -157,12 +164,13 @@ impl Setup {
         u32::try_from(rank).expect("fewer nodes than u32")
     }
 
-    /// The members with which every group begins: the founders, all of which vote.
+    /// Returns the initial membership of every group, in which all founding nodes are voters.
     pub fn membership(&self) -> Result<Membership, MembershipError> {
         Membership::of_voters(&self.nodes[..self.founders])
     }
 
-    /// What each group may keep of a core's window.
+    /// Returns the bytes of applied entries that each group may keep in memory on a core with this
+    /// many groups.
     #[must_use]
     pub fn window_share(groups_on_core: usize) -> usize {
         limits::WINDOW_BYTES_MAX / groups_on_core.max(1)

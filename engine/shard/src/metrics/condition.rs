@@ -1,6 +1,7 @@
-//! Condition: what is wrong with a core at the moment, and since when.
+//! Tracks the current problems of a core, and since when each has existed.
 //!
-//! - A change is reported once, as a notice; lasting problems are in the status.
+//! The beginning and the end of a problem are each reported once, as a notice. While it lasts, the
+//! problem appears in the status.
 
 use raft::ids::Time;
 use raft::state_machine::{StateMachine, TableFill};
@@ -10,45 +11,48 @@ use crate::group::replica::Replica;
 use crate::limits;
 use crate::metrics::notice::Notice;
 
-/// Whether the log has space for writes.
+/// The state of the log's free space.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum SpaceLeft {
-    /// They do.
+    /// The log has space for writes.
     #[default]
     Enough,
-    /// The log has used all that it may, or the disk is full.
+    /// The log has reached its size limit, or the disk is full.
     Full,
-    /// What is left is kept for receipts of the object store, which takes no sealed segments.
+    /// The object store accepts no sealed segments, and the log's remaining space is reserved for
+    /// upload receipts.
     HeldUp,
 }
 
-/// One per shard.
+/// The current problems of one shard.
 #[derive(Debug, Default)]
 pub(crate) struct Condition {
-    /// When the core began to read its log.
+    /// The time at which the core began to read its log.
     pub(crate) opened_at: Time,
     pub(crate) room: SpaceLeft,
-    /// Since when it is as it is.
+    /// The time at which `room` last changed.
     pub(crate) room_since: Time,
-    /// The durable position when it last advanced, and the time.
+    /// The log's durable position when the disk last made progress or was idle. `durable_at` is the
+    /// time of that.
     durable: Lsn,
     durable_at: Time,
-    /// The disk is slow, and was called so.
+    /// The time since which the disk has completed no write, once that was reported as a stall.
     pub(crate) stalls_since: Option<Time>,
     pub(crate) store: StoreHealth,
     /// The slot of the next replica that is checked for a stall.
     pub(crate) stall_cursor: usize,
-    /// What was found wrong with the log, the first things only.
+    /// The first `DAMAGE_TOLD_MAX` findings of damage in the log.
     pub(crate) damage: Vec<Damage>,
-    /// How many things were found wrong with it.
+    /// The total number of findings of damage in the log.
     pub(crate) damaged: u64,
 }
 
-/// What the object store did when it was last looked at.
+/// The health of the object store as of the last check.
 #[derive(Debug, Default)]
 pub(crate) struct StoreHealth {
     pub(crate) looked_at: Time,
-    /// The second of the last error, and the number of successes by then.
+    /// The time of the store's last error, in seconds since the Unix epoch. `achieved` is a counter
+    /// that grows with each success.
     error_at: u64,
     achieved: u64,
     /// The time of the first error since the last success.
@@ -72,7 +76,8 @@ impl StoreHealth {
 }
 
 impl<M: StateMachine> Replica<M> {
-    /// Reports a table that is nearly full, and one that is full.
+    /// Checks how full the state machine's tables are. Returns a notice when a table becomes nearly
+    /// full, and another when it becomes full.
     pub(crate) fn look_at_tables(&mut self, now: Time) -> Option<Notice> {
         let (mut nth, mut fullest) = (0, None::<TableFill>);
         self.machine.tables(&mut |table| {
@@ -98,7 +103,8 @@ impl<M: StateMachine> Replica<M> {
 }
 
 impl Condition {
-    /// Judges the disk by the log's progress.
+    /// Checks the log's progress. Returns a notice when the disk begins to stall, and another when
+    /// it recovers.
     pub(crate) fn disk(&mut self, appended: Lsn, durable: Lsn, now: Time) -> Option<Notice> {
         if durable != self.durable || appended == durable {
             (self.durable, self.durable_at) = (durable, now);

@@ -1,99 +1,105 @@
-//! Counters of a core since it started.
+//! The counters that a core keeps from its start on.
 
-/// What happened on this core since it started.
+/// Counters of a core's turns, requests and messages since it started.
 #[derive(Clone, Copy, Debug, Default, serde::Serialize)]
 pub struct Counts {
-    /// Turns.
+    /// The number of turns of the event loop.
     pub turns: u64,
-    /// Requests received.
+    /// The number of client requests that were received.
     pub requests: u64,
-    /// Requests or messages that could not be read.
+    /// The number of requests and messages that could not be parsed.
     pub malformed: u64,
-    /// Requests for a group that this node does not hold.
+    /// The number of requests and messages for a group that this node does not hold.
     pub unknown_group: u64,
-    /// Requests for a group of another core.
+    /// The number of requests for a group that belongs to another core.
     pub wrong_core: u64,
-    /// Envelopes received.
+    /// The number of envelopes that were received from peers.
     pub envelopes_in: u64,
-    /// Envelopes sent.
+    /// The number of envelopes that were sent to peers.
     pub envelopes_out: u64,
-    /// Consensus messages received.
+    /// The number of Raft messages that were received.
     pub messages_in: u64,
-    /// Consensus messages sent.
+    /// The number of Raft messages that were sent.
     pub messages_out: u64,
-    /// Entries applied.
+    /// The number of entries that were applied.
     pub applied: u64,
-    /// Peers' connections closed because the peers did not read.
+    /// The number of connections to peers that were closed because the peer did not read its
+    /// messages.
     pub deaf_peers: u64,
-    /// Leaderships offered to the node that the layout prefers, or to another one when this node is full, unwell or stops.
+    /// The number of leadership transfers that were begun, either to the preferred node or because
+    /// this node is full, unhealthy or stopping.
     pub transfers: u64,
 }
 
-/// What was written, truncated and relocated since the start.
+/// Counters of a core's snapshots, chapters, truncations and repairs since it started.
 #[derive(Clone, Copy, Debug, Default, serde::Serialize)]
 pub struct MaintenanceCounts {
-    /// Snapshots finished, with their manifests.
+    /// The number of snapshots that were written, each with its manifest.
     #[serde(rename = "images")]
     pub snapshots: u64,
-    /// Bytes of them.
+    /// The total bytes of the snapshots that were written.
     #[serde(rename = "image_bytes")]
     pub snapshot_bytes: u64,
-    /// Chapters finished.
+    /// The number of chapters that were written.
     pub chapters: u64,
-    /// Bytes of them.
+    /// The total bytes of the chapters that were written.
     pub chapter_bytes: u64,
-    /// Files that the disk did not take, or a machine did not.
+    /// The number of files that could not be written or deleted, or that the state machine
+    /// rejected.
     pub archive_failures: u64,
-    /// Entries released from the log.
+    /// The number of entries that were truncated from the log.
     pub entries_released: u64,
-    /// Entries of groups that finish nothing, written again so that the log's oldest segment could go.
+    /// The number of uncommitted entries that were rewritten at the end of the log, so that its
+    /// oldest segment could be recycled.
     #[serde(rename = "entries_moved")]
     pub entries_relocated: u64,
-    /// Snapshots installed from peers.
+    /// The number of snapshots that were installed from peers.
     pub installs: u64,
-    /// Installations that failed.
+    /// The number of snapshot installations that failed.
     pub installs_failed: u64,
-    /// Bytes of files fetched from peers.
+    /// The bytes of files that were fetched from peers.
     pub fetched_bytes: u64,
-    /// Bytes of files that need not be fetched, since they were here.
+    /// The bytes of files that an installation did not have to fetch, because this node already had
+    /// them.
     pub spared_bytes: u64,
-    /// Files from peers whose hash did not match.
+    /// The number of files from peers that failed verification.
     pub corrupt_files: u64,
-    /// Bytes of files sent to peers.
+    /// The bytes of files and entries that were sent to peers on request.
     pub served_bytes: u64,
-    /// Groups whose corrupt log entries were covered by a snapshot.
+    /// The number of times that a snapshot covered a group's corrupt log entries.
     #[serde(rename = "groups_mended")]
     pub groups_covered: u64,
-    /// Entries that had been corrupted in the log and were written again where they lie.
+    /// The number of corrupt log entries that were rewritten in place.
     pub entries_repaired: u64,
-    /// Entries that peers sent for that.
+    /// The number of entries that were fetched from peers to repair the log.
     pub entries_refetched: u64,
-    /// Old entries that peers sent to a node that came back without them.
+    /// The number of old entries that were fetched from peers to fill gaps in this node's history.
     #[serde(rename = "entries_recalled")]
     pub entries_backfilled: u64,
-    /// Chapters that were read again, whole.
+    /// The number of chapters that the scrub has read and checked.
     #[serde(rename = "chapters_reread")]
     pub chapters_scrubbed: u64,
-    /// Times that one of them was not what it had been.
+    /// The number of times that the scrub found a chapter corrupt.
     #[serde(rename = "chapters_rotten")]
     pub chapters_corrupt: u64,
-    /// Chapters that were fetched from a peer and put in the place of corrupt ones.
+    /// The number of corrupt chapters that were replaced by a copy from a peer.
     pub chapters_repaired: u64,
 }
 
-/// What was read of histories since the start.
+/// Counters of a core's history reads since it started.
 #[derive(Clone, Copy, Debug, Default, serde::Serialize)]
 pub struct HistoryCounts {
-    /// Reads answered.
+    /// The number of history reads that were answered.
     pub history_reads: u64,
-    /// Reads that were refused: too many at once, damage, or a store that did not answer in time.
+    /// The number of history reads that were refused, for example because of overload, damage, or
+    /// an object store that did not answer in time.
     pub history_refused: u64,
-    /// Entries given from the log.
+    /// The number of entries that were served from the log.
     pub history_from_log: u64,
-    /// Entries given from sealed segments of this node.
+    /// The number of entries that were served from this node's sealed segments.
     pub history_from_files: u64,
-    /// Entries given from the object store.
+    /// The number of entries that were served from the object store.
     pub history_from_store: u64,
-    /// Answers that reported a gap.
+    /// The number of replies that reported a gap in the history.
     pub history_gaps: u64,
 }

@@ -1,28 +1,33 @@
-//! The core's health, measured by itself and sent to its peers: an unhealthy core should not lead.
+//! Measures a core's own health and reports it to the peers, so that an unhealthy core can give up
+//! its leaderships.
 //!
-//! - Measured at every heartbeat: its delay, since a core without a processor is late with everything, and the duration of
-//!   the log's durable writes. The median of the last heartbeats counts, so that a single pause moves no leader.
-//! - A core is unhealthy only in comparison with a much better one. If all are equally slow, moving leaders gains nothing.
-//! - A core that handed over its leaderships keeps reporting its health of that time for a while, longer each time.
-//!   Without a leader's work it would recover at once, and get them back.
+//! - At every heartbeat the core measures how late the heartbeat is, which reveals a lack of
+//!   processor time, and how long the log's durable writes took. It uses the median over the last
+//!   heartbeats, so that a single pause moves no leader.
+//! - A core counts as unhealthy only in comparison with a much healthier one. If all are equally
+//!   slow, moving leaders gains nothing.
+//! - A core that has handed over its leaderships keeps reporting its poor health for a while, and
+//!   for twice as long each time (exponential backoff). Without a leader's load it would otherwise
+//!   seem to recover at once, and get the leaderships back.
 
 use net::envelope::Fitness;
 use raft::ids::Time;
 
-/// Heartbeats included in the measurement.
+/// The number of recent heartbeats over which the median is taken.
 const HEARTBEATS: usize = 16;
-/// Below this delay no core is unhealthy, ms.
+/// The delay in milliseconds below which a core never counts as slow.
 const DELAY_MS_MIN: u8 = 25;
-/// How many times better another node must be to take over leaderships.
+/// The factor by which another node's delay must be smaller for it to take over leaderships.
 const BETTER: u8 = 4;
-/// A pause is counted up to this, ns.
+/// The cap on a single measured delay, in nanoseconds.
 const DELAY_NS_MAX: u64 = 1_000_000_000;
-/// How long a core reports its health at the time when it handed over leaderships: at first, and at most.
+/// The minimum time in nanoseconds for which a core keeps reporting its poor health after it handed
+/// over leaderships. `TOLD_NS_MAX` is the maximum.
 const TOLD_NS_MIN: u64 = 300_000_000_000;
 const TOLD_NS_MAX: u64 = 16 * TOLD_NS_MIN;
 const MILLISECOND: u64 = 1_000_000;
 
-/// The last measurements of one kind, in ms.
+/// A ring buffer with the most recent measurements of one delay, in milliseconds.
 #[derive(Debug, Default)]
 struct Recent {
     all: [u8; HEARTBEATS],
@@ -43,37 +48,40 @@ impl Recent {
     }
 }
 
-/// One per shard.
+/// The health measurements of one shard.
 #[derive(Debug, Default)]
 pub(crate) struct Health {
     lateness: Recent,
     writes: Recent,
-    /// Writes of the log that ended since the last heartbeat, and how long they took together, ns.
+    /// The number of log writes that completed since the last heartbeat, and their total duration
+    /// in nanoseconds.
     ended: (u64, u64),
-    /// Since when writes are in progress of which none has ended.
+    /// The time since which writes have been in flight without any of them completing.
     waits_since: Option<Time>,
-    /// Peers with an unstable connection.
+    /// The number of peers whose connection keeps failing.
     unsteady_links: u8,
-    /// The health at the last handover of leaderships, until when it is reported, and for how long the next one will be.
+    /// The health at the last handover of leaderships, and the time until which it is still
+    /// reported. `told_ns` is the length of that period.
     told: Option<(Fitness, Time)>,
     told_ns: u64,
     is_leaving: bool,
-    /// This node's clock differs from the majority's, so other nodes should lead.
+    /// True if this node's clock differs from the majority's, in which case other nodes should
+    /// lead.
     pub(crate) is_clock_wrong: bool,
-    /// Heartbeats in a row at which a peer was much better.
+    /// The number of consecutive heartbeats at which some peer was much healthier.
     worse_for: usize,
 }
 
 impl Health {
-    /// A durable write of the log took so long.
+    /// Records the duration of one durable write to the log.
     pub(crate) fn wrote(&mut self, nanos: u64) {
         self.ended.0 += 1;
         self.ended.1 = self.ended.1.saturating_add(nanos);
         self.waits_since = None;
     }
 
-    /// To be called at every heartbeat, which came so late; with whether the log has writes in progress and how many links are
-    /// unsteady.
+    /// Takes the measurements of one heartbeat, which came `late_ns` after it was due. `is_writing`
+    /// says whether the log has writes in flight.
     pub(crate) fn heartbeat(
         &mut self,
         late_ns: u64,
@@ -86,19 +94,20 @@ impl Health {
         if let Some(mean) = nanos.checked_div(count) {
             self.writes.take(mean);
         } else if is_writing {
-            // A disk that never answers reports no slow write either.
+            // A hung disk never completes a slow write, so the time spent waiting counts as the
+            // measurement.
             let since = *self.waits_since.get_or_insert(now);
             self.writes.take(now.since(since));
         } else {
             self.waits_since = None;
         }
-        // Fewer than the number that means something else.
+        // Stay below the value that is reserved for a node which is shutting down.
         let most = usize::from(Fitness::LEAVING - 1);
         self.unsteady_links = unsteady_links.min(most) as u8;
         self.told = self.told.filter(|&(_, until)| now < until);
     }
 
-    /// What was measured.
+    /// Returns the health as currently measured.
     pub(crate) fn measured(&self) -> Fitness {
         let delay_ms = match self.is_clock_wrong {
             true => u8::MAX,
@@ -110,7 +119,8 @@ impl Health {
         }
     }
 
-    /// The health sent with the next heartbeats.
+    /// Returns the health to send with the next heartbeats. It is worse than the measured one after
+    /// a recent handover or during shutdown.
     pub(crate) fn fitness(&self) -> Fitness {
         let measured = self.measured();
         if self.is_leaving {
@@ -127,9 +137,11 @@ impl Health {
         }
     }
 
-    /// Whether others should lead. Call it at every heartbeat, with whether some peer is much better; `None` if none can
-    /// be reached. The peers' values are a heartbeat old, and a common cause reaches one after the other: so the
-    /// difference has to last.
+    /// Returns whether this core should hand over its leaderships. Call it at every heartbeat.
+    /// `is_worse` says whether some peer is much healthier, and is `None` if no peer is reachable.
+    ///
+    /// The difference has to last for several heartbeats, because the peers' values are a heartbeat
+    /// old and a common cause may affect the nodes one after the other.
     pub(crate) fn is_unwell(&mut self, is_worse: Option<bool>) -> bool {
         self.worse_for = match is_worse {
             Some(true) => self.worse_for + 1,
@@ -139,12 +151,13 @@ impl Health {
         self.worse_for >= HEARTBEATS / 2
     }
 
-    /// The node is about to stop.
+    /// Records that the node is shutting down, so that peers transfer no leadership to it.
     pub(crate) fn leaves(&mut self) {
         self.is_leaving = true;
     }
 
-    /// Records that leaderships are being handed over because of this health.
+    /// Records that leaderships are being handed over because of the poor health `fitness`, which
+    /// is then reported for a while.
     pub(crate) fn gave_up(&mut self, fitness: Fitness, now: Time) {
         if self.told.is_none() {
             self.told_ns = (2 * self.told_ns).clamp(TOLD_NS_MIN, TOLD_NS_MAX);
@@ -158,18 +171,21 @@ impl Health {
     }
 }
 
-/// Of `peers` others, a leader needs steady links to half.
+/// Returns whether a node has unstable links to more than half of its `peers`, which makes it unfit
+/// to lead.
 const fn lacks_links(of: Fitness, peers: usize) -> bool {
     2 * of.unsteady_links as usize > peers
 }
 
-/// May leadership be offered to a node in this fitness by one in that fitness, without need?
+/// Returns whether a node with the health `to` is fit to receive a leadership that a node with the
+/// health `by` hands over only for balance.
 pub(crate) fn may_be_offered(to: Fitness, by: Fitness, peers: usize) -> bool {
     let is_quick = to.delay_ms < DELAY_MS_MIN || to.delay_ms <= by.delay_ms;
     is_quick && !lacks_links(to, peers)
 }
 
-/// Is a node in the first fitness so much worse than one in the second that the second should lead?
+/// Returns whether a node with the health `one` is so much worse off than a node with the health
+/// `other` that the other should lead.
 pub(crate) fn is_unwell_beside(one: Fitness, other: Fitness, peers: usize) -> bool {
     if other.unsteady_links == Fitness::LEAVING {
         return false;
@@ -196,7 +212,7 @@ mod tests {
         }
     }
 
-    /// This many heartbeats, each so late.
+    /// Simulates `count` heartbeats, each of which is `late_ms` milliseconds late.
     fn heartbeats(health: &mut Health, now: &mut Time, count: u64, late_ms: u64) {
         for _ in 0..count {
             *now = now.plus(HEARTBEAT_NS);

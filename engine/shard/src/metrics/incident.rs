@@ -1,4 +1,5 @@
-//! Rare events of a shard that follow from an operator's actions, for the node's log.
+//! Incidents, which are rare events that follow from an operator's repairs and are written to the
+//! node's log output.
 
 use std::fmt;
 
@@ -12,21 +13,24 @@ pub enum Incident {
     LossAccepted {
         /// The group.
         group: GroupId,
-        /// The node with the most up-to-date log.
+        /// The node with the most up-to-date log, from which the group continues.
         survivor: NodeId,
-        /// The last entry of that log.
+        /// The index of the last entry in the surviving log.
         last: Index,
     },
-    /// The replica has committed entries that the group gave up while the replica was away.
+    /// The replica has committed entries that the group discarded in an accepted loss while the
+    /// replica was offline.
     Diverged {
         /// The group.
         group: GroupId,
         /// The last entry that the replica knows to be committed.
         commit: Index,
     },
-    /// The node may be a copy that does not belong to the cluster. It must not pass on requests.
+    /// The node's data folder may be a copy that does not belong to the running cluster, so the
+    /// node must not forward client requests.
     Withheld,
-    /// The cluster has taken the node in.
+    /// The node has seen a leader, which shows that it belongs to the cluster, and may forward
+    /// client requests again.
     Admitted,
 }
 

@@ -1,9 +1,11 @@
-//! Notices: events of a shard for its operator, as data; the driver takes them and writes them to the log.
+//! Notices, which are structured events that a shard queues for its operator and that the driver
+//! writes to the log output.
 //!
-//! - Reporting one is a push into a queue of a fixed size: a turn neither waits nor formats text. Notices for a full queue
-//!   are counted.
+//! - Reporting a notice pushes it into a queue of fixed size, so a turn neither blocks nor formats
+//!   text. If the queue is full, the notice is only counted.
 //! - A notice reports a change, not a lasting state.
-//! - Notices contain numbers of nodes, groups, entries and files, never keys, tokens, accounts or amounts.
+//! - Notices contain the numbers of nodes, groups, entries and files. They never contain keys,
+//!   tokens, accounts or amounts.
 
 mod text;
 
@@ -19,10 +21,10 @@ use crate::group::fault::Fault;
 use crate::group::replica::Replica;
 use crate::limits;
 
-/// How much a notice matters.
+/// The severity of a notice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
-    /// For information.
+    /// The notice needs no action.
     Info,
     /// The node continues, but an operator should look into it.
     Warning,
@@ -30,101 +32,103 @@ pub enum Severity {
     Error,
 }
 
-/// One thing that happened.
+/// An event that a shard reports to its operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Notice {
-    /// This node leads the group.
+    /// This node has become the group's leader.
     Leads {
         /// The group.
         group: GroupId,
-        /// Its term.
+        /// The term in which this node leads.
         term: Term,
     },
-    /// Another node leads the group.
+    /// Another node has become the group's leader.
     Follows {
         /// The group.
         group: GroupId,
-        /// Its term.
+        /// The term in which the other node leads.
         term: Term,
         /// The group's leader.
         leader: NodeId,
     },
-    /// The group has no leader that is known here.
+    /// This node no longer knows a leader of the group.
     Leaderless {
         /// The group.
         group: GroupId,
-        /// Its term.
+        /// The replica's current term.
         term: Term,
     },
-    /// A connection to another node is open.
+    /// A connection to another node was opened.
     PeerConnected(NodeId),
-    /// The connection to another node is closed.
+    /// The connection to another node was closed.
     PeerDisconnected(NodeId),
     /// A connection was refused or broken off.
     ConnectionEnded(Ended),
     /// Nothing was received from another node for an election timeout.
     PeerSilent(NodeId),
-    /// The node sends again.
+    /// A node that was silent is sending again.
     PeerHeard(NodeId),
-    /// The log of another node has no room.
+    /// The log of another node is full.
     PeerFull(NodeId),
-    /// It has room again.
+    /// The log of another node has free space again.
     PeerHasRoom(NodeId),
-    /// The log has no room: writes are refused.
+    /// This core's log is full, so writes are refused.
     LogFull,
-    /// The log has no room because sealed segments do not reach the object store: writes are refused.
+    /// The log is full because sealed segments cannot be uploaded to the object store, so writes
+    /// are refused.
     StoreHoldsUp,
-    /// The log has room again.
+    /// This core's log has free space again.
     LogHasRoom,
-    /// What was written is not durable yet, after this many nanoseconds.
+    /// The disk has completed no pending write for this many nanoseconds.
     DiskStalls(u64),
-    /// The disk completes writes again, after this many nanoseconds.
+    /// The disk completes writes again after a stall of this many nanoseconds.
     DiskMoves(u64),
-    /// The log failed for good: the node stops.
+    /// The log has failed permanently, and the node stops.
     LogFailed,
-    /// The log is not as it was written.
+    /// Part of the log is corrupt or missing.
     LogDamaged(Damage),
-    /// A snapshot, a chapter, a manifest or a sealed segment is not as it was written.
+    /// A snapshot, a chapter, a manifest or a sealed segment is corrupt or missing.
     FileDamaged(Fault),
-    /// Entries that had been corrupted in the log were written anew from sound copies.
+    /// Corrupt entries in the log were rewritten from intact copies.
     LogRepaired {
-        /// How many.
+        /// The number of entries that were repaired.
         entries: u64,
     },
-    /// This replica lost something that it had acknowledged.
+    /// This replica has lost entries that it had acknowledged, or its votes.
     ReplicaLost {
         /// The group.
         group: GroupId,
-        /// What it lost.
+        /// The kind of data that the replica lost.
         lost: Lost,
-        /// The entries that are missing, first and last, where that is known.
+        /// The first and the last index of the missing entries, if they are known.
         lacks: Option<(Index, Index)>,
-        /// No other node has a copy of the group.
+        /// True if no other node has a replica of the group.
         is_only_copy: bool,
     },
-    /// This replica has back what it had lost.
+    /// This replica has recovered everything that it had lost.
     ReplicaWhole(GroupId),
-    /// A table of the group's state has little room left, or none.
+    /// A table of the group's state is nearly full or full.
     TableFills {
         /// The group.
         group: GroupId,
-        /// The table.
+        /// The name, size and capacity of the table.
         table: TableFill,
     },
-    /// The machine's clock differs from that of most nodes: by this many nanoseconds, negative if it is behind.
+    /// This node's clock differs from the majority's by this many nanoseconds. The value is
+    /// negative if the clock is behind.
     ClockWrong(i64),
-    /// It agrees with them again.
+    /// This node's clock agrees with the majority's again.
     ClockRight,
-    /// The object store takes nothing.
+    /// Requests to the object store have begun to fail.
     StoreFails,
-    /// It takes files again.
+    /// The object store accepts files again.
     StoreTakes,
-    /// Notices that found the queue full.
+    /// This many notices were dropped because the queue was full.
     LeftOut(u64),
 }
 
 impl Notice {
-    /// What a replica lost, or that it is whole.
+    /// Returns the notice that says what a replica has lost, or that it is complete again.
     #[must_use]
     pub fn of_damage<M>(replica: &Replica<M>) -> Self {
         let (group, lost) = (replica.group, replica.raft.damage());
@@ -140,7 +144,7 @@ impl Notice {
         }
     }
 
-    /// How much it matters.
+    /// Returns the severity of the notice.
     #[must_use]
     pub const fn severity(&self) -> Severity {
         match self {
@@ -176,8 +180,9 @@ impl Notice {
         }
     }
 
-    /// The subject of the notice, for the limit on similar lines: a node. Groups are many, and most events concern all of
-    /// them, so they share one subject.
+    /// Returns the key by which similar notices are rate-limited. Notices about a peer or a
+    /// connection have a key per node or address. All others share one key, because groups are
+    /// numerous and most events affect all of them.
     #[must_use]
     pub fn subject(&self) -> u64 {
         match self {
@@ -193,18 +198,19 @@ impl Notice {
     }
 }
 
-/// The node that was called, or the address from which it came.
+/// Returns the rate-limiting key of an ended connection, which is the node that was dialled or the
+/// address from which the connection came.
 fn subject_of(ended: &Ended) -> u64 {
     match (ended.dialled, ended.from) {
         (Some(node), _) => u64::from(node),
         (None, Some(IpAddr::V4(from))) => u64::from(from.to_bits()) << 32,
-        // The first half is the network, whose owner has all of its addresses.
+        // Use only the /64 prefix, because one owner controls all addresses in it.
         (None, Some(IpAddr::V6(from))) => (from.to_bits() >> 64) as u64,
         (None, None) => 0,
     }
 }
 
-/// Notices that wait to be taken; one queue per shard.
+/// One shard's bounded queue of notices that the driver has not taken yet.
 #[derive(Debug)]
 pub struct Notices {
     queue: Vec<Notice>,
@@ -221,7 +227,7 @@ impl Default for Notices {
 }
 
 impl Notices {
-    /// What was found wrong with files before the first turn.
+    /// Creates a queue with a notice for each damaged file that was found at startup.
     #[must_use]
     pub fn of_faults(faults: &[Fault]) -> Self {
         let mut notices = Self::default();
@@ -229,7 +235,7 @@ impl Notices {
         notices
     }
 
-    /// Reports a notice.
+    /// Queues a notice, or only counts it if the queue is full.
     pub fn tell(&mut self, notice: Notice) {
         if self.queue.len() < limits::NOTICES_MAX {
             self.queue.push(notice);
@@ -238,7 +244,8 @@ impl Notices {
         }
     }
 
-    /// Hands all of them over, in order.
+    /// Passes all queued notices to `taken` in order, followed by a count of those that were
+    /// dropped.
     pub fn take(&mut self, taken: &mut impl FnMut(Notice)) {
         self.queue.drain(..).for_each(&mut *taken);
         let left_out = std::mem::take(&mut self.left_out);

@@ -1,4 +1,5 @@
-//! The report of a core: a copy of its numbers, renewed at each heartbeat, which other threads read in its place.
+//! The report of a core, which is a copy of its metrics that is refreshed at each heartbeat for
+//! other threads to read.
 
 use std::net::SocketAddr;
 
@@ -9,117 +10,123 @@ pub use crate::limits::TABLES_MAX;
 use crate::metrics::counts::{Counts, MaintenanceCounts};
 use crate::metrics::stopwatch::{Buckets, STAGES};
 
-/// One per core.
+/// A copy of one core's metrics and troubles.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct CoreReport {
-    /// How often it was renewed; 0 while the core reads its log.
+    /// The number of times that the report was refreshed. It is 0 while the core is still reading
+    /// its log at startup.
     pub heartbeats: u64,
-    /// The time between two heartbeats.
+    /// The interval between two heartbeats, in nanoseconds.
     pub heartbeat_ns: u64,
-    /// How long all renewals took, as the driver measured it.
+    /// The total time spent on refreshing the report, in nanoseconds, as the driver measured it.
     pub reporting_ns: u64,
-    /// Turns, requests, messages.
+    /// The counters of turns, requests and messages.
     pub counts: Counts,
-    /// Snapshots, installations, repairs.
+    /// The counters of snapshots, installations and repairs.
     pub maintenance: MaintenanceCounts,
-    /// Requests that were answered, refused as busy, and refused otherwise.
+    /// The numbers of requests that were answered, refused as busy, and refused for another reason.
     pub replies: [u64; 3],
-    /// Requests that are not in the log yet.
+    /// The number of write requests that wait to be proposed.
     pub waiting: u64,
-    /// Times, in the order of [`STAGES`].
+    /// The latency histogram of each stage, in the order of [`STAGES`].
     pub stages: [Buckets; STAGES.len()],
     /// The log's counters.
     pub log: wal::Stats,
-    /// Bytes of the log, and their limit.
+    /// The size of the log and its maximum size, in bytes.
     pub log_bytes: (u64, u64),
-    /// Open connections, of clients and peers.
+    /// The number of open connections to clients and peers.
     pub connections: u64,
-    /// Connections that were refused.
+    /// The number of connections that were refused.
     pub connections_refused: u64,
-    /// What the node did with its object store: requests, failed jobs, bytes sent, bytes received.
+    /// The node's object store counters: requests, failed jobs, bytes uploaded and bytes
+    /// downloaded.
     pub store: [u64; 4],
-    /// The last snapshot, chapter or sealed segment could not be written.
+    /// True if the last snapshot, chapter or sealed segment could not be written.
     pub files_fail: bool,
-    /// Groups whose state is being fetched.
+    /// The number of groups that are fetching a snapshot from a peer.
     pub fetching: u64,
-    /// How often a group was found with a leader in a new term, its first leader aside.
+    /// The number of times that a group was seen with a leader in a new term, not counting its
+    /// first leader.
     pub leader_changes: u64,
-    /// The other nodes.
+    /// The reports on the other nodes.
     pub peers: Vec<PeerReport>,
-    /// The groups, in order. Only some are renewed at each heartbeat, and the list grows to `groups_total` that way.
+    /// The reports on the core's groups, sorted by id. Each heartbeat refreshes only some of them,
+    /// so the list may need several heartbeats to grow to `groups_total`.
     pub groups: Vec<GroupReport>,
-    /// Groups of the core.
+    /// The number of groups on this core.
     pub groups_total: usize,
-    /// What is wrong, the first things only.
+    /// The core's current problems, up to `TROUBLES_MAX` of them.
     pub troubles: Vec<Trouble>,
-    /// The next group to renew.
+    /// The slot of the next group whose report is refreshed.
     pub(crate) cursor: usize,
 }
 
-/// Another node, as a core sees it.
+/// The state of another node as one core sees it.
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
 pub struct PeerReport {
-    /// Its number.
+    /// The id of the node.
     pub node: u32,
-    /// Where its core 0 listens.
+    /// The address at which the node's core 0 listens.
     pub address: Option<SocketAddr>,
-    /// It is connected, and was heard within an election timeout.
+    /// True if the node is connected and has sent something within an election timeout.
     pub is_up: bool,
-    /// Round trip, and how far its clock is ahead of this node's, in nanoseconds.
+    /// The round-trip time to the node, and how far its clock is ahead of this node's, both in
+    /// nanoseconds.
     pub distance: Option<(u64, i64)>,
-    /// Bytes that wait to be sent to it.
+    /// The bytes that wait to be sent to the node.
     pub waiting_bytes: u64,
 }
 
-/// A group's replica on this node.
+/// The state of a group's replica on this node.
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
 pub struct GroupReport {
     /// The group.
     pub group: u64,
-    /// Its leader, if one is known and heard.
+    /// The group's leader, if one is known and reachable.
     pub leader: Option<u32>,
-    /// The last term with a leader; 0 before the first.
+    /// The last term in which a leader was known, or 0 before the first leader.
     pub term: u64,
     /// The highest index that is known to be committed.
     pub commit: u64,
     /// The last applied index.
     pub applied: u64,
-    /// Voters that can write, less those that a quorum needs.
+    /// The number of voters that can accept writes, minus the number that a quorum needs.
     pub spare_voters: i32,
-    /// The replica lacks something that it had acknowledged.
+    /// True if the replica has lost entries that it had acknowledged, or its votes.
     pub is_damaged: bool,
-    /// For some seconds the replica has had no leader that can write, or has applied nothing although
-    /// entries or requests were waiting.
+    /// True if for some seconds the replica has had no leader that can write, or has applied
+    /// nothing although entries or requests were waiting.
     pub is_stalled: bool,
-    /// Since the start it has once applied all that its leader had committed.
+    /// True if the replica has caught up with its leader's commit index at least once since the
+    /// start.
     pub has_caught_up: bool,
-    /// Bytes of its records in the log.
+    /// The bytes of the group's records in the log.
     pub log_bytes: u64,
-    /// Chapters and sealed segments, each of which is mapped into memory.
+    /// The number of the group's chapters and sealed segments, each of which is mapped into memory.
     pub files: u64,
-    /// The tables of its state.
+    /// The size and capacity of each table of the group's state.
     pub tables: [Option<TableFill>; TABLES_MAX],
 }
 
-/// One thing that is wrong.
+/// A current problem of a core or a group, with its cause and its remedy.
 #[derive(Clone, Debug, Serialize)]
 #[non_exhaustive]
 pub struct Trouble {
-    /// A name for programs, which stays.
+    /// The stable, machine-readable name of this kind of problem.
     pub what: &'static str,
-    /// Something does not work; false for a warning.
+    /// True if something does not work, and false if this is only a warning.
     pub is_failure: bool,
-    /// The group, if it is about one.
+    /// The affected group, if the problem concerns a single group.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub group: Option<u64>,
-    /// Since when, nanoseconds since the Unix epoch; absent if that is not known.
+    /// The time at which the problem began, in nanoseconds since the Unix epoch, if it is known.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub since_ns: Option<u64>,
-    /// The cause.
+    /// A description of the problem and its cause.
     pub text: String,
-    /// The remedy.
+    /// The action with which an operator can solve the problem.
     pub what_to_do: &'static str,
 }

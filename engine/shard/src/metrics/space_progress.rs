@@ -1,40 +1,45 @@
-//! Decides whether a full log will soon get space: then clients wait; otherwise they get "storage full".
+//! Decides whether clients of a full log should wait for free space or get the error "storage
+//! full".
 //!
-//! The log gets space when a snapshot, a sealed segment or an upload is finished. While such work progresses, requests
-//! wait, and a full queue answers busy. Storage is full only when that work fails or made no progress for a while.
+//! The log gains space when a snapshot, a sealed segment or an upload is finished. While such work
+//! makes progress, requests wait, and are answered with "busy" once the queue is full. The storage
+//! counts as full only when that work fails or has made no progress for a while.
 
 use raft::ids::Time;
 
 use crate::limits;
 
-/// One for the files of a shard, one for its store.
+/// The progress of work that frees log space. A shard has one for its local files and one for its
+/// uploads.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct SpaceProgress {
-    /// When a file last made progress.
+    /// The time at which a file last made progress.
     at: Option<Time>,
-    /// The last attempt failed.
+    /// True if the last attempt to write or upload a file failed.
     pub(crate) has_failed: bool,
 }
 
 impl SpaceProgress {
-    /// A piece of a file was handed over.
+    /// Records that a piece of a file was written. After a failure, only a finished file counts as
+    /// progress.
     pub(crate) fn progressed(&mut self, now: Time) {
         if !self.has_failed {
             self.at = Some(now);
         }
     }
 
-    /// A file is durable, or in the store.
+    /// Records that a file has become durable or was uploaded.
     pub(crate) fn finished(&mut self, now: Time) {
         (self.at, self.has_failed) = (Some(now), false);
     }
 
-    /// The disk or the store refused a file.
+    /// Records that a file could not be written or uploaded.
     pub(crate) fn failed(&mut self) {
         (self.at, self.has_failed) = (None, true);
     }
 
-    /// Whether space is to be expected soon.
+    /// Returns whether the work has made progress recently, so that the log should soon have free
+    /// space.
     pub(crate) fn is_expected(&self, now: Time) -> bool {
         self.at
             .is_some_and(|at| now.since(at) < limits::ROOM_PATIENCE_NS)

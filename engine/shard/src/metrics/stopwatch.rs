@@ -1,40 +1,44 @@
-//! Where the time of a request goes: one histogram per stage, one set per core, recorded per batch.
+//! The latency histograms of a core, with one histogram for each stage of a request.
 //!
-//! The stages of a request are consecutive: each begins where the one before ended, so their sum is
-//! the request's time on this server and nothing is unaccounted between them.
+//! Each stage begins where the previous one ended. So the stages add up to the request's total time
+//! on this server, and no time between them goes unmeasured. A batch counts as one request.
 
 use hdrhistogram::Histogram;
 
-/// A part of a request's way through the leader.
+/// A measured interval, which is usually one stage of a request on the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
-    /// First byte there -> frame whole and verified.
+    /// The time from the arrival of a request's first byte until its frame is complete and
+    /// verified.
     Arrive,
-    /// Frame whole -> taken by a turn, checked, ready to be proposed.
+    /// The time from the complete frame until a turn has validated the request.
     Receive,
-    /// Ready -> in the group's log: the turn had room for it.
+    /// The time from validation until the request is proposed to Raft.
     Decide,
-    /// In the log -> durable here, or committed without us.
+    /// The time from the proposal until the entry is durable on the leader, or committed if that
+    /// comes first.
     Persist,
-    /// Durable here -> committed: the wait for the quorum.
+    /// The time for which an entry that is durable on the leader waits for a quorum.
     Replicate,
-    /// Committed -> applied.
+    /// The time from the commit until the entry is applied.
     Apply,
-    /// Applied -> last byte of the reply handed to the kernel.
+    /// The time from applying the entry until the reply's last byte is handed to the kernel.
     Reply,
-    /// First byte there -> last byte of the reply handed to the kernel.
+    /// The total time from the request's first byte until the reply's last byte is handed to the
+    /// kernel.
     Server,
-    /// A follower's part: appended -> durable there.
+    /// The time that a follower takes from appending an entry until it is durable.
     FollowerPersist,
-    /// One durable write of the log: submitted -> completed.
+    /// The duration of one durable write to the log, from submission to completion.
     LogWrite,
-    /// A linearizable read: ready -> answered.
+    /// The total time of a request that needs no log entry, such as a read, from its first byte
+    /// until its reply is handed to the kernel.
     Read,
-    /// One turn of the shard that had work.
+    /// The duration of one turn that had work to do.
     Turn,
 }
 
-/// Every stage, in the order of a request's way.
+/// All stages, beginning with those of a write request in the order in which it passes them.
 pub const STAGES: [Stage; 12] = [
     Stage::Arrive,
     Stage::Receive,
@@ -50,10 +54,12 @@ pub const STAGES: [Stage; 12] = [
     Stage::Turn,
 ];
 
-/// Longest time that is distinguished: longer ones count as this.
+/// The longest duration that the histograms distinguish, in nanoseconds. Longer ones are recorded
+/// as this value.
 const LONGEST_NS: u64 = 60_000_000_000;
 
-/// Upper bounds of [`Buckets`]: 10 microseconds to 10 seconds, in steps of 1, 2.5 and 5.
+/// The upper bounds of the [`Buckets`] in nanoseconds. They run from 10 microseconds to 10 seconds
+/// in steps of 1, 2.5 and 5 per decade.
 pub const BUCKET_BOUNDS_NS: [u64; 19] = {
     let (mut bounds, mut at) = ([0; 19], 0);
     while at < bounds.len() {
@@ -66,13 +72,14 @@ pub const BUCKET_BOUNDS_NS: [u64; 19] = {
 /// A coarse histogram, small enough to be copied at every heartbeat.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Buckets {
-    /// Times up to each of [`BUCKET_BOUNDS_NS`] and above the one before; then those above all.
+    /// The number of durations in each bucket of [`BUCKET_BOUNDS_NS`], not cumulative. The last
+    /// element counts the durations above the highest bound.
     pub counts: [u64; BUCKET_BOUNDS_NS.len() + 1],
-    /// Their sum, modulo 2^64.
+    /// The sum of all recorded durations in nanoseconds, modulo 2^64.
     pub sum_ns: u64,
 }
 
-/// One per shard.
+/// The latency histograms of one shard.
 #[derive(Debug)]
 pub struct Stopwatch {
     stages: Vec<Histogram<u32>>,
@@ -81,7 +88,7 @@ pub struct Stopwatch {
 }
 
 impl Stage {
-    /// The name in reports, documents and file names.
+    /// Returns the name of the stage as it appears in reports, documents and file names.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -102,9 +109,12 @@ impl Stage {
 }
 
 impl Stopwatch {
-    /// Empty histograms: 3 significant digits, 1 ns to 60 s, about 108 KiB each, of which a run touches few
-    /// lines; with fewer digits the stages' means do not add up within a percent.
-    /// With `on` false nothing is recorded, and the histograms have room for nothing: the measure of what recording costs.
+    /// Creates empty histograms that cover 1 ns to 60 s with three significant digits. With fewer
+    /// digits, the means of the stages would not add up to within one percent. Each histogram takes
+    /// about 108 KiB, of which a run touches only a few cache lines.
+    ///
+    /// If `on` is false, nothing is recorded and the histograms have minimal size. That allows
+    /// measuring the cost of recording.
     #[must_use]
     pub fn new(on: bool) -> Self {
         let (longest, digits) = if on { (LONGEST_NS, 3) } else { (2, 0) };
@@ -129,13 +139,13 @@ impl Stopwatch {
         }
     }
 
-    /// The coarse histograms, in the order of [`STAGES`].
+    /// Returns the coarse histograms, in the order of [`STAGES`].
     #[must_use]
     pub const fn buckets(&self) -> &[Buckets; STAGES.len()] {
         &self.buckets
     }
 
-    /// One stage's histogram.
+    /// Returns the precise histogram of one stage.
     #[must_use]
     pub fn histogram(&self, stage: Stage) -> &Histogram<u32> {
         &self.stages[stage as usize]

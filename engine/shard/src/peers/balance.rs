@@ -1,13 +1,16 @@
-//! Balances leadership: moves it to the nodes that the layout prefers, and away from one that is full, unhealthy or
-//! stopping.
+//! Balances leadership by moving it to each group's preferred node, and away from a node that is
+//! full, unhealthy or stopping.
 //!
-//! - It only requests graceful transfers, to nodes that lack little of the group's log; consensus decides whether they
-//!   succeed.
-//! - The target must have been alive for a while, so that an unstable node gets nothing, and its log must have room. If
-//!   this node is unhealthy (`health.rs`), any healthy node is accepted.
-//! - Over long links the layout chooses only among the nodes that commit soonest (`distances.rs`).
-//! - Only a share of the core's groups moves at once, so that a returning node gets its leaderships soon but not all
-//!   together. After an attempt a group stays where it is for a while, shorter if the transfer failed.
+//! - The balancer only requests Raft leadership transfers, and only to nodes that are nearly up to
+//!   date. Raft decides whether a transfer succeeds.
+//! - The new leader must have space in its log and must have been alive for a while, so that a
+//!   flapping node receives nothing. If this node is unhealthy, any much healthier node is
+//!   accepted.
+//! - In a cluster with high-latency links, the order of preference only chooses among the nodes
+//!   that would commit fastest.
+//! - Only a fraction of the core's groups moves at once, so a returning node gets its leaderships
+//!   back soon but not all together. After an attempt a group is left alone for a while, and for a
+//!   shorter time if the transfer failed.
 
 use net::envelope::Fitness;
 use raft::effects::Role;
@@ -21,57 +24,64 @@ use crate::peers::distances::{Distances, REST_NS, Tenure};
 use crate::peers::{Peer, Peers};
 use crate::setup::Setup;
 
-/// How long the node that is to lead must have been alive.
+/// The time for which a node must have been alive before it receives a leadership, in nanoseconds.
 const STEADY_NS: u64 = 1_000_000_000;
-/// Between two looks while nothing is to be moved; otherwise every heartbeat brings one.
+/// The interval between two checks while no transfer is in progress, in nanoseconds. Otherwise the
+/// balancer checks at every heartbeat.
 const PAUSE_NS: u64 = 1_000_000_000;
-/// Entries that the next leader may lack at the time of the request.
+/// The maximum number of entries that a node may lack when a transfer to it is requested.
 const LAG_MAX: u64 = 64;
-/// One in this many of a core's groups moves at once, and a few in any case.
+/// One in this many of a core's groups may change its leader at once, but at least `MOVES_MIN`
+/// groups may.
 const SHARE: usize = 100;
-/// The same where this node cannot serve them at all.
+/// One in this many of a core's groups may change its leader at once when this node is full or
+/// unhealthy.
 const SHARE_FULL: usize = 10;
 const MOVES_MIN: usize = 4;
-/// When a group that did not move, or moved away from this node, may be moved again.
+/// The pause before a group is moved again, after a transfer that failed or that relieved a full
+/// node, in nanoseconds.
 const RETRY_NS: u64 = 10_000_000_000;
-/// The same if this node is unhealthy, which delays all its clients.
+/// The shorter pause between attempts when this node is unhealthy and delays all its clients, in
+/// nanoseconds.
 const RETRY_UNWELL_NS: u64 = 2_000_000_000;
 
-/// The state of this node, as far as it matters for leadership.
+/// The facts about this node that decide whether it should lead.
 #[derive(Clone, Copy, Debug)]
 pub struct Standing {
-    /// Its log has no room.
+    /// True if this node's log is full.
     pub is_full: bool,
-    /// Some peer is so much better off that it should lead instead.
+    /// True if some peer is so much healthier that it should lead instead.
     pub is_unwell: bool,
-    /// How it does, as measured.
+    /// This node's measured health.
     pub fitness: Fitness,
 }
 
 impl Standing {
-    /// It should lead no group that another node could lead.
+    /// Returns whether this node should hand over every group that another node could lead.
     const fn is_to_give_up(&self) -> bool {
         self.is_full || self.is_unwell
     }
 }
 
-/// A group with a requested transfer.
+/// A leadership transfer that was requested and has not finished yet.
 #[derive(Debug)]
 struct Move {
     slot: u32,
     asked_at: Time,
-    /// Moves a leadership to its preferred node, rather than away from this one.
+    /// True if the transfer moves the leadership to a preferred node, and false if it relieves a
+    /// full or unhealthy node.
     is_home: bool,
 }
 
-/// One per shard.
+/// The state of one shard's leadership balancer.
 #[derive(Debug, Default)]
 pub struct Balance {
-    /// Requested transfers with an unknown outcome.
+    /// The requested transfers whose outcome is not known yet.
     moving: Vec<Move>,
-    /// By group: not to be moved before.
+    /// For each slot, the earliest time at which the group may be moved again.
     resting: Vec<Time>,
-    /// By group, in a cluster with long links.
+    /// For each slot, how long this node has led the group. It is used only in clusters with
+    /// high-latency links.
     tenures: Vec<Tenure>,
     pub(crate) distances: Distances,
     next: Time,
@@ -79,7 +89,8 @@ pub struct Balance {
 }
 
 impl Balance {
-    /// The transfers to request. Call it at every heartbeat.
+    /// Returns the leadership transfers to request, each as the group's slot and the new leader.
+    /// Call it at every heartbeat.
     pub fn wanted<M>(
         &mut self,
         replicas: &[Replica<M>],
@@ -123,7 +134,7 @@ impl Balance {
                     asked_at: now,
                     is_home: !gives_up,
                 });
-                // After a request without effect, wait before the next one.
+                // If the transfer has no effect, wait before trying again.
                 self.resting[slot] = now.plus(if standing.is_unwell {
                     RETRY_UNWELL_NS
                 } else {
@@ -138,7 +149,8 @@ impl Balance {
         wanted
     }
 
-    /// The node that should lead this group because of the distances.
+    /// Returns the node that should take over this group according to the measured round-trip
+    /// times, if there is one.
     fn nearer<M>(
         &mut self,
         (slot, replica): (usize, &Replica<M>),
@@ -164,13 +176,15 @@ impl Balance {
             .distances
             .better(setup.node, &candidates, raft.membership());
         let target = self.tenures[slot].ends(raft.term(), better, now);
-        // Over a long link much is always in flight: a node may lack a few commit times of entries.
+        // A high-latency link always has many entries in flight, so the allowed lag grows with the
+        // number of uncommitted entries.
         target.filter(|node| {
             lag(replica, *node) <= LAG_MAX + 4 * (raft.last_index().0 - raft.commit().0)
         })
     }
 
-    /// Determines the outcome of requested transfers.
+    /// Forgets the transfers that have succeeded or timed out, and sets a long pause for groups
+    /// that reached their preferred node.
     fn settle<M>(&mut self, replicas: &[Replica<M>], setup: &Setup, now: Time) {
         let resting = &mut self.resting;
         self.moving.retain(|asked| {
@@ -179,13 +193,13 @@ impl Balance {
             if has_moved && asked.is_home {
                 resting[slot] = now.plus(REST_NS);
             }
-            // A transfer ends by itself after an election timeout.
+            // Raft abandons a transfer after an election timeout.
             !has_moved && now.since(asked.asked_at) <= 2 * setup.election_timeout
         });
     }
 }
 
-/// The node that should lead this group in place of this one.
+/// Returns the node that should take over this group from this node, if there is one.
 fn target<M>(
     replica: &Replica<M>,
     peers: &Peers,
@@ -210,13 +224,15 @@ fn target<M>(
     (is_well(preferred, peers, standing, now) && keeps_up(preferred)).then_some(preferred)
 }
 
-/// Whether a peer may be offered a leadership without need.
+/// Returns whether a peer is healthy and stable enough to receive a leadership that is moved only
+/// for balance.
 fn is_well(node: NodeId, peers: &Peers, standing: Standing, now: Time) -> bool {
     let is_fit = |peer: &Peer| may_be_offered(peer.fitness, standing.fitness, peers.iter().count());
     peers.get(node).is_some_and(is_fit) && peers.is_steady(node, now, STEADY_NS)
 }
 
-/// The successor for this group when this node stops: of those that could take over now, the one that lacks the least.
+/// Returns the node that should lead this group when this node stops. Of the nodes that could take
+/// over now, that is the most up-to-date one.
 pub(crate) fn successor<M>(replica: &Replica<M>, peers: &Peers, setup: &Setup) -> Option<NodeId> {
     let members = replica.raft.membership();
     let could = |node: &NodeId| {
@@ -232,7 +248,7 @@ pub(crate) fn successor<M>(replica: &Replica<M>, peers: &Peers, setup: &Setup) -
     by_rank.min_by_key(|node| lag(replica, *node))
 }
 
-/// Entries that a node lacks, as far as its leader knows.
+/// Returns the number of entries that a node lacks, as far as its leader knows.
 fn lag<M>(replica: &Replica<M>, node: NodeId) -> u64 {
     let last = replica.raft.last_index().0;
     let peer = replica.raft.peers().find(|peer| peer.node == node);

@@ -1,8 +1,11 @@
-//! Catch-up: reads entries that are no longer in memory back from the log for a follower that lags.
+//! Catch-up, which reads entries that are no longer in memory from the log in order to send them to
+//! a lagging follower.
 //!
-//! - The number of reads is limited; a message beyond the limit is returned to the core, which tries again later.
-//! - A message is sent only when all of its bytes are in memory.
-//! - Later entries for the same follower wait behind a read: it would refuse them, and everything would be sent again.
+//! - The number of concurrent reads is limited. A message beyond the limit is returned to Raft,
+//!   which retries later.
+//! - A message is sent only when all of its entries are in memory.
+//! - Later appends for the same follower wait until the read has finished. The follower would
+//!   reject them if they arrived first, and everything would be sent again.
 
 use raft::ids::{Index, NodeId};
 use raft::message::{Body, Message};
@@ -10,39 +13,42 @@ use rustc_hash::FxHashMap;
 
 use crate::limits;
 
-/// Reads in flight; one per shard.
+/// One shard's append messages that wait for their entries to be read from the log.
 #[derive(Debug, Default)]
 pub struct CatchUp {
     next_token: u64,
     waiting: FxHashMap<u64, Waiting>,
-    /// By the peer and group of a read: what is to follow it.
+    /// For each follower and slot with a read in progress, the appends that must be sent after it.
     behind: FxHashMap<(NodeId, u32), Behind>,
-    /// Peers and groups whose message was returned to the core.
+    /// The followers and slots whose message could not be sent and was returned to Raft.
     given_back: Vec<(NodeId, u32)>,
 }
 
-/// A message that waits for its bytes.
+/// An append message that waits for its entries to be read from the log.
 #[derive(Debug)]
 pub struct Waiting {
     /// The receiving node.
     pub to: NodeId,
-    /// Of which group.
+    /// The slot of the group to which the message belongs.
     pub slot: u32,
-    /// The message.
+    /// The message to send once its entries have been read.
     pub message: Message,
 }
 
-/// Appends that wait for an earlier one; no more than the leader may have in flight.
+/// The appends that wait for an earlier append to the same follower. Raft's limit on messages in
+/// flight bounds their number.
 #[derive(Debug, Default)]
 pub(crate) struct Behind {
     pub(crate) messages: Vec<Message>,
-    /// The leader has begun elsewhere since: it no longer wants the rest of the earlier one.
+    /// True if the leader has since restarted replication at another index, so that the rest of the
+    /// earlier append is obsolete.
     pub(crate) is_anew: bool,
     last: Index,
 }
 
 impl CatchUp {
-    /// Keeps an append with entries if an earlier one for this follower waits for a read; otherwise returns the message.
+    /// Queues an append with entries if an earlier append to the same follower waits for a log
+    /// read. Otherwise returns the message, which can be sent now.
     pub(crate) fn line_up(&mut self, to: NodeId, slot: u32, message: Message) -> Option<Message> {
         match (&message.body, self.behind.get_mut(&(to, slot))) {
             (Body::Append(append), Some(behind)) if append.count() > 0 => {
@@ -57,26 +63,28 @@ impl CatchUp {
         }
     }
 
-    /// As [`CatchUp::done`], with the appends that waited behind it.
+    /// Does the same as [`CatchUp::done`], and also returns the appends that were queued after the
+    /// message.
     pub(crate) fn finish(&mut self, token: u64) -> Option<(Waiting, Behind)> {
         let waiting = self.waiting.remove(&token)?;
         let behind = self.behind.remove(&(waiting.to, waiting.slot));
         Some((waiting, behind.unwrap_or_default()))
     }
 
-    /// Whether no message waits for bytes or for a free read.
+    /// Returns whether no message waits for a log read or for the chance to start one.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         self.waiting.is_empty() && self.given_back.is_empty()
     }
 
-    /// May another read be started?
+    /// Returns whether another log read may be started.
     #[must_use]
     pub fn has_room(&self) -> bool {
         self.waiting.len() < limits::CATCH_UP_READS_MAX
     }
 
-    /// Stores a message; its bytes must be requested under the returned token.
+    /// Stores a message until its entries are read. The caller must start the log read with the
+    /// returned token.
     pub fn wait(&mut self, waiting: Waiting) -> u64 {
         self.next_token += 1;
         if let Body::Append(append) = &waiting.message.body {
@@ -89,21 +97,23 @@ impl CatchUp {
         self.next_token
     }
 
-    /// Records that a message was returned, so that the core is notified when it may try again.
+    /// Records that a message was returned to Raft unsent, so that Raft can be notified when it may
+    /// retry.
     pub fn gave_back(&mut self, to: NodeId, slot: u32) {
         if !self.given_back.contains(&(to, slot)) {
             self.given_back.push((to, slot));
         }
     }
 
-    /// The groups that may try again: as many as there are free reads.
+    /// Returns the followers and slots for which Raft may retry a returned message, at most as many
+    /// as reads can be started.
     pub fn may_ask_again(&mut self) -> Vec<(NodeId, u32)> {
         let room = limits::CATCH_UP_READS_MAX.saturating_sub(self.waiting.len());
         let count = room.min(self.given_back.len());
         self.given_back.drain(..count).collect()
     }
 
-    /// Takes the message whose read is done.
+    /// Removes and returns the message whose log read has finished.
     pub fn done(&mut self, token: u64) -> Option<Waiting> {
         self.finish(token).map(|(waiting, _)| waiting)
     }

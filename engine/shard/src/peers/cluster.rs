@@ -1,4 +1,4 @@
-//! The other nodes, and this core's requests to them.
+//! A core's view of the other nodes of the cluster, and its requests to them.
 
 use std::net::SocketAddr;
 
@@ -11,7 +11,7 @@ use crate::peers::cluster_time::ClusterTime;
 use crate::peers::directory::Directory;
 use crate::peers::peer_fetch::PeerFetch;
 
-/// One per shard.
+/// One shard's state about the other nodes.
 pub(crate) struct Cluster {
     pub(crate) peers: Peers,
     pub(crate) liveness: Liveness,
@@ -19,8 +19,9 @@ pub(crate) struct Cluster {
     pub(crate) balance: Balance,
     pub(crate) catch_up: CatchUp,
     pub(crate) peer_fetch: PeerFetch,
-    /// The time, according to a majority of the nodes.
+    /// The wall-clock time according to a majority of the nodes.
     pub(crate) time: ClusterTime,
-    /// The address of core 0 of each node, in the order of the layout; empty if unknown.
+    /// The address of each node's core 0, in the order of the layout. The list is empty if the
+    /// addresses are unknown.
     pub(crate) addresses: Vec<SocketAddr>,
 }

@@ -1,15 +1,21 @@
-//! The time of the majority's clocks. Leaders write it into entries if their own clock differs from it.
+//! Estimates the time on which a majority of the nodes' clocks agree, which a leader uses if its
+//! own clock is wrong.
 //!
-//! ```text
-//! asked at 10 .. the peer's wall clock shows W .. answered at 14:  it is W - 14 to W - 10 ahead of this node's monotonic clock
-//! ```
+//! Each node regularly requests the wall-clock time of its peers. Suppose that a request is sent at
+//! the monotonic time 10 and its reply, with the reading W, arrives at 14. The peer's wall clock is
+//! then between W - 14 and W - 10 ahead of this node's monotonic clock.
 //!
-//! - Wall clocks are compared with this node's monotonic clock, so that a step of either wall clock shows at once.
-//! - Each answer is a range, as wide as the question travelled, and wider as it grows old (Marzullo's algorithm finds what
-//!   most ranges share). Clocks that differ by less than a second agree, and each node then uses its own.
-//! - More than half of all nodes must be known, this one included, and most of these must agree: one clock never overrules two.
-//! - If enough are known and they disagree, the earliest clock counts that is neither behind the groups' own time nor behind
-//!   the last majority's: a step forward can never be taken back. With too few, a node uses its own clock.
+//! - Wall clocks are compared with this node's monotonic clock, so a jump of any wall clock is
+//!   noticed at once.
+//! - Each reply gives an interval that is as wide as its round trip, and that widens with age.
+//!   Marzullo's algorithm finds the range that a majority of the intervals share. Clocks that
+//!   differ by less than a second count as agreeing, and each node then uses its own.
+//! - The clocks of more than half of all nodes must be known, including this one, and a majority of
+//!   those must agree. One clock never overrules two. With too few known clocks, a node uses its
+//!   own.
+//! - If enough clocks are known but they disagree, the earliest clock is used that is behind
+//!   neither the groups' own time nor the last majority. The earliest is safest, because a step
+//!   forward can never be undone.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,21 +24,25 @@ use raft::ids::{NodeId, Time};
 
 use crate::clock::Clock;
 
-/// The assumed error of each clock: two that differ by less than twice this agree.
+/// The assumed error of each clock, in nanoseconds. Two clocks agree if they differ by less than
+/// twice this value.
 const TOLERANCE_NS: i128 = 500_000_000;
-/// How often the others are asked.
+/// The interval at which the peers' clocks are requested, in nanoseconds.
 const ASKED_EVERY_NS: u64 = 1_000_000_000;
-/// An answer that takes longer does not come.
+/// The time after which a request for a peer's clock counts as lost, in nanoseconds.
 const ANSWERED_WITHIN_NS: u64 = 10 * ASKED_EVERY_NS;
 /// The maximum drift between two monotonic clocks: one part in this many.
 const DRIFT: i128 = 1_000;
-/// An answer counts for so long: until then a node that cannot be reached is known well enough.
+/// The time for which a reading of a peer's clock stays valid, in nanoseconds. It bridges periods
+/// in which the peer is unreachable.
 const KNOWN_NS: u64 = 600_000_000_000;
-/// The clock is reported as wrong, or right again, after this many checks in a row, because all clocks may have been set
-/// at once and the others' answers may be old.
+/// The number of consecutive checks after which this node's clock is reported as wrong, or as right
+/// again. The delay is needed because all clocks may have been set at once while the readings of
+/// the peers are still old.
 const LOOKS: u32 = 16;
 
-/// The result of one request: a peer's wall clock is ahead of this node's monotonic one by `low` to `high`.
+/// One measurement of a peer's wall clock, which is between `low` and `high` nanoseconds ahead of
+/// this node's monotonic clock.
 #[derive(Clone, Copy, Debug)]
 struct Sample {
     low: i128,
@@ -41,7 +51,7 @@ struct Sample {
 }
 
 impl Sample {
-    /// What it says now.
+    /// Returns the measured interval, widened by the drift that is possible since the measurement.
     fn range(&self, now: Time) -> (i128, i128) {
         let drift = i128::from(now.since(self.at)) / DRIFT;
         (self.low - drift, self.high + drift)
@@ -51,32 +61,36 @@ impl Sample {
 #[derive(Clone, Copy, Debug)]
 struct PeerClock {
     node: NodeId,
-    /// The question under way: its number, and when it was asked.
+    /// The id of the outstanding request, and the time at which it was sent.
     asked: Option<(u64, Time)>,
     sample: Option<Sample>,
 }
 
-/// One per shard.
+/// One shard's estimate of the time on which the nodes agree.
 #[derive(Debug)]
 pub(crate) struct ClusterTime {
     peers: Vec<PeerClock>,
     next_at: Time,
-    /// How far the wall clock may be ahead of the monotonic one, according to a majority.
+    /// The agreed range of the offset between the wall-clock time and this node's monotonic clock,
+    /// in nanoseconds.
     agreed: Option<(i128, i128)>,
-    /// The lower end of what the last majority agreed on. An idle group's own time is too old to expose a late clock.
+    /// The lower end of the range on which a majority last agreed. It exposes a clock that is
+    /// behind, which the old timestamps of an idle group cannot.
     floor: i128,
-    /// Looks in a row that contradict `away_since`.
+    /// The number of consecutive checks whose result contradicted `away_since`.
     contradicted: u32,
-    /// Since when this node's clock differs from the majority's.
+    /// The time since which this node's clock has differed from the majority's.
     away_since: Option<Time>,
-    /// How far, ns: ahead if positive.
+    /// The nanoseconds by which this node's clock is ahead of the majority's. The value is negative
+    /// if it is behind.
     away_by: i64,
-    /// The latest time in any group of the cluster, as far as it is known. The cores of a node share it.
+    /// The latest timestamp that is known from any group of the cluster. All cores of a node share
+    /// this value.
     pub(crate) newest: Arc<AtomicU64>,
 }
 
 impl ClusterTime {
-    /// For a cluster with these other nodes.
+    /// Creates the estimator for a cluster with these other nodes.
     pub(crate) fn new(others: impl Iterator<Item = NodeId>) -> Self {
         let peers = others.map(|node| PeerClock {
             node,
@@ -95,12 +109,13 @@ impl ClusterTime {
         }
     }
 
-    /// Some group has this time. Returns the latest that is known.
+    /// Records that some group has reached `time`, and returns the latest time that is known from
+    /// any group.
     pub(crate) fn heard_of(&self, time: u64) -> u64 {
         self.newest.fetch_max(time, Ordering::Relaxed).max(time)
     }
 
-    /// The node's clock counts from here on.
+    /// Adds a node whose clock is included in the comparison from now on.
     pub(crate) fn add(&mut self, node: NodeId) {
         self.peers.append(&mut Self::new([node].into_iter()).peers);
     }
@@ -109,7 +124,8 @@ impl ClusterTime {
         self.peers.retain(|peer| peer.node != node);
     }
 
-    /// Is it time to ask the others again?
+    /// Returns whether the peers' clocks should be requested again, and if so schedules the next
+    /// round.
     pub(crate) fn is_due(&mut self, now: Time) -> bool {
         let is_due = now >= self.next_at;
         if is_due {
@@ -118,7 +134,8 @@ impl ClusterTime {
         is_due
     }
 
-    /// No question to this peer is under way, or its answer is not to be expected any more.
+    /// Returns whether a new request may be sent to this peer, because none is outstanding or the
+    /// last one has timed out.
     pub(crate) fn may_ask(&self, node: NodeId, now: Time) -> bool {
         let mut peers = self.peers.iter();
         peers.any(|peer| {
@@ -129,14 +146,15 @@ impl ClusterTime {
         })
     }
 
-    /// A peer was asked.
+    /// Records that a request with the id `number` was sent to a peer.
     pub(crate) fn asked(&mut self, node: NodeId, number: u64, now: Time) {
         if let Some(peer) = self.peers.iter_mut().find(|peer| peer.node == node) {
             peer.asked = Some((number, now));
         }
     }
 
-    /// Takes the reading of a peer's wall clock; false if it was not requested under this number.
+    /// Records a peer's reply with the reading of its wall clock. Returns false if no outstanding
+    /// request has the id `number`.
     pub(crate) fn answered(&mut self, number: u64, wall: Option<u64>, now: Time) -> bool {
         let is_it = |peer: &&mut PeerClock| peer.asked.is_some_and(|(asked, _)| asked == number);
         let Some(peer) = self.peers.iter_mut().find(is_it) else {
@@ -150,7 +168,8 @@ impl ClusterTime {
             high: i128::from(wall) - i128::from(asked_at.0),
             at: now,
         };
-        // An older answer that was faster is more exact, unless the clock was set since.
+        // Keep an older sample if its interval is narrower, unless the new one shows that the clock
+        // was set since.
         let known = peer.sample.map(|known| known.range(now));
         let is_news = known.is_none_or(|(low, high)| {
             sample.high - sample.low <= high - low || sample.high < low || high < sample.low
@@ -161,8 +180,8 @@ impl ClusterTime {
         true
     }
 
-    /// Compares the clocks. Returns true when this node's own becomes wrong, or right again. `newest` gives the latest
-    /// time in any group.
+    /// Compares the known clocks and updates the agreed time. Returns true when this node's clock
+    /// has become wrong, or right again. `newest` returns the latest timestamp of any group.
     pub(crate) fn look(&mut self, now: Time, wall: u64, newest: impl FnOnce() -> u64) -> bool {
         let own = i128::from(wall) - i128::from(now.0);
         let known = self.peers.iter().filter_map(|peer| peer.sample);
@@ -196,19 +215,22 @@ impl ClusterTime {
         is_change
     }
 
-    /// Since when this node's clock differs from the majority's, and by how many nanoseconds; positive if it is ahead.
+    /// Returns since when this node's clock has differed from the majority's, and by how many
+    /// nanoseconds it is ahead.
     pub(crate) fn away(&self) -> Option<(Time, i64)> {
         self.away_since.map(|since| (since, self.away_by))
     }
 
-    /// The round trip of a peer's best recent answer, and how far its clock is ahead of `wall`, in nanoseconds.
+    /// Returns the round-trip time of the best recent sample of a peer's clock, and how far that
+    /// clock is ahead of `wall`, both in nanoseconds.
     pub(crate) fn distance(&self, node: NodeId, now: Time, wall: u64) -> Option<(u64, i64)> {
         let Sample { low, high, .. } = self.peers.iter().find(|peer| peer.node == node)?.sample?;
         let ahead = low.midpoint(high) - (i128::from(wall) - i128::from(now.0));
         Some((u64::try_from(high - low).ok()?, i64::try_from(ahead).ok()?))
     }
 
-    /// The wall clock of a turn that began at `now`.
+    /// Returns the clock for a turn that began at `now`. Its wall-clock time is clamped to the
+    /// agreed range.
     pub(crate) fn clock<'a, C: Clock>(&self, clock: &'a C, now: Time) -> AgreedClock<'a, C> {
         let shown = |ahead: i128| {
             let wall = ahead + i128::from(now.0);
@@ -219,18 +241,22 @@ impl ClusterTime {
     }
 }
 
-/// The earliest of these ranges, with the tolerance around it, that does not end before `floor`.
+/// Widens each range by the tolerance, and returns the earliest one that does not end before
+/// `floor`.
 fn earliest(ranges: &[(i128, i128)], floor: i128) -> Option<(i128, i128)> {
     let widened = |(low, high): &(i128, i128)| (low - TOLERANCE_NS, high + TOLERANCE_NS);
-    // Entries may be ahead of a right clock by what another one that agreed with it showed.
+    // An entry's timestamp may be ahead of a correct clock by as much as two agreeing clocks can
+    // differ.
     let is_possible = |(_, high): &(i128, i128)| high + 2 * TOLERANCE_NS >= floor;
     ranges.iter().map(widened).filter(is_possible).min()
 }
 
-/// What most of these ranges share, each with the tolerance around it: the part that is closest to `own`.
+/// Widens each range by the tolerance, and returns an interval that a majority of them share. Of
+/// several such intervals, it returns the one closest to `own`.
 fn agreed(ranges: &[(i128, i128)], own: i128) -> Option<(i128, i128)> {
     let majority = ranges.len() / 2 + 1;
-    // Where ranges begin and end, in order; one that begins where another one ends still meets it.
+    // Sort the edges of the ranges. Beginnings come before ends, so that ranges which only touch
+    // still overlap.
     let begins = ranges.iter().map(|(low, _)| (low - TOLERANCE_NS, false));
     let ends = ranges.iter().map(|(_, high)| (high + TOLERANCE_NS, true));
     let mut edges: Vec<(i128, bool)> = begins.chain(ends).collect();
@@ -253,16 +279,18 @@ fn agreed(ranges: &[(i128, i128)], own: i128) -> Option<(i128, i128)> {
     shared.into_iter().min_by_key(distance)
 }
 
-/// The clock of a turn. If this node's wall clock differs from the majority's, it shows the majority's.
+/// The clock that a turn uses. It shows the majority's time if this node's wall clock differs from
+/// that.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct AgreedClock<'a, C> {
     clock: &'a C,
-    /// As the turn began. Turns are short beside the tolerance.
+    /// The agreed range of the wall-clock time when the turn began. It needs no update, because a
+    /// turn is much shorter than the tolerance.
     bounds: Option<(u64, u64)>,
 }
 
 impl<C: Clock> AgreedClock<'_, C> {
-    /// The reading of this node's own wall clock.
+    /// Returns the uncorrected reading of this node's wall clock.
     pub(crate) fn own_wall(&self) -> u64 {
         self.clock.wall()
     }
@@ -302,9 +330,9 @@ mod tests {
         }
     }
 
-    /// A node whose peers' clocks are this many seconds ahead of the right time, after some checks; `None` does not
-    /// answer. Returns the time that it would write into an entry, in seconds ahead, and whether it considers its clock
-    /// wrong.
+    /// Simulates a node whose own and whose peers' clocks are the given numbers of seconds ahead of
+    /// the true time. A peer with `None` does not answer. Returns how many seconds ahead the node's
+    /// timestamps would be, and whether it considers its clock wrong.
     fn judge(own: i64, others: &[Option<i64>]) -> (i64, bool) {
         let nodes = (2..).map(NodeId).take(others.len());
         let mut time = ClusterTime::new(nodes.clone());
@@ -337,13 +365,13 @@ mod tests {
     fn time_is_what_a_majority_shows() {
         for (own, others, expected) in [
             (0, &[Some(0), Some(0)][..], (0, false)),
-            // This node is wrong, by a day or by years, ahead or behind.
+            // This node's clock is wrong by a day or by years, ahead or behind.
             (86_400, &[Some(0), Some(0)], (0, true)),
             (-900_000_000, &[Some(0), Some(0)], (0, true)),
-            // Another one is, or cannot be reached.
+            // Another node's clock is wrong, or that node is unreachable.
             (0, &[Some(86_400), Some(0)], (0, false)),
             (0, &[Some(0), None], (0, false)),
-            // No majority agrees: the earliest clock counts, unless it is before the last entry.
+            // No majority agrees, so the earliest clock is used unless it is behind the last entry.
             (7, &[Some(0), None], (0, false)),
             (7, &[Some(0), Some(3_600)], (0, false)),
             (0, &[Some(86_400), None], (0, false)),

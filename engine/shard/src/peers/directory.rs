@@ -1,30 +1,30 @@
-//! Where the nodes of the cluster are found.
+//! The directory of the addresses of the cluster's nodes.
 //!
-//! ```text
-//! what this node's operator said  >  the groups' target  >  the layout
-//! ```
+//! An address that this node's operator has set takes precedence over one in the groups' target
+//! configuration, and that takes precedence over the layout.
 //!
-//! - Names are looked up outside of the shard, which is told the result.
+//! The shard never resolves host names itself. The driver does that and passes in the result.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use raft::ids::NodeId;
 
-/// One per shard.
+/// The node addresses that one shard knows.
 #[derive(Debug, Default)]
 pub(crate) struct Directory {
     places: BTreeMap<NodeId, Place>,
-    /// Something has changed that the driver has not asked for yet.
+    /// True if the nodes or their addresses have changed since the driver last took the list.
     pub(crate) has_news: bool,
 }
 
 #[derive(Debug, Default)]
 struct Place {
-    /// Host and port of core 0, as people wrote them.
+    /// The host and port of the node's core 0, as they were configured.
     text: String,
     address: Option<SocketAddr>,
-    /// This node's operator said it.
+    /// True if this node's operator set the address, so that the groups' configurations cannot
+    /// override it.
     is_pinned: bool,
 }
 
@@ -39,14 +39,15 @@ impl Directory {
         place.is_pinned |= is_pinned;
     }
 
-    /// Takes the result of a lookup; false if the node has no name any more.
+    /// Stores the address to which a node's host name was resolved. Returns false if the node is no
+    /// longer configured by a host name.
     pub(crate) fn found(&mut self, node: NodeId, address: SocketAddr) -> bool {
         let place = self.places.get_mut(&node);
         let named = place.filter(|place| place.text.parse::<SocketAddr>().is_err());
         named.map(|place| place.address = Some(address)).is_some()
     }
 
-    /// Empty if it is unknown.
+    /// Returns the configured host and port of a node, or an empty string if they are unknown.
     pub(crate) fn text(&self, node: NodeId) -> &str {
         self.places.get(&node).map_or("", |place| &place.text)
     }

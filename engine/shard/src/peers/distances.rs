@@ -1,7 +1,10 @@
-//! Round trips between all nodes of a cluster with long links, and which node would commit soonest.
+//! Tracks the round-trip times between all nodes of a geographically spread cluster, to find the
+//! leader that would commit fastest.
 //!
-//! - A link is long if it has never been short: load alone makes none. Without a long link nothing is asked.
-//! - A group is moved for its distances only by a node that has led it for five minutes, so no measurements make it flap.
+//! - A link counts as *long* only if its round trip has never been short, so load alone cannot make
+//!   it long. Without a long link, the nodes exchange no measurements.
+//! - A node hands over a group for lower latency only after it has led the group for five minutes,
+//!   so noisy measurements cannot make the leadership flap.
 
 use std::collections::BTreeMap;
 
@@ -9,23 +12,26 @@ use raft::ids::{NodeId, Term, Time};
 use raft::membership::Membership;
 
 const SECOND: u64 = 1_000_000_000;
-/// The round trip of a long link.
+/// The round-trip time from which a link counts as long, in nanoseconds.
 const LONG_NS: u64 = 2_000_000;
-/// Nodes with a shorter round trip are at one site.
+/// The round-trip time below which two nodes count as being at the same site, in nanoseconds.
 const SITE_NS: u64 = 1_000_000;
-/// Between two questions to the peers.
+/// The interval at which the peers' round-trip times are requested, in nanoseconds.
 const ASK_NS: u64 = 5 * SECOND;
-/// How long a group stays where it was moved.
+/// The time for which a leadership stays on the node to which it was moved, in nanoseconds.
 pub(crate) const REST_NS: u64 = 300 * SECOND;
-/// How long another node must have been better.
+/// The time for which another node must have been the better leader before the group moves, in
+/// nanoseconds.
 const BETTER_NS: u64 = 30 * SECOND;
-/// Commit times count as equal within a tenth, or within this.
+/// The margin in nanoseconds within which two commit latencies count as equal. A tenth of the best
+/// latency is used if that is larger.
 const EQUAL_NS: u64 = 500_000;
 
-/// A node's round trips to the peers that it hears, in nanoseconds.
+/// One node's round-trip times to its live peers, in nanoseconds.
 pub(crate) type Trips = BTreeMap<NodeId, u64>;
 
-/// For each peer a u32, its id, and a u32 of microseconds.
+/// Encodes round-trip times as pairs of little-endian u32, each with a peer's id and the time in
+/// microseconds.
 pub(crate) fn encode(trips: &Trips) -> Vec<u8> {
     let words = trips
         .iter()
@@ -41,24 +47,26 @@ pub(crate) fn decode(bytes: &[u8]) -> Trips {
         .collect()
 }
 
-/// One per shard.
+/// The round-trip times between the nodes, as one shard knows them.
 #[derive(Debug, Default)]
 pub(crate) struct Distances {
-    /// Of this node, and of those that have told theirs.
+    /// The round-trip times that this node has measured and that its peers have reported, by
+    /// measuring node.
     pub(crate) trips: BTreeMap<NodeId, Trips>,
-    /// The shortest ever to each peer.
+    /// The shortest round-trip time ever measured to each peer.
     shortest: Trips,
-    /// The peers at distant sites with several nodes, each with the relay of its site.
+    /// For each peer at a distant site with several nodes, the node that relays entries to that
+    /// site.
     pub(crate) relays: BTreeMap<NodeId, NodeId>,
-    /// When a peer last asked because of a long link of its own.
+    /// The time of the last request from a peer that has a long link of its own.
     pub(crate) asked_at: Option<Time>,
-    /// The id of this node's last question.
+    /// The id of this node's last request for the peers' round-trip times.
     pub(crate) question: Option<u64>,
     next: Time,
 }
 
 impl Distances {
-    /// Takes a round trip to a peer; returns whether that link is long.
+    /// Records a round-trip time to a peer, and returns whether the link to it counts as long.
     pub(crate) fn measured(&mut self, peer: NodeId, trip: u64) -> bool {
         let shortest = self.shortest.entry(peer).or_insert(trip);
         *shortest = trip.min(*shortest);
@@ -69,12 +77,14 @@ impl Distances {
         self.shortest.values().any(|trip| *trip >= LONG_NS)
     }
 
-    /// Whether distances matter in this cluster.
+    /// Returns whether this node or a peer has a long link, so that latency should guide the choice
+    /// of leaders.
     pub(crate) fn is_wide(&self, now: Time) -> bool {
         self.has_long_link() || self.asked_at.is_some_and(|at| now.since(at) < 3 * ASK_NS)
     }
 
-    /// Whether to ask the peers now.
+    /// Returns whether the peers' round-trip times should be requested now, and if so schedules the
+    /// next round.
     pub(crate) fn is_due(&mut self, now: Time) -> bool {
         let is_due = now >= self.next && self.is_wide(now);
         if is_due {
@@ -83,7 +93,8 @@ impl Distances {
         is_due
     }
 
-    /// Groups those of these peers that are behind long links by site; the first of each is its relay.
+    /// Groups the peers that are reached over long links by site, and makes the first peer of each
+    /// site its relay.
     pub(crate) fn choose_relays(&mut self, peers: impl Iterator<Item = NodeId>) {
         let hears = |one: NodeId, other: NodeId| {
             let trip = self.trips.get(&one).and_then(|trips| trips.get(&other));
@@ -102,7 +113,8 @@ impl Distances {
         }
     }
 
-    /// The round trip in which a commit quorum would answer this leader.
+    /// Returns the time in which a commit quorum would answer if `leader` led the group, in
+    /// nanoseconds.
     fn commit_ns(&self, leader: NodeId, members: &Membership) -> Option<u64> {
         let trips = self.trips.get(&leader)?;
         let is_enough = |time: &u64| {
@@ -113,8 +125,9 @@ impl Distances {
         trips.values().copied().chain([0]).filter(is_enough).min()
     }
 
-    /// Who should lead in place of `leader`, of these candidates in the order of their rank: the first that is as good as
-    /// the best. The leader is given twice the margin of the others.
+    /// Returns the node that should lead instead of `leader`, if any. That is the first of the
+    /// `candidates`, in order of preference, whose commit latency is close to the best. The current
+    /// leader gets twice the margin of the others (hysteresis).
     pub(crate) fn better(
         &self,
         leader: NodeId,
@@ -122,7 +135,8 @@ impl Distances {
         members: &Membership,
     ) -> Option<NodeId> {
         let time = |node: &NodeId| self.commit_ns(*node, members);
-        // An older program tells no distances, and hands a group to the first rank in any case.
+        // An older version reports no round-trip times, and always hands a group to its most
+        // preferred node.
         let first = candidates
             .first()
             .filter(|first| !self.trips.contains_key(first));
@@ -139,7 +153,7 @@ impl Distances {
     }
 }
 
-/// How long this node has led a group, and for how long another should.
+/// Tracks how long this node has led a group, and how long another node has been the better choice.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Tenure {
     term: Term,
@@ -148,7 +162,8 @@ pub(crate) struct Tenure {
 }
 
 impl Tenure {
-    /// Call it now and then while leading, with the node that is better; returns that node once it is time to move.
+    /// Returns the node `better` once the group should move to it. Call it regularly while leading,
+    /// with the node that would currently be the better leader.
     pub(crate) fn ends(&mut self, term: Term, better: Option<NodeId>, now: Time) -> Option<NodeId> {
         if term != self.term {
             *self = Self {
@@ -168,8 +183,9 @@ impl Tenure {
 mod tests {
     use super::*;
 
-    /// The seconds of four hours at which a group moves, if round trips are drawn anew at this interval, in microseconds from 20
-    /// ms to so much more.
+    /// Simulates four hours in which new round-trip times are drawn every `interval` seconds,
+    /// between 20 ms and `spread` microseconds more. Returns the seconds at which the leadership
+    /// moves.
     fn moves(interval: u64, spread: u64) -> Vec<u64> {
         let nodes = [1, 2, 3, 4, 5].map(NodeId);
         let members = Membership::of_voters(&nodes).expect("five voters");

@@ -1,4 +1,4 @@
-//! The frames of questions that a peer answers at once, from memory.
+//! Builds the frames of requests that a peer answers immediately from memory, and of their replies.
 
 use bytes::Bytes;
 use net::fetch::{FetchHead, PartHead, PartStatus};
@@ -6,7 +6,8 @@ use net::frame::Kind;
 use net::transport::Outgoing;
 use raft::ids::NodeId;
 
-/// A question of this kind. It names no group, so older programs answer that there is no such file.
+/// Builds a request of the given kind. It names no valid group, so an older version replies that it
+/// has no such file.
 pub(crate) fn ask(kind: u8, id: u64, number: u64) -> Outgoing {
     let head = FetchHead {
         id,
@@ -19,7 +20,8 @@ pub(crate) fn ask(kind: u8, id: u64, number: u64) -> Outgoing {
     Outgoing::bare(Kind::FETCH, &head.encode())
 }
 
-/// The answer of a node: a number and a bulk, if it has any.
+/// Builds this node's reply, which carries the number and the body in `told`. If `told` is `None`,
+/// the reply has the status `Missing`.
 pub(crate) fn answer(asked: &FetchHead, node: NodeId, told: Option<(u64, Vec<u8>)>) -> Outgoing {
     let status = if told.is_some() {
         PartStatus::Ok

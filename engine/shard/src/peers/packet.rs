@@ -1,5 +1,7 @@
-//! The format of one group's message in an envelope: the encoded message, then a head for each entry; the entries'
-//! payloads are in the envelope's bulk, in the same order.
+//! The format of a packet, which is one group's Raft message within an envelope.
+//!
+//! A packet consists of the encoded message and a descriptor for each entry. The payloads of the
+//! entries are in the envelope's bulk section, in the same order.
 //!
 //! ```text
 //! 0  u32  message_bytes
@@ -10,8 +12,9 @@
 //!      8       entry head (48 bytes, see `entry`)
 //! ```
 //!
-//! - Indexes and terms of the entries are in the message only.
-//! - An accepted packet accounts for every byte of its message and of its bulk.
+//! - The indexes and terms of the entries appear only in the message.
+//! - A packet is accepted only if its lengths account for every byte of the packet and of its
+//!   payloads.
 
 use std::collections::VecDeque;
 
@@ -24,22 +27,23 @@ use zerocopy::IntoBytes;
 
 use crate::group::entry::{Entry, EntryHead, EntryHeadError, HEAD_BYTES, keep};
 
-/// What the shard adds for each entry.
+/// The size in bytes of an entry's descriptor, which holds the payload's length and checksum and
+/// the entry's head.
 const DESCRIPTOR_BYTES: usize = 8 + HEAD_BYTES;
 
-/// Why a packet cannot be read.
+/// The reason why a packet cannot be parsed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum PacketError {
-    /// It is shorter or longer than its lengths say.
+    /// The packet is shorter or longer than its length fields say.
     #[error("a packet's lengths contradict each other")]
     Length,
-    /// The core's part cannot be read.
+    /// The Raft message cannot be parsed.
     #[error(transparent)]
     Message(#[from] WireError),
     /// An entry's head cannot be read.
     #[error(transparent)]
     Head(#[from] EntryHeadError),
-    /// The term runs of an Append do not cover its entries.
+    /// An append message does not give a term for each of its entries.
     #[error("an append names no term for some of its entries")]
     Terms,
 }
@@ -59,7 +63,8 @@ pub fn encode<'a>(message: &Message, entries: impl Iterator<Item = &'a Entry>, t
     }
 }
 
-/// Reads a packet; its entries are appended to `entries`, their payloads lent from `bulk`.
+/// Parses a packet and returns its message. Appends its entries to `entries`, with their payloads
+/// taken from `bulk`.
 pub fn decode(
     packet: &[u8],
     bulk: &Bytes,
@@ -139,7 +144,7 @@ fn entry(
     })
 }
 
-/// The part of `append` that ends at `last`, and what is left of it.
+/// Splits an append message into the part that ends with the entry `last` and the remainder.
 #[must_use]
 pub fn split(append: &Append, last: EntryId) -> (Append, Append) {
     let mut front = append.clone();

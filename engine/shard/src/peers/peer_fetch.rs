@@ -1,13 +1,14 @@
-//! Requests to peers: their numbers and their rate.
+//! Assigns ids to the requests that a core sends to its peers, and limits the rate at which it
+//! fetches data.
 
 use raft::ids::Time;
 
 use crate::bucket::Bucket;
 
-/// One per shard.
+/// The request counter and the rate limiter of one shard.
 pub(crate) struct PeerFetch {
     next_id: u64,
-    /// Bytes that may still be requested.
+    /// The rate limiter for the bytes that are fetched from peers.
     pub(crate) bucket: Bucket,
 }
 
@@ -19,7 +20,7 @@ impl PeerFetch {
         }
     }
 
-    /// A number for the next question.
+    /// Returns a new id for a request.
     pub(crate) fn next_id(&mut self) -> u64 {
         self.next_id += 1;
         self.next_id

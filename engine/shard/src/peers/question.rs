@@ -1,8 +1,9 @@
-//! The kinds of questions between nodes, as numbers in a FETCH: files, entries, and log positions.
+//! The kinds of requests that nodes send to each other in `FETCH` frames, such as for files,
+//! entries and log positions.
 
 use wal::archive::FileKind;
 
-/// Numbers of the kinds of files on the wire.
+/// Returns the request kind that fetches a file of this kind.
 pub(crate) const fn kind_number(kind: FileKind) -> u8 {
     match kind {
         FileKind::Manifest => 0,
@@ -12,36 +13,40 @@ pub(crate) const fn kind_number(kind: FileKind) -> u8 {
     }
 }
 
-/// Kind: one entry of the log, numbered by its index.
+/// The request kind for one log entry, identified by its index.
 pub(crate) const ENTRY: u8 = 4;
 
-/// Kind: one applied entry, from any source.
+/// The request kind for one applied entry from the log or a sealed segment, which backfill uses.
 pub(crate) const OLD_ENTRY: u8 = 5;
 
-/// Kind: how far the asked node knows the sender's log to be.
+/// The request kind that reports the sender's log position, and asks which position the receiver
+/// remembers for the sender.
 pub(crate) const POSITION: u8 = 6;
 
-/// Kind: one entry of the log that precedes the one that the question names.
+/// The request kind for one log entry that must provably precede another entry, which the request
+/// names. Gap repair uses it.
 pub(crate) const LEADING_TO: u8 = 7;
 
-/// Kind: the reading of the asked node's wall clock.
+/// The request kind for the reading of the receiver's wall clock.
 pub(crate) const CLOCK: u8 = 8;
 
-/// Kind: where the log of the group in `number` ends, for a quorum read.
+/// The request kind for the last log index of the group in the field `number`, which a quorum read
+/// needs.
 pub(crate) const LOG_END: u8 = 16;
 
-/// Kind: the asked node's round trips to its peers.
+/// The request kind for the receiver's round-trip times to its peers.
 pub(crate) const DISTANCES: u8 = 17;
 
-/// Kind: the asked node's standing in the groups that the bulk lists.
+/// The request kind for the state of the receiver's logs in the groups that the request's body
+/// lists.
 pub(crate) const STANDINGS: u8 = 24;
 
-/// The kind of file with this number.
+/// Returns the kind of file that a request kind fetches, if it fetches a file.
 pub(crate) fn kind_of(number: u8) -> Option<FileKind> {
     FileKind::ALL
         .into_iter()
         .find(|kind| kind_number(*kind) == number)
 }
 
-/// The number that means the newest.
+/// The file number with which a request asks for the newest manifest.
 pub(crate) const NEWEST: u64 = u64::MAX;

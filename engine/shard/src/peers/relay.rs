@@ -1,4 +1,4 @@
-//! The label of a packet that one node of a distant site passes on to its neighbours.
+//! The label of a packet that one node at a distant site forwards to the other nodes there.
 //!
 //! ```text
 //! u32 2^32 - 1 | u32 leader | u32 count | count times u32 receiver | packet
@@ -7,10 +7,11 @@
 use raft::ids::NodeId;
 use raft::membership::MEMBERS_MAX;
 
-/// Stands where other packets have the length of their message.
+/// The marker that begins a label, in the position where an ordinary packet has the length of its
+/// message.
 const MARK: u32 = u32::MAX;
 
-/// From whom a packet is, and for whom.
+/// The sender and the final receivers of a relayed packet.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Label {
     pub(crate) leader: NodeId,
@@ -24,7 +25,8 @@ impl Label {
         words.flat_map(u32::to_le_bytes).collect()
     }
 
-    /// The label and the packet behind it, if the bytes begin with one.
+    /// Splits `bytes` into a label and the packet that follows it. Returns `None` if they do not
+    /// begin with a valid label.
     pub(crate) fn parse(bytes: &[u8]) -> Option<(Self, &[u8])> {
         let rest = bytes.strip_prefix(&MARK.to_le_bytes())?;
         let (leader, rest) = rest.split_first_chunk()?;

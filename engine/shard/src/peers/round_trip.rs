@@ -1,21 +1,23 @@
-//! Round trips to peers, measured by the echoes in heartbeats, and the election timeout that follows from them.
+//! Measures round-trip times from the timestamps that heartbeats echo, and derives the election
+//! timeout from them.
 //!
-//! - The shortest of a window counts: a burst of load or a stalled link must not delay the next election.
-//! - The timeout is never below the configured one.
+//! - Only the shortest round trip of each measuring window counts, so a burst of load or a stalled
+//!   link does not delay the next election.
+//! - The election timeout is never below the configured one.
 
 use net::envelope::Heartbeat;
 use raft::ids::Time;
 
 const WINDOW_NS: u64 = 2_000_000_000;
-/// An election timeout lasts so many round trips,
+/// The length of the election timeout, measured in round trips.
 const ROUND_TRIPS: u64 = 10;
-/// but at most so many times the configured one.
+/// The maximum factor by which the election timeout may exceed the configured one.
 const GROWTH_MAX: u64 = 8;
 
-/// One per peer.
+/// The round-trip measurement for one peer.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct RoundTrip {
-    /// When the present window began, and its shortest round trip.
+    /// The start of the current measuring window, and the shortest round trip in it.
     window: Option<(Time, u64)>,
     shortest: Option<u64>,
 }
@@ -23,7 +25,8 @@ pub(crate) struct RoundTrip {
 impl RoundTrip {
     pub(crate) fn hear(&mut self, heartbeat: &Heartbeat, now: Time) {
         let back_at = heartbeat.echo.saturating_add(heartbeat.echo_delay);
-        // While the peer held the echo, its clock may have gained more than a short trip takes.
+        // Allow 1% of drift, because while the peer held the echo its clock may have gained more
+        // than a short round trip takes.
         if heartbeat.echo == 0 || back_at - heartbeat.echo_delay / 100 > now.0 {
             return;
         }
@@ -36,14 +39,15 @@ impl RoundTrip {
         }
     }
 
-    /// Of the last complete window.
+    /// Returns the shortest round trip of the last complete measuring window, in nanoseconds.
     pub(crate) const fn shortest(&self) -> Option<u64> {
         self.shortest
     }
 }
 
-/// The election timeout of a node with these round trips to its peers. The farthest that a majority needs decides, so
-/// one distant node slows only itself.
+/// Returns the election timeout for a node with these round-trip times to its peers. The farthest
+/// peer that is needed for a majority decides, so a single distant node lengthens only its own
+/// timeout.
 pub(crate) fn election_timeout(configured: u64, trips: impl Iterator<Item = u64> + Clone) -> u64 {
     let needed = trips.clone().count().div_ceil(2);
     let is_enough = |trip: &u64| trips.clone().filter(|other| other <= trip).count() >= needed;
@@ -51,7 +55,8 @@ pub(crate) fn election_timeout(configured: u64, trips: impl Iterator<Item = u64>
     let wanted = trip
         .saturating_mul(ROUND_TRIPS)
         .min(GROWTH_MAX * configured);
-    // In steps, so that it does not change with every measurement.
+    // Round up to quarters of the configured timeout, so that the result does not change with every
+    // measurement.
     configured
         + wanted
             .saturating_sub(configured)

@@ -14,24 +14,27 @@ use raft::message::NUMBER_MAX;
 use zerocopy::little_endian::U64;
 use zerocopy::{FromBytes, IntoBytes};
 
-/// The sender's operator has accepted the group's loss.
+/// The flag that says that the sender's operator has accepted the group's loss of data.
 pub(crate) const ACCEPTS_LOSS: u64 = 1;
-/// The replica is neither damaged nor unconfirmed.
+/// The flag that says that the replica has lost nothing and is not waiting for peers to confirm its
+/// log.
 pub(crate) const IS_COMPLETE: u64 = 2;
-/// The replica has not lost its votes.
+/// The flag that says that the replica has not lost its votes.
 pub(crate) const HAS_VOTES: u64 = 4;
-/// The replica leads.
+/// The flag that says that the replica is the leader.
 pub(crate) const IS_LEADER: u64 = 8;
-/// The replica hears a quorum, but too few of its members are complete for the group to work.
+/// The flag that says that the replica reaches a quorum, but too few of its members are undamaged
+/// for the group to work.
 pub(crate) const IS_HALTED: u64 = 16;
-/// In an answer: the log has the asker's last entry.
+/// The flag in a reply that says that the replier's log contains the requester's last entry.
 pub(crate) const HAS_LAST: u64 = 32;
-/// In an answer: the log ends before the asker's last committed entry, or has another one there.
+/// The flag in a reply that says that the replier's log lacks the requester's last committed entry,
+/// or has a different entry at that index.
 pub(crate) const LACKS_COMMIT: u64 = 64;
 
 type Wire = [U64; 9];
 
-/// The state of one replica.
+/// A replica's summary of its term, its log and its health.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Standing {
     pub(crate) group: GroupId,
@@ -47,7 +50,7 @@ impl Standing {
         self.flags & flag != 0
     }
 
-    /// Appends the record's bytes.
+    /// Appends the encoded record to `to`.
     pub(crate) fn encode(&self, to: &mut Vec<u8>) {
         let Self {
             last, commit, best, ..

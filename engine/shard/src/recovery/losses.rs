@@ -1,52 +1,56 @@
-//! Determines what a group lost through damage to the core's log, while the log is read.
+//! Determines, while a damaged log is read at startup, what each group has lost.
 //!
-//! - A replica that lost something it may have acknowledged counts as damaged, and repairs it from its peers.
-//! - From the first lost entry on, no entry of the group counts until it was written again.
-//! - Lost records without a readable group may belong to any: every group whose later records do not prove the contrary is
-//!   damaged. If groups miss as many entries as were lost, all other groups are complete.
-//! - A hard state that may be lost counts as lost until a later one is read.
+//! - A replica that lost something which it may have acknowledged counts as damaged, and recovers
+//!   it from its peers.
+//! - After a group's first lost entry, its later entries are ignored until the log shows that the
+//!   lost one was written again.
+//! - A lost record whose header is unreadable is *unnamed* and may belong to any group. Every group
+//!   then counts as damaged unless its later records prove that it lost nothing. If the gaps in
+//!   some groups account for all unnamed records, the other groups are complete.
+//! - A hard state that may have been lost counts as lost until a later one is read.
 
 use raft::config::Damage;
 use raft::ids::Index;
 use wal::Lost;
 
-/// The losses of a whole log; one per core.
+/// The lost records of one core's log that cannot be attributed to a group.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Losses {
-    /// How often records were lost without their names.
+    /// The number of damaged regions in which the record headers were lost too.
     unnamed: u64,
-    /// Their number, as far as it is known.
+    /// The number of records in those regions, as far as it is known.
     records: u64,
-    /// Of some of them not even that is known.
+    /// True if the number of records in some damaged region is unknown.
     is_uncounted: bool,
-    /// How many the groups themselves missed.
+    /// The number of lost records that gaps in the groups' indexes account for.
     missed: u64,
 }
 
-/// One group's losses.
+/// The records that one group has lost.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct GroupLosses {
-    /// The first entry lost: what follows it waits.
+    /// The index of the first lost entry. Later entries are ignored until this one is found again.
     first: Option<Index>,
-    /// The newest hard state may be lost.
+    /// True if the group's newest hard state may have been lost.
     hard_state: bool,
-    /// The number of unnamed losses when the group's last entry was read.
+    /// The value of `Losses::unnamed` when the group's last entry was read.
     heard: u64,
 }
 
-/// What is to be done with an entry just read.
+/// The decision about an entry that was just read from the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// It counts.
+    /// The entry is used.
     Take,
-    /// It follows something lost.
+    /// The entry is ignored, because it follows a lost entry.
     Leave,
-    /// It does not follow the last one, and nothing was lost that could explain it.
+    /// The entry does not follow the previous one, and no known loss explains the gap.
     Unexplained,
 }
 
 impl Losses {
-    /// Records without readable headers were lost.
+    /// Records the loss of a region whose record headers are unreadable. `records` is the number of
+    /// records in it, if that is known.
     pub fn unnamed(&mut self, records: Option<u64>) {
         self.unnamed += 1;
         match records {
@@ -55,14 +59,16 @@ impl Losses {
         }
     }
 
-    /// Everything lost without a name was missed by its own group.
+    /// Returns whether gaps in the groups' indexes account for all records that were lost with
+    /// their headers.
     fn is_explained(&self) -> bool {
         !self.is_uncounted && self.records == self.missed
     }
 }
 
 impl GroupLosses {
-    /// Judges an entry at `index`, when the last one that counts is at `last`.
+    /// Decides whether the entry at `index` can be used, given that the last usable entry is at
+    /// `last`.
     pub fn judge(&mut self, index: Index, last: Index, all: &mut Losses) -> Verdict {
         self.heard = all.unnamed;
         if self.first.is_some_and(|first| index > first) {
@@ -79,40 +85,41 @@ impl GroupLosses {
         Verdict::Take
     }
 
-    /// The entry at `index` is lost, and with it what follows.
+    /// Records that the entry at `index` is lost, which also makes the entries after it unusable.
     pub fn lose(&mut self, index: Index) {
         self.first = Some(self.first.map_or(index, |first| first.min(index)));
     }
 
-    /// The first entry lost and not written anew.
+    /// Returns the index of the first lost entry that was not written again later.
     #[must_use]
     pub fn first(&self) -> Option<Index> {
         self.first
     }
 
-    /// A hard state of the group may be lost.
+    /// Records that a hard state of the group may have been lost.
     pub fn lose_hard_state(&mut self) {
         self.hard_state = true;
     }
 
-    /// The newest hard state that was read may be outdated.
+    /// Returns whether the newest hard state that was read may be outdated.
     #[must_use]
     pub fn may_lack_hard_state(&self) -> bool {
         self.hard_state
     }
 
-    /// A hard state was read: older ones no longer matter.
+    /// Records that a hard state was read, which makes the loss of older ones harmless.
     pub fn found_hard_state(&mut self) {
         self.hard_state = false;
     }
 
-    /// Something may be lost that was behind the group's last entry.
+    /// Returns whether records that were lost after the group's last entry may have belonged to
+    /// this group.
     #[must_use]
     pub fn may_lack_its_end(&self, all: &Losses) -> bool {
         self.heard < all.unnamed && !all.is_explained()
     }
 
-    /// The group's damage, once everything was read.
+    /// Returns the kind of data that the group has lost. Call it after the entire log was read.
     #[must_use]
     pub fn damage(&self, all: &Losses) -> Damage {
         if self.hard_state {
@@ -125,8 +132,11 @@ impl GroupLosses {
     }
 }
 
-/// How a loss concerns a group: the lost entry, if it is the group's; whether its hard state may be lost; and whether
-/// entries that counted so far may have been superseded by a lost one.
+/// Returns how a loss in the log affects one group, as three values:
+///
+/// - the index of the lost entry, if it belongs to the group;
+/// - whether the group's hard state may be lost;
+/// - whether a lost entry may have superseded entries that were read earlier.
 #[must_use]
 pub fn concerns(lost: Lost, group: u64) -> (Option<Index>, bool, bool) {
     match lost {
@@ -143,7 +153,8 @@ pub fn concerns(lost: Lost, group: u64) -> (Option<Index>, bool, bool) {
 mod tests {
     use super::*;
 
-    /// Reads entries and counts those that are taken; `None` is an unnamed loss of so many records.
+    /// Simulates reading a log, and returns the losses and the indexes that were used. `Ok` is an
+    /// entry, and `Err` is a region of that many records with unreadable headers.
     fn read(entries: &[Result<u64, Option<u64>>]) -> (Losses, GroupLosses, Vec<u64>) {
         let (mut all, mut group) = (Losses::default(), GroupLosses::default());
         let mut taken = Vec::new();

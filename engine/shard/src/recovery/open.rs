@@ -1,4 +1,4 @@
-//! Opens a shard: reads the log and restores every group before the first turn.
+//! Opens a shard by reading its log and restoring every group before the first turn.
 
 mod adoption;
 mod answering;
@@ -55,7 +55,7 @@ use crate::turn::decide;
 use crate::turn::persist::WriteQueue;
 use crate::turn::reply::Replies;
 
-/// Why a shard could not be opened. Nothing on disk was changed by the attempt.
+/// The reason why a shard could not be opened. The attempt changed nothing on disk.
 #[derive(Debug, Error)]
 pub enum OpenError {
     /// The log cannot be opened.
@@ -64,17 +64,19 @@ pub enum OpenError {
     /// The log can be read, but does not match this node's layout.
     #[error(transparent)]
     Recover(#[from] RecoverError),
-    /// The layout's nodes are no membership.
+    /// The nodes of the layout do not form a valid membership.
     #[error(transparent)]
     Membership(#[from] MembershipError),
     /// The settings contradict each other.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// A group's state is in an unsupported version, and the log before it was truncated.
+    /// A group's snapshot has an unsupported format version, and the log entries that it replaces
+    /// were truncated.
     #[error("{0}; start the program that wrote it, or a newer one")]
     Version(Fault),
-    /// A file cannot be opened for a shortage ([`crate::group::fault::FaultKind::shortage`]), or
-    /// returns other bytes than a moment ago.
+    /// A file cannot be opened because the process lacks a resource
+    /// ([`crate::group::fault::FaultKind::shortage`]), or its content has changed since it was read
+    /// a moment ago.
     #[error(transparent)]
     Changed(Fault),
     /// Entries that were read a moment ago cannot be read again.
@@ -86,16 +88,20 @@ pub enum OpenError {
 }
 
 impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
-    /// Loads every group's newest sound snapshot into its state machine and applies the core's log after it; then the
-    /// shard is ready for its first turn. Damage does not prevent opening: affected groups repair themselves from their
-    /// peers, and neither vote nor count until then. The report lists it.
+    /// Opens a shard, which is then ready for its first turn. Loads each group's newest valid
+    /// snapshot into its state machine, and replays the log after it.
     ///
-    /// `machine` makes the empty state machine of a group; `setup` may allow groups to continue from the most
-    /// up-to-date log that is left ([`crate::setup::Setup::accepting`]).
+    /// Damage does not prevent opening, and the returned `Opening` lists it. The affected replicas
+    /// recover from their peers, and neither vote nor count in quorums until then.
+    ///
+    /// `machine` creates the empty state machine of a group. `setup` may allow groups that have
+    /// lost data to continue from the most up-to-date log that is left
+    /// ([`crate::setup::Setup::accepting`]).
     ///
     /// # Errors
-    /// Nothing that concerns one group alone, except a shortage and a state of an unsupported
-    /// version. Other broken groups count as damaged, see [`Shard::faults`].
+    /// If the log, the archive or the settings cannot be used. A problem of a single group is an
+    /// error only if the process lacks a resource or a snapshot has an unsupported version.
+    /// Otherwise the group counts as damaged, see [`Shard::faults`].
     pub fn open(
         setup: impl Into<Accepting>,
         device: D,
@@ -109,10 +115,10 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         Self::open_with(setup.into(), disk, transport, machine, now, None)
     }
 
-    /// As [`Shard::open`], and answers status requests meanwhile.
+    /// Opens a shard like [`Shard::open`], and answers status requests while it does so.
     ///
     /// # Errors
-    /// As [`Shard::open`].
+    /// The same as for [`Shard::open`].
     pub fn open_answering(
         setup: impl Into<Accepting>,
         device: D,
@@ -237,7 +243,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         self.io.wal.settle_marks();
     }
 
-    /// Requests the first deadline of a group's core.
+    /// Starts one replica: schedules its pending background work, reports its losses, and gives
+    /// Raft its first tick.
     fn start(&mut self, slot: u32, accepted: &Accepted, now: Time) {
         let replica = &mut self.groups.replicas[slot as usize];
         if self.turn.write_queue.snapshot_bytes > 0 && replica.machine.due_chapter().is_some() {

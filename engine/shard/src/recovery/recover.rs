@@ -1,13 +1,16 @@
-//! Recovery: reads a core's log once, front to back, and restores every group.
+//! Replays a core's log once, from front to back, and rebuilds the state of every group.
 //!
-//! - A group begins with the state of its newest sound snapshot, or empty; the log is read on top of it.
-//! - A later record of a group at an index supersedes that one and everything after it.
-//! - Entries up to the commit index in any later record are applied at once and dropped; only the short tail above it
-//!   stays in memory.
-//! - Entries that the snapshot covers are not applied again, but stay in the log for followers that lag.
-//! - A group that lost something keeps the entries before it, and counts as damaged (`losses`).
-//! - A log that does not continue the state is *adrift*: its entries are dropped, and the group is damaged until a leader
-//!   has sent everything again. Votes and terms are never dropped.
+//! - A group begins with the state of its newest valid snapshot, or with the empty state, and the
+//!   log is replayed on top of that.
+//! - A later entry of a group supersedes the earlier entry at the same index and everything after
+//!   it.
+//! - An entry is applied and dropped from memory as soon as a later record shows that it is
+//!   committed. Only the short uncommitted tail stays in memory.
+//! - Entries that the snapshot covers are not applied again, but stay in the log for lagging
+//!   followers.
+//! - A group that lost a record keeps the entries before the loss, and counts as damaged.
+//! - A log that does not continue from the state is *adrift*. Its entries are dropped, and the
+//!   group counts as damaged until a leader has sent them again. Terms and votes are never dropped.
 
 mod ending;
 mod error;
@@ -30,77 +33,88 @@ use crate::group::receipt::Receipt;
 use crate::group::shown_terms::ShownTerms;
 use crate::recovery::losses::{self, GroupLosses, Losses};
 
-/// What was recovered of one group.
+/// The state of one group during and after the replay of the log.
 #[derive(Debug)]
 pub struct Recovering<M> {
-    /// Its state machine, applied up to `applied`.
+    /// The group's state machine, to which all entries up to `applied` have been applied.
     pub machine: M,
-    /// The highest level that the state machine knows.
+    /// The highest format level that was passed to the state machine.
     pub(crate) level: u8,
-    /// The newest hard state.
+    /// The newest hard state that was read.
     pub hard_state: HardStateRecord,
-    /// The loss, as far as it is known.
+    /// The kind of data that the group is known to have lost.
     pub damage: Damage,
     losses: GroupLosses,
-    /// Entries above `applied`.
+    /// The entries after `applied`, which have not been applied yet.
     pub tail: VecDeque<Entry>,
-    /// Known committed.
+    /// The highest index that is known to be committed.
     commit: Index,
     /// The last entry applied to `machine`.
     applied: EntryId,
-    /// What the snapshot reaches up to; index 0 without one.
+    /// The last entry that the loaded snapshot covers. Its index is 0 without a snapshot.
     snapshot: EntryId,
-    /// The configuration as of `log`'s beginning; `None` is that of the layout.
+    /// The configuration at the beginning of `log`. `None` stands for the initial configuration
+    /// from the layout.
     membership: Option<Membership>,
-    /// The terms of the entries held.
+    /// The terms of the entries that were accepted so far.
     log: TermLog,
-    /// Receipts in applied entries.
+    /// The upload receipts that were found in applied entries.
     pub receipts: Vec<Receipt>,
-    /// Configuration entries in the log.
+    /// The configuration entries in the log, with their indexes.
     configurations: Vec<(Index, Membership)>,
-    /// The newest one of those that do not count, since something before them is lost.
+    /// The newest configuration among the entries that are ignored because they follow a lost
+    /// entry.
     pub(crate) behind_loss: Option<Membership>,
-    /// The log does not lead on from the state.
+    /// True if the entries in the log do not continue from the state.
     is_adrift: bool,
-    /// What was applied was written again later: an installation took the log back, and it must be read anew.
+    /// True if an entry that was already applied appears again later in the log, as after a
+    /// snapshot installation. The group's log must then be replayed a second time.
     is_doubtful: bool,
-    /// Where the log ended before it was damaged, if that is known.
+    /// The last entry of the log before it was damaged, if that is known.
     lost_end: Option<EntryId>,
-    /// The same according to the newest hard state.
+    /// The last entry of the log before a loss, as the newest hard state records it.
     recorded_end: Option<EntryId>,
-    /// The entries that the log shows behind its first loss.
+    /// The terms of the entries that were found after the first loss.
     shown_terms: ShownTerms,
-    /// The last entry that the log shows, counted or not, as long as nothing was lost behind it.
+    /// The last entry that was found in the log, even if it is ignored. It is `None` if a later
+    /// entry may have been lost.
     shown_end: Option<EntryId>,
-    /// Something may be lost that superseded entries: what the log shows behind a loss may not be what was there last.
+    /// True if a lost record may have superseded entries, so that the entries which were found
+    /// around the loss may be outdated.
     pub is_ambiguous: bool,
-    /// An operator declared the lost entries as never promised.
+    /// True if an operator has accepted the loss, so that the lost entries count as never
+    /// acknowledged.
     is_accepted: bool,
-    /// The state machine lacks the snapshot's state, so all later entries stay in `tail`.
+    /// True if the state machine does not hold the snapshot's state. All later entries then stay in
+    /// `tail`.
     is_void: bool,
-    /// Term and vote are newer than in the log.
+    /// True if the marks had a newer term or vote than the log, which must therefore be written to
+    /// the log again.
     is_restated: bool,
-    /// Entries up to here may not be what was agreed: a state came from a peer that the log before it does not lead to, or
-    /// what superseded them is lost.
+    /// The index up to which the log's entries may differ from the committed ones and must be
+    /// discarded. Either a snapshot from a peer replaced them, or the entries that superseded them
+    /// are lost.
     overtaken: Option<Index>,
 }
 
-/// What the log shows of a group and does not count, since a state took its place.
+/// The entries of a group that are still in the log but must be discarded, because a snapshot has
+/// superseded them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Overtaken {
-    /// Entries up to this one.
+    /// The entries up to and including this index.
     Upto(Index),
-    /// All entries.
+    /// All entries of the group.
     All,
 }
 
-/// All groups of a core while its log is read.
+/// The state of all groups of a core during the replay of its log.
 #[derive(Debug)]
 pub struct Recovery<M> {
     groups: BTreeMap<GroupId, Recovering<M>>,
     losses: Losses,
     error: Option<RecoverError>,
-    /// The end of the log is lost; only its marks have the last position.
+    /// True if the end of the log is lost, so that only the marks beside the log record the last
+    /// position.
     lacks_end: bool,
 }
 
@@ -122,7 +136,8 @@ impl<M: StateMachine> Visit for Recovery<M> {
 }
 
 impl<M: StateMachine> Recovery<M> {
-    /// For these groups, each with its machine: empty, or as the snapshot that this manifest lists left it.
+    /// Prepares the replay for these groups. Each state machine is either empty or holds the
+    /// snapshot of the given manifest.
     #[must_use]
     pub fn new<'a>(groups: impl Iterator<Item = (GroupId, M, Option<&'a Manifest>)>) -> Self {
         let groups = groups
@@ -136,7 +151,8 @@ impl<M: StateMachine> Recovery<M> {
         }
     }
 
-    /// Whether the end of the log is lost and only its marks have the last position.
+    /// Returns whether the end of the log is lost, so that only the marks beside the log record the
+    /// last position.
     #[must_use]
     pub fn lacks_end(&self) -> bool {
         self.lacks_end
@@ -153,7 +169,8 @@ impl<M: StateMachine> Recovery<M> {
         Some(&mut self.groups.get_mut(&group)?.machine)
     }
 
-    /// Takes one record, in log order. After the first error nothing more is taken.
+    /// Processes the next record of the log. After the first error, further records are ignored and
+    /// `finish` returns that error.
     pub fn take(&mut self, record: &Record<'_>) {
         if self.error.is_none() {
             self.error = self.try_take(record).err();
@@ -169,7 +186,7 @@ impl<M: StateMachine> Recovery<M> {
         recovering.take(group, record, &mut self.losses)
     }
 
-    /// What each group recovered, in the order of group ids.
+    /// Ends the replay, determines each group's damage, and returns the recovered groups by id.
     pub fn finish(mut self) -> Result<BTreeMap<GroupId, Recovering<M>>, RecoverError> {
         if let Some(error) = self.error {
             return Err(error);
@@ -185,7 +202,7 @@ impl<M: StateMachine> Recovery<M> {
     }
 }
 
-/// Lost votes are worse than lost entries.
+/// Returns the more severe of two kinds of damage. Lost votes are worse than lost entries.
 pub(crate) fn worse(one: Damage, other: Damage) -> Damage {
     match (one, other) {
         (Damage::Votes, _) | (_, Damage::Votes) => Damage::Votes,
@@ -207,7 +224,7 @@ mod tests {
     use crate::group::hard_state::Base;
     use crate::group::manifest::FileId;
 
-    /// A machine without a state.
+    /// A state machine that has no state and does nothing.
     struct Idle;
 
     impl StateMachine for Idle {
@@ -235,8 +252,8 @@ mod tests {
         Membership::of_voters(&[NodeId(1)]).expect("a voter")
     }
 
-    /// A group after these entries were read or lost, with a snapshot up to entry 8 of term 3. Each entry has its
-    /// predecessor as commit index.
+    /// Replays these entries and losses on top of a snapshot that ends at index 8 in term 3. Each
+    /// entry names its predecessor as the commit index.
     fn read(log: &[Result<(u64, u64), Lost>]) -> Recovering<Idle> {
         let manifest = Manifest {
             group: 0,
@@ -315,7 +332,7 @@ mod tests {
             metadata: false,
             turns: true,
         };
-        // What has a name took the place of the entries from there on, and of no others.
+        // A lost entry with a readable header superseded only the entries from its index on.
         let named = Lost::Entry { group: 0, index: 5 };
         let old = [(3, 2), (4, 2), (5, 2), (6, 2)].map(Ok);
         let new = [(6, 3), (7, 3), (8, 3), (9, 3)].map(Ok);

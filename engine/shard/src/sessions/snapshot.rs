@@ -1,9 +1,11 @@
-//! The sessions in a snapshot of a group's state, which precede the inner machine's snapshot.
+//! Encodes and restores the session table, which precedes the inner state machine's data in a
+//! snapshot.
 //!
-//! Format: `docs/formats-shard.md`, "Sessions".
+//! The format is described in `docs/formats-shard.md` under "Sessions".
 //!
-//! - Two replicas at one index write the same bytes.
-//! - Version 1, without origins, and version 2, with one floor, are read as well.
+//! - Two replicas at the same index write the same bytes.
+//! - The older versions can still be read. Version 1 has no origins, and version 2 has a single
+//!   eviction floor for all origins.
 //! - Every length is checked against its limit before memory is allocated for it.
 
 use std::collections::BTreeMap;
@@ -17,10 +19,10 @@ use crate::sessions::table::{Entry, Table};
 
 const MAGIC: [u8; 4] = *b"QSES";
 const VERSION: u32 = 3;
-/// The oldest that can be read.
+/// The oldest format version that can be read.
 const VERSION_MIN: u32 = 1;
 
-/// How every snapshot of sessions begins.
+/// The magic number and the version with which an encoded session table begins.
 pub(crate) const START: [u8; 8] = *b"QSES\x03\0\0\0";
 
 #[derive(Clone, Copy, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
@@ -31,11 +33,11 @@ struct Head {
     given: U32,
     floor: U32,
     count: U32,
-    /// Zero before version 3.
+    /// The number of origins with an eviction floor of their own. It is zero before version 3.
     floors: U32,
 }
 
-/// Of an origin's sessions, the highest that was forgotten.
+/// The highest number of an evicted session of one origin.
 #[derive(Clone, Copy, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
 struct Floor {
@@ -51,7 +53,7 @@ struct Row {
     request: U32,
     used_at: U64,
     reply_bytes: U32,
-    /// Zero in version 1.
+    /// The origin of the session. It is zero in version 1.
     origin: U32,
 }
 
@@ -60,7 +62,7 @@ const ROW_BYTES: usize = size_of::<Row>();
 const FLOOR_BYTES: usize = size_of::<Floor>();
 const _: () = assert!(HEAD_BYTES == 24 && ROW_BYTES == 40 && FLOOR_BYTES == 8);
 
-/// The bytes of a table.
+/// Encodes a session table for a snapshot.
 pub(crate) fn encode(table: &Table) -> Vec<u8> {
     let entries = table.in_order();
     let head = Head {
@@ -94,7 +96,7 @@ pub(crate) fn encode(table: &Table) -> Vec<u8> {
     bytes
 }
 
-/// The head's contents.
+/// The parsed head of an encoded session table.
 #[derive(Clone, Copy, Debug)]
 struct Begun {
     version: u32,
@@ -104,7 +106,7 @@ struct Begun {
     floors: usize,
 }
 
-/// A table being read from pieces.
+/// An incremental parser that restores a session table from the pieces of a snapshot.
 #[derive(Debug, Default)]
 pub struct Restoring {
     held: Vec<u8>,
@@ -116,16 +118,17 @@ pub struct Restoring {
 }
 
 impl Restoring {
-    /// Has the whole table been read?
+    /// Returns whether the entire table has been read.
     #[must_use]
     pub fn is_done(&self) -> bool {
         self.done
     }
 
-    /// Takes a piece, and returns what of it is behind the table.
+    /// Parses the next piece of a snapshot, and returns the part of it that follows the session
+    /// table.
     ///
     /// # Errors
-    /// `Version`, `Malformed`, `Full`.
+    /// If the table has an unsupported version, is malformed, or has too many sessions.
     pub(crate) fn take<'a>(
         &mut self,
         piece: &'a [u8],
@@ -146,7 +149,8 @@ impl Restoring {
         Ok(rest)
     }
 
-    /// Bytes of the head, of all floors, or of the row that comes next; with its reply, once its length is known.
+    /// Returns the size in bytes of the next item to parse, which is the head, the list of floors,
+    /// or a row. Once a row's fixed part has arrived, the size includes its reply.
     fn wanted(&self) -> Result<usize, RestoreError> {
         let Some(begun) = self.begun else {
             return Ok(HEAD_BYTES);
@@ -177,7 +181,7 @@ impl Restoring {
         }
         let (row, reply) = Row::ref_from_prefix(&self.held).map_err(|_| malformed)?;
         if reply.len() < row.reply_bytes.get() as usize {
-            // Only the row has arrived; its reply comes next.
+            // Only the fixed part of the row has arrived, and its reply comes next.
             return Ok(());
         }
         let entry = Entry::new(
@@ -220,7 +224,8 @@ impl Restoring {
         Ok(())
     }
 
-    /// All floors are here: in order of their origins, each above the one for all.
+    /// Parses the list of eviction floors. Returns `None` unless they are sorted by origin and each
+    /// is above the common floor.
     fn take_floors(&mut self) -> Option<()> {
         let (floors, begun) = (<[Floor]>::ref_from_bytes(&self.held).ok()?, self.begun?);
         let rise = floors.is_sorted_by(|one, next| one.origin.get() < next.origin.get());

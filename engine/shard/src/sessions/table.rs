@@ -1,12 +1,16 @@
-//! The sessions that one group remembers: their last request, and the reply to it.
+//! The table of the sessions that one group remembers, each with its last request and the reply to
+//! it.
 //!
-//! - The order in memory is that of arrival; the digest does not depend on it.
-//! - `floor` is the highest number that was ever forgotten here. A session at or below it that is not in the table counts
-//!   as forgotten. Groups other than 0 keep a floor for each origin, so that a flood from one does not refuse another's
-//!   first request. The number of floors is limited; the origins with the lowest ones share one.
-//! - Sessions without an origin are below every floor.
-//! - `sum` is the sum of the digests of all entries, kept as they change.
-//! - The origin with the most sessions loses one for a new one, so that a flood from one origin does not affect others.
+//! - The digest does not depend on the order of the sessions in memory. `sum` is the sum of the
+//!   digests of all sessions, and is updated incrementally.
+//! - A *floor* is the highest session number that was evicted. A session at or below the floor that
+//!   is not in the table counts as evicted, and is refused.
+//! - Groups other than 0 keep a floor for each origin (client network), so that a flood of sessions
+//!   from one origin does not get another origin's first request refused. The number of floors is
+//!   limited, and the origins with the lowest floors share a common one.
+//! - A request that names no origin is checked against the highest floor.
+//! - A new session evicts one from the origin with the most sessions, so that a flood from one
+//!   origin does not affect the others.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -17,41 +21,43 @@ use xxhash_rust::xxh3::{xxh3_128, xxh3_128_with_seed};
 use crate::limits::{SESSION_FLOORS_MAX, SESSION_REPLY_MAX};
 use crate::sessions::Outcome;
 
-/// What a request meets.
+/// The result of looking up a request in the session table.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Found<'a> {
-    /// A new request: carry it out, in this session.
+    /// The request is new and must be executed in the session with this number.
     New(u32),
-    /// It was carried out, with this reply.
+    /// The request was already executed, and this was its reply.
     Repeated(&'a [u8]),
-    /// It is not to be carried out.
+    /// The request must not be executed, for this reason.
     Refused(Outcome),
 }
 
-/// A request of a session.
+/// The identity of a request within a session.
 #[derive(Clone, Copy, Debug)]
 pub struct Asked {
     /// The client's id.
     pub client: u128,
-    /// The number of its session, as the client states it.
+    /// The number of the client's session, as the client states it.
     pub session: u32,
-    /// Which of the session's requests.
+    /// The number of the request within the session.
     pub request: u32,
     /// The session's origin, if known.
     pub origin: Option<u32>,
 }
 
-/// One session.
+/// The state of one session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Entry {
     pub(crate) session: u32,
-    /// Its last request.
+    /// The number of the session's last executed request.
     pub(crate) request: u32,
-    /// The origin reported by the gateway; 0 if none was.
+    /// The origin that the gateway reported for the client, or 0 if there is none.
     pub(crate) origin: u32,
-    /// Index of the last entry that it wrote, a keep-alive included.
+    /// The log index of the session's last request, including retries and keep-alives. It
+    /// determines the order of eviction.
     pub(crate) used_at: u64,
-    /// The reply to the last request, verdict included. Empty while that request is carried out.
+    /// The reply to the last request, including its `Verdict`. It is empty while the first request
+    /// is being executed.
     pub(crate) reply: Vec<u8>,
     digest: u128,
 }
@@ -59,24 +65,27 @@ pub(crate) struct Entry {
 /// All sessions of a group.
 #[derive(Debug)]
 pub struct Table {
-    /// Beside `entries`, so that a search reads little.
+    /// The client id of each element of `entries`. The ids are stored separately so that a linear
+    /// search touches little memory.
     clients: Vec<u128>,
     entries: Vec<Entry>,
     entries_max: usize,
-    /// Sessions that were given a number here.
+    /// The last session number that this group assigned.
     given: u32,
-    /// The floor for sessions whose origin has none of its own.
+    /// The highest evicted session number for the origins that have no floor of their own.
     floor: u32,
-    /// By origin; each is above `floor`.
+    /// The highest evicted session number of each origin for which that is above `floor`.
     floors: BTreeMap<u32, u32>,
     registers: bool,
     sum: u128,
-    /// A snapshot of the table that is being handed out, and how far it is.
+    /// The encoded table for the snapshot in progress, and the number of its bytes that were
+    /// already handed out.
     frozen: Option<(Vec<u8>, usize)>,
 }
 
 impl Table {
-    /// No sessions.
+    /// Creates an empty table for at most `entries_max` sessions. `registers` says whether this
+    /// group assigns session numbers.
     #[must_use]
     pub fn new(entries_max: usize, registers: bool) -> Self {
         assert!(entries_max > 0);
@@ -93,33 +102,35 @@ impl Table {
         }
     }
 
-    /// How many.
+    /// Returns the number of sessions in the table.
     #[must_use]
     pub fn len(&self) -> usize {
         self.entries.len()
     }
 
-    /// Is there none?
+    /// Returns whether the table has no sessions.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
-    /// A client's session, its last request and its origin.
+    /// Returns a client's session number, the number of its last request, and its origin.
     #[must_use]
     pub fn session_of(&self, client: u128) -> Option<[u32; 3]> {
         let entry = &self.entries[self.place(client)?];
         Some([entry.session, entry.request, entry.origin])
     }
 
-    /// Registers a session for a client of this origin, at `index` of the log.
+    /// Registers a session for a client of this origin. `index` is the log index of the
+    /// registration.
     pub fn register(&mut self, client: u128, origin: u32, index: u64) -> Found<'_> {
         if !self.registers || client == 0 {
             return Found::Refused(Outcome::NoSession);
         }
         if let Some(place) = self.place(client) {
             self.touch(place, index);
-            // A client never registers after its first request: this is that register, late.
+            // A client never registers after its first request, so this is a duplicate of its
+            // registration.
             return if self.entries[place].request > 0 {
                 Found::Refused(Outcome::Past)
             } else {
@@ -134,7 +145,8 @@ impl Table {
         Found::New(session)
     }
 
-    /// A request of a session; at `index` of the log. After `New` the reply is to be kept.
+    /// Looks up the request at the log index `index`. If the result is `New`, the caller must
+    /// execute the request and pass its reply to `keep`.
     pub fn find(&mut self, asked: &Asked, index: u64) -> Found<'_> {
         let Asked {
             client,
@@ -171,7 +183,7 @@ impl Table {
         }
     }
 
-    /// The client's last request and its reply.
+    /// Stores a client's last request and the reply to it.
     pub fn keep(&mut self, client: u128, request: u32, index: u64, reply: &[u8]) {
         assert!(
             reply.len() <= SESSION_REPLY_MAX,
@@ -186,7 +198,7 @@ impl Table {
         });
     }
 
-    /// The state hash of the table and the inner machine.
+    /// Combines the table's digest with the digest `inner` of the wrapped state machine.
     #[must_use]
     pub fn digest(&self, inner: u128) -> u128 {
         let nothing = self.entries.is_empty() && self.floors.is_empty();
@@ -221,7 +233,7 @@ impl Table {
         self.entries_max
     }
 
-    /// Everything, in order of last use: an order that all replicas agree about.
+    /// Returns all sessions in the order of their last use, which is the same on all replicas.
     pub(crate) fn in_order(&self) -> Vec<(u128, &Entry)> {
         let mut all: Vec<(u128, &Entry)> =
             self.clients.iter().copied().zip(&self.entries).collect();
@@ -233,7 +245,8 @@ impl Table {
         *self = Self::new(self.entries_max, self.registers);
     }
 
-    /// Restores rows of a snapshot; false if a client occurs twice or there are too many.
+    /// Replaces the table's content with that of a snapshot. Returns false if a client occurs twice
+    /// or there are too many sessions.
     pub(crate) fn restore(
         &mut self,
         (given, floor): (u32, u32),
@@ -254,7 +267,7 @@ impl Table {
         true
     }
 
-    /// Begins a snapshot of the table as it is.
+    /// Begins a snapshot by encoding the table in its current state.
     pub(crate) fn freeze(&mut self) {
         self.frozen = Some((super::snapshot::encode(self), 0));
     }
@@ -263,7 +276,8 @@ impl Table {
         self.frozen = None;
     }
 
-    /// Appends the next piece of the snapshot; false when there is none left.
+    /// Appends the next piece of the table's snapshot to `piece`. Returns false if nothing was
+    /// left.
     pub(crate) fn next_frozen_piece(&mut self, budget: usize, piece: &mut Vec<u8>) -> bool {
         let Some((snapshot, taken)) = &mut self.frozen else {
             return false;
@@ -308,7 +322,7 @@ impl Table {
         self.change(place, client, |_| {});
     }
 
-    /// Sessions up to this one may have been forgotten here.
+    /// Returns the highest session number of this origin that may have been evicted.
     fn floor_of(&self, origin: Option<u32>) -> u32 {
         let own = match origin {
             Some(origin) => self.floors.get(&origin).copied(),
@@ -317,7 +331,7 @@ impl Table {
         own.unwrap_or(0).max(self.floor)
     }
 
-    /// A session is not known any more.
+    /// Raises the eviction floor so that an evicted session is not mistaken for a new one.
     fn forget(&mut self, session: u32, origin: u32) {
         if self.registers {
             self.floor = self.floor.max(session);
@@ -333,7 +347,8 @@ impl Table {
         }
     }
 
-    /// The session to remove: the longest idle one of the origins with the most sessions.
+    /// Returns the index of the session to evict, which is the least recently used one of the
+    /// origins with the most sessions.
     fn dispensable(&self) -> usize {
         let mut counts: FxHashMap<u32, usize> = FxHashMap::default();
         for entry in &self.entries {
@@ -360,7 +375,7 @@ impl Table {
 }
 
 impl Entry {
-    /// A row from a snapshot.
+    /// Creates a session from a row of a snapshot.
     pub(crate) fn new(
         (session, request): (u32, u32),
         origin: u32,
@@ -384,7 +399,8 @@ impl Entry {
         head[20..24].copy_from_slice(&self.request.to_le_bytes());
         head[24..32].copy_from_slice(&self.used_at.to_le_bytes());
         head[32..].copy_from_slice(&self.origin.to_le_bytes());
-        // Without origins the digest is the same as before they existed: older snapshots have such digests.
+        // An origin of 0 is not hashed, so that the digests in snapshots of versions without
+        // origins stay valid.
         let told = if self.origin == 0 { 32 } else { head.len() };
         let seed = xxh3_128(&head[..told]);
         xxh3_128_with_seed(&self.reply, seed as u64) ^ seed

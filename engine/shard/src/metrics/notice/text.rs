@@ -1,4 +1,4 @@
-//! Notices in words, as a log has them.
+//! The text with which each notice appears in the log output.
 
 use std::fmt;
 
@@ -81,7 +81,7 @@ impl fmt::Display for Notice {
     }
 }
 
-/// What a replica lost, and where the rest may come from.
+/// Writes what a replica has lost and how it can be recovered.
 fn write_loss(
     f: &mut fmt::Formatter<'_>,
     group: GroupId,
@@ -103,7 +103,8 @@ fn write_loss(
     f.write_str("; it does not count until its peers have sent what is missing")
 }
 
-/// The place of the damage, and the affected group if known.
+/// Writes the kind and location of damage in the log, and the affected group and entries if they
+/// are known.
 fn write_damage(f: &mut fmt::Formatter<'_>, damage: &Damage) -> fmt::Result {
     let what = match damage.kind {
         DamageKind::SegmentHeader => "the header of a segment cannot be read",

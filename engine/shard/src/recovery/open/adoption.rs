@@ -1,7 +1,11 @@
-//! Takes over the chapters that were written after a group's snapshot, as soon as the log's replay reaches them.
+//! Reuses the chapters that were written after a group's snapshot, as soon as the replay of the log
+//! reaches them.
 //!
-//! - Otherwise a start would hold all rows since the snapshot in memory, and then write these chapters once more.
-//! - No manifest vouches for them: the state machine checks each. From the first that it refuses they are made anew.
+//! Without this, a restart would hold all rows since the snapshot in memory and then write the same
+//! chapters again.
+//!
+//! No manifest lists these chapters, so the state machine verifies each one. The first chapter that
+//! it rejects, and all later ones, are written again.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +19,7 @@ use crate::group::manifest::chapter_name;
 use crate::group::replica::Replica;
 use crate::limits;
 
-/// By group: the next chapter to take over, and the first that cannot be.
+/// For each group, the range of chapter numbers that are on disk and have yet to be reused.
 pub(super) struct Adoption(BTreeMap<GroupId, std::ops::Range<u64>>);
 
 impl Adoption {
@@ -30,7 +34,8 @@ impl Adoption {
         Self(files.filter_map(following).collect())
     }
 
-    /// Call it after each record of the group.
+    /// Attaches the existing chapters that the replay has made due to the state machine. Call it
+    /// after each record of the group.
     pub(super) fn go_on(
         &mut self,
         group: GroupId,
@@ -50,7 +55,7 @@ impl Adoption {
         }
     }
 
-    /// Lists what the replica's machine took over among its files.
+    /// Moves the chapters that were attached during the replay into the replica's list of chapters.
     pub(super) fn record<M>(&self, replica: &mut Replica<M>) {
         let (first, files) = (replica.files.chapters.len() as u64, &mut replica.files);
         let end = self.0.get(&replica.group).map_or(first, |left| left.start);
@@ -62,7 +67,8 @@ impl Adoption {
         replica.warm.extend(older);
     }
 
-    /// The group's machine was replaced by one without them.
+    /// Forgets the group's reused chapters, because its state machine was replaced by one without
+    /// them.
     pub(super) fn forget(&mut self, group: GroupId) {
         self.0.remove(&group);
     }

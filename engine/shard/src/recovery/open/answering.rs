@@ -1,9 +1,10 @@
-//! Answers requests while a shard is opened: status requests are told that the core is starting, and messages from peers
-//! wait.
+//! Answers clients and buffers the messages of peers while a shard is being opened.
 //!
-//! - A start reads state and log, which may take long. Without answers the node would seem to be dead.
-//! - Requests are refused, so that clients try other nodes at once.
-//! - Messages from peers wait for the shard, in order, as many as fit into the receive buffers for peers.
+//! - Reading the snapshots and the log may take long, and a node that answered nothing meanwhile
+//!   would seem dead. So status requests get the reply that the core is starting.
+//! - Other requests are refused, so that clients try another node immediately.
+//! - Messages from peers are kept in order for the shard, as many as fit into the receive buffers
+//!   for peers.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -19,25 +20,26 @@ use crate::clock::Clock;
 use crate::setup::Setup;
 use crate::shard::inspect;
 
-/// I/O interfaces are looked at after this many bytes were read: some milliseconds, if they are packed transfers.
+/// The number of bytes that are read between two polls of the network. Replaying that many bytes of
+/// packed transfers takes a few milliseconds.
 const LOOK_BYTES: u64 = 32 << 10;
 
 /// The parts of a core that are needed to answer requests while its shard is opened.
 #[derive(Clone, Copy)]
 pub struct Meanwhile<'a> {
-    /// The clock, to report since when it is starting.
+    /// The clock, which is used to report since when the core has been starting.
     pub clock: &'a dyn Clock,
-    /// Where core 0 of each node listens, in the order of the layout.
+    /// The address of each node's core 0, in the order of the layout.
     pub addresses: &'a [SocketAddr],
 }
 
-/// One per opening.
+/// Serves the network while one shard is being opened.
 pub(super) struct Answering<'a, T> {
     transport: &'a mut T,
     setup: &'a Setup,
     meanwhile: Option<Meanwhile<'a>>,
     began: u64,
-    /// Bytes read so far, and when the I/O interfaces were last looked at.
+    /// The number of bytes read so far. `looked_at` is its value at the last poll of the network.
     read: u64,
     looked_at: u64,
     peers: BTreeSet<(ConnectionId, u32)>,
@@ -46,7 +48,8 @@ pub(super) struct Answering<'a, T> {
 }
 
 impl<'a, T: Transport> Answering<'a, T> {
-    /// `None`: the transport is not read, and no request is answered.
+    /// Creates the responder. If `meanwhile` is `None`, it never polls the transport and answers no
+    /// request.
     pub(super) fn new(
         transport: &'a mut T,
         setup: &'a Setup,
@@ -65,7 +68,8 @@ impl<'a, T: Transport> Answering<'a, T> {
         }
     }
 
-    /// This many bytes more of state or log were read: from time to time the I/O interfaces are looked at.
+    /// Records that `bytes` more of the snapshots or the log were read, and polls the network after
+    /// every `LOOK_BYTES`.
     pub(super) fn has_read(&mut self, bytes: u64) {
         self.read += bytes;
         let Some(meanwhile) = self.meanwhile else {
@@ -84,7 +88,7 @@ impl<'a, T: Transport> Answering<'a, T> {
         self.transport.flush();
     }
 
-    /// The events that the shard has to handle first.
+    /// Returns the buffered events of peers, which the shard must handle first.
     pub(super) fn into_kept(self) -> Vec<Event> {
         self.kept
     }
@@ -101,7 +105,7 @@ impl<'a, T: Transport> Answering<'a, T> {
                 return self.answer(*connection, frame, meanwhile);
             }
             Event::Received(..) => {}
-            // For a new shard all clients are new, so it misses none of the closed ones.
+            // The shard has no state about clients yet, so it does not need these events.
             Event::Opened(_, Remote::Client) | Event::Closed(_) | Event::Sent(..) => return,
         }
         self.kept.push(event);
@@ -123,7 +127,7 @@ impl<'a, T: Transport> Answering<'a, T> {
             }),
             _ => None,
         };
-        // Clients that do not read, or send invalid frames, get no answer.
+        // Disconnect a client that sends invalid frames or does not read its replies.
         let is_sent =
             outgoing.is_some_and(|outgoing| self.transport.send(connection, outgoing).is_ok());
         if !is_sent {
@@ -151,7 +155,8 @@ impl<'a, T: Transport> Answering<'a, T> {
         }
     }
 
-    /// The fields of a running core's status, as far as they are known.
+    /// Returns a status document with the fields of a running core's status, as far as they are
+    /// known.
     fn status(&self, wall: u64) -> Vec<u8> {
         let Setup {
             node,
@@ -197,7 +202,8 @@ mod tests {
     const PEER: ConnectionId = ConnectionId(1);
     const CLIENT: ConnectionId = ConnectionId(2);
 
-    /// Events that come with the next look, and what was sent.
+    /// A fake transport that delivers `events` at the next poll, and records what was sent and
+    /// closed.
     #[derive(Default)]
     struct Recorder {
         events: Vec<Event>,

@@ -1,8 +1,9 @@
-//! Combines what the log and the archive have of each group.
+//! Restores each group from its files in the archive and its records in the log.
 //!
-//! A snapshot with a damaged chapter cannot be loaded, but the log still continues it. The group
-//! then builds its state again from an older one, if the log reaches back that far. Otherwise its
-//! replica keeps its log and its vote, and applies nothing until the chapter has been fetched.
+//! A snapshot with a damaged chapter cannot be loaded, although the log continues from it. The
+//! group then rebuilds its state from an older snapshot, if the log reaches back that far.
+//! Otherwise the replica keeps its log and its vote, and applies nothing until the chapter has been
+//! fetched from a peer.
 
 use std::collections::BTreeMap;
 
@@ -30,20 +31,20 @@ use crate::recovery::recover::{self, Overtaken, Recovering, Recovery};
 use crate::setup::{Accepted, Accepting, Setup};
 use crate::snapshot::restoring;
 
-/// What disk and archive held.
+/// The open log and the replicas that were restored from it and from the archive.
 pub(super) struct Recovered<D: Device, M> {
     pub(super) wal: Wal<D>,
     pub(super) opening: Opening,
-    /// The last record found in the log.
+    /// The log sequence number of the last record that was found in the log.
     pub(super) found_upto: u64,
-    /// Replicas that lost entries and know where their logs ended.
+    /// The repairs for replicas that lost entries and know where their logs ended.
     pub(super) gap_repairs: GapRepairs,
     pub(super) replicas: Vec<Replica<M>>,
     pub(super) slots: FxHashMap<GroupId, u32>,
     pub(super) faults: Vec<Fault>,
 }
 
-/// Gets the log's records.
+/// The visitor that receives the log's records during the replay.
 struct Replay<'a, M> {
     recovery: &'a mut Recovery<M>,
     adoption: &'a mut Adoption,
@@ -66,7 +67,8 @@ impl<M: StateMachine> Visit for Replay<'_, M> {
     }
 }
 
-/// Reads both, every group's newest sound snapshot first; calls `has_read` with the progress now and then.
+/// Loads each group's newest valid snapshot and then replays the log. Reports the bytes that it
+/// reads to `has_read`.
 pub(super) fn recover<D: Device, M: StateMachine>(
     Accepting { setup, accepted }: &Accepting,
     (device, archive, options): (D, &mut dyn Archive, Options),
@@ -138,17 +140,17 @@ pub(super) fn recover<D: Device, M: StateMachine>(
     })
 }
 
-/// The files of a group, while its log is read.
+/// The files that were found for one group, kept while the log is replayed.
 struct State<M> {
     files: GroupFiles,
     unread: Option<(u64, Fault)>,
     incomplete: Option<Incomplete<M>>,
 }
 
-/// A group's newest state, of which chapters are damaged.
+/// A group's newest snapshot, which cannot be loaded because some of its chapters are damaged.
 struct Incomplete<M> {
     manifest: Manifest,
-    /// The machine with the newest state that could be loaded, which may be the empty one.
+    /// The state machine with the newest state that could be loaded, which may be the empty state.
     older: M,
 }
 
@@ -188,8 +190,9 @@ fn begin<M: StateMachine>(
 }
 
 impl<M: StateMachine> Incomplete<M> {
-    /// Applies the log to the older state if it leads from there to this one. Otherwise makes this
-    /// state the group's own. `unapplied` is the log as it was read on top of this state.
+    /// Rebuilds the state by replaying the log on the older snapshot, if the log reaches from there
+    /// to the incomplete one. Otherwise adopts the incomplete snapshot, whose chapters must then be
+    /// fetched. `unapplied` is the log as it was read on top of the incomplete snapshot.
     fn rebuild_or_adopt<D: Device>(
         self,
         wal: &mut Wal<D>,
@@ -216,8 +219,8 @@ impl<M: StateMachine> Incomplete<M> {
     }
 }
 
-/// Moves the files of a state whose loss was accepted out of the archive. The group's new history
-/// would overwrite them, and a later start could take them for its own.
+/// Moves the unused files of a group whose loss was accepted out of the archive. The group's new
+/// history would overwrite them, and a later start could mistake them for its own.
 fn set_aside_strays(files: &mut GroupFiles, archive: &mut dyn Archive) -> Result<(), OpenError> {
     let mut strays = std::mem::take(&mut files.strays).into_keys();
     Ok(strays.try_for_each(|name| archive.set_aside_now(name))?)
@@ -228,7 +231,8 @@ fn assigned<M: StateMachine>(mut machine: M, group: GroupId, setup: &Setup) -> M
     machine
 }
 
-/// Where the log ended, if the replica knows that and lacks entries before it.
+/// Returns the last entry that the log had before a loss, if the replica knows it and has to
+/// recover entries up to it.
 fn end_to_repair<D: Device, M>(
     replica: &mut Replica<M>,
     wal: &Wal<D>,
@@ -238,7 +242,9 @@ fn end_to_repair<D: Device, M>(
     if !replica.raft.knows_lost_end() || lost_end <= replica.raft.last_id() {
         return None;
     }
-    // A leader's entries are written after the loss is marked, and supersede all that lay behind it.
+    // A loss is recorded before a leader's entries are written, and those supersede everything
+    // after the loss. So the log is untouched if no loss is recorded yet, or if it still has its
+    // old end.
     let end = wal
         .entries(replica.group.0)
         .map(|(first, count)| first + count - 1);
@@ -248,7 +254,7 @@ fn end_to_repair<D: Device, M>(
     Some(lost_end)
 }
 
-/// A group as its snapshot left it, once more.
+/// Loads the group's snapshot into a new state machine, in order to replay the log a second time.
 fn from_snapshot<M: StateMachine>(
     mut machine: M,
     files: &GroupFiles,
@@ -262,7 +268,8 @@ fn from_snapshot<M: StateMachine>(
     Ok(Recovering::begin(machine, files.manifest.as_ref()))
 }
 
-/// What was read of a group is in doubt: its log is read again, on top of its snapshot alone.
+/// Replays a group's log a second time on top of the state in `anew`, because the result of the
+/// first replay cannot be used.
 fn begin_again<D: Device, M: StateMachine>(
     wal: &mut Wal<D>,
     group: GroupId,
@@ -270,7 +277,8 @@ fn begin_again<D: Device, M: StateMachine>(
     mut anew: Recovering<M>,
     now: Time,
 ) -> Result<Recovering<M>, OpenError> {
-    // Where its log ends is known when it was read again.
+    // Release only the superseded prefix, because the end of the log is not known until it has been
+    // read again.
     give_up(wal, group, before.overtaken_upto().map(Overtaken::Upto));
     let found = read_again(wal, group, before.first_lost(), &mut anew, now)?;
     anew.damage = recover::worse(before.damage, found);
@@ -279,7 +287,8 @@ fn begin_again<D: Device, M: StateMachine>(
     Ok(anew)
 }
 
-/// A state of an unsupported version may be ignored only if the log before it still exists.
+/// Fails if a snapshot with an unsupported version is needed. It may be ignored only if the log
+/// entries that it replaces still exist.
 fn can_do_without(unread: Option<&(u64, Fault)>, base: Option<Base>) -> Result<(), OpenError> {
     match (unread, base) {
         (Some((index, fault)), Some(base)) if base.last.index.0 >= *index => {
@@ -289,7 +298,7 @@ fn can_do_without(unread: Option<&(u64, Fault)>, base: Option<Base>) -> Result<(
     }
 }
 
-/// Every group as its newest sound snapshot left it.
+/// Loads the newest valid snapshot of each group into a new state machine.
 fn snapshots<M: StateMachine>(
     setup: &Setup,
     archive: &mut dyn Archive,
@@ -309,7 +318,8 @@ fn snapshots<M: StateMachine>(
     Ok(found)
 }
 
-/// Releases entries that do not count, so that they are not read again.
+/// Releases the entries that a snapshot has superseded from the log, so that they are not read
+/// again.
 fn give_up<D: Device>(wal: &mut Wal<D>, group: GroupId, overtaken: Option<Overtaken>) {
     match overtaken {
         None => {}
@@ -318,7 +328,8 @@ fn give_up<D: Device>(wal: &mut Wal<D>, group: GroupId, overtaken: Option<Overta
     }
 }
 
-/// Reads a group's live entries from the log, up to the first unreadable one. Returns its loss, or `lost` if that is set.
+/// Replays a group's entries from the log, and stops before the index `lost` or at the first
+/// unreadable entry. Returns `Damage::Entries` if an entry that is needed was unreadable.
 fn read_again<D: Device, M: StateMachine>(
     wal: &mut Wal<D>,
     group: GroupId,
@@ -338,7 +349,7 @@ fn read_again<D: Device, M: StateMachine>(
             Ok(records) => records,
             Err(ReadError::Damaged { index, .. }) if (next..end).contains(&index) => {
                 if recovering.is_covered(index) {
-                    // The state holds its effect: the log begins behind it.
+                    // The snapshot covers the damaged entry, so the log can begin after it.
                     next = index + 1;
                 } else {
                     (found, end) = (Damage::Entries, index);
@@ -348,7 +359,7 @@ fn read_again<D: Device, M: StateMachine>(
             Err(error @ ReadError::Device(cause)) if cause.shortage().is_some() => {
                 return Err(error.into());
             }
-            // The failed read does not say which of them is unreadable, so read them one by one.
+            // The error does not say which entry is unreadable, so read the entries one by one.
             Err(ReadError::Device(_)) if span > 1 => {
                 span = 1;
                 continue;
@@ -364,7 +375,8 @@ fn read_again<D: Device, M: StateMachine>(
     Ok(found)
 }
 
-/// Reads entries and waits for them, while the clock advances.
+/// Reads the entries `first..=last` from the log and blocks until they arrive. Advances `now` while
+/// it waits.
 fn read_on<D: Device>(
     wal: &mut Wal<D>,
     group: GroupId,
@@ -379,12 +391,12 @@ fn read_on<D: Device>(
         if let Some((_, records)) = wal.next_read() {
             return records;
         }
-        // A device with a clock of its own ignores this; the others need it to make progress.
+        // A real device ignores this time, but a simulated one needs it to make progress.
         *now += 1_000;
     }
 }
 
-/// Restores a group from its snapshot and its log.
+/// Builds a group's replica and its Raft instance from the result of the replay.
 fn restore<D: Device, M: StateMachine>(
     setup: &Setup,
     group: GroupId,
@@ -400,8 +412,8 @@ fn restore<D: Device, M: StateMachine>(
     let defaults = Config::of(setup.node);
     let config = Config {
         election_timeout: setup.election_timeout,
-        // A group without a quorum may hold no more than relocation can move; an eighth is reserved for what surrounds
-        // payloads.
+        // A group without a quorum must not hold more uncommitted bytes than relocation can move in
+        // one block. An eighth is reserved for headers.
         max_uncommitted_bytes: defaults
             .max_uncommitted_bytes
             .min(wal.again_room() as u64 / 8 * 7),

@@ -1,4 +1,4 @@
-//! Decides the state of a group after all its records were read.
+//! Determines the final state of a group after all its records were replayed.
 
 use super::{Overtaken, Recovering, worse};
 use crate::group::shown_terms::ShownTerms;
@@ -11,14 +11,15 @@ use raft::state_machine::StateMachine;
 use wal::marks::{GroupLoss, GroupMark};
 
 impl<M: StateMachine> Recovering<M> {
-    /// The first entry that does not count any more, since something before it is lost.
+    /// Returns the index of the first lost entry, from which on the group's entries are unusable.
     #[must_use]
     pub fn first_lost(&self) -> Option<Index> {
         self.losses.first()
     }
 
-    /// Compares the log with the marks beside it, after all was read. The marks include everything that this replica
-    /// promised, so they decide what damage left open. `lacks_end`: only they have the position of the log's end.
+    /// Compares the replayed log with the group's mark, which is kept beside the log, to determine
+    /// what was lost. The mark covers every vote and acknowledgement that this replica sent, so it
+    /// settles what the damaged log leaves open. `lacks_end` says that the end of the log is lost.
     pub fn compare(&mut self, mark: Option<&GroupMark>, lacks_end: bool) {
         if is_planted(Mutant::EndNotMissed) {
             return;
@@ -27,14 +28,15 @@ impl<M: StateMachine> Recovering<M> {
             if lacks_end {
                 self.damage = Damage::Votes;
             } else if let Some(end) = self.recorded_end.filter(|_| self.damage != Damage::Votes) {
-                // Messages wait for the hard state that ends a loss, so nothing beyond this end was promised.
+                // Acknowledgements wait until a hard state has cleared the loss, so no entry beyond
+                // this end was acknowledged.
                 self.end_at(end);
             } else if self.hard_state.damage == Damage::None
                 && !self.is_ambiguous
                 && !self.is_adrift
             {
-                // Without complete marks, the entries behind a loss still show where the log ended, unless something was
-                // written since the loss was found.
+                // Without a usable mark, the entries after a loss still show where the log ended,
+                // unless something was written since the loss was found.
                 self.lost_end = self.shown_end;
             }
             return;
@@ -48,10 +50,11 @@ impl<M: StateMachine> Recovering<M> {
             self.hard_state.state = state;
             self.is_restated = true;
         }
-        // A snapshot of its own may have followed since.
+        // The log's base may be newer than the mark's, if the replica has since taken a snapshot
+        // itself.
         let base = self.hard_state.base.map_or(0, |base| base.last.index.0);
         if mark.base > base {
-            // The log has no record that a peer's state replaced it.
+            // The hard state that recorded a snapshot from a peer is missing from the log.
             self.damage = Damage::Votes;
             return;
         }
@@ -60,7 +63,8 @@ impl<M: StateMachine> Recovering<M> {
             index: Index(mark.last_index),
         };
         if self.is_ambiguous && stood.term > self.log.last_id().term {
-            // What another leader had this replica write instead is lost, and with it what it took the place of.
+            // Entries of a later leader are lost, and they may have superseded any entry that is
+            // not applied.
             let next = self.applied.index.next();
             self.losses.lose(next);
             self.cut(next);
@@ -72,14 +76,15 @@ impl<M: StateMachine> Recovering<M> {
         };
         if mark.loss == GroupLoss::Entries || worse(self.hard_state.damage, marked) == Damage::Votes
         {
-            // An older loss of unknown extent, which no leader has made good yet.
+            // An earlier loss of unknown extent has not been repaired by a leader yet.
             self.damage = worse(self.damage, marked);
             return;
         }
         self.end_at(stood);
     }
 
-    /// The replica promised no entry beyond this one.
+    /// Records that the replica acknowledged no entry after `end`. It counts as damaged only if its
+    /// log does not reach that far.
     fn end_at(&mut self, end: EntryId) {
         let last = self.log.last_id().max(self.applied);
         let is_whole = self.losses.first().is_none() && !self.is_adrift && last >= end;
@@ -91,20 +96,23 @@ impl<M: StateMachine> Recovering<M> {
         };
     }
 
-    /// A second reading stops at the first loss: only the first one saw where the log ended.
+    /// Copies the knowledge about the log's end from the first replay. The second replay stops at
+    /// the first loss and does not see the end.
     pub(crate) fn take_end_of(&mut self, first: &Self) {
         self.shown_end = first.shown_end.filter(|_| !first.is_adrift);
         self.recorded_end = first.recorded_end;
         self.shown_terms = first.shown_terms.clone();
     }
 
-    /// Whether the newest hard state has a lost end, or lacks one, that does not fit this damage.
+    /// Returns whether the hard state must be rewritten, because the former end of the log that it
+    /// records does not match the loss that was found.
     pub(crate) fn outdates_loss(&self, damage: Damage) -> bool {
         let end = self.lost_end.filter(|_| damage == Damage::Entries);
         self.hard_state.damage == Damage::Entries && end != self.recorded_end
     }
 
-    /// The entries that are not known to be committed and those behind a loss, unless others may have superseded them.
+    /// Returns the terms of the uncommitted entries and of the entries after a loss. The result is
+    /// empty if lost records may have superseded them.
     pub(crate) fn take_shown_terms(&mut self) -> ShownTerms {
         if self.is_ambiguous || self.is_adrift {
             return ShownTerms::default();
@@ -117,13 +125,14 @@ impl<M: StateMachine> Recovering<M> {
         shown
     }
 
-    /// Where the log ended before it was damaged, if that is known.
+    /// Returns the last entry of the log before it was damaged, if that is known.
     #[must_use]
     pub fn lost_end(&self) -> Option<EntryId> {
         self.lost_end
     }
 
-    /// Applies the operator's statements: the disk forgot promises, or lost entries count as never promised.
+    /// Applies the operator's options. `is_rejoining` says that the disk may have forgotten votes,
+    /// and `is_accepted` that lost entries count as never acknowledged.
     ///
     /// `is_accepted` ignores the other replicas. A shard therefore passes false, and accepts a loss
     /// only after it has compared its log with theirs.
@@ -136,35 +145,39 @@ impl<M: StateMachine> Recovering<M> {
         }
     }
 
-    /// What is lost counts as never promised: the log ends before it.
+    /// Treats the lost entries as never acknowledged, so that the log ends before them.
     fn accept(&mut self) {
         self.is_accepted = true;
     }
 
-    /// Whether term and vote are newer than in the log, and must be written there.
+    /// Returns whether the term and vote are newer than those in the log, and must be written
+    /// there.
     #[must_use]
     pub fn is_restated(&self) -> bool {
         self.is_restated
     }
 
-    /// What the log holds must be read again, into the snapshot's state: more was applied than it holds.
+    /// Returns whether the log must be replayed a second time from the snapshot, because entries
+    /// that were already applied appeared in it again.
     #[must_use]
     pub fn is_doubtful(&self) -> bool {
         self.is_doubtful
     }
 
-    /// Entries up to here do not count: a state took their place.
+    /// Returns the index up to which the log's entries must be discarded, because a snapshot has
+    /// superseded them.
     #[must_use]
     pub fn overtaken_upto(&self) -> Option<Index> {
         self.overtaken
     }
 
-    /// A log that does not lead up to the state begins behind it.
+    /// Makes the log begin after the last applied entry if it does not contain that entry.
     fn reach(&mut self) {
         let reaches = self.log.term_at(self.applied.index) == Some(self.applied.term);
         if !reaches {
-            // The log ended before the snapshot, or does not lead to it. Only a base recorded in the log is certain to be
-            // of this replica's own log: a peer's snapshot may be here before the log has its base.
+            // The log ends before the snapshot or conflicts with it. The older entries stay valid
+            // only if a hard state names this snapshot as its base, because a peer's snapshot may
+            // reach the disk before that record does.
             let base = self.hard_state.base.map(|base| base.last);
             let is_own = base == Some(self.applied) && !self.is_ambiguous;
             if !is_own {
@@ -174,8 +187,8 @@ impl<M: StateMachine> Recovering<M> {
         }
     }
 
-    /// What the log shows of this group and does not count, once all of it was read: entries up to this one, or all of them when the group's log
-    /// ends there.
+    /// Returns the group's entries that must be discarded from the log because a snapshot has
+    /// superseded them. Call it after the entire log was read.
     #[must_use]
     pub fn overtaken(&mut self) -> Option<Overtaken> {
         self.reach();
@@ -187,11 +200,13 @@ impl<M: StateMachine> Recovering<M> {
         })
     }
 
-    /// The state for the group's core, after the whole log was read. `initial` is the configuration of a new group; `held`
-    /// the first entry that can be read from the log, if any.
+    /// Returns the state from which the group's Raft instance starts. Call it after the entire log
+    /// was read. `initial` is the configuration of a new group, and `held` is the first entry that
+    /// can be read from the log, if any.
     pub fn restored(&mut self, initial: &Membership, held: Option<Index>) -> Restored {
         self.reach();
-        // The configuration is known as of the snapshot: the log begins no earlier than behind the last change before.
+        // Only the configuration as of the snapshot is known, so Raft's log must begin after the
+        // last change that precedes the snapshot.
         let changed = self
             .configurations
             .iter()
@@ -202,8 +217,8 @@ impl<M: StateMachine> Recovering<M> {
             self.log.compact(EntryId { index: at, term });
             self.configurations.drain(..=changed);
         }
-        // Superseded entries, and those before a place where the log began anew, cannot be read and are offered to no
-        // peer.
+        // Raft must not offer peers the entries that were superseded or released, because they
+        // cannot be read.
         let end = self.log.last_index().min(self.applied.index);
         let index = held.map_or(end, |first| first.prev().min(end));
         if let Some(term) = self.log.term_at(index) {
@@ -239,13 +254,13 @@ impl<M: StateMachine> Recovering<M> {
         }
     }
 
-    /// The snapshot holds this entry's effect.
+    /// Returns whether the loaded snapshot covers the entry at `index`.
     #[must_use]
     pub(crate) fn is_covered(&self, index: u64) -> bool {
         index <= self.snapshot.index.0
     }
 
-    /// The last entry applied.
+    /// Returns the last entry that was applied.
     #[must_use]
     pub fn applied(&self) -> EntryId {
         self.applied

@@ -1,30 +1,30 @@
-//! Errors of a log that cannot belong to this node.
+//! The errors for a log that is readable but that this node cannot have written.
 
 use crate::group::entry::EntryHeadError;
 use crate::group::hard_state::HardStateError;
 
-/// A log that cannot be what this node wrote.
+/// The reason why a log cannot have been written by this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RecoverError {
-    /// The record belongs to a group that this node does not hold.
+    /// A record belongs to a group that this node does not hold.
     #[error("the log holds a record of group {0}, which is not part of this node's layout")]
     UnknownGroup(u64),
-    /// A group's entries do not follow each other.
+    /// The indexes of a group's entries are not consecutive.
     #[error("group {group}: entry {found} follows entry {last}")]
     Gap {
         /// The group.
         group: u64,
-        /// The newest entry before.
+        /// The index of the preceding entry.
         last: u64,
-        /// The entry that does not follow.
+        /// The index of the entry that does not follow it.
         found: u64,
     },
-    /// An applied, and therefore committed, entry is superseded.
+    /// A later record overwrites an entry that was already committed and applied.
     #[error("group {group}: entry {index} was committed and is overwritten")]
     CommittedOverwritten {
         /// The group.
         group: u64,
-        /// The entry.
+        /// The index of the overwritten entry.
         index: u64,
     },
     /// An entry's head cannot be read.
@@ -32,9 +32,9 @@ pub enum RecoverError {
     Head {
         /// The group.
         group: u64,
-        /// The entry.
+        /// The index of the entry.
         index: u64,
-        /// Why.
+        /// The reason why the head cannot be read.
         error: EntryHeadError,
     },
     /// A configuration entry cannot be read.
@@ -42,7 +42,7 @@ pub enum RecoverError {
     Configuration {
         /// The group.
         group: u64,
-        /// The entry.
+        /// The index of the configuration entry.
         index: u64,
     },
     /// A hard state cannot be read.
@@ -50,7 +50,7 @@ pub enum RecoverError {
     Promise {
         /// The group.
         group: u64,
-        /// Why.
+        /// The reason why the hard state cannot be read.
         error: HardStateError,
     },
 }

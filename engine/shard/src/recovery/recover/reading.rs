@@ -1,4 +1,4 @@
-//! Reads the records of a group's log in order.
+//! Replays the records of one group in log order.
 
 use super::{RecoverError, Recovering};
 use crate::group::entry::{Entry, EntryHead, EntryKind};
@@ -52,15 +52,18 @@ impl<M: StateMachine> Recovering<M> {
         }
     }
 
-    /// Something is lost at this place of the log: an entry of this group, its hard state, an entry that superseded
-    /// others. What was known to be committed before cannot have been superseded.
+    /// Handles a loss at the current position of the log. The tuple gives the index of a lost entry
+    /// of this group, whether its hard state may be lost, and whether a lost entry may have
+    /// superseded earlier ones. Entries that were already known to be committed cannot have been
+    /// superseded.
     pub(super) fn lost(&mut self, (entry, hard_state, turns): (Option<Index>, bool, bool)) {
         if hard_state {
             self.losses.lose_hard_state();
         }
         self.is_ambiguous |= turns;
         if let Some(index) = entry {
-            // Between an entry of the replica's term and that term itself, there is no other.
+            // A lost entry that directly follows an entry of the replica's current term must have
+            // that term too.
             let term = self.hard_state.state.term;
             let follows = |end: &EntryId| end.index.next() == index && end.term == term;
             let before = self
@@ -75,24 +78,27 @@ impl<M: StateMachine> Recovering<M> {
             self.losses.lose(first);
             self.cut(first);
         }
-        // A leader sent it again: entries that followed it before need not follow it now.
+        // The lost entry repeats one that was applied, so the entries that followed the first copy
+        // may be obsolete.
         self.is_doubtful |=
             self.applied != self.snapshot && entry.is_some_and(|entry| entry < next);
         if self.applied != self.snapshot || self.log.snapshot().index >= self.snapshot.index {
             return;
         }
         if turns {
-            // The log does not say either which entries below the snapshot were committed: it begins behind all of them.
+            // It is unknown which entries before the snapshot were superseded, so all of them are
+            // discarded.
             let upto = self.log.last_index().min(self.snapshot.index);
             self.overtaken = self.overtaken.max(Some(upto));
             self.restart(self.snapshot);
         } else if let Some(entry) = entry.filter(|entry| *entry <= self.snapshot.index) {
-            // The others are still to be sealed, since no other node may have all of them.
+            // Keep the entries before the lost one. They must still be sealed, since no other node
+            // may have all of them.
             self.cut(entry);
         }
     }
 
-    /// Forgets `index`, which is not applied, and everything after it.
+    /// Discards the entry at `index`, which must not be applied yet, and all later ones.
     pub(super) fn cut(&mut self, index: Index) {
         if index <= self.log.last_index() {
             self.tail.retain(|entry| entry.index < index);
@@ -117,7 +123,8 @@ impl<M: StateMachine> Recovering<M> {
                 (self.shown_end, self.shown_terms) = (None, ShownTerms::default());
             }
             if base.last.index > self.applied.index {
-                // The entries before it in the log do not lead to it.
+                // The snapshot from a peer is ahead of the state, and the earlier entries in the
+                // log do not lead to it.
                 self.drift();
                 return Ok(());
             }
@@ -153,15 +160,16 @@ impl<M: StateMachine> Recovering<M> {
             });
         }
         if index > self.snapshot.index && id.term < self.snapshot.term {
-            // An outdated entry: a replica with the snapshot's last entry continues with entries of its term or later
-            // ones.
+            // The entry is outdated, because the entries after a snapshot cannot have an older term
+            // than its last entry.
             return Ok(());
         }
         self.shown_end = Some(id);
         if index <= self.applied.index && self.applied.index > self.snapshot.index {
             let is_covered = index <= self.snapshot.index;
             if self.is_doubtful || is_covered || self.log.term_at(index) == Some(id.term) {
-                // The same entry again: entries that followed it before need not follow it now.
+                // An applied entry was written again, so the entries that followed the first copy
+                // may be obsolete.
                 self.is_doubtful = true;
                 return Ok(());
             }
@@ -214,7 +222,8 @@ impl<M: StateMachine> Recovering<M> {
         Ok(())
     }
 
-    /// Appends an entry, which may supersede earlier ones. False if it does not continue the state.
+    /// Appends an entry's term to the replayed log, where it may supersede earlier entries. Returns
+    /// false if the entry does not continue from the state.
     fn attach(&mut self, id: EntryId) -> bool {
         let (index, begins) = (id.index, self.log.first_index());
         let is_next = index == self.applied.index.next();
@@ -226,7 +235,8 @@ impl<M: StateMachine> Recovering<M> {
                 self.drift();
                 return false;
             }
-            // The first one seen of those that the snapshot covers: the log begins right behind it.
+            // The snapshot covers the gap before this entry, so the log begins directly after the
+            // entry.
             self.restart(id);
             return true;
         } else if index < begins {
@@ -236,7 +246,8 @@ impl<M: StateMachine> Recovering<M> {
         self.is_adrift = false;
         self.cut(index);
         if id.term < self.log.last_id().term {
-            // Terms never fall along a log, so the entries before it are not its predecessors.
+            // Terms never decrease along a log, so the earlier entries are not this entry's
+            // predecessors.
             self.drift();
             return false;
         }
@@ -244,16 +255,20 @@ impl<M: StateMachine> Recovering<M> {
         true
     }
 
-    /// A state up to this entry came from a peer. Earlier entries of other terms were never committed, nor was what
-    /// follows them. The log was truncated in memory then, but returns them whenever it is read.
+    /// Handles a snapshot from a peer that ends with the entry `last`, and discards the replayed
+    /// log if it conflicts with that snapshot.
     ///
-    /// Entries of another leader behind it, whose beginning was already truncated, look as if they followed it. They stay
-    /// as an uncommitted tail: no commit index reaches them, a replica with them cannot be elected since the committed
-    /// entries behind the state are of a later term, and no leader's entry matches theirs.
+    /// Conflicting entries were never committed. Raft dropped them from memory when the snapshot
+    /// was installed, but they are still on disk and appear in every replay.
+    ///
+    /// If the beginning of such a run of entries was already truncated, its remainder seems to
+    /// follow the snapshot. It then stays as an uncommitted tail, which is harmless. No commit
+    /// index reaches it, and no leader's entry matches it. A replica with this tail cannot be
+    /// elected either, because the committed entries after the snapshot have a later term.
     fn overtake(&mut self, last: EntryId) {
         let leads_there = match self.log.term_at(last.index) {
             Some(term) => term == last.term,
-            // It begins behind it, or breaks off before it.
+            // The log either begins after the snapshot, which is fine, or ends before it.
             None => self.log.first_index() > last.index,
         };
         if !leads_there {
@@ -262,7 +277,7 @@ impl<M: StateMachine> Recovering<M> {
         }
     }
 
-    /// The log begins behind this entry, which the state covers.
+    /// Empties the replayed log so that it begins after the entry `begins`, which the state covers.
     pub(super) fn restart(&mut self, begins: EntryId) {
         self.is_adrift = false;
         self.tail.clear();
@@ -274,7 +289,7 @@ impl<M: StateMachine> Recovering<M> {
         self.log.reset(begins);
     }
 
-    /// The log does not continue the state.
+    /// Discards the unapplied entries, and records that the log does not continue from the state.
     fn drift(&mut self) {
         let applied = self.applied;
         self.configurations.retain(|(at, _)| *at <= applied.index);
@@ -282,7 +297,7 @@ impl<M: StateMachine> Recovering<M> {
         self.is_adrift = true;
     }
 
-    /// Applies what is known committed.
+    /// Applies the entries that are known to be committed.
     fn apply(&mut self) {
         let (mut reply, mut room) = (Vec::new(), Vec::new());
         while let Some(entry) = self.tail.front() {
@@ -318,10 +333,10 @@ impl<M: StateMachine> Recovering<M> {
         }
     }
 
-    /// Takes an entry or a hard state, in log order.
+    /// Processes the group's next record, which is an entry or a hard state.
     ///
     /// # Errors
-    /// When it cannot be what this node wrote.
+    /// If this node cannot have written the record.
     pub fn take(
         &mut self,
         group: GroupId,
