@@ -1,8 +1,11 @@
-//! Measures sealing and storing, as in a node: `cargo bench -p quorate-engine --bench offload [-- FOLDER]`.
+//! Benchmark of sealing log entries and uploading them to an object store.
 //!
-//! Entries of generated transfers are sealed, uploaded to a store in a folder, read back and published; one file is sealed
-//! while others are uploaded. MB are of the entries' payload. *Of CPU*: by the processor time of the whole process, the
-//! store's threads and the kernel included; *by the clock* depends on the disk and other load.
+//! Run it with `cargo bench -p quorate-engine --bench offload [-- FOLDER]`.
+//!
+//! As in a node, entries are sealed, uploaded, read back and published, and one file is sealed
+//! while others are uploaded. The store is a local folder. Rates count the entries' payload bytes.
+//! The rate *of CPU* divides by the processor time of the whole process, including the store's
+//! threads and the kernel. The rate *by the clock* also depends on the disk and on other load.
 
 #![expect(clippy::print_stdout, reason = "a benchmark prints what it measured")]
 
@@ -17,12 +20,12 @@ use cold::store::remote::Remote;
 use cold::tier::Tier;
 use sealed::{Codec, Entry, SegmentSpec, SegmentWriter, Taken};
 
-/// Transfers of an entry.
+/// The number of transfers in one log entry.
 const BATCH: u64 = 8_189;
-/// Entries of a file: 64 MiB of payload.
+/// The number of entries in one sealed file, which makes 64 MiB of payload.
 const FILE_ENTRIES: u64 = 64;
 const FILES: u64 = 12;
-/// As the node's side thread has it.
+/// The bytes of work per turn, the same as on a node's offload thread.
 const BUDGET_BYTES: usize = 8 << 20;
 const SLICE_BYTES: usize = 64 << 10;
 const WAITING_MAX: usize = 4;
@@ -33,7 +36,8 @@ fn dice(state: &mut u64) -> u64 {
     (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB)
 }
 
-/// A batch of transfers: 80 random bits in each id, accounts with random numbers, amounts of one to seven digits.
+/// A batch of transfers: 80 random bits in each id, accounts with random numbers, amounts of one to
+/// seven digits.
 fn batch(state: &mut u64, accounts: &[u128], nth: u64) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(BATCH as usize * 128);
     for transfer in nth * BATCH..(nth + 1) * BATCH {
@@ -91,7 +95,7 @@ fn cpu_seconds() -> f64 {
     time.tv_sec as f64 + time.tv_nsec as f64 / 1e9
 }
 
-/// A store in a folder, and news of it.
+/// Opens an object store in a folder. The returned channel signals when the store has results.
 fn store(folder: &Path) -> (Offloads<Remote>, Receiver<()>) {
     let (sender, woken) = channel();
     let wake = Arc::new(move || {
@@ -109,7 +113,7 @@ fn measure(folder: &Path, spec: &SegmentSpec, payloads: &[(Vec<u8>, u32)]) -> (f
     let (mut offloads, woken) = store(folder);
     let (began, cpu) = (Instant::now(), cpu_seconds());
     let turn = |offloads: &mut Offloads<Remote>, pause: Duration| {
-        // A result, or only the next slice of work.
+        // A timeout is fine: the next slice of work runs whether or not a result has arrived.
         let _ = woken.recv_timeout(pause);
         let now = began.elapsed().as_nanos() as u64;
         offloads.turn(now, 1_800_000_000, BUDGET_BYTES, &mut || now);
@@ -186,7 +190,7 @@ fn main() {
             .map(|run| {
                 let folder = folder.path().join(format!("{name}-{run}"));
                 let figures = measure(&folder, &spec, &payloads);
-                // It is removed with all others at the end if not here.
+                // If this fails, the folder is removed with its temporary parent at the end.
                 let _ = std::fs::remove_dir_all(&folder);
                 figures
             })

@@ -1,4 +1,4 @@
-//! An own state machine, replicated and durable: a counter that one node keeps in a temporary folder.
+//! Example of a custom state machine: a durable counter that one node keeps in a temporary folder.
 
 use std::error::Error;
 

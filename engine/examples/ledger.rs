@@ -1,4 +1,4 @@
-//! A ledger in one process: two accounts and a payment, with the client that typed calls are for.
+//! Example of an embedded ledger: creates two accounts and a payment with the typed `LedgerClient`.
 
 use std::error::Error;
 

@@ -1,4 +1,4 @@
-//! Which operations a certificate allows, by the role in its name.
+//! Role-based access control: the operations that each role in a certificate's name may send.
 
 use ledger::instruction::operation;
 use ledger::operations::Operation;
@@ -7,9 +7,12 @@ use shard::history::ENTRIES;
 use shard::sessions::{REGISTER, SESSION_OF};
 use shard::shard::orders::{NODES, ORDER};
 
-/// Operations without a change of the books, besides the ledger's reads. Readers need a session to repeat a request safely.
+/// The operations that an auditor may send in addition to the ledger's reads. None changes an
+/// account or a transfer. The session operations are included because a reader needs a session to
+/// retry safely.
 const READS: [u8; 5] = [
-    // Moves only a group's clock, within the limit of the ledger; needed to page over several groups.
+    // This only advances a group's clock, within the ledger's limit. Paging through the results of
+    // several groups needs it.
     operation::CLOSE_TIME,
     REGISTER,
     SESSION_OF,
@@ -25,9 +28,10 @@ fn reads(operation: u8) -> bool {
 #[must_use]
 pub fn allows(holder: &Holder, operation: u8) -> bool {
     match holder {
-        // The gateway of that node has checked the rights of its clients.
+        // The sending node's gateway has already checked the rights of its clients.
         Holder::Node(_) => true,
-        // The log contains the requests of other clients.
+        // A client may not administer the cluster, nor read the log, which contains other clients'
+        // requests.
         Holder::Client(_) => !matches!(
             operation,
             ENTRIES | ORDER | operation::RAISE_LIMITS | operation::MARK_PARTNER_PAYMENTS

@@ -1,10 +1,14 @@
-//! Addresses of nodes that differ from the layout: host names, new addresses, and other listening addresses.
+//! Node addresses that override the layout: host names, changed addresses, and the listening
+//! address.
+//!
+//! The sources have this precedence:
 //!
 //! ```text
 //!   start's arguments >  addresses.toml in the data folder  >  quorate.toml
 //! ```
 //!
-//! - The layout is written once, with the addresses at that time; names and newer addresses are kept beside it.
+//! - The layout is written once, with the addresses at that time. Host names and newer addresses
+//!   are kept in a separate file.
 //! - Names are resolved when a node starts, and repeatedly while their node is unreachable.
 
 pub(crate) mod lookup;
@@ -24,9 +28,9 @@ use crate::config::keys::{self, Key};
 use crate::config::{Layout, NodeAddress};
 use crate::error::EngineError;
 
-/// The file in the data folder, which operators may edit.
+/// The name of the address file in the data folder. Operators may edit this file.
 pub const FILE: &str = "addresses.toml";
-/// More than any list of nodes needs.
+/// The size limit of the address file, which is more than any list of nodes needs.
 const FILE_BYTES_MAX: u64 = 64 << 10;
 
 const KEYS: &[Key] = &[Key {
@@ -34,7 +38,8 @@ const KEYS: &[Key] = &[Key {
     within: &[Key::plain("id"), Key::plain("address")],
 }];
 
-/// The addresses of nodes, and this node's listening address, as far as they differ from the layout.
+/// The addresses of nodes, and this node's listening address, as far as they differ from the
+/// layout.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Addresses {
     nodes: BTreeMap<u32, Place>,
@@ -68,24 +73,25 @@ impl Addresses {
         self
     }
 
-    /// Is anything here?
+    /// Returns true if no address is overridden.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.nodes.is_empty() && self.listen.is_none()
     }
 
-    /// The address for the node of this rank in a layout, as far as it is known. An unknown name gets an address where
-    /// nobody listens: it is resolved when a node starts.
+    /// Returns the socket address to write into a layout for the node at index `rank`. A host name
+    /// that cannot be resolved yet gets a placeholder address, and is resolved again when a node
+    /// starts.
     #[must_use]
     pub fn layout_address(place: &Place, rank: usize) -> SocketAddr {
         let found = place.resolve().ok().and_then(|all| all.first().copied());
         found.unwrap_or_else(|| nowhere(rank, place.port()))
     }
 
-    /// Reads the file in a data folder; nothing where there is none.
+    /// Reads the address file of a data folder. Returns no overrides if the file does not exist.
     ///
     /// # Errors
-    /// `File` and `Addresses`.
+    /// Returns `File` if the file cannot be read, and `Addresses` if it cannot be parsed.
     pub fn read(dir: &Path) -> Result<Self, EngineError> {
         let path = dir.join(FILE);
         let text = match fs::metadata(&path) {
@@ -111,10 +117,10 @@ impl Addresses {
         })
     }
 
-    /// Writes the nodes into the file in a data folder, for `read`.
+    /// Writes the nodes' addresses to the address file of a data folder.
     ///
     /// # Errors
-    /// `File`.
+    /// Returns `File` if the file cannot be written.
     pub fn write(&self, dir: &Path) -> Result<(), EngineError> {
         let mut text = "# Where the nodes of this cluster are found. May be changed while the node is stopped.\n"
             .to_owned();
@@ -124,7 +130,7 @@ impl Addresses {
         crate::folder::replace_file(dir, FILE, &text)
     }
 
-    /// These, and where they are silent the others.
+    /// Merges two sets of addresses. Where both have an address, that of `self` wins.
     #[must_use]
     pub fn or(mut self, others: Self) -> Self {
         for (node, place) in others.nodes {
@@ -134,15 +140,16 @@ impl Addresses {
         self
     }
 
-    /// The layout with all addresses that are known without a name lookup.
+    /// Returns a copy of the layout with all overrides applied that need no name lookup.
     ///
     /// # Errors
-    /// `Config` for overlapping ports.
+    /// Returns `Config` if the ports of two nodes overlap.
     pub(crate) fn apply(&self, layout: &Layout) -> Result<Layout, EngineError> {
         let mut layout = layout.clone();
         for (&id, place) in &self.nodes {
             let Some(node) = layout.nodes.iter_mut().find(|node| node.id == id) else {
-                // It may have joined: only the groups know.
+                // The node may have joined after formatting, which only the groups' configurations
+                // record.
                 continue;
             };
             *node = NodeAddress {
@@ -154,16 +161,16 @@ impl Addresses {
         Ok(layout)
     }
 
-    /// The nodes, and where they are found.
+    /// Returns each overridden node with its address.
     pub(crate) fn places(&self) -> impl Iterator<Item = (NodeId, &Place)> {
         self.nodes.iter().map(|(id, place)| (NodeId(*id), place))
     }
 
-    /// Where core 0 of `node` listens.
+    /// Returns the address on which core 0 of `node` listens.
     ///
     /// # Errors
-    /// `Listen` when that is a name that cannot be looked up, or that leads nowhere but to this machine although other
-    /// nodes are elsewhere.
+    /// Returns `Listen` if the node's host name cannot be resolved, or if it resolves only to a
+    /// loopback address although other nodes are on other machines.
     pub(crate) fn listen(&self, layout: &Layout, node: NodeId) -> Result<SocketAddr, EngineError> {
         let known = layout.address_of(node, 0);
         let known = known.expect("a folder's node is in its layout");
@@ -198,7 +205,8 @@ impl Addresses {
     }
 }
 
-/// An address where nobody listens, for the node of this rank in a layout.
+/// Returns a placeholder loopback address for the node at index `rank` of a layout. No node listens
+/// on it.
 pub(crate) fn nowhere(rank: usize, port: u16) -> SocketAddr {
     let host = Ipv4Addr::new(127, 255, 255, u8::try_from(rank + 1).unwrap_or(u8::MAX));
     SocketAddr::new(host.into(), port)

@@ -1,6 +1,7 @@
-//! Archive options: whether a node keeps the entries that are truncated from the log, where, and for how long.
+//! Options of the archive, which keeps the entries that are truncated from the log.
 //!
-//! - Off by default. The archive is limited by size on the node and by retention in the object store.
+//! The archive is off by default. It is limited by size on the node, and by retention time in the
+//! object store.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -9,15 +10,15 @@ use shard::sealed_segments::History;
 
 use crate::config::size::ByteSize;
 
-/// Default memory for files from the object store.
+/// The default size of the in-memory cache of files from the object store.
 const CACHE_BYTES_DEFAULT: u64 = 256 << 20;
 
 /// How blocks of sealed segments are compressed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Compression {
-    /// Not at all.
+    /// No compression.
     None,
-    /// LZ4: cheap both ways.
+    /// LZ4, which is fast to compress and to decompress.
     Lz4,
     /// Zstandard at this level, 1 to 19.
     Zstd(u8),
@@ -29,10 +30,10 @@ pub enum Compression {
 /// How long the object store keeps a segment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Retention {
-    /// For ever.
+    /// Segments are kept indefinitely.
     #[default]
     Keep,
-    /// So long.
+    /// Segments are deleted after this time.
     Expire(Duration),
     /// Kept for this long, and locked against deletion.
     Lock(Duration),
@@ -41,12 +42,12 @@ pub enum Retention {
 /// How entries that are truncated from the log are archived.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ArchiveOptions {
-    /// Bytes of sealed segments that one core keeps. Beyond, the oldest are deleted; with an object store, truncation
-    /// waits until they are uploaded.
+    /// The maximum bytes of sealed segments that one core keeps on its disk. Above this limit the
+    /// oldest are deleted. With an object store, log truncation waits until they are uploaded.
     pub bytes_max: ByteSize,
-    /// How they are compressed.
+    /// The compression of sealed segments.
     pub compression: Compression,
-    /// Where they go, if anywhere.
+    /// The object store to which sealed segments are uploaded, if any.
     pub cold: Option<ColdOptions>,
 }
 
@@ -63,23 +64,24 @@ impl Default for ArchiveOptions {
 /// The object store of sealed segments.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ColdOptions {
-    /// `file:///folder` or `s3://bucket/prefix?endpoint=URL&region=NAME`; credentials come from the environment.
+    /// `file:///folder` or `s3://bucket/prefix?endpoint=URL&region=NAME`; credentials come from the
+    /// environment.
     pub address: String,
-    /// The file of keys; without it nothing is encrypted.
+    /// The path of the encryption key file. Without it, uploads are not encrypted.
     pub keys: Option<PathBuf>,
     /// How long the object store keeps a segment.
     pub stay: Retention,
-    /// Memory for files from the store, for readers of the history.
+    /// The size of the in-memory cache of downloaded files, which serves readers of old entries.
     pub cache: ByteSize,
-    /// How often each group's leader runs chores in the store: removes expired segments, merges small ones, deletes
-    /// unreferenced objects.
+    /// How often each group's leader runs chores in the store: removes expired segments, merges
+    /// small ones, deletes unreferenced objects.
     pub chores_every: Duration,
     /// Minimum age of an unreferenced object that is deleted.
     pub grace: Duration,
 }
 
 impl ColdOptions {
-    /// At this address, nothing encrypted, everything kept for ever.
+    /// Returns the default options for the store at `address`: no encryption and no expiry.
     #[must_use]
     pub fn at(address: String) -> Self {
         const HOUR: Duration = Duration::from_secs(3_600);
@@ -95,7 +97,7 @@ impl ColdOptions {
 }
 
 impl ArchiveOptions {
-    /// The archive configuration of a core.
+    /// Converts these options to the archive configuration of one core.
     pub(crate) fn of_core(&self, cluster: u64) -> History {
         History {
             codec: match self.compression {

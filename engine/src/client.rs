@@ -1,9 +1,11 @@
-//! A client for embedders: sends one request at a time to the node that leads the group.
+//! A blocking client for any state machine, which sends one request at a time to the group's
+//! leader.
 //!
-//! - A request is repeated under the same number until it is answered or times out; whether one that timed out was carried
-//!   out is unknown.
-//! - An answered request was durable on a quorum before its reply was sent.
-//! - Answers name the leader, which is remembered; a node that does not answer costs only a part of the timeout.
+//! - A request is retried with the same number until it is answered or times out. After a timeout,
+//!   it is unknown whether the request was executed.
+//! - A write is durable on a quorum before it is answered.
+//! - The client remembers each group's leader. An unresponsive node uses up only a part of the
+//!   timeout before another is tried.
 
 mod nodes;
 
@@ -28,10 +30,12 @@ use crate::tls::Tls;
 const PATIENCE_DEFAULT: Duration = Duration::from_secs(10);
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 const PAUSE_MAX: Duration = Duration::from_millis(100);
-/// Minimum time to wait for one node; a part of the total timeout if that is longer. Then another node is tried.
+/// The minimum time to wait for one node before trying another. The client waits `1 / ATTEMPTS` of
+/// the total timeout if that is longer.
 const ATTEMPT_MIN: Duration = Duration::from_secs(1);
 const ATTEMPTS: u32 = 4;
-/// How often a request follows a redirect to another leader at once; after that the nodes may still be electing one.
+/// The number of redirects that a request follows without a pause. More redirects suggest that an
+/// election is in progress.
 const REDIRECTS_MAX: u32 = 2;
 
 /// The reasons why a request has no result.
@@ -40,10 +44,11 @@ pub enum ClientError {
     /// The node refused, and a repetition would not help.
     #[error("the request is refused: {0:?}")]
     Refused(Status),
-    /// No node answered in time, or every node permanently refuses this client; contains the last cause.
+    /// No node answered in time, or every node permanently refuses this client; contains the last
+    /// cause.
     #[error("no answer in time{}", .0.as_ref().map_or_else(String::new, |cause| format!(": {cause}")))]
     TimedOut(#[source] Option<ConnectionError>),
-    /// No result in time; contains the last answer.
+    /// Nodes answered, but none could serve the request in time. Contains the last status received.
     #[error("no result in time: {0:?}")]
     Unavailable(Status),
 }
@@ -60,7 +65,7 @@ pub struct Client {
     tls: Option<Tls>,
 }
 
-/// What one attempt came to.
+/// The outcome of sending a request to one node.
 enum Attempt {
     Done(Bytes),
     Elsewhere(Option<NodeId>, Status),
@@ -68,7 +73,7 @@ enum Attempt {
 }
 
 impl Client {
-    /// A client under `identity`, which must be unique. Connects at the first request.
+    /// Creates a client with a unique `identity`. It connects when the first request is sent.
     #[must_use]
     pub fn new(layout: Layout, identity: u128) -> Self {
         Self {
@@ -82,7 +87,7 @@ impl Client {
         }
     }
 
-    /// Connects over TLS and shows these certificates.
+    /// Makes the client connect over TLS with these certificates.
     #[must_use]
     pub fn with_tls(mut self, tls: Tls) -> Self {
         self.tls = Some(tls);
@@ -94,10 +99,11 @@ impl Client {
         self.patience = patience;
     }
 
-    /// Carries out an operation and returns the state machine's reply, from the leader's own state.
+    /// Executes an operation on the group's leader and returns the state machine's reply. Reads are
+    /// linearizable.
     ///
     /// # Errors
-    /// Everything `ClientError` names.
+    /// Returns a `ClientError` if the request is refused or gets no result in time.
     pub fn request(
         &mut self,
         group: GroupId,
@@ -113,10 +119,10 @@ impl Client {
         )
     }
 
-    /// Reads what one node has applied, which may lag behind the leader.
+    /// Reads the state that one node has applied, which may lag behind the leader's.
     ///
     /// # Errors
-    /// Everything `ClientError` names.
+    /// Returns a `ClientError` if the request is refused or gets no result in time.
     pub fn read_local(
         &mut self,
         node: NodeId,
@@ -242,7 +248,7 @@ impl Client {
                 break (reply, frame.bulk);
             }
         };
-        // Only a connection that is in step is kept.
+        // The connection is reused only after a complete exchange. Every error above drops it.
         self.connections.insert((node, core), connection);
         Ok(match reply.status {
             Status::Ok => Attempt::Done(result),
@@ -255,7 +261,7 @@ impl Client {
     }
 }
 
-/// A connection to a core, secured if there are certificates.
+/// Connects to a core, over TLS if certificates are given.
 pub(crate) fn connect(
     address: SocketAddr,
     options: ClientOptions,

@@ -1,7 +1,11 @@
-//! The clocks of the machine: the one file that reads them; everywhere else time is an argument.
+//! The system clocks.
 //!
-//! - Monotonic instants come from `CLOCK_MONOTONIC`, so that two processes of one host can be compared.
-//! - A reading is one vDSO call (about 25 ns), never a system call on hardware with a usable counter.
+//! Only this file reads them. All other code receives the time as an argument.
+//!
+//! - Monotonic instants come from `CLOCK_MONOTONIC`, so that the times of two processes on one host
+//!   can be compared.
+//! - A reading is one vDSO call (about 25 ns), and needs no system call on hardware with a usable
+//!   counter.
 
 use raft::ids::Time;
 use rustix::time::{ClockId, Timespec, clock_gettime};
@@ -13,13 +17,14 @@ const NANOS_PER_SECOND: u64 = 1_000_000_000;
 pub struct SystemClock;
 
 impl SystemClock {
-    /// Nanoseconds on `CLOCK_MONOTONIC`.
+    /// Returns the time on `CLOCK_MONOTONIC`, in nanoseconds.
     #[must_use]
     pub fn now(self) -> Time {
         Time(nanos(clock_gettime(ClockId::Monotonic)))
     }
 
-    /// Nanoseconds since the Unix epoch. May jump when the host's time is set.
+    /// Returns the nanoseconds since the Unix epoch. The value may jump when the host's clock is
+    /// set.
     #[must_use]
     pub fn wall(self) -> u64 {
         nanos(clock_gettime(ClockId::Realtime))
@@ -36,7 +41,8 @@ impl shard::clock::Clock for SystemClock {
     }
 }
 
-/// A time before the epoch counts as the epoch; it occurs only if the host's clock is badly wrong.
+/// Converts a time to nanoseconds. Negative parts count as 0; they occur only if the host's clock
+/// is badly wrong.
 fn nanos(time: Timespec) -> u64 {
     let seconds = u64::try_from(time.tv_sec).unwrap_or(0);
     let nanos = u64::try_from(time.tv_nsec).unwrap_or(0);

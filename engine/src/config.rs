@@ -1,10 +1,14 @@
-//! The layout of a cluster and the options of a node: read from TOML, checked before anything starts.
+//! The layout of a cluster and the options of a node, which are read from TOML and validated before
+//! anything starts.
 //!
-//! - A `Layout` is the same on every node and fixed when folders are formatted; its digest travels in the handshake, so
-//!   two nodes of different layouts never exchange a message.
-//! - Group `g` lives on core `g % cores` of every node; core `k` of a node listens on its base port + `k`.
-//! - The rank order of a group's replicas is the node list rotated by `g`: so leaders are spread evenly.
-//! - Unknown keys, bad units and overlapping port ranges are errors with their place.
+//! - A `Layout` is the same on every node, and is fixed when the data folders are formatted. Nodes
+//!   compare its digest in the handshake, so nodes with different layouts never exchange a message.
+//! - Group `g` runs on core `g % cores` of every node. Core `k` of a node listens on the node's
+//!   base port + `k`.
+//! - A group prefers its leaders in the order of the node list rotated by `g`, which spreads
+//!   leaders evenly.
+//! - Unknown keys, bad units and overlapping port ranges are errors. Errors in the text report
+//!   their line and column.
 
 mod cluster;
 pub(crate) mod keys;
@@ -23,15 +27,16 @@ use crate::config::keys::Key;
 use crate::config::size::ByteSize;
 use crate::gateway::GatewayOptions;
 
-/// Most nodes in one cluster.
+/// The maximum number of nodes in a cluster.
 pub const NODES_MAX: usize = 128;
-/// Most cores that one node uses.
+/// The maximum number of cores that a node uses.
 pub const CORES_MAX: u16 = 256;
-/// Most groups in one cluster.
+/// The maximum number of groups in a cluster.
 pub const GROUPS_MAX: u64 = 1 << 20;
-/// Most clients that one core serves: two completions each must fit into a ring of 32,768.
+/// The maximum number of client connections per core. Each needs two entries in an io_uring
+/// completion queue of 32,768.
 pub const CONNECTIONS_MAX: u32 = 15_000;
-/// Cluster ids stay within what TOML can write.
+/// The largest cluster number, which is the largest integer that TOML can represent.
 pub const CLUSTER_MAX: u64 = i64::MAX as u64;
 /// Shortest election timeout; the heartbeat interval is an eighth of it.
 pub const ELECTION_TIMEOUT_MS_MIN: u64 = 40;
@@ -44,21 +49,22 @@ pub const SEGMENT_BYTES_MIN: u64 = 4 << 20;
 pub const SEGMENT_BYTES_MAX: u64 = 1 << 30;
 const _: () = assert!(SEGMENT_BYTES_MIN >= 2 * wal::limits::BLOCK_BYTES_MAX as u64);
 const _: () = assert!(SEGMENT_BYTES_MAX <= wal::limits::SEGMENT_BYTES_MAX);
-/// Segments are whole blocks of this many bytes.
+/// The segment size must be a multiple of this many bytes.
 const SEGMENT_BYTES_STEP: u64 = wal::device::ALIGNMENT as u64;
 
 const SEGMENT_BYTES_DEFAULT: u64 = wal::limits::SEGMENT_BYTES;
 const LOG_BYTES_MAX_DEFAULT: u64 = 16 << 30;
 const IMAGE_AFTER_BYTES_DEFAULT: u64 = 4 << 30;
 const LOG_KEEP_BYTES_DEFAULT: u64 = 8 << 30;
-/// A log of 16 GiB once in an hour and a half.
+/// The default scrub rate in bytes per second. It reads a log of 16 GiB in a little over an hour.
 const SCRUB_RATE_DEFAULT: u64 = 4 << 20;
 const FETCH_RATE_DEFAULT: u64 = 128 << 20;
-/// Longer than a few durable writes of a fast disk, plus the way to a client.
+/// The default busy-poll time in microseconds. It covers a few durable writes on a fast disk plus a
+/// client's network delay.
 const AWAKE_US_DEFAULT: u64 = 200;
 /// Longest time that a core busy-polls after the last event.
 pub const AWAKE_US_MAX: u64 = 1_000_000;
-/// With fewer segments a log cannot recycle any.
+/// The minimum size of a log in segments. A smaller log could not recycle any segment.
 const LOG_SEGMENTS_MIN: u64 = 3;
 const ACCOUNTS_MAX_DEFAULT: u64 = 1 << 20;
 const TRANSFERS_MAX_DEFAULT: u64 = 1 << 24;
@@ -67,24 +73,25 @@ const CONNECTIONS_MAX_DEFAULT: u32 = 4096;
 /// One node of the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 pub struct NodeAddress {
-    /// Its id: not 0, never reused.
+    /// The node's id, which is not 0 and is never reused.
     pub id: u32,
-    /// Where its core 0 listens; core `k` listens `k` ports higher.
+    /// The address on which the node's core 0 listens. Core `k` listens `k` ports higher.
     pub address: SocketAddr,
 }
 
-/// Version of the rules by which entries become state: operations, their effects, and the digest of the state. Part of the
-/// layout digest, so that nodes that would apply an entry differently refuse each other. Raised with every change to the
-/// rules; 2 added the origins of sessions (operations 252 and 253).
+/// The version of the rules for applying entries: the operations, their effects, and the state
+/// digest. It is part of the layout digest, so nodes that would apply an entry differently refuse
+/// to connect. Version 2 added the origins of sessions (operations 252 and 253).
 pub const RULES: u64 = 2;
 
-/// Limits of one group. Part of the digest: replicas must refuse at the same entry.
+/// The capacity limits of one group. They are part of the layout digest, because all replicas must
+/// start refusing at the same entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(default)]
 pub struct Limits {
-    /// Accounts per group.
+    /// The maximum number of accounts per group.
     pub accounts_max: u64,
-    /// Transfers per group.
+    /// The maximum number of transfers per group.
     pub transfers_max: u64,
 }
 
@@ -102,15 +109,15 @@ impl Default for Limits {
 pub struct Layout {
     /// The cluster's number: frames and folders of another cluster are refused.
     pub cluster: u64,
-    /// Cores that every node uses.
+    /// The number of cores that every node uses.
     pub cores: u16,
-    /// Raft groups of the cluster.
+    /// The number of Raft groups in the cluster.
     pub groups: u64,
-    /// Bytes of one log segment.
+    /// The size of one log segment in bytes.
     pub segment_bytes: u64,
-    /// What one group may hold.
+    /// The capacity limits of each group.
     pub limits: Limits,
-    /// The nodes, in rank order.
+    /// The nodes. Their order determines each group's preferred leader.
     pub nodes: Vec<NodeAddress>,
 }
 
@@ -118,7 +125,7 @@ pub struct Layout {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Io {
-    /// io_uring: glommio for sockets and timers, the log's own ring beside it.
+    /// Uses io_uring: glommio handles sockets and timers, and the log has a ring of its own.
     #[default]
     Glommio,
     /// Plain threads, epoll, positioned writes: for machines that do not allow io_uring.
@@ -129,44 +136,48 @@ pub enum Io {
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(default)]
 pub struct Options {
-    /// The driver.
+    /// The I/O driver.
     pub io: Io,
-    /// CPUs for the cores, in order. Without it cores are pinned from CPU 0 on where the machine has
-    /// one for each, and float otherwise.
+    /// The CPU to pin each core to, in order. By default, cores are pinned automatically if the
+    /// machine has a CPU for each, and are not pinned otherwise.
     pub cpus: Option<Vec<usize>>,
-    /// Clients that one core serves at once; more are refused by name.
+    /// The maximum number of client connections per core. Further clients are refused with an
+    /// explicit error.
     pub connections_max: u32,
-    /// Bytes that the log of one core may take on the disk; beyond, writes are answered "storage full".
+    /// The maximum disk space for the log of one core. Above it, writes are refused with "storage
+    /// full".
     #[serde(rename = "log_max")]
     pub log_bytes_max: ByteSize,
-    /// A snapshot of a group is taken when its log has grown by this many bytes since the last one: a restart reads and
-    /// applies no more of it. 0: never, the log is kept whole.
+    /// A group takes a snapshot when its log has grown by this many bytes since the last one, which
+    /// bounds the replay after a restart. 0 disables snapshots, so the log is never truncated.
     #[serde(rename = "image_after")]
     pub image_after_bytes: ByteSize,
-    /// Bytes of log that one core keeps for replicas that lag; beyond, entries covered by snapshots are truncated. At most
-    /// half of `log_max`.
+    /// The bytes of log that one core keeps for lagging replicas. Above this amount, entries that
+    /// snapshots cover are truncated. The value is capped at half of `log_max`.
     #[serde(rename = "log_keep")]
     pub log_keep_bytes: ByteSize,
-    /// Bytes per second that one core fetches from peers, and reads for peers, when a replica needs a state; 0 is
-    /// without bound.
+    /// The rate limit, in bytes per second and core, for sending and fetching snapshots when a
+    /// replica needs one. 0 means unlimited.
     #[serde(rename = "fetch_rate")]
     pub fetch_bytes_per_second: ByteSize,
-    /// Bytes per second that one core reads of its log again, to find corruption while peers can repair it; 0 turns it off.
+    /// The rate, in bytes per second and core, at which the log is scrubbed: read again to find
+    /// corruption while peers can still repair it. 0 disables scrubbing.
     #[serde(rename = "scrub_rate")]
     pub scrub_bytes_per_second: ByteSize,
-    /// The expected cluster of the folder, if the caller knows it.
+    /// If set, the node refuses a data folder that belongs to another cluster.
     pub cluster: Option<u64>,
-    /// Whether truncated entries are kept; off by default.
+    /// The archive, which keeps entries that are truncated from the log. It is off by default.
     #[serde(skip)]
     pub history: Option<ArchiveOptions>,
     /// The gateway for clients of TigerBeetle; off by default.
     pub tigerbeetle: Option<GatewayOptions>,
-    /// How long a core, and the gateway, busy-poll after requests and durable writes before they sleep, in microseconds,
-    /// because a wake-up costs more than that on many machines. They yield to other threads meanwhile. 0: not at all.
+    /// How long a core, and the gateway, busy-poll after requests and durable writes before they
+    /// sleep, in microseconds, because a wake-up costs more than that on many machines. They yield
+    /// to other threads meanwhile. 0: not at all.
     pub awake_us: u64,
     /// How long a leader's node may be silent before others campaign, in milliseconds.
     pub election_timeout_ms: u64,
-    /// Whether stages are timed. Turn it off only to measure the cost of timing.
+    /// True if the stages of a turn are timed. Turn it off only to measure the cost of timing.
     pub stopwatch: bool,
 }
 
@@ -191,20 +202,20 @@ impl Default for Options {
     }
 }
 
-/// Why a configuration is refused.
+/// The reason why a configuration is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
-    /// It is not TOML, or a value has the wrong type.
+    /// The text is not valid TOML, or a value has the wrong type.
     #[error("line {line}, column {column}: {message}")]
     Syntax {
         /// Line, from 1.
         line: usize,
         /// Column, from 1.
         column: usize,
-        /// The parser's own words.
+        /// The TOML parser's message.
         message: String,
     },
-    /// A key that means nothing here.
+    /// The text contains an unknown key.
     #[error("line {line}, column {column}: unknown key `{key}`")]
     UnknownKey {
         /// The key as written.
@@ -219,16 +230,16 @@ pub enum ConfigError {
     /// A number outside its range.
     #[error("{what} is {value}, but must be {min} to {max}")]
     OutOfRange {
-        /// Which number.
+        /// The name of the setting.
         what: &'static str,
-        /// Its value.
+        /// The given value.
         value: u64,
-        /// Smallest allowed.
+        /// The smallest allowed value.
         min: u64,
-        /// Largest allowed.
+        /// The largest allowed value.
         max: u64,
     },
-    /// The segment size is no multiple of a block.
+    /// The segment size is not a multiple of the block size.
     #[error("segment size {bytes} is no multiple of {step} bytes")]
     UnalignedSegment {
         /// The requested size.
@@ -236,7 +247,7 @@ pub enum ConfigError {
         /// The block size.
         step: u64,
     },
-    /// Two nodes carry one id.
+    /// Two nodes have the same id.
     #[error("node id {id} appears twice")]
     DuplicateNode {
         /// The id.
@@ -245,14 +256,15 @@ pub enum ConfigError {
     /// Two nodes on one host would listen on one port.
     #[error("nodes {left} and {right} need the same port: each uses {cores} ports from its own on")]
     PortsOverlap {
-        /// One node.
+        /// The id of the first node.
         left: u32,
-        /// The other.
+        /// The id of the second node.
         right: u32,
-        /// Ports per node.
+        /// The number of ports that each node needs.
         cores: u16,
     },
-    /// The history is made of entries that snapshots cover, so it needs snapshots.
+    /// The archive is enabled but snapshots are disabled. Only entries that a snapshot covers are
+    /// archived.
     #[error(
         "the history is to be kept, but snapshot_after is 0: without snapshots the log is never truncated and nothing is sealed"
     )]
@@ -262,9 +274,9 @@ pub enum ConfigError {
     PortOutOfRange {
         /// The node.
         id: u32,
-        /// Its base port.
+        /// The node's base port.
         port: u16,
-        /// Ports it needs.
+        /// The number of ports that the node needs.
         cores: u16,
     },
     /// The layout does not contain the node.
@@ -273,12 +285,12 @@ pub enum ConfigError {
         /// The requested id.
         id: u32,
     },
-    /// As many CPUs as cores are needed when CPUs are named.
+    /// The list of CPUs does not have exactly one CPU per core.
     #[error("{cpus} CPUs are named for {cores} cores")]
     CpusMismatch {
-        /// CPUs named.
+        /// The number of CPUs listed.
         cpus: usize,
-        /// Cores of the layout.
+        /// The number of cores in the layout.
         cores: u16,
     },
 }
@@ -317,7 +329,7 @@ const OPTIONS_KEYS: &[Key] = &[
     Key::plain("stopwatch"),
 ];
 
-/// The layout as TOML spells it.
+/// The TOML representation of a layout.
 #[derive(Deserialize)]
 struct LayoutText {
     cluster: u64,
@@ -331,7 +343,7 @@ struct LayoutText {
 }
 
 impl Layout {
-    /// A layout with the default segment size and limits. Call `check` before it is used.
+    /// Creates a layout with the default segment size and limits. Call `check` before using it.
     #[must_use]
     pub fn new(cluster: u64, nodes: Vec<NodeAddress>, cores: u16, groups: u64) -> Self {
         let limits = Limits::default();
@@ -345,10 +357,10 @@ impl Layout {
         }
     }
 
-    /// Reads and checks a layout.
+    /// Parses and validates a layout.
     ///
     /// # Errors
-    /// Everything `ConfigError` names.
+    /// Returns a `ConfigError` if the text or the layout is invalid.
     pub fn parse(text: &str) -> Result<Self, ConfigError> {
         let read: LayoutText = keys::read(text, LAYOUT_KEYS)?;
         let layout = Self {
@@ -363,7 +375,7 @@ impl Layout {
         Ok(layout)
     }
 
-    /// The TOML that `parse` reads back to an equal layout.
+    /// Returns the layout as TOML, which `parse` reads back to an equal layout.
     #[must_use]
     pub fn to_toml(&self) -> String {
         let mut text = format!(
@@ -384,10 +396,10 @@ impl Layout {
         text
     }
 
-    /// Is this a cluster that can run?
+    /// Validates the layout.
     ///
     /// # Errors
-    /// The first rule that is broken.
+    /// Returns the first rule that the layout breaks.
     pub fn check(&self) -> Result<(), ConfigError> {
         within("cluster", self.cluster, 0, CLUSTER_MAX)?;
         within("cores", u64::from(self.cores), 1, u64::from(CORES_MAX))?;
@@ -438,8 +450,9 @@ impl Layout {
         Ok(())
     }
 
-    /// A number that two nodes share exactly when they agree about groups, cores, members, limits and [`RULES`]. Addresses
-    /// and segment sizes may differ, because replicas need not agree about them.
+    /// Returns a hash of everything that nodes must agree on: the cluster number, groups, cores,
+    /// node ids, limits and [`RULES`]. Addresses and segment sizes are left out, because they may
+    /// differ between nodes.
     #[must_use]
     pub fn layout_digest(&self) -> u64 {
         self.digest_under(RULES)
@@ -464,24 +477,24 @@ impl Layout {
         hash.digest()
     }
 
-    /// The core that has a group, the same on every node.
+    /// Returns the core that runs a group, which is the same on every node.
     #[must_use]
     pub fn core_of(&self, group: GroupId) -> u16 {
         placement::core_of(group.0, self.cores)
     }
 
-    /// The groups of a core, in order.
+    /// Returns the groups that run on a core, in ascending order.
     pub fn groups_of(&self, core: u16) -> impl Iterator<Item = GroupId> + use<> {
         placement::groups_of(core, self.cores, self.groups).map(GroupId)
     }
 
-    /// The nodes that hold a group, the preferred leader first.
+    /// Returns the nodes that replicate a group, the preferred leader first.
     pub fn ranks_of(&self, group: GroupId) -> impl Iterator<Item = NodeId> + '_ {
         let ranks = placement::ranks_of(group.0, self.nodes.len());
         ranks.map(move |place| NodeId(self.nodes[place].id))
     }
 
-    /// Where a core of a node listens.
+    /// Returns the address on which a core of a node listens.
     #[must_use]
     pub fn address_of(&self, node: NodeId, core: u16) -> Option<SocketAddr> {
         let found = self.nodes.iter().find(|known| known.id == node.0)?;
@@ -500,10 +513,10 @@ impl Options {
         keys::read(text, OPTIONS_KEYS)
     }
 
-    /// Do these options fit the layout?
+    /// Validates the options against a layout.
     ///
     /// # Errors
-    /// `CpusMismatch`, `OutOfRange`.
+    /// Returns `CpusMismatch`, `OutOfRange` or `HistoryWithoutImages`.
     pub fn check(&self, layout: &Layout) -> Result<(), ConfigError> {
         within(
             "connections_max",

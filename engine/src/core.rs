@@ -20,13 +20,13 @@ use crate::error::EngineError;
 
 /// A core's reports to the thread that started it.
 enum News {
-    /// It takes turns; this wakes it.
+    /// The core is running its event loop. The handle wakes it.
     Started(Wake),
-    /// Its thread has ended.
+    /// The core's thread has ended with this result.
     Ended(Result<(), EngineError>),
 }
 
-/// The running cores of one node. Dropping them stops them and waits for their ends.
+/// The running cores of one node. Dropping this value stops them and joins their threads.
 #[derive(Debug)]
 pub struct Cores {
     threads: Vec<JoinHandle<()>>,
@@ -43,19 +43,22 @@ pub struct Stopper {
 }
 
 impl Stopper {
-    /// Every core hands over what it leads, which takes two election timeouts at most, and ends.
+    /// Signals every core to transfer its leaderships and then stop. The transfer takes at most two
+    /// election timeouts.
     pub fn stop(&self) {
         self.flag.store(true, Ordering::Release);
         self.wakes.iter().for_each(Wake::wake);
     }
 }
 
-/// The kernel releases the rings of a killed process only after the process is gone; until then its sockets and its log's
-/// lock are held. A node that is started at once waits for that, but no longer.
+/// How long a starting node waits for the ports and the log lock of a killed predecessor. The
+/// kernel releases a process's io_uring instances, which hold these resources, only some time after
+/// the process has exited.
 const GHOST: Duration = Duration::from_secs(5);
 const GHOST_PAUSE: Duration = Duration::from_millis(10);
 
-/// Tries again while the killed process may still hold resources.
+/// Retries `attempt` for a few seconds while `may_pass` accepts its error, because a killed
+/// predecessor may still hold the resource.
 #[expect(
     clippy::disallowed_methods,
     reason = "the kernel tells nobody when it has taken a dead ring apart"
@@ -79,10 +82,11 @@ fn is_in_use(error: &io::Error) -> bool {
 }
 
 impl Cores {
-    /// Starts one core per core config and returns when all of them take turns.
+    /// Starts one core per configuration, and returns when all of them run their event loops.
     ///
     /// # Errors
-    /// `Listen`, `Start`, `Pin`, `LockedMemory`, `Ring`, `Panicked`, and what `build` returns.
+    /// Returns `Listen`, `Start`, `Pin`, `LockedMemory`, `Ring`, `Panicked`, or the error of
+    /// `build`.
     pub fn start<B: Build>(io: Io, configs: Vec<(CoreConfig, B)>) -> Result<Self, EngineError> {
         let (sender, news) = channel();
         let stopper = Stopper {
@@ -117,7 +121,7 @@ impl Cores {
         cores.await_start()
     }
 
-    /// A handle that stops these cores.
+    /// Returns a handle that stops these cores.
     #[must_use]
     pub fn stopper(&self) -> Stopper {
         self.stopper.clone()
@@ -126,7 +130,7 @@ impl Cores {
     /// Waits until every core has ended.
     ///
     /// # Errors
-    /// Why the first one ended, if that was no order to stop.
+    /// Returns the error of the first core that failed.
     pub fn wait(mut self) -> Result<(), EngineError> {
         let mut cause = Ok(());
         while self.running > 0 {
@@ -154,7 +158,8 @@ impl Cores {
         let (core, flag) = (config.core, Arc::clone(&self.stopper.flag));
         let body = move || {
             let started = |wake| {
-                // After a failed start of another core nobody receives this; the flag has the same information.
+                // The receiver is gone if another core failed to start. The stop flag is set in
+                // that case.
                 let _ = news.send((core, News::Started(wake)));
             };
             slice::ask();
@@ -204,7 +209,8 @@ impl Cores {
         self.stopper.stop();
         while self.running > 0 {
             match self.news.recv() {
-                // The core began after the flag was set, and may have read the flag before.
+                // This core was not woken by `stop`, and may have checked the stop flag before it
+                // was set.
                 Ok((_, News::Started(wake))) => wake.wake(),
                 Ok((_, News::Ended(_))) => self.running -= 1,
                 Err(_) => break,

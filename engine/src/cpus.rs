@@ -1,10 +1,12 @@
-//! Which CPU each core of a node is pinned to, if any.
+//! Chooses the CPU to which each core of a node is pinned.
 //!
-//! - CPUs named in the options are used as they are, also isolated ones (`isolcpus`); one that this process may not use is
-//!   an error.
-//! - Otherwise cores are pinned only where the host has a CPU for every core of every node of the layout on it: two cores
-//!   pinned to one CPU are slower than two unpinned ones. Nodes of other layouts on the host are considered, too.
-//! - A node that is alone on its host begins with the CPU that takes the interrupts of its disk (decision 93).
+//! - CPUs listed in the options are used as given, including isolated ones (`isolcpus`). Listing a
+//!   CPU that this process may not use is an error.
+//! - Otherwise, cores are pinned only if the host has a CPU for every core of all the cluster's
+//!   nodes on that host, because two cores pinned to one CPU are slower than two unpinned ones.
+//!   CPUs claimed by nodes of other clusters are avoided.
+//! - A node that is alone on its host pins core 0 to the CPU that handles its disk's interrupts
+//!   (decision 93).
 
 pub(crate) mod claims;
 mod interrupts;
@@ -17,10 +19,11 @@ use crate::cpus::claims::Claims;
 use crate::error::EngineError;
 use raft::ids::NodeId;
 
-/// The CPU of each core, in order, for a node whose log is in `folder`.
+/// Returns the CPU for each core of a node whose log is in `folder`, and the claims that reserve
+/// these CPUs.
 ///
 /// # Errors
-/// `Pin` for a named CPU that this process may not use.
+/// Returns `Pin` if the options list a CPU that this process may not use.
 pub(crate) fn choose(
     layout: &Layout,
     node: NodeId,
@@ -36,7 +39,8 @@ pub(crate) fn choose(
     if let Some(named) = named {
         let named = checked(layout.cores, named, may_run_on);
         let named = named.map_err(|(core, cpu)| EngineError::Pin { core, cpu })?;
-        // The lock keeps other nodes away from it; a named CPU is used in any case.
+        // Claim each listed CPU so that other nodes avoid it. The CPU is used even if the claim
+        // fails.
         for &cpu in named.iter().flatten() {
             let _ = claims.take(cpu);
         }
@@ -49,14 +53,16 @@ pub(crate) fn choose(
     Ok((chosen, claims))
 }
 
-/// Tested by pinning a thread: isolated CPUs are in no thread's mask before they are named.
+/// Returns whether a thread can be pinned to `cpu`, by trying it. The affinity mask cannot show
+/// this, because it omits isolated CPUs.
 fn can_run_on(cpu: usize) -> bool {
     let id = core_affinity::CoreId { id: cpu };
     let tried = thread::Builder::new().spawn(move || core_affinity::set_for_current(id));
     tried.is_ok_and(|tried| tried.join().unwrap_or(false))
 }
 
-/// Named CPUs, one for each core; the first one that may not be used with its core.
+/// Assigns the listed CPUs to the cores. Fails with the first pair of core and CPU that this
+/// process may not use.
 fn checked(
     cores: u16,
     named: &[usize],
@@ -96,13 +102,15 @@ fn choose_from(
         return vec![None; cores];
     }
     let mut order = usable.to_vec();
-    // Nodes that share a host may have different disks, and must not share a CPU.
+    // Only a node that is alone on its host prefers its disk's CPU. Several nodes could prefer the
+    // same CPU, and must not share it.
     if nodes == 1
         && let Some(near) = near()
     {
         order.sort_by_key(|&cpu| cpu != near);
     }
-    // Nodes of this layout avoid each other's CPUs first; if a node of another layout has one, another CPU is chosen.
+    // Each node of this cluster starts at its own range of CPUs, and skips CPUs that another node
+    // has claimed.
     order.rotate_left(rank * cores);
     let mut take = take;
     let free = order.into_iter().filter(|&cpu| take(cpu));
@@ -135,7 +143,8 @@ mod tests {
         Layout::new(1, nodes, 2, 1)
     }
 
-    /// `taken` are those of other layouts' nodes.
+    /// Checks the CPUs chosen for `node`, when nodes of other clusters have claimed the CPUs in
+    /// `taken`.
     #[track_caller]
     fn check(
         usable: &[usize],

@@ -2,7 +2,8 @@
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// Raises the limit as far as this process may: usually from 1,024, which programs that wait with `select` need, to half a million.
+/// Raises the soft limit of open files to the hard limit, typically from 1,024 to half a million.
+/// The low default exists only for programs that use `select`.
 pub(crate) fn raise_limit() {
     let limit = getrlimit(Resource::Nofile);
     if limit.current != limit.maximum {

@@ -1,4 +1,5 @@
-//! Makes the compiler check that this crate has each C function that the table `ledger::operations` names.
+//! A compile-time check that this crate exports every C function named in the ledger's table of
+//! operations.
 
 macro_rules! check {
     ({}) => {};

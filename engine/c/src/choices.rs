@@ -1,4 +1,6 @@
-//! Clients for other needs: payments to other regions, reads without the leader, writes with more copies.
+//! C functions that create clients with special options.
+//!
+//! Such clients can pay to other regions, read from followers, or wait for more copies of a write.
 
 #![expect(unsafe_code, reason = "C hands over pointers")]
 
@@ -9,11 +11,12 @@ use engine::{Durability, Freshness, LedgerClient};
 
 use crate::{QuorateClient, QuorateStatus, QuorateTeller, connect, invalid, secured};
 
-/// As `quorate_connect_tls`, for a client whose chains may reach other regions. `addresses` are those that the nodes of its
-/// own region were given with `--tigerbeetle`. `certificates` is null for a connection without TLS.
+/// Connects like `quorate_connect_tls`, but through gateways, so that chains of linked transfers
+/// may reach other regions. `addresses` lists the `--tigerbeetle` addresses of the nodes in the
+/// client's own region. Pass null as `certificates` to connect without TLS.
 ///
 /// # Safety
-/// As `quorate_connect_tls`.
+/// The requirements of `quorate_connect_tls` apply.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorate_connect_to_gateways(
     cluster: u64,
@@ -21,7 +24,7 @@ pub unsafe extern "C" fn quorate_connect_to_gateways(
     certificates: *const c_char,
     client: *mut *mut QuorateClient,
 ) -> QuorateStatus {
-    // SAFETY: it is not null, and the caller says that it ends with a zero.
+    // SAFETY: the pointer is not null, and the caller guarantees a zero-terminated string.
     let folder = (!certificates.is_null()).then(|| unsafe { CStr::from_ptr(certificates) });
     let tls = match folder.map(secured::open).transpose() {
         Ok(tls) => tls,
@@ -35,8 +38,9 @@ pub unsafe extern "C" fn quorate_connect_to_gateways(
     }
 }
 
-/// Writes another client to `*chosen`, whose reads go to the nearest node and see every write that was answered `age_ms`
-/// before; with 0 a quorum confirms each read. Each of the two clients has to be closed.
+/// Writes a second client to `*chosen` that allows bounded staleness. Its reads go to the nearest
+/// node and see every write that was acknowledged at least `age_ms` milliseconds earlier. If
+/// `age_ms` is 0, a quorum confirms each read. Both clients must be closed.
 ///
 /// # Safety
 /// `client` is null or not closed yet; `chosen` is null or valid for writing a pointer.
@@ -54,7 +58,8 @@ pub unsafe extern "C" fn quorate_with_freshness(
     }
 }
 
-/// Writes another client to `*chosen`, whose writes are answered when they are durable on this many nodes.
+/// Writes a second client to `*chosen`, whose writes are acknowledged only when they are durable on
+/// `copies` nodes.
 ///
 /// # Safety
 /// `client` is null or not closed yet; `chosen` is null or valid for writing a pointer.
@@ -72,7 +77,8 @@ pub unsafe extern "C" fn quorate_with_copies(
     }
 }
 
-/// Writes another client to `*chosen`, whose writes are answered when they are durable on this node, too.
+/// Writes a second client to `*chosen`, whose writes are acknowledged only when they are durable
+/// both on a quorum and on `node`.
 ///
 /// # Safety
 /// `client` is null or not closed yet; `chosen` is null or valid for writing a pointer.
@@ -90,20 +96,22 @@ pub unsafe extern "C" fn quorate_with_copy_on(
     }
 }
 
+/// Derives a second client with `make` and writes it to `*chosen`.
+///
 /// # Safety
-/// As `quorate_with_freshness`.
+/// The requirements of `quorate_with_freshness` apply.
 unsafe fn choose(
     client: *const QuorateClient,
     chosen: *mut *mut QuorateClient,
     make: impl FnOnce(&LedgerClient) -> Result<LedgerClient, DemandError>,
 ) -> QuorateStatus {
-    // SAFETY: null or, as the caller guarantees, not closed yet.
+    // SAFETY: the caller guarantees that `client` is null or not closed yet.
     let Some(client) = unsafe { client.as_ref() }.filter(|_| !chosen.is_null()) else {
         return invalid("a pointer is null: the client, or where to write the other one");
     };
     match make(&client.0) {
         Ok(made) => {
-            // SAFETY: it is not null and, as the caller guarantees, valid for writing.
+            // SAFETY: `chosen` is not null, and the caller guarantees that it is valid for writing.
             unsafe { chosen.write(Box::into_raw(Box::new(QuorateTeller(made)))) };
             QuorateStatus::Ok
         }

@@ -1,8 +1,9 @@
-//! The ledger's client for programs in C: connect, create, look up, query, close.
+//! The ledger client for C programs.
 //!
-//! - Every call blocks until its reply arrives or its timeout passes; threads may share a client.
-//! - Records are those of the ledger, byte for byte (docs/ledger.md); the caller owns all memory.
-//! - A null pointer where none is allowed returns `Invalid`. All other pointers must be valid, as each call describes.
+//! - Every call blocks until its reply arrives or its timeout passes. Threads may share a client.
+//! - Records have the ledger's byte layout (docs/ledger.md), and the caller owns all memory.
+//! - A null pointer where none is allowed returns `Invalid`. All other pointers must be valid, as
+//!   each call describes.
 
 #![expect(unsafe_code, reason = "C hands over pointers and sizes")]
 
@@ -31,19 +32,20 @@ use crate::records::{
 #[repr(C)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum QuorateStatus {
-    /// Answered; each record's own status is in its result.
+    /// The cluster has answered. The status of each record is in that record's result.
     Ok = 0,
     /// A pointer is null, an address cannot be parsed, or the certificates cannot be used.
     Invalid = 1,
     /// The send queue is full: wait, then try again. Nothing was sent.
     Busy = 2,
-    /// More records than one request may have (8,189). Nothing was sent.
+    /// The call has more records than one request may have (8,189). Nothing was sent.
     TooMuch = 3,
     /// The outcome is unknown: repeat the call with the same ids.
     Unknown = 4,
     /// The cluster refuses the request, and would refuse it again.
     Refused = 5,
-    /// No reply within the timeout. The request may still be carried out: repeat it with the same ids.
+    /// No reply arrived within the timeout. The request may still be executed, so repeat it with
+    /// the same ids.
     TimedOut = 6,
     /// The client has ended; connect a new one.
     Closed = 7,
@@ -72,18 +74,20 @@ impl From<LedgerClientError> for QuorateStatus {
     }
 }
 
-/// Connects to the cluster with this number and writes the client to `*client`. `addresses` lists nodes as `IP:PORT`,
-/// separated by commas; one reachable node is enough, because the client learns the other addresses from it.
+/// Connects to the cluster with this number and writes the client to `*client`. `addresses` lists
+/// nodes as `IP:PORT`, separated by commas; one reachable node is enough, because the client learns
+/// the other addresses from it.
 ///
 /// # Safety
-/// `addresses` is null or a string that ends with a zero; `client` is null or valid for writing a pointer.
+/// `addresses` is null or a string that ends with a zero; `client` is null or valid for writing a
+/// pointer.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorate_connect(
     cluster: u64,
     addresses: *const c_char,
     client: *mut *mut QuorateClient,
 ) -> QuorateStatus {
-    // SAFETY: handed on, with the caller's words.
+    // SAFETY: the caller's guarantees are passed on.
     unsafe {
         connect(addresses, client, |addresses| {
             LedgerClient::connect(cluster, addresses)
@@ -91,10 +95,10 @@ pub unsafe extern "C" fn quorate_connect(
     }
 }
 
-/// Reads the addresses, and writes the client that was made for them to `*client`.
+/// Parses `addresses`, calls `connect` with them, and writes the resulting client to `*client`.
 ///
 /// # Safety
-/// As `quorate_connect`.
+/// The requirements of `quorate_connect` apply.
 unsafe fn connect(
     addresses: *const c_char,
     client: *mut *mut QuorateClient,
@@ -103,7 +107,7 @@ unsafe fn connect(
     if addresses.is_null() || client.is_null() {
         return invalid("a pointer is null: the addresses, or where to write the client");
     }
-    // SAFETY: it is not null and, as the caller guarantees, ends with a zero.
+    // SAFETY: `addresses` is not null, and the caller guarantees a zero-terminated string.
     let text = unsafe { CStr::from_ptr(addresses) };
     let parsed = text.to_str().ok().map(|text| {
         let words = text.split(',').map(str::trim);
@@ -114,7 +118,7 @@ unsafe fn connect(
     };
     match connect(&addresses) {
         Ok(connected) => {
-            // SAFETY: it is not null and, as the caller guarantees, valid for writing.
+            // SAFETY: `client` is not null, and the caller guarantees that it is valid for writing.
             unsafe { client.write(Box::into_raw(Box::new(QuorateTeller(connected)))) };
             QuorateStatus::Ok
         }
@@ -127,20 +131,21 @@ thread_local! {
     static LAST_ERROR: RefCell<String> = const { RefCell::new(String::new()) };
 }
 
-/// Saves the error's text for a later call, and returns its status.
+/// Saves the error's text for `quorate_last_error`, and returns the matching status.
 fn status_of(error: LedgerClientError) -> QuorateStatus {
     LAST_ERROR.set(error.to_string());
     error.into()
 }
 
-/// As [`status_of`], for what the caller handed over.
+/// Saves `why` for `quorate_last_error`, and returns the status for an invalid argument.
 fn invalid(why: &str) -> QuorateStatus {
     LAST_ERROR.set(why.to_owned());
     QuorateStatus::Invalid
 }
 
-/// Why the last call of this thread that did not succeed did not, in words: the cause of `NoNode` and `Refused` above all.
-/// Writes at most `capacity` bytes to `text`, the last of them zero, and returns how many the whole takes with its zero.
+/// Writes the error message of this thread's last failed call to `text`. The message gives, for
+/// example, the cause of `NoNode` or `Refused`. At most `capacity` bytes are written, including the
+/// terminating zero. Returns the size of the complete message, including its terminating zero.
 ///
 /// # Safety
 /// `text` is null or valid for writing `capacity` bytes.
@@ -150,9 +155,10 @@ pub unsafe extern "C" fn quorate_last_error(text: *mut c_char, capacity: usize) 
         if let Some(room) = capacity.checked_sub(1)
             && !text.is_null()
         {
-            // Cut between letters, not within one.
+            // Truncate at a UTF-8 character boundary.
             let count = error.floor_char_boundary(room);
-            // SAFETY: it is not null and, as the caller guarantees, has space for the bytes and a zero; it does not overlap.
+            // SAFETY: `text` is not null, and the caller guarantees space for `count` bytes and a
+            // zero. It does not overlap the saved message.
             unsafe {
                 std::ptr::copy_nonoverlapping(error.as_ptr().cast::<c_char>(), text, count);
                 text.add(count).write(0);
@@ -162,32 +168,35 @@ pub unsafe extern "C" fn quorate_last_error(text: *mut c_char, capacity: usize) 
     })
 }
 
-/// Ends a client. Null is allowed.
+/// Closes a client and frees it. Does nothing if `client` is null.
 ///
 /// # Safety
-/// `client` is null, or came from `quorate_connect` and is not closed yet; no other call is using it.
+/// `client` is null, or came from `quorate_connect` and is not closed yet; no other call is using
+/// it.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorate_close(client: *mut QuorateClient) {
     if !client.is_null() {
-        // SAFETY: it came from a box, and the caller closes it only once.
+        // SAFETY: the pointer came from `Box::into_raw`, and the caller closes it only once.
         drop(unsafe { Box::from_raw(client) });
     }
 }
 
-/// Bytes of records that can be sent before a call returns `Busy`; 0 for a null client.
+/// Returns how many bytes of records can be sent before a call returns `Busy`, or 0 for a null
+/// client.
 ///
 /// # Safety
 /// `client` is null or came from `quorate_connect` and is not closed yet.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorate_room(client: *const QuorateClient) -> usize {
-    // SAFETY: null or, as the caller guarantees, not closed yet.
+    // SAFETY: the caller guarantees that `client` is null or not closed yet.
     unsafe { client.as_ref() }.map_or(0, |client| client.0.room())
 }
 
 /// Creates `count` accounts; writes a result for each to `results`.
 ///
 /// # Safety
-/// `client` came from `quorate_connect` and is not closed yet; `accounts` and `results` have `count` elements each.
+/// `client` came from `quorate_connect` and is not closed yet; `accounts` and `results` have
+/// `count` elements each.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorate_create_accounts(
     client: *const QuorateClient,
@@ -212,7 +221,8 @@ pub unsafe extern "C" fn quorate_create_accounts(
 /// Creates `count` transfers; writes a result for each to `results`.
 ///
 /// # Safety
-/// `client` came from `quorate_connect` and is not closed yet; `transfers` and `results` have `count` elements each.
+/// `client` came from `quorate_connect` and is not closed yet; `transfers` and `results` have
+/// `count` elements each.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorate_create_transfers(
     client: *const QuorateClient,
@@ -237,8 +247,8 @@ pub unsafe extern "C" fn quorate_create_transfers(
 /// Looks up `count` ids. Writes the accounts that exist to `accounts` and their number to `*found`.
 ///
 /// # Safety
-/// `client` came from `quorate_connect` and is not closed yet; `ids` and `accounts` have `count` elements each, and `found`
-/// may be written.
+/// `client` came from `quorate_connect` and is not closed yet; `ids` and `accounts` have `count`
+/// elements each, and `found` may be written.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorate_lookup_accounts(
     client: *const QuorateClient,
@@ -262,11 +272,12 @@ pub unsafe extern "C" fn quorate_lookup_accounts(
     }
 }
 
-/// Looks up `count` ids. Writes the transfers that exist to `transfers` and their number to `*found`.
+/// Looks up `count` ids. Writes the transfers that exist to `transfers` and their number to
+/// `*found`.
 ///
 /// # Safety
-/// `client` came from `quorate_connect` and is not closed yet; `ids` and `transfers` have `count` elements each, and
-/// `found` may be written.
+/// `client` came from `quorate_connect` and is not closed yet; `ids` and `transfers` have `count`
+/// elements each, and `found` may be written.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorate_lookup_transfers(
     client: *const QuorateClient,
@@ -290,12 +301,12 @@ pub unsafe extern "C" fn quorate_lookup_transfers(
     }
 }
 
-/// Writes an account's transfers, in order of time, to `rows` and their number to `*found`. `capacity` is the size of `rows`
-/// and should be the filter's limit.
+/// Writes an account's transfers, in order of time, to `rows` and their number to `*found`.
+/// `capacity` is the size of `rows` and should be the filter's limit.
 ///
 /// # Safety
-/// `client` came from `quorate_connect` and is not closed yet; `filter` can be read; `rows` has `capacity` elements, and
-/// `found` may be written.
+/// `client` came from `quorate_connect` and is not closed yet; `filter` can be read; `rows` has
+/// `capacity` elements, and `found` may be written.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorate_account_transfers(
     client: *const QuorateClient,
@@ -319,12 +330,13 @@ pub unsafe extern "C" fn quorate_account_transfers(
     }
 }
 
-/// Writes an account's balance after each of its transfers to `rows` and their number to `*found`. Only accounts with the
-/// flag `history` have any. `capacity` is the size of `rows` and should be the filter's limit.
+/// Writes an account's balance after each of its transfers to `rows` and their number to `*found`.
+/// Only accounts with the flag `history` have any. `capacity` is the size of `rows` and should be
+/// the filter's limit.
 ///
 /// # Safety
-/// `client` came from `quorate_connect` and is not closed yet; `filter` can be read; `rows` has `capacity` elements, and
-/// `found` may be written.
+/// `client` came from `quorate_connect` and is not closed yet; `filter` can be read; `rows` has
+/// `capacity` elements, and `found` may be written.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorate_account_balances(
     client: *const QuorateClient,
@@ -348,12 +360,12 @@ pub unsafe extern "C" fn quorate_account_balances(
     }
 }
 
-/// Writes the balances of accounts at `count` moments, at most 256, to `rows` and their number to `*found`. Accounts that did
-/// not exist at the moment are left out.
+/// Writes the balances of accounts at `count` moments, at most 256, to `rows` and their number to
+/// `*found`. Accounts that did not exist at the moment are left out.
 ///
 /// # Safety
-/// `client` came from `quorate_connect` and is not closed yet; `moments` and `rows` have `count` elements each, and `found`
-/// may be written.
+/// `client` came from `quorate_connect` and is not closed yet; `moments` and `rows` have `count`
+/// elements each, and `found` may be written.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorate_balances_at(
     client: *const QuorateClient,
@@ -371,12 +383,13 @@ pub unsafe extern "C" fn quorate_balances_at(
     }
 }
 
-/// Writes an account's sums by period to `rows` and their number to `*found`. `capacity` is the size of `rows` and should be
-/// the filter's limit. If `next` of the last one is not 0, use it as `timestamp_min` of the next call.
+/// Writes an account's sums by period to `rows` and their number to `*found`. `capacity` is the
+/// size of `rows` and should be the filter's limit. If `next` of the last one is not 0, use it as
+/// `timestamp_min` of the next call.
 ///
 /// # Safety
-/// `client` came from `quorate_connect` and is not closed yet; `filter` can be read; `rows` has `capacity` elements, and
-/// `found` may be written.
+/// `client` came from `quorate_connect` and is not closed yet; `filter` can be read; `rows` has
+/// `capacity` elements, and `found` may be written.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorate_account_sums(
     client: *const QuorateClient,
@@ -400,10 +413,12 @@ pub unsafe extern "C" fn quorate_account_sums(
     }
 }
 
-/// Sets how far `count` accounts may go beyond their own money; writes a result for each to `results`.
+/// Applies `count` changes of credit limits, and writes a result for each to `results`. A credit
+/// limit is the amount by which an account may be overdrawn.
 ///
 /// # Safety
-/// `client` came from `quorate_connect` and was not closed yet; `changes` and `results` have `count` elements each.
+/// `client` came from `quorate_connect` and is not closed yet; `changes` and `results` have `count`
+/// elements each.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorate_set_credit_limits(
     client: *const QuorateClient,
@@ -412,7 +427,7 @@ pub unsafe extern "C" fn quorate_set_credit_limits(
     results: *mut QuorateResult,
     timeout_ms: u64,
 ) -> QuorateStatus {
-    // SAFETY: handed on, with the caller's words.
+    // SAFETY: the caller's guarantees are passed on.
     unsafe {
         create(
             client,
@@ -425,12 +440,13 @@ pub unsafe extern "C" fn quorate_set_credit_limits(
     }
 }
 
-/// Writes changes of an account's credit limit, the newest first, to `rows`: at most `capacity`, which should be the filter's
-/// limit, and their number to `*found`. The first one is in force.
+/// Writes the changes of an account's credit limit, newest first, to `rows` and their number to
+/// `*found`. The first row is the limit in force. `capacity` is the size of `rows` and should be
+/// the filter's limit.
 ///
 /// # Safety
-/// `client` came from `quorate_connect` and was not closed yet; `filter` can be read; `rows` has `capacity` elements, and
-/// `found` may be written.
+/// `client` came from `quorate_connect` and is not closed yet; `filter` can be read; `rows` has
+/// `capacity` elements, and `found` may be written.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorate_credit_limits(
     client: *const QuorateClient,
@@ -440,7 +456,7 @@ pub unsafe extern "C" fn quorate_credit_limits(
     found: *mut usize,
     timeout_ms: u64,
 ) -> QuorateStatus {
-    // SAFETY: handed on, with the caller's words.
+    // SAFETY: the caller's guarantees are passed on.
     unsafe {
         select(
             client,
@@ -454,11 +470,12 @@ pub unsafe extern "C" fn quorate_credit_limits(
     }
 }
 
-/// Writes accounts by their fields, in order of time, to `rows`: at most `capacity`, which should be the filter's limit, and their number to `*found`.
+/// Finds accounts by their fields. Writes them, in order of time, to `rows` and their number to
+/// `*found`. `capacity` is the size of `rows` and should be the filter's limit.
 ///
 /// # Safety
-/// `client` came from `quorate_connect` and is not closed yet; `filter` can be read; `rows` has `capacity` elements, and
-/// `found` may be written.
+/// `client` came from `quorate_connect` and is not closed yet; `filter` can be read; `rows` has
+/// `capacity` elements, and `found` may be written.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorate_query_accounts(
     client: *const QuorateClient,
@@ -482,12 +499,12 @@ pub unsafe extern "C" fn quorate_query_accounts(
     }
 }
 
-/// Finds transfers by their fields. Writes them, in order of time, to `rows` and their number to `*found`. `capacity` is the
-/// size of `rows` and should be the filter's limit.
+/// Finds transfers by their fields. Writes them, in order of time, to `rows` and their number to
+/// `*found`. `capacity` is the size of `rows` and should be the filter's limit.
 ///
 /// # Safety
-/// `client` came from `quorate_connect` and is not closed yet; `filter` can be read; `rows` has `capacity` elements, and
-/// `found` may be written.
+/// `client` came from `quorate_connect` and is not closed yet; `filter` can be read; `rows` has
+/// `capacity` elements, and `found` may be written.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorate_query_transfers(
     client: *const QuorateClient,
@@ -511,11 +528,12 @@ pub unsafe extern "C" fn quorate_query_transfers(
     }
 }
 
-/// Writes transfers by their fields and their amount, in order of time, to `rows`: at most `capacity`, which should be the filter's limit, and their number to `*found`.
+/// Finds transfers by their fields and their amount. Writes them, in order of time, to `rows` and
+/// their number to `*found`. `capacity` is the size of `rows` and should be the filter's limit.
 ///
 /// # Safety
-/// `client` came from `quorate_connect` and was not closed yet; `filter` can be read; `rows` has `capacity` elements, and
-/// `found` may be written.
+/// `client` came from `quorate_connect` and is not closed yet; `filter` can be read; `rows` has
+/// `capacity` elements, and `found` may be written.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorate_find_transfers(
     client: *const QuorateClient,
@@ -525,7 +543,7 @@ pub unsafe extern "C" fn quorate_find_transfers(
     found: *mut usize,
     timeout_ms: u64,
 ) -> QuorateStatus {
-    // SAFETY: handed on, with the caller's words.
+    // SAFETY: the caller's guarantees are passed on.
     unsafe {
         select(
             client,
@@ -539,10 +557,10 @@ pub unsafe extern "C" fn quorate_find_transfers(
     }
 }
 
-/// Creates what the array holds.
+/// Sends `count` events with the given client method, and writes one result per event to `results`.
 ///
 /// # Safety
-/// As for the public functions that use it.
+/// The requirements of the calling public function apply.
 unsafe fn create<C, T>(
     client: *const QuorateClient,
     events: *const C,
@@ -618,10 +636,11 @@ where
     }
 }
 
-/// The caller's array, as the ledger's records; `None` for null.
+/// Views the caller's array as a slice of ledger records. Returns `None` if the pointer is null and
+/// `count` is not 0.
 ///
 /// # Safety
-/// Null, or `count` elements that can be read for as long as the result is used.
+/// `array` is null, or has `count` elements that stay readable while the result is used.
 unsafe fn view<'a, C, T>(array: *const C, count: usize) -> Option<&'a [T]>
 where
     T: FromBytes + Immutable + KnownLayout + Unaligned,
@@ -630,7 +649,8 @@ where
     if array.is_null() {
         return (count == 0).then_some(&[]);
     }
-    // SAFETY: it is not null and, as the caller guarantees, has `count` elements; records of alignment 1 need no alignment.
+    // SAFETY: `array` is not null, and the caller guarantees `count` elements. `T` has alignment 1,
+    // so every address is aligned.
     Some(unsafe { std::slice::from_raw_parts(array.cast::<T>(), count) })
 }
 
@@ -647,7 +667,7 @@ unsafe fn call<T, R>(
 where
     R: FromBytes + Immutable + KnownLayout + Unaligned + Clone,
 {
-    // SAFETY: null or, as the caller guarantees, not closed yet.
+    // SAFETY: the caller guarantees that `client` is null or not closed yet.
     let client = unsafe { client.as_ref() };
     let (Some(client), Some(events)) = (client, events) else {
         return Err(invalid("a pointer is null: the client, or what to send"));
@@ -660,7 +680,8 @@ where
 /// Writes a reply to the caller's array.
 ///
 /// # Safety
-/// `array` is null or valid for writing `capacity` elements; `found` is `None`, null or valid for writing.
+/// `array` is null or valid for writing `capacity` elements; `found` is `None`, null or valid for
+/// writing.
 unsafe fn into_array<C, R: IntoBytes + Immutable>(
     answer: Result<Vec<R>, QuorateStatus>,
     array: *mut C,
@@ -677,11 +698,12 @@ unsafe fn into_array<C, R: IntoBytes + Immutable>(
     }
     let count = rows.len().min(capacity);
     if count > 0 {
-        // SAFETY: there are `count` rows, the caller's array has space for as many, and the two do not overlap.
+        // SAFETY: there are `count` rows, the caller's array has space for as many, and the two do
+        // not overlap.
         unsafe { std::ptr::copy_nonoverlapping(rows.as_ptr().cast::<C>(), array, count) };
     }
     if let Some(found) = found {
-        // SAFETY: it is not null and, as the caller guarantees, valid for writing.
+        // SAFETY: `found` is not null, and the caller guarantees that it is valid for writing.
         unsafe { found.write(count) };
     }
     QuorateStatus::Ok

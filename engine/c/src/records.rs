@@ -1,4 +1,7 @@
-//! The ledger's records for C: the same bytes, with natural alignment. Little-endian machines only.
+//! The ledger's records as C structs.
+//!
+//! They have the same bytes as the Rust records, with natural alignment. Only little-endian
+//! machines are supported.
 
 use ledger::account::{Account, AccountBalance};
 use ledger::credit_limit::{CreditLimit, CreditLimitFilter};
@@ -9,13 +12,13 @@ use ledger::transfer::Transfer;
 
 const _: () = assert!(cfg!(target_endian = "little"));
 
-/// A number of 128 bits.
+/// An unsigned 128-bit integer.
 #[repr(C)]
 #[derive(Clone, Copy, Debug)]
 pub struct QuorateU128 {
-    /// Its lower half.
+    /// The lower 64 bits.
     pub low: u64,
-    /// Its upper half.
+    /// The upper 64 bits.
     pub high: u64,
 }
 
@@ -69,11 +72,11 @@ pub struct QuorateTransfer {
 #[repr(C)]
 #[derive(Clone, Copy, Debug)]
 pub struct QuorateResult {
-    /// When it was created or refused.
+    /// The time at which the record was created or refused, in nanoseconds since the Unix epoch.
     pub timestamp: u64,
     /// The status's number; docs/ledger.md lists them.
     pub status: u32,
-    /// Zero.
+    /// Always zero.
     pub reserved: u32,
 }
 
@@ -133,7 +136,7 @@ pub struct QuorateQueryFilter {
     pub flags: u32,
 }
 
-/// Which transfers, by their amount as well; an `amount_max` of 0 is no bound.
+/// Selects transfers by their fields and their amount. An `amount_max` of 0 means no upper bound.
 #[repr(C)]
 #[derive(Clone, Copy, Debug)]
 #[expect(
@@ -176,7 +179,7 @@ pub struct QuorateBalanceAt {
     pub changed: u64,
 }
 
-/// Selects an account, a time and the length of the periods.
+/// Selects an account, a time range, and the length of the periods to sum over.
 #[repr(C)]
 #[derive(Clone, Copy, Debug)]
 #[expect(
@@ -231,7 +234,7 @@ pub struct QuorateCreditLimit {
     pub reserved: u32,
 }
 
-/// Which changes of an account's credit limit.
+/// Selects changes of an account's credit limit.
 #[repr(C)]
 #[derive(Clone, Copy, Debug)]
 #[expect(
@@ -245,7 +248,8 @@ pub struct QuorateCreditLimitFilter {
     pub reserved: u32,
 }
 
-// The same sizes, and the last field of each where the ledger has it: so are all before it.
+// Check that each C struct has the size of its ledger record, and that a late field has the same
+// offset in both. The fields before it then match as well.
 const _: () = {
     use std::mem::offset_of;
     assert!(size_of::<QuorateAccount>() == size_of::<Account>());

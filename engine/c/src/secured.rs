@@ -1,4 +1,4 @@
-//! The same client over TLS, with the certificates of a folder.
+//! The C function that connects a client over TLS.
 
 #![expect(unsafe_code, reason = "C hands over pointers")]
 
@@ -11,13 +11,14 @@ use engine::tls::Tls;
 
 use crate::{QuorateClient, QuorateStatus, connect, invalid};
 
-/// As `quorate_connect`, over TLS. `certificates` is the folder that `quorate cert add client NAME` made, with `cert.pem`,
-/// `key.pem` and `nodes.pem`; files that are exchanged in it later are taken up. `Invalid` if they cannot be used:
-/// `quorate_last_error` says why.
+/// Connects like `quorate_connect`, but over TLS. `certificates` is the folder that
+/// `quorate cert add client NAME` created, with `cert.pem`, `key.pem` and `nodes.pem`. The client
+/// reloads these files when they are replaced. Returns `Invalid` if they cannot be used, and
+/// `quorate_last_error` then gives the reason.
 ///
 /// # Safety
-/// `addresses` and `certificates` are null or strings that end with a zero; `client` is null or points to where a pointer may be
-/// written.
+/// `addresses` and `certificates` are null or zero-terminated strings; `client` is null or valid
+/// for writing a pointer.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorate_connect_tls(
     cluster: u64,
@@ -28,12 +29,12 @@ pub unsafe extern "C" fn quorate_connect_tls(
     if certificates.is_null() {
         return invalid("a pointer is null: the folder of the certificates");
     }
-    // SAFETY: it is not null, and the caller says that it ends with a zero.
+    // SAFETY: the pointer is not null, and the caller guarantees a zero-terminated string.
     let tls = match open(unsafe { CStr::from_ptr(certificates) }) {
         Ok(tls) => tls,
         Err(status) => return status,
     };
-    // SAFETY: handed on, with the caller's words.
+    // SAFETY: the caller's guarantees are passed on.
     unsafe {
         connect(addresses, client, |addresses| {
             LedgerClient::connect_with_tls(cluster, addresses, tls)
@@ -41,7 +42,7 @@ pub unsafe extern "C" fn quorate_connect_tls(
     }
 }
 
-/// The certificates in a folder.
+/// Loads the TLS certificates from a folder.
 pub(crate) fn open(folder: &CStr) -> Result<Tls, QuorateStatus> {
     let opened = Tls::open(Path::new(OsStr::from_bytes(folder.to_bytes())));
     opened.map_err(|error| invalid(&error.to_string()))

@@ -1,4 +1,5 @@
-//! The header is what the source says, and a C program moves money through a real node.
+//! Tests that the C header matches the source, and that C programs can move money through a real
+//! node.
 
 #[path = "../../../net/tests/authority.rs"]
 #[expect(dead_code, reason = "signs for the tests of connections, too")]
@@ -19,7 +20,7 @@ use ledger::ledger::Ledger;
 use crate::authority::Authorities;
 
 mod world {
-    /// For which the certificates are.
+    /// The cluster number for which the test certificates are issued.
     pub(crate) const CLUSTER: u64 = 5;
 }
 
@@ -47,7 +48,8 @@ fn the_header_is_what_the_source_says() {
     );
 }
 
-/// A node in this process; three consecutive tries at a port that somebody else takes meanwhile.
+/// Starts a node in this process. Tries up to three ports, because another process may take a free
+/// port first.
 fn node(dir: &Path, security: &Security, groups: u64) -> (Node, SocketAddr) {
     for attempt in 0..3 {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
@@ -96,7 +98,7 @@ fn why_a_call_failed_is_told_in_words() {
     let mut client = std::ptr::null_mut();
     let mut text = [1_u8; 24];
     #[expect(unsafe_code, reason = "as a program in C calls it")]
-    // SAFETY: the address ends with a zero, and both places may be written.
+    // SAFETY: the address is zero-terminated, and both output pointers are valid for writing.
     let (status, whole) = unsafe {
         let status = quorate::quorate_connect(5, address.as_ptr(), &raw mut client);
         let whole = quorate::quorate_last_error(text.as_mut_ptr().cast(), text.len());
@@ -112,7 +114,7 @@ fn an_address_that_is_none_is_told_in_words() {
     let mut client = std::ptr::null_mut();
     let mut text = [0_u8; 100];
     #[expect(unsafe_code, reason = "as a program in C calls it")]
-    // SAFETY: the address ends with a zero, and both places may be written.
+    // SAFETY: the address is zero-terminated, and both output pointers are valid for writing.
     let status = unsafe {
         let status = quorate::quorate_connect(5, c"nonsense".as_ptr(), &raw mut client);
         quorate::quorate_last_error(text.as_mut_ptr().cast(), text.len());
@@ -127,7 +129,7 @@ fn a_folder_without_certificates_is_told_in_words() {
     let mut client = std::ptr::null_mut();
     let mut text = [0_u8; 100];
     #[expect(unsafe_code, reason = "as a program in C calls it")]
-    // SAFETY: the strings end with a zero, and both places may be written.
+    // SAFETY: the strings are zero-terminated, and both output pointers are valid for writing.
     let status = unsafe {
         let (address, folder) = (c"127.0.0.1:1".as_ptr(), c"/nowhere".as_ptr());
         let status = quorate::secured::quorate_connect_tls(5, address, folder, &raw mut client);
@@ -141,7 +143,7 @@ fn a_folder_without_certificates_is_told_in_words() {
 /// Compiles a program in C against the header and the library, into a folder.
 fn compile(source: &str, folder: &Path) -> Command {
     let program = folder.join("program");
-    // The library lies where its tests lie: target/debug/deps.
+    // Cargo puts the library next to the test binary, in target/debug/deps.
     let test = std::env::current_exe().expect("it runs");
     let library = test.parent().expect("a folder").to_owned();
     let compiled = Command::new("cc")
@@ -189,7 +191,7 @@ fn a_program_in_c_pays_over_two_groups_and_reads_the_past() {
     node.stop().expect("it stops in order");
 }
 
-/// Writes what a holder gets into a folder.
+/// Writes the certificates and the key of `holder` to a new subfolder, and returns its path.
 fn certificates(authorities: &Authorities, holder: &str, folder: &Path) -> PathBuf {
     let folder = folder.join(holder.replace('/', "-"));
     fs::create_dir(&folder).expect("a new folder");

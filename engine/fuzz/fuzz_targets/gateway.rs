@@ -1,4 +1,5 @@
-//! Arbitrary bytes as a request at the gateway: no panic, and every event goes to one place.
+//! Fuzzes the gateway with arbitrary requests: it must not panic, and must route every event
+//! exactly once.
 
 #![no_main]
 

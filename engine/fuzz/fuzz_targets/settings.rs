@@ -1,4 +1,4 @@
-//! Any text as a layout, a folder's description, options, an address and a size.
+//! Fuzzes the parsers of layouts, data folder descriptions, options, addresses and sizes.
 
 #![no_main]
 

@@ -1,13 +1,17 @@
 //! The ledger: accounts, transfers and their rules, as a deterministic state machine.
 //!
-//! A [`ledger::Ledger`] takes committed commands ([`raft::state_machine::StateMachine`]); each is a request as the client
-//! sent it, an [`instruction`] with a body of 128-byte events that is read in place. Events are checked in order by rules
-//! with a documented precedence ([`status`]); a valid one is stored as a row and moves the balances of two accounts.
-//! Operations, layouts and status numbers are TigerBeetle 0.17's; `docs/ledger.md` lists the additions.
+//! A [`ledger::Ledger`] applies committed commands ([`raft::state_machine::StateMachine`]). Each
+//! command is a request exactly as the client sent it: an [`instruction`] whose body is an array of
+//! 128-byte events, which are read without copying. Events are validated in order, by rules with a
+//! documented precedence ([`status`]). A valid transfer is stored as a row and changes the balances
+//! of two accounts. Operations, record layouts and status numbers are those of TigerBeetle 0.17,
+//! and `docs/ledger.md` lists the additions.
 //!
-//! - The ledger uses no clock, disk, network or other group; its owner may provide other memory for accounts.
-//! - [`limits::Limits`] bounds everything; a full table is a status.
-//! - A customer's mistake is a status in the reply, never an error or a panic.
+//! - The ledger uses no clock, disk, network or other group. Its owner may provide the memory in
+//!   which accounts are stored.
+//! - [`limits::Limits`] bounds every table. An event that finds a table full is refused with a
+//!   status.
+//! - An invalid event gets a status in the reply, and never causes an error or a panic.
 
 pub mod account;
 mod account_blocks;

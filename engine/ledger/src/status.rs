@@ -1,8 +1,12 @@
-//! The status of one event: created, or the first rule that it broke.
+//! The status of one event, which is either `created` or the first rule that the event broke.
 //!
-//! - Numbers are TigerBeetle 0.17's. Quorate's own begin at 1001.
-//! - Variants are in order of precedence: if several rules are broken, the first one listed is the status.
-//! - A status is an outcome, not an error: it depends on the log alone and is the same on every replica.
+//! - The numbers are those of TigerBeetle 0.17. Quorate's additional statuses begin at 1001.
+//! - Variants are in order of precedence: if an event breaks several rules, it gets the first
+//!   status listed.
+//! - A status is an outcome, not an error: it depends on the log alone and is the same on every
+//!   replica.
+//! - Some failures *spend the id*: the ledger remembers the id as failed, and refuses every retry
+//!   with it.
 
 use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -20,13 +24,13 @@ macro_rules! statuses {
             /// Every status, in order of precedence.
             pub const ALL: &[Self] = &[$(Self::$variant,)*];
 
-            /// The number on the wire.
+            /// Returns the number that represents this status on the wire.
             #[must_use]
             pub const fn number(self) -> u32 {
                 self as u32
             }
 
-            /// The status of a number on the wire.
+            /// Returns the status with this wire number, if there is one.
             #[must_use]
             pub const fn from_number(number: u32) -> Option<Self> {
                 match number {
@@ -35,7 +39,7 @@ macro_rules! statuses {
                 }
             }
 
-            /// Its name, as in the documentation.
+            /// Returns the name that the documentation uses, such as `linked_event_failed`.
             #[must_use]
             pub const fn name(self) -> &'static str {
                 match self {
@@ -49,17 +53,17 @@ macro_rules! statuses {
 statuses! {
     /// The answer to one event of `create_accounts`.
     CreateAccountStatus {
-        /// It exists from this moment on.
+        /// The account was created.
         Created = 0xFFFF_FFFF, "created";
         /// Another event of its chain failed.
         LinkedEventFailed = 1, "linked_event_failed";
-        /// The last event of the request is linked to nothing.
+        /// The last event of the request has the flag `linked`, so its chain has no end.
         LinkedEventChainOpen = 2, "linked_event_chain_open";
         /// The request's first event is imported, this one is not.
         ImportedEventExpected = 22, "imported_event_expected";
         /// This event is imported, the request's first is not.
         ImportedEventNotExpected = 23, "imported_event_not_expected";
-        /// Only an imported event brings its timestamp.
+        /// The timestamp is not 0. Only an imported event may set its timestamp.
         TimestampMustBeZero = 3, "timestamp_must_be_zero";
         /// The timestamp is 0 or above 2^63 - 1.
         ImportedEventTimestampOutOfRange = 24, "imported_event_timestamp_out_of_range";
@@ -67,7 +71,7 @@ statuses! {
         ImportedEventTimestampMustNotAdvance = 25, "imported_event_timestamp_must_not_advance";
         /// The reserved field is not zero.
         ReservedField = 4, "reserved_field";
-        /// A flag without a meaning is set.
+        /// An undefined flag is set.
         ReservedFlag = 5, "reserved_flag";
         /// The id is 0.
         IdMustNotBeZero = 6, "id_must_not_be_zero";
@@ -85,25 +89,26 @@ statuses! {
         ExistsWithDifferentLedger = 19, "exists_with_different_ledger";
         /// The id is taken by an account with another code.
         ExistsWithDifferentCode = 20, "exists_with_different_code";
-        /// The very same account exists already.
+        /// An identical account exists already.
         Exists = 21, "exists";
-        /// Quorate's own: the group holds as many accounts as it was configured for.
+        /// The group has reached its limit of accounts. TigerBeetle does not have this status.
         AccountsFull = 1001, "accounts_full";
         /// Both balance limits are set.
         FlagsAreMutuallyExclusive = 8, "flags_are_mutually_exclusive";
-        /// A new account has no balance.
+        /// `debits_pending` is not 0. A new account must have no balance.
         DebitsPendingMustBeZero = 9, "debits_pending_must_be_zero";
-        /// A new account has no balance.
+        /// `debits_posted` is not 0. A new account must have no balance.
         DebitsPostedMustBeZero = 10, "debits_posted_must_be_zero";
-        /// A new account has no balance.
+        /// `credits_pending` is not 0. A new account must have no balance.
         CreditsPendingMustBeZero = 11, "credits_pending_must_be_zero";
-        /// A new account has no balance.
+        /// `credits_posted` is not 0. A new account must have no balance.
         CreditsPostedMustBeZero = 12, "credits_posted_must_be_zero";
         /// The ledger is 0.
         LedgerMustNotBeZero = 13, "ledger_must_not_be_zero";
         /// The code is 0.
         CodeMustNotBeZero = 14, "code_must_not_be_zero";
-        /// The timestamp is not above every account's, or a transfer has it.
+        /// The imported timestamp is not later than that of every existing account, or it equals
+        /// the timestamp of a transfer.
         ImportedEventTimestampMustNotRegress = 26, "imported_event_timestamp_must_not_regress";
     }
 }
@@ -111,23 +116,23 @@ statuses! {
 statuses! {
     /// The answer to one event of `create_transfers`.
     CreateTransferStatus {
-        /// It exists from this moment on.
+        /// The transfer was created.
         Created = 0xFFFF_FFFF, "created";
         /// Another event of its chain failed.
         LinkedEventFailed = 1, "linked_event_failed";
-        /// The last event of the request is linked to nothing.
+        /// The last event of the request has the flag `linked`, so its chain has no end.
         LinkedEventChainOpen = 2, "linked_event_chain_open";
         /// The request's first event is imported, this one is not.
         ImportedEventExpected = 56, "imported_event_expected";
         /// This event is imported, the request's first is not.
         ImportedEventNotExpected = 57, "imported_event_not_expected";
-        /// Only an imported event brings its timestamp.
+        /// The timestamp is not 0. Only an imported event may set its timestamp.
         TimestampMustBeZero = 3, "timestamp_must_be_zero";
         /// The timestamp is 0 or above 2^63 - 1.
         ImportedEventTimestampOutOfRange = 58, "imported_event_timestamp_out_of_range";
         /// The timestamp is not in the past.
         ImportedEventTimestampMustNotAdvance = 59, "imported_event_timestamp_must_not_advance";
-        /// A flag without a meaning is set.
+        /// An undefined flag is set.
         ReservedFlag = 4, "reserved_flag";
         /// The id is 0.
         IdMustNotBeZero = 5, "id_must_not_be_zero";
@@ -155,11 +160,12 @@ statuses! {
         ExistsWithDifferentLedger = 67, "exists_with_different_ledger";
         /// The id is taken by a transfer with another code.
         ExistsWithDifferentCode = 45, "exists_with_different_code";
-        /// The very same transfer exists already.
+        /// An identical transfer exists already.
         Exists = 46, "exists";
-        /// The id failed once for a passing reason and is spent.
+        /// An earlier transfer with this id failed for a transient reason, so the id cannot be used
+        /// again.
         IdAlreadyFailed = 68, "id_already_failed";
-        /// Quorate's own: the group holds as many transfers as it was configured for.
+        /// The group has reached its limit of transfers. TigerBeetle does not have this status.
         TransfersFull = 1002, "transfers_full";
         /// The flags contradict each other.
         FlagsAreMutuallyExclusive = 7, "flags_are_mutually_exclusive";
@@ -171,33 +177,33 @@ statuses! {
         CreditAccountIdMustNotBeZero = 10, "credit_account_id_must_not_be_zero";
         /// The credit account's id is 2^128 - 1.
         CreditAccountIdMustNotBeIntMax = 11, "credit_account_id_must_not_be_int_max";
-        /// An account cannot deal with itself.
+        /// The debit account and the credit account are the same.
         AccountsMustBeDifferent = 12, "accounts_must_be_different";
-        /// Only a post or a void names a pending transfer.
+        /// `pending_id` is set, but the transfer neither posts nor voids a pending transfer.
         PendingIdMustBeZero = 13, "pending_id_must_be_zero";
-        /// A post or a void names a pending transfer.
+        /// The transfer posts or voids a pending transfer, but `pending_id` is 0.
         PendingIdMustNotBeZero = 14, "pending_id_must_not_be_zero";
         /// The pending id is 2^128 - 1.
         PendingIdMustNotBeIntMax = 15, "pending_id_must_not_be_int_max";
-        /// A transfer cannot resolve itself.
+        /// `pending_id` equals the transfer's own id.
         PendingIdMustBeDifferent = 16, "pending_id_must_be_different";
-        /// Only a pending transfer expires.
+        /// The transfer has a timeout but is not pending.
         TimeoutReservedForPendingTransfer = 17, "timeout_reserved_for_pending_transfer";
-        /// Only a pending transfer closes an account.
+        /// The transfer closes an account but is not pending.
         ClosingTransferMustBePending = 64, "closing_transfer_must_be_pending";
         /// The ledger is 0.
         LedgerMustNotBeZero = 19, "ledger_must_not_be_zero";
         /// The code is 0.
         CodeMustNotBeZero = 20, "code_must_not_be_zero";
-        /// There is no such debit account. Spends the id.
+        /// The debit account does not exist. The transfer's id cannot be used again.
         DebitAccountNotFound = 21, "debit_account_not_found";
-        /// There is no such credit account. Spends the id.
+        /// The credit account does not exist. The transfer's id cannot be used again.
         CreditAccountNotFound = 22, "credit_account_not_found";
-        /// The accounts are of two ledgers.
+        /// The two accounts belong to different ledgers.
         AccountsMustHaveTheSameLedger = 23, "accounts_must_have_the_same_ledger";
-        /// The accounts are of one ledger, the transfer of another.
+        /// The transfer's ledger differs from the ledger of its accounts.
         TransferMustHaveTheSameLedgerAsAccounts = 24, "transfer_must_have_the_same_ledger_as_accounts";
-        /// There is no such pending transfer. Spends the id.
+        /// No transfer has the id `pending_id`. The transfer's own id cannot be used again.
         PendingTransferNotFound = 25, "pending_transfer_not_found";
         /// The transfer to resolve was never pending.
         PendingTransferNotPending = 26, "pending_transfer_not_pending";
@@ -209,9 +215,10 @@ statuses! {
         PendingTransferHasDifferentLedger = 29, "pending_transfer_has_different_ledger";
         /// The pending transfer has another code.
         PendingTransferHasDifferentCode = 30, "pending_transfer_has_different_code";
-        /// More than was reserved.
+        /// The amount to post is larger than the pending amount.
         ExceedsPendingTransferAmount = 31, "exceeds_pending_transfer_amount";
-        /// A void releases all that was reserved.
+        /// The amount to void differs from the pending amount. A void always releases the full
+        /// amount.
         PendingTransferHasDifferentAmount = 32, "pending_transfer_has_different_amount";
         /// The pending transfer was posted.
         PendingTransferAlreadyPosted = 33, "pending_transfer_already_posted";
@@ -219,17 +226,18 @@ statuses! {
         PendingTransferAlreadyVoided = 34, "pending_transfer_already_voided";
         /// The pending transfer has expired.
         PendingTransferExpired = 35, "pending_transfer_expired";
-        /// The timestamp is not above every transfer's, or an account has it.
+        /// The imported timestamp is not later than that of every existing transfer, or it equals
+        /// the timestamp of an account.
         ImportedEventTimestampMustNotRegress = 60, "imported_event_timestamp_must_not_regress";
         /// The transfer is older than its debit account.
         ImportedEventTimestampMustPostdateDebitAccount = 61, "imported_event_timestamp_must_postdate_debit_account";
         /// The transfer is older than its credit account.
         ImportedEventTimestampMustPostdateCreditAccount = 62, "imported_event_timestamp_must_postdate_credit_account";
-        /// An imported transfer never expires.
+        /// The transfer is imported and has a timeout. Imported transfers cannot expire.
         ImportedEventTimeoutMustBeZero = 63, "imported_event_timeout_must_be_zero";
-        /// The debit account is closed. Spends the id.
+        /// The debit account is closed. The transfer's id cannot be used again.
         DebitAccountAlreadyClosed = 65, "debit_account_already_closed";
-        /// The credit account is closed. Spends the id.
+        /// The credit account is closed. The transfer's id cannot be used again.
         CreditAccountAlreadyClosed = 66, "credit_account_already_closed";
         /// The debit account's pending debits would pass 2^128 - 1.
         OverflowsDebitsPending = 47, "overflows_debits_pending";
@@ -239,27 +247,31 @@ statuses! {
         OverflowsDebitsPosted = 49, "overflows_debits_posted";
         /// The credit account's posted credits would pass 2^128 - 1.
         OverflowsCreditsPosted = 50, "overflows_credits_posted";
-        /// The debit account's debits together would pass 2^128 - 1.
+        /// The sum of the debit account's pending and posted debits would exceed 2^128 - 1.
         OverflowsDebits = 51, "overflows_debits";
-        /// The credit account's credits together would pass 2^128 - 1.
+        /// The sum of the credit account's pending and posted credits would exceed 2^128 - 1.
         OverflowsCredits = 52, "overflows_credits";
-        /// The transfer would expire after 2^63 - 1.
+        /// The transfer's expiry time would exceed the largest timestamp, 2^63 - 1.
         OverflowsTimeout = 53, "overflows_timeout";
-        /// The debit account's limit forbids it. Spends the id.
+        /// The debit account's debits would exceed its credits by more than it allows. The
+        /// transfer's id cannot be used again.
         ExceedsCredits = 54, "exceeds_credits";
-        /// The credit account's limit forbids it. Spends the id.
+        /// The credit account's credits would exceed its debits by more than it allows. The
+        /// transfer's id cannot be used again.
         ExceedsDebits = 55, "exceeds_debits";
-        /// Quorate's own: the group holds as many unresolved pending transfers as it was configured for.
+        /// The group has reached its limit of unresolved pending transfers. TigerBeetle does not
+        /// have this status.
         PendingsFull = 1003, "pendings_full";
     }
 }
 
 statuses! {
-    /// The answer to one event of `set_credit_limits`. Numbers that `create_transfers` has as well mean the same.
+    /// The answer to one event of `set_credit_limits`. A number that `create_transfers` also uses
+    /// has the corresponding meaning.
     CreditLimitStatus {
         /// The limit is in force from this moment on.
         Created = 0xFFFF_FFFF, "created";
-        /// The moment is not the client's choice.
+        /// The timestamp is not 0. The ledger assigns the timestamp.
         TimestampMustBeZero = 3, "timestamp_must_be_zero";
         /// The reserved field is not zero.
         ReservedField = 4, "reserved_field";
@@ -267,28 +279,31 @@ statuses! {
         IdMustNotBeZero = 5, "id_must_not_be_zero";
         /// The id is 2^128 - 1.
         IdMustNotBeIntMax = 6, "id_must_not_be_int_max";
-        /// The id is that of a transfer, or of one that failed.
+        /// The id is taken by a transfer, or by a transfer that failed.
         IdAlreadyTaken = 36, "id_already_taken";
-        /// The id changed the limit of another account.
+        /// The id is taken by a change of another account's limit.
         ExistsWithDifferentAccountId = 37, "exists_with_different_account_id";
-        /// The id set another limit.
+        /// The id is taken by a change to a different amount.
         ExistsWithDifferentAmount = 39, "exists_with_different_amount";
-        /// The very same change happened already. The limit may have been changed again since.
+        /// An identical change exists already. The limit may have been changed again since then.
         Exists = 46, "exists";
-        /// The group holds as many transfers as it was configured for, and changes of limits are counted among them.
+        /// The group holds as many transfers as it was configured for, and changes of limits are
+        /// counted among them.
         TransfersFull = 1002, "transfers_full";
         /// There is no such account.
         AccountNotFound = 21, "account_not_found";
         /// The account is of another ledger.
         MustHaveTheSameLedgerAsAccount = 24, "must_have_the_same_ledger_as_account";
-        /// The account has neither of the flags that limit it.
+        /// The account has neither `debits_must_not_exceed_credits` nor
+        /// `credits_must_not_exceed_debits`, so a credit limit would have no effect.
         AccountIsUnlimited = 1004, "account_is_unlimited";
     }
 }
 
 impl CreateTransferStatus {
-    /// Does this failure spend the id? The reason may pass, so that a retry could succeed; the id is
-    /// remembered as failed instead, and a retry answers `id_already_failed`.
+    /// Returns whether this failure makes the transfer's id unusable. Its cause is transient, so a
+    /// retry could otherwise succeed. To keep the outcome of an id final, the ledger remembers the
+    /// id as failed and answers a retry with `id_already_failed`.
     #[must_use]
     pub const fn spends_id(self) -> bool {
         matches!(
@@ -304,8 +319,8 @@ impl CreateTransferStatus {
     }
 }
 
-/// One record of the reply to `create_accounts`, `create_transfers` and `set_credit_limits`: 16 bytes for every event, in
-/// order.
+/// The result of one event of `create_accounts`, `create_transfers` or `set_credit_limits`. A reply
+/// has one 16-byte result per event, in the order of the events.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned,
 )]
@@ -315,14 +330,14 @@ pub struct CreateResult {
     pub timestamp: U64,
     /// A [`CreateAccountStatus`] or [`CreateTransferStatus`], by number.
     pub status: U32,
-    /// Zero.
+    /// Always zero.
     pub reserved: U32,
 }
 
 const _: () = assert!(size_of::<CreateResult>() == 16);
 
 impl CreateResult {
-    /// A record.
+    /// Creates a result from a timestamp and a status number.
     #[inline]
     #[must_use]
     pub fn new(timestamp: u64, status: u32) -> Self {
@@ -333,19 +348,19 @@ impl CreateResult {
         }
     }
 
-    /// The status, if the record answers `create_accounts`.
+    /// Interprets the status as that of a `create_accounts` event.
     #[must_use]
     pub fn account_status(&self) -> Option<CreateAccountStatus> {
         CreateAccountStatus::from_number(self.status.get())
     }
 
-    /// The status, if the record answers `set_credit_limits`.
+    /// Interprets the status as that of a `set_credit_limits` event.
     #[must_use]
     pub fn credit_limit_status(&self) -> Option<CreditLimitStatus> {
         CreditLimitStatus::from_number(self.status.get())
     }
 
-    /// The status, if the record answers `create_transfers`.
+    /// Interprets the status as that of a `create_transfers` event.
     #[must_use]
     pub fn transfer_status(&self) -> Option<CreateTransferStatus> {
         CreateTransferStatus::from_number(self.status.get())

@@ -1,7 +1,8 @@
-//! The thread that resolves host names again while their nodes are unreachable, since they may have moved.
+//! The thread that resolves the host names of unreachable nodes again, in case they have moved.
 //!
-//! - Cores report which nodes are connected, and compare one number to notice a new address: they never wait.
-//! - While all nodes are connected the thread sleeps.
+//! - Cores report which nodes are connected, and poll a version counter to notice new addresses.
+//!   They never block.
+//! - The thread sleeps while all nodes are connected.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -19,13 +20,13 @@ use crate::notices::{Notice, Notices, Severity};
 /// How often the name of an unreachable node is looked up.
 const EVERY: Duration = Duration::from_secs(2);
 
-/// A core's view of nodes that have names. Clones of the first one are for other cores.
+/// A core's handle to the lookup thread. Each core has its own clone.
 #[derive(Clone, Debug)]
 pub(crate) struct Lookup {
     core: u16,
     told: Sender<Told>,
     found: Arc<LookupOutcome>,
-    /// What of `found` this core has seen.
+    /// The last version of `found` that this core has processed.
     seen: u64,
 }
 
@@ -37,22 +38,22 @@ enum Told {
         node: NodeId,
         is_connected: bool,
     },
-    /// These are the other nodes that have names.
+    /// The current list of peers that are addressed by host name.
     Names(Vec<(NodeId, Place)>),
 }
 
 #[derive(Debug, Default)]
 struct LookupOutcome {
     version: AtomicU64,
-    /// Where core 0 of each node is. Locked for the time of a copy.
+    /// The resolved address of each node's core 0. The lock is held only briefly.
     places: Mutex<Vec<(NodeId, SocketAddr)>>,
 }
 
 impl Lookup {
-    /// Starts the thread. It ends when the last core drops its view.
+    /// Starts the lookup thread, which ends when the last core drops its handle.
     ///
     /// # Errors
-    /// When the system cannot start a thread.
+    /// Fails if the system cannot start a thread.
     pub(crate) fn start(names: Vec<(NodeId, Place)>, notices: Notices) -> io::Result<Self> {
         let (told, inbox) = channel();
         let found = Arc::<LookupOutcome>::default();
@@ -64,7 +65,8 @@ impl Lookup {
             notices,
         };
         let thread = thread::Builder::new().name("names".to_owned());
-        // Not joined: a name server may answer late, and nothing depends on the thread's end.
+        // The thread is never joined, because a name server may answer late and nothing depends on
+        // the thread's end.
         thread.spawn(move || names.run(&inbox, &mut Place::resolve))?;
         Ok(Self {
             core: 0,
@@ -74,7 +76,7 @@ impl Lookup {
         })
     }
 
-    /// The view of another core.
+    /// Returns a handle for another core.
     pub(crate) fn of_core(&self, core: u16) -> Self {
         Self {
             core,
@@ -82,7 +84,8 @@ impl Lookup {
         }
     }
 
-    /// Handles a notice of a core's shard.
+    /// Forwards a shard's notice to the lookup thread if it reports that a peer has connected or
+    /// disconnected.
     pub(crate) fn hear(&self, notice: &Notice) {
         let (node, is_connected) = match notice {
             Notice::PeerConnected(node) => (*node, true),
@@ -97,9 +100,11 @@ impl Lookup {
         });
     }
 
-    /// The core's peers are others now, or elsewhere. Core 0 speaks for all.
+    /// Reports that the set of peers or their addresses have changed. Only core 0 forwards the
+    /// list, since it is the same on all cores.
     pub(crate) fn peers_are(&mut self, peers: impl Iterator<Item = (NodeId, Place)>) {
-        // What was found before this core knew the node is told again.
+        // Deliver all resolved addresses again, because this core may have ignored those of nodes
+        // that it did not know yet.
         self.seen = 0;
         if self.core == 0 {
             let names = peers.filter(|(_, place)| place.fixed().is_none());
@@ -107,13 +112,14 @@ impl Lookup {
         }
     }
 
-    /// Calls `tell` with the addresses of core 0 of nodes that have moved since the last call.
+    /// Calls `tell` with the resolved core 0 address of every named node, if any address has
+    /// changed since the last call.
     pub(crate) fn moved(&mut self, mut tell: impl FnMut(NodeId, SocketAddr)) {
         let version = self.found.version.load(Ordering::Acquire);
         if version == self.seen {
             return;
         }
-        // Not waited for: the next turn looks again.
+        // A core must not block on the lock. The next turn tries again.
         let Ok(places) = self.found.places.try_lock() else {
             return;
         };
@@ -126,7 +132,7 @@ impl Lookup {
 
 struct Names {
     names: Vec<(NodeId, Place)>,
-    /// Which core is connected to which node.
+    /// The pairs of peer and local core that are currently connected.
     connected: BTreeSet<(NodeId, u16)>,
     /// Nodes whose names were reported as unknown.
     unknown: BTreeSet<NodeId>,
@@ -153,7 +159,7 @@ impl Names {
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => return,
             }
-            // What came together is looked at together.
+            // Drain the inbox, so that a burst of reports causes only one round of lookups.
             while let Ok(told) = inbox.try_recv() {
                 self.take(told);
             }
@@ -186,7 +192,8 @@ impl Names {
         }
     }
 
-    /// Connected, and found: a node that dialled this one has an address that clients need.
+    /// Returns true if the node is connected and its name has been resolved. A connection alone is
+    /// not enough: the peer may have dialled this node, and clients still need the peer's address.
     fn is_settled(&self, node: NodeId) -> bool {
         let mut cores = self.connected.range((node, 0)..=(node, u16::MAX));
         let places = self.found.places.lock();
@@ -225,8 +232,9 @@ impl Names {
 }
 
 impl LookupOutcome {
-    /// Takes the result of a lookup for an unreachable node; several addresses are used in turn. Returns the address if it
-    /// is new.
+    /// Stores the lookup result for an unreachable node. If the name has several addresses, each
+    /// call moves on to the next one. Returns the address if the node has moved, that is, if its
+    /// previous address is not among the results.
     fn take(&self, node: NodeId, found: &[SocketAddr]) -> Option<SocketAddr> {
         let mut places = self.places.lock().ok()?;
         let known = places.iter().position(|(known, _)| *known == node);

@@ -7,7 +7,7 @@ use std::str::FromStr;
 
 use serde::de::{Deserialize, Deserializer, Error};
 
-/// Longest name that can be looked up.
+/// The maximum length of a DNS name, in bytes.
 const NAME_BYTES_MAX: usize = 253;
 
 /// A host, by address or by name, and a port.
@@ -23,22 +23,22 @@ enum Host {
     Name(String),
 }
 
-/// Why a text is no host and port.
+/// The reason why a text cannot be parsed as a host and a port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PlaceError {
     /// The text is empty, for example after the last comma of a list.
     #[error("an address is missing here: is there a comma too many?")]
     Empty,
-    /// It has no port.
+    /// The text has no port.
     #[error("the port is missing, as in 10.0.0.1:4000 or db1:4000")]
     NoPort,
-    /// What follows the last colon is no port.
+    /// The text after the last colon is not a valid port.
     #[error("a port is a number from 1 to 65535, as in db1:4000")]
     Port,
     /// An IPv6 address without its brackets.
     #[error("an IPv6 address stands in brackets, as in [::1]:4000")]
     Brackets,
-    /// The host is no name.
+    /// The host is neither an IP address nor a valid host name.
     #[error(
         "a host is an address or a name of letters, digits, dots and hyphens, without http:// or a path"
     )]
@@ -46,13 +46,13 @@ pub enum PlaceError {
 }
 
 impl Place {
-    /// Its port.
+    /// Returns the port.
     #[must_use]
     pub const fn port(&self) -> u16 {
         self.port
     }
 
-    /// The address, unless it is a name.
+    /// Returns the socket address if the host is an IP address, and `None` if it is a name.
     #[must_use]
     pub const fn fixed(&self) -> Option<SocketAddr> {
         match self.host {
@@ -61,11 +61,11 @@ impl Place {
         }
     }
 
-    /// Resolves the name; blocks until the answer. Returns at least one address, those of IPv4 first, so that the listener
-    /// and its clients begin with the same.
+    /// Resolves the host, blocking until the name server answers. Returns at least one address.
+    /// IPv4 addresses come first, so that a listener and its clients try the same address first.
     ///
     /// # Errors
-    /// When the name is unknown, or no name server answers.
+    /// Fails if the name is unknown or no name server answers.
     pub fn resolve(&self) -> io::Result<Vec<SocketAddr>> {
         let name = match &self.host {
             Host::Address(address) => return Ok(vec![*address]),
@@ -135,8 +135,8 @@ impl FromStr for Place {
     }
 }
 
-/// Letters, digits, hyphens, dots, and the underscores that container networks use. A name of digits and dots alone is an
-/// address with a typing error.
+/// Returns true if `name` is a valid host name. Underscores are allowed because container networks
+/// use them. A name must contain a letter, since digits and dots alone are a mistyped IP address.
 fn is_name(name: &str) -> bool {
     let is_fit = |letter: u8| letter.is_ascii_alphanumeric() || b"-._".contains(&letter);
     !name.is_empty()

@@ -1,4 +1,4 @@
-//! Addresses beside a layout: precedence, storage, and refusals.
+//! Tests of address overrides: their precedence, their file, and their errors.
 
 use std::fs;
 
@@ -78,7 +78,8 @@ fn a_node_listens_where_it_is_told_else_where_it_is_found() {
     assert_eq!(found.ok().as_deref(), Some("10.0.0.1:4000"));
     let told = Addresses::default().with_listen("0.0.0.0:4000".parse().expect("a place"));
     assert_eq!(listen(&told).ok().as_deref(), Some("0.0.0.0:4000"));
-    // Many systems resolve a machine's own name to 127.0.1.1, where other nodes could never reach it.
+    // Many systems resolve a machine's own name to 127.0.1.1, where other nodes could never reach
+    // it.
     let cut_off = listen(&with(1, "localhost:4000"));
     let cause = cut_off.expect_err("others are elsewhere").to_string();
     assert!(cause.contains("--listen 0.0.0.0:4000"), "{cause}");

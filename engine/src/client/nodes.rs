@@ -1,4 +1,4 @@
-//! A client follows the cluster's nodes when they come and go.
+//! Updates a client's list of nodes after membership changes.
 
 use std::time::Duration;
 
@@ -9,11 +9,12 @@ use crate::client::{Client, REDIRECTS_MAX, connect};
 use crate::config::NodeAddress;
 use crate::members;
 
-/// Short: the node has just answered.
+/// The timeout for fetching the list of nodes. It is short because the node has just answered.
 const PATIENCE: Duration = Duration::from_millis(500);
 
 impl Client {
-    /// Asks a node for the others, because the leader that it names is unknown or not found.
+    /// Fetches the current list of nodes from `from`, after it redirected to a leader that is
+    /// unknown or unreachable.
     fn learn_nodes(&mut self, from: NodeId, leader: NodeId) -> Option<()> {
         let options = || ClientOptions {
             timeout: PATIENCE,
@@ -24,7 +25,8 @@ impl Client {
             members::nodes(&mut reach(self.layout.address_of(from, 0)?)?, PATIENCE).ok()??;
         let nodes = told.nodes.iter().filter(|_| told.order > 0);
         for (id, address) in nodes.filter_map(|node| Some((node.id, node.address?))) {
-            // The caller may be in another network: its address counts unless the new one works.
+            // The client may be in a different network than the nodes, so a known address is
+            // replaced only if the leader answers at the new one.
             let has_moved =
                 || id == leader.0 && reach(address).is_some_and(|core| core.welcome().node == id);
             match self.layout.nodes.iter_mut().find(|known| known.id == id) {
@@ -36,7 +38,9 @@ impl Client {
         Some(())
     }
 
-    /// Whether the leader that a node names, after so many redirects of a request, is another one that can be tried.
+    /// Returns whether the client can follow a redirect from node `from` to `leader`. Refreshes the
+    /// list of nodes first if the leader is unknown or the request has reached the limit of
+    /// redirects.
     pub(super) fn finds(&mut self, from: NodeId, leader: NodeId, redirects: u32) -> bool {
         if leader == from {
             return false;

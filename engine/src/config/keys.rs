@@ -7,7 +7,7 @@ use toml::de::{DeTable, DeValue};
 
 use crate::config::ConfigError;
 
-/// A key and, where it opens a table or an array of tables, the keys within.
+/// An allowed key, with the keys allowed inside it if its value is a table or an array of tables.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Key {
     pub(crate) name: &'static str,
@@ -21,9 +21,10 @@ impl Key {
     }
 }
 
-/// Reads `text` as a `T`. Refuses keys outside `known` first, so that a typing mistake is reported as one.
+/// Reads `text` as a `T`. Refuses keys outside `known` first, so that a typing mistake is reported
+/// as one.
 pub(crate) fn read<T: DeserializeOwned>(text: &str, known: &[Key]) -> Result<T, ConfigError> {
-    // Editors on Windows begin a file so.
+    // Some editors on Windows begin a file with a byte order mark.
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let table = DeTable::parse(text).map_err(|error| syntax(text, &error))?;
     check(text, table.get_ref(), known)?;
@@ -65,7 +66,8 @@ fn syntax(text: &str, error: &toml::de::Error) -> ConfigError {
     }
 }
 
-/// Line and column, counted from 1, in characters.
+/// Returns the line and the column at which `span` starts. Both count from 1, and columns count
+/// characters.
 fn position(text: &str, span: Range<usize>) -> (usize, usize) {
     let before = text.get(..span.start).unwrap_or(text);
     let line = before.matches('\n').count() + 1;
@@ -73,7 +75,8 @@ fn position(text: &str, span: Range<usize>) -> (usize, usize) {
     (line, column)
 }
 
-/// The known key that is at most a third of the word away, if any.
+/// Returns the known key closest to `word`, if its edit distance is at most a third of the word's
+/// length.
 fn nearest(word: &str, known: &[Key]) -> Option<&'static str> {
     let bound = (word.chars().count() / 3).max(1);
     let distances = known.iter().map(|key| (distance(word, key.name), key.name));
@@ -83,7 +86,7 @@ fn nearest(word: &str, known: &[Key]) -> Option<&'static str> {
         .map(|(_, name)| name)
 }
 
-/// Levenshtein's distance: how many letters to insert, remove or replace.
+/// Returns the Levenshtein distance: the number of characters to insert, remove or replace.
 fn distance(left: &str, right: &str) -> usize {
     let right: Vec<char> = right.chars().collect();
     let mut row: Vec<usize> = (0..=right.len()).collect();

@@ -1,14 +1,16 @@
-//! Sizes as people write them: `64MiB`, `64MB`, `1.5GiB`, `512k`; `4096` is bytes.
+//! Parses and prints byte sizes with units, such as `64MiB`, `64MB`, `1.5GiB` and `512k`.
 //!
-//! - One rule for every flag and every file. A fraction of a byte is left out.
-//! - `MB` is a million bytes, `MiB`, `Mi` and `M` alone are 1,048,576, as the tools around a server have it.
+//! - All flags and files use this syntax. A number without a unit means bytes, and fractions of a
+//!   byte are dropped.
+//! - `MB` is a million bytes. `MiB`, `Mi` and `M` are 1,048,576 bytes, as in common server tools.
 
 use std::fmt;
 use std::str::FromStr;
 
 use serde::de::{Deserialize, Deserializer, Error, Visitor};
 
-/// Unit names and their bytes, largest first within a family so that printing finds the shortest form.
+/// Unit names and their bytes, largest first within a family so that printing finds the shortest
+/// form.
 const UNITS: [(&str, u64); 17] = [
     ("TiB", 1 << 40),
     ("GiB", 1 << 30),
@@ -35,16 +37,16 @@ const FRACTION_DIGITS_MAX: u32 = 15;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ByteSize(pub u64);
 
-/// Why a text is not a size.
+/// The reason why a text cannot be parsed as a size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SizeError {
-    /// It does not begin with a number.
+    /// The text does not begin with a number.
     #[error("a size begins with a number, as in 64MiB or 1.5GiB")]
     NoNumber,
-    /// What follows the number is none of the known units.
+    /// The number is followed by an unknown unit.
     #[error("unknown unit of size: use B, KiB, MiB, GiB, TiB, kB, MB, GB or TB")]
     UnknownUnit,
-    /// It is more than 2^64 - 1 bytes.
+    /// The size exceeds 2^64 - 1 bytes.
     #[error("the size does not fit in 64 bits")]
     TooLarge,
 }

@@ -1,4 +1,5 @@
-//! Valid and invalid layouts: each invalid one is refused with the place and the reason.
+//! Tests that valid layouts are accepted, and that invalid ones are refused with the position and
+//! the reason.
 
 use raft::ids::{GroupId, NodeId};
 

@@ -1,20 +1,21 @@
-//! Processors that nodes on this host have taken for their cores, so that no two choose the same.
+//! Host-wide claims on CPUs, which keep two nodes from pinning cores to the same CPU.
 //!
-//! - A claim is a name that one socket has at a time, in the kernel alone: it goes with its process, however that ends, and needs no
-//!   folder and no rights.
-//! - Containers with a network of their own do not see each other's. What that leads to is noticed later
-//!   (`driver/contention.rs`).
+//! - A claim is a Unix socket bound to an abstract name. It needs no file and no privileges, and
+//!   the kernel releases it however the process ends.
+//! - Containers with separate network namespaces do not see each other's claims. The driver detects
+//!   the resulting contention at run time.
 
 use std::io;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
-/// What one node has taken.
+/// The CPU claims that one node holds.
 #[derive(Debug, Default)]
 pub(crate) struct Claims(Vec<UnixDatagram>);
 
 impl Claims {
-    /// Takes a processor; false when another node has it. Where nothing can be claimed, all are free.
+    /// Claims a CPU. Returns false if another node holds it. If the system does not support claims,
+    /// every CPU counts as free.
     pub(super) fn take(&mut self, cpu: usize) -> bool {
         let name = format!("quorate/cpu/{cpu}");
         let claimed =
@@ -26,7 +27,7 @@ impl Claims {
         true
     }
 
-    /// Gives all back.
+    /// Releases all claims.
     pub(super) fn clear(&mut self) {
         self.0.clear();
     }

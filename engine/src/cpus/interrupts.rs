@@ -1,9 +1,12 @@
-//! Finds the processor that takes a disk's interrupts: a thread on another processor learns of a durable write some tens
-//! of microseconds later.
+//! Finds the CPU that handles a disk's interrupts.
 //!
-//! - It uses the kernel's counts in `/proc/interrupts`, not the allowed masks, for the device that `/sys/dev/block` names.
-//! - There is no result if no single processor takes most of them (a queue for each), if the file system has no disk of
-//!   its own, or if the kernel does not say; that is never an error.
+//! A thread on any other CPU learns of a completed write some tens of microseconds later.
+//!
+//! - The search uses the counts in `/proc/interrupts`, not the affinity masks, for the device that
+//!   `/sys/dev/block` names.
+//! - There is no result if no single CPU handles most interrupts (as with one queue per CPU), if
+//!   the file system has no disk of its own, or if the kernel does not expose the data. None of
+//!   these is an error.
 
 use std::fs;
 use std::os::linux::fs::MetadataExt;
@@ -12,7 +15,7 @@ use std::path::{Path, PathBuf};
 /// How many layers of devices (a mapper on a partition on a disk) are followed.
 const STOREYS_MAX: usize = 8;
 
-/// The processor that takes most interrupts of the disk on which `folder` lies.
+/// Returns the CPU that handles most interrupts of the disk that holds `folder`.
 pub(super) fn processor_of(folder: &Path) -> Option<usize> {
     let device = fs::metadata(folder).ok()?.st_dev();
     let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
@@ -21,7 +24,7 @@ pub(super) fn processor_of(folder: &Path) -> Option<usize> {
     busiest(&fs::read_to_string("/proc/interrupts").ok()?, &numbers)
 }
 
-/// The device below a mapped device; the device itself if there is none.
+/// Returns the physical device under a device-mapper device, or `block` itself if it is not mapped.
 fn disk_below(mut block: PathBuf) -> PathBuf {
     for _ in 0..STOREYS_MAX {
         let below = fs::read_dir(block.join("slaves")).ok();
@@ -34,7 +37,7 @@ fn disk_below(mut block: PathBuf) -> PathBuf {
     block
 }
 
-/// The numbers of the interrupts of the device that carries this disk.
+/// Returns the interrupt numbers of the controller to which this disk is attached.
 fn numbers_of(block: &Path) -> Option<Vec<u32>> {
     let folders = block.ancestors().map(|above| above.join("msi_irqs"));
     let names = folders.into_iter().find_map(|path| fs::read_dir(path).ok());
@@ -42,7 +45,8 @@ fn numbers_of(block: &Path) -> Option<Vec<u32>> {
     Some(numbers.collect())
 }
 
-/// The processor with more than half of these interrupts in a table like `/proc/interrupts`.
+/// Returns the CPU that has handled more than half of the given interrupts, according to a table in
+/// the format of `/proc/interrupts`.
 fn busiest(table: &str, numbers: &[u32]) -> Option<usize> {
     let mut lines = table.lines();
     let processors: Vec<usize> = lines
