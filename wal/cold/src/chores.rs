@@ -1,16 +1,19 @@
-//! Chores: a group's leader now and then removes expired segments from the store, merges small ones, and deletes
-//! unreferenced objects.
+//! Chores: the periodic maintenance of a group's objects, which its leader runs.
+//!
+//! Chores remove expired segments from the manifest, merge small segments (compaction) and delete
+//! unreferenced objects (garbage collection).
 //!
 //! ```text
-//! expire: an edit removes expired segments -> join: parts downloaded, one file stored, an edit replaces them
-//!     -> sweep: objects that no edit names, older than the grace, are deleted
+//! expire: a manifest edit removes the expired segments
+//! merge:  download small segments, upload the merged one, and replace them in an edit
+//! sweep:  delete the unreferenced objects that are older than the grace period
 //! ```
 //!
-//! - One group at a time, one task at a time, each group at a minimum interval.
-//! - Objects are deleted only after an edit of the manifest has released them.
-//! - After a crash at any step the next leader begins again, and nothing is lost: parts are deleted only once the merged
-//!   segment is referenced.
-//! - Failures are counted, and tried again the next time.
+//! - Chores run for one group and one job at a time, and for each group at most once per interval.
+//! - An object is deleted only after a manifest edit has released it.
+//! - After a crash at any step, the next leader starts again. Nothing is lost, because the inputs
+//!   of a merge are deleted only after the manifest references the merged segment.
+//! - A failed run is counted, and is repeated after the next interval.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -27,23 +30,24 @@ use crate::reader::Bytes;
 use crate::store::ObjectStore;
 use crate::tier::{Ending, Finished, JobId, Tier, TierBusy, stored};
 
-/// Joins neighbouring segments into one; `None` if they cannot be joined.
+/// A function that merges the files of adjacent segments into one. It returns `None` if they cannot
+/// be merged.
 pub type Merge = Box<dyn Fn(&[Bytes]) -> Option<Vec<u8>> + Send>;
 
-/// How chores are done.
+/// The settings for chores.
 pub struct Plan {
     /// Minimum age in seconds of an unreferenced object that is deleted.
     pub grace: u64,
     /// Minimum seconds between two runs of one group's chores.
     pub every: u64,
-    /// Bytes of the largest joined file; 0 joins nothing.
+    /// The maximum size in bytes of a merged file. 0 disables merging.
     pub merge_bytes: u64,
-    /// How files are joined.
+    /// The function that merges files.
     pub merge: Merge,
 }
 
 impl Plan {
-    /// The defaults: once an hour, a grace period of a day, no joining.
+    /// Returns the defaults: one run per hour, a grace period of one day, and no merging.
     #[must_use]
     pub fn usual() -> Self {
         Self {
@@ -55,23 +59,23 @@ impl Plan {
     }
 }
 
-/// Counters since the start.
+/// The counters of chores since the process started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ChoreCounts {
-    /// Groups looked after, to the end.
+    /// The number of runs that completed. Each run serves one group.
     pub done: u64,
-    /// Groups whose chores failed, to be tried again.
+    /// The number of runs that failed.
     pub failed: u64,
-    /// Segments removed from manifests because their retention had ended.
+    /// The number of segments that were removed from manifests because their retention had ended.
     pub expired: u64,
-    /// Small segments that were joined into larger ones.
+    /// The number of small segments that were merged into larger ones.
     pub joined: u64,
-    /// What sweeps found and deleted.
+    /// The summed results of all sweeps.
     pub swept: Swept,
 }
 
 enum ChoreStage {
-    /// Reading the newest manifest.
+    /// The newest manifest is being read.
     Read,
     Expire,
     Fetch {
@@ -84,26 +88,27 @@ enum ChoreStage {
         retention: Retention,
         parts: usize,
     },
-    /// In the place of so many.
+    /// The merged segment is being added to the manifest, where it replaces this many segments.
     Publish(Stored, usize),
     Sweep,
 }
 
 struct Doing {
     group: u64,
-    /// Segments that the manifest had before some expired.
+    /// The number of segments in the manifest before the expired ones were removed.
     named: usize,
     stage: ChoreStage,
     job: Option<JobId>,
-    /// The manifest whose parts are joined, read before the joined file is stored.
+    /// The manifest whose segments are merged. It must be read before the merged file is uploaded.
     manifest: Manifest,
 }
 
-/// Schedules the chores of all groups; one per store.
+/// The scheduler of the chores of all groups. There is one per store.
 pub struct Chores {
     plan: Plan,
     waiting: VecDeque<u64>,
-    /// When each group's chores ran last; when it is full, groups that are due again are dropped.
+    /// The second at which each group's chores were last queued. When the map is full, the groups
+    /// that are due again are removed.
     last: BTreeMap<u64, u64>,
     doing: Option<Doing>,
     counts: ChoreCounts,
@@ -111,7 +116,7 @@ pub struct Chores {
 }
 
 impl Chores {
-    /// By this plan.
+    /// Creates the scheduler with these settings.
     #[must_use]
     pub const fn new(plan: Plan) -> Self {
         Self {
@@ -136,7 +141,8 @@ impl Chores {
         }
     }
 
-    /// Called by the leader of this group, as often as it likes; the chores run when they are due.
+    /// Queues a group's chores if they are due. The group's leader may call this as often as it
+    /// likes.
     pub fn tend(&mut self, group: u64, second: u64) {
         let last = self.last.get(&group);
         let is_due = last.is_none_or(|last| second >= last.saturating_add(self.plan.every));
@@ -148,14 +154,15 @@ impl Chores {
             self.last
                 .retain(|_, last| second < last.saturating_add(every));
         }
-        // No node has more groups; if one had, the others would wait, and none would run too early.
+        // The map has space for all groups of a node. If it were full anyway, further groups would
+        // wait, so that none runs too early.
         if self.last.len() < self.paced_max || self.last.contains_key(&group) {
             self.last.insert(group, second);
             self.waiting.push_back(group);
         }
     }
 
-    /// Begins what is next, at this second since the Unix epoch.
+    /// Starts the next job, unless one is running. `second` is the Unix time.
     pub(crate) fn go_on<S: ObjectStore>(&mut self, offloads: &mut Offloads<S>, second: u64) {
         if self.doing.is_none() {
             let waiting = self.waiting.len();
@@ -163,7 +170,7 @@ impl Chores {
                 let Some(group) = self.waiting.pop_front() else {
                     break;
                 };
-                // Its files come first.
+                // A group's uploads take priority over its chores.
                 if offloads.is_moving(group) {
                     self.waiting.push_back(group);
                     continue;
@@ -183,7 +190,7 @@ impl Chores {
         };
         let known = offloads.known(doing.group).cloned();
         let known = known.unwrap_or_else(|| Manifest::empty(doing.group));
-        // A busy tier is asked again.
+        // If the tier is busy, the next call tries again.
         let resume = match &doing.stage {
             ChoreStage::Store { segment, .. } => offloads.resume_of(segment),
             _ => None,
@@ -193,14 +200,15 @@ impl Chores {
             .ok();
     }
 
-    /// The job that stores what was joined, while it runs.
+    /// Returns the job that uploads a merged file, while that job runs.
     pub(crate) fn upload(&self) -> Option<JobId> {
         let doing = self.doing.as_ref()?;
         let is_stored = matches!(doing.stage, ChoreStage::Store { .. });
         doing.job.filter(|_| is_stored)
     }
 
-    /// Handles an ended job of the tier; returns it if chores did not start it.
+    /// Handles a finished job of the tier. Returns the job's result unchanged if it does not belong
+    /// to the chores.
     pub(crate) fn ended<S: ObjectStore>(
         &mut self,
         offloads: &mut Offloads<S>,
@@ -290,7 +298,8 @@ impl Chores {
         }
     }
 
-    /// The parts are downloaded: joins them, or starts a sweep if they cannot be joined.
+    /// Merges the downloaded segments and returns the next stage: the upload, or the sweep if they
+    /// cannot be merged.
     fn merge(&self, parts: &[Stored], files: &[Bytes], manifest: &Manifest) -> ChoreStage {
         let (Some(first), Some(last)) = (parts.first(), parts.last()) else {
             return ChoreStage::Sweep;
@@ -320,13 +329,13 @@ impl Chores {
         }
     }
 
-    /// Nothing is done and nothing waits.
+    /// Returns whether no chores are running or queued.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         self.doing.is_none() && self.waiting.is_empty()
     }
 
-    /// Counters.
+    /// Returns the counters.
     #[must_use]
     pub const fn counts(&self) -> ChoreCounts {
         self.counts
@@ -371,7 +380,8 @@ const fn end(retention: Retention) -> Option<u64> {
     }
 }
 
-/// The first run of small neighbours that fit into one file of at most `bytes` and have similar retention; may be empty.
+/// Returns the first run of small adjacent segments that have similar retention and fit into one
+/// file of at most `bytes`. The result is empty if no run is long enough.
 fn joinable(manifest: &Manifest, bytes: u64) -> Vec<Stored> {
     let mut run: Vec<Stored> = Vec::new();
     let ends_run = |run: &[Stored], next: &Stored| {
@@ -454,8 +464,8 @@ mod tests {
         assert_eq!(found(row(0, 20, keep).collect(), 100).len(), 10);
     }
 
-    /// `tend` is called for every group at every second, in the same order; each runs at its interval and none is left
-    /// out.
+    /// Calls `tend` for every group in every second, always in the same order. Returns the seconds
+    /// at which each group was queued.
     fn taken(groups: u64, paced_max: usize, seconds: u64) -> BTreeMap<u64, Vec<u64>> {
         let mut chores = Chores::new(Plan {
             every: 100,

@@ -1,7 +1,9 @@
-//! Entry points for fuzz targets and property tests: every reader of this crate, on any bytes.
+//! Entry points for fuzz targets and property tests, which run every parser of this crate on
+//! arbitrary bytes.
 //!
-//! - No reader may panic, whatever the bytes are, also behind right checksums: [`reseal_object`] and [`reseal_text`] make
-//!   the checksums right, so that contradictions are met that chance would never reach.
+//! No input may make a parser panic, even if its checksums are valid. [`reseal_object`] and
+//! [`reseal_text`] correct the checksums, so that the fuzzer reaches the consistency checks that
+//! follow them.
 
 use crate::key::{DataKey, FileKeeper, KeyKeeper, WrappedKey, command, text_of};
 use crate::limits::{CHUNK_BYTES, WRAPPED_KEY_BYTES_MAX};
@@ -12,7 +14,8 @@ use crate::rewrap;
 
 const CRC_BYTES: usize = 4;
 
-/// Calls every function on bytes as a manifest's edit, and as a snapshot.
+/// Parses the bytes as a manifest edit and as a manifest snapshot, and checks that valid ones
+/// survive a round trip.
 pub fn manifest(bytes: &[u8], group: u64, number: u64) {
     if let Ok(edit) = Edit::decode(bytes, group, number) {
         assert_eq!(
@@ -21,7 +24,7 @@ pub fn manifest(bytes: &[u8], group: u64, number: u64) {
         );
         let mut before = Manifest::empty(group);
         before.number = number.saturating_sub(1);
-        // A change that does not fit is refused.
+        // The edit may be refused, but must not cause a panic.
         let _ = before.apply(&edit);
     }
     if let Ok(manifest) = Manifest::decode(bytes, group, number) {
@@ -41,7 +44,8 @@ pub fn manifest(bytes: &[u8], group: u64, number: u64) {
     }
 }
 
-/// Calls every function on bytes as an object, in pieces of this size, with this key.
+/// Decodes the bytes as an object: once without a key, and once with `key` in pieces of `piece`
+/// bytes.
 pub fn object(bytes: &[u8], piece: usize, key: Option<&DataKey>) {
     let Ok(headed) = read_head(bytes) else {
         return;
@@ -59,7 +63,8 @@ pub fn object(bytes: &[u8], piece: usize, key: Option<&DataKey>) {
     }
 }
 
-/// Reads bytes as a key file, a wrapped key, a key program's output, and as changes to a rewrapped key.
+/// Parses the bytes as a key file, as a wrapped key and as a key program's output. Also uses them
+/// to tamper with a rewrapped key.
 pub fn keys(bytes: &[u8]) {
     let parsed = text_of(bytes.to_vec()).and_then(|text| FileKeeper::parse(&text).ok());
     let usual = || FileKeeper::parse(&format!("k {:064}", 7)).expect("a key");
@@ -85,7 +90,7 @@ pub fn keys(bytes: &[u8]) {
     );
 }
 
-/// Reads a text as the address of a store and as the name of an object.
+/// Parses a text as the address of a store and as the name of an object.
 pub fn names(text: &str) {
     let _ = text
         .parse::<crate::location::Location>()
@@ -94,7 +99,7 @@ pub fn names(text: &str) {
     let _ = crate::name::number_of_edit(1, &(crate::name::edits_of(1) + text));
 }
 
-/// Puts the right hash at the end of an edit or a snapshot, so that fuzzing reaches the parser.
+/// Recomputes the hash at the end of an edit or a snapshot, so that the fuzzer reaches the parser.
 pub fn reseal_text(bytes: &mut Vec<u8>) {
     let Some(end) = bytes.iter().rposition(|byte| *byte == b'\n') else {
         return;
@@ -106,7 +111,7 @@ pub fn reseal_text(bytes: &mut Vec<u8>) {
     bytes.extend_from_slice(format!("{{\"blake3\":\"{hash}\"}}\n").as_bytes());
 }
 
-/// Makes the checksums of an object right, as far as its parts can be found.
+/// Recomputes the checksums of an object, as far as its parts can be located.
 pub fn reseal_object(bytes: &mut [u8]) {
     let Some(key_bytes) = bytes.get(12..16).and_then(|field| field.first_chunk()) else {
         return;

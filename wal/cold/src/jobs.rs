@@ -1,8 +1,9 @@
-//! Jobs: work with the store that takes several tasks, one after the other.
+//! Jobs: operations on the object store that consist of a sequence of tasks (single requests).
 //!
-//! - A job is a state machine without clock, thread or random numbers. The tier repeats tasks that failed for a temporary
-//!   reason, so a job sees final results only.
-//! - Every job may be aborted at any point and begun anew: its earlier work does no harm and is found again.
+//! - A job is a deterministic state machine without a clock, threads or random numbers. The tier
+//!   retries tasks that fail temporarily, so a job sees only final results.
+//! - A job can be abandoned at any point and started again. Its earlier work does no harm, and the
+//!   new job finds it.
 
 pub mod abort;
 pub mod download;
@@ -21,45 +22,46 @@ use crate::object::ObjectError;
 
 use thiserror::Error;
 
-/// What a job does next.
+/// The next action of a job.
 #[derive(Debug)]
 pub enum Step<T> {
-    /// It needs this task's result.
+    /// The job needs this task to be performed, and waits for its result.
     Ask(Task),
-    /// It has computed for a while; call it again.
+    /// The job has done some computation and must be stepped again.
     Again,
-    /// It is done.
+    /// The job has finished with this result.
     Done(T),
-    /// It has failed.
+    /// The job has failed.
     Failed(JobError),
 }
 
-/// Why a job failed.
+/// The reason why a job failed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum JobError {
-    /// The store failed to do it, after the maximum number of attempts.
+    /// A task failed permanently, or failed the maximum number of times.
     #[error(transparent)]
     Store(#[from] StoreError),
     /// The object in the store is damaged or has other content.
     #[error("{name}: {error}")]
     Object {
-        /// Its name.
+        /// The name of the object.
         name: String,
-        /// What is wrong.
+        /// The defect of the object.
         error: ObjectError,
     },
     /// The manifest in the store cannot be read, or does not allow this change.
     #[error("{name}: {error}")]
     Manifest {
-        /// Its name.
+        /// The name of the manifest's edit or snapshot.
         name: String,
-        /// What is wrong.
+        /// The defect of the manifest or of the change.
         error: ManifestError,
     },
-    /// The store's answer does not belong to the task.
+    /// The store's response does not match the task. An upload also fails with this error after too
+    /// many lost races with other writers.
     #[error("the store's answer does not match the request")]
     Confused,
-    /// The file is larger than the limit.
+    /// The file exceeds this limit in bytes.
     #[error("the file has more than {0} bytes")]
     TooLarge(u64),
 }
@@ -70,14 +72,15 @@ impl From<KeyError> for JobError {
     }
 }
 
-/// A state machine over the store.
+/// A state machine that performs one operation on the store through a sequence of tasks.
 pub trait Job {
-    /// What it results in.
+    /// The result of a successful job.
     type Output;
 
-    /// Continues, computing for about `budget` bytes at most. Called first, and after [`Step::Again`] and [`Job::ended`].
+    /// Advances the job, and processes about `budget` bytes at most. Call it at the start, after
+    /// [`Step::Again`] and after [`Job::ended`].
     fn step(&mut self, budget: usize) -> Step<Self::Output>;
 
-    /// Takes the result of its task.
+    /// Passes the result of the requested task to the job.
     fn ended(&mut self, result: Result<Outcome, StoreError>);
 }

@@ -1,8 +1,13 @@
-//! Keys: each object has its own data key, stored beside it and wrapped by a key that never leaves its provider.
+//! Envelope encryption for objects: each object has its own data key, which is stored with it in
+//! wrapped form.
 //!
-//! - Destroying the provider's key makes everything that was encrypted under it unreadable, copies included.
-//! - A new provider key changes no stored object: each names the key that wrapped its own.
-//! - The provider is a trait. A file implements it; [`command`] reaches a key service.
+//! The wrapping key never leaves its provider.
+//!
+//! - Destroying the provider's key makes all data under it unreadable, including copies.
+//! - Rotating the provider's key changes no stored object, because each wrapped key identifies the
+//!   key that wrapped it.
+//! - The provider is a trait. `FileKeeper` reads keys from a file, and [`command`] reaches a key
+//!   service.
 
 pub mod command;
 
@@ -30,28 +35,28 @@ impl fmt::Debug for DataKey {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WrappedKey(pub Vec<u8>);
 
-/// Why a key could not be had.
+/// The reason why a key could not be created or unwrapped.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum KeyError {
-    /// The file cannot be read.
+    /// The key file cannot be read.
     #[error("the key file cannot be read: {0}")]
     File(String),
-    /// A line of the file is no key.
+    /// The line with this number does not hold a valid key.
     #[error("line {0} of the key file is not a name and 64 hexadecimal digits")]
     Line(usize),
-    /// Two keys have one name.
+    /// The line with this number repeats the name of an earlier key.
     #[error("line {0} of the key file repeats a key's name")]
     Twice(usize),
     /// The file holds no key.
     #[error("the key file holds no key")]
     Empty,
-    /// The key that wrapped this one is missing: destroyed, or not configured.
+    /// The wrapping key with this name is missing, because it was destroyed or is not configured.
     #[error("the key {0} is missing")]
     Missing(String),
-    /// The wrapped key is damaged, or of another provider.
+    /// The wrapped key is damaged or comes from another provider.
     #[error("the wrapped key is damaged")]
     Damaged,
-    /// The keeper cannot be reached now.
+    /// The key provider is temporarily unreachable.
     #[error("the key provider cannot be reached")]
     Unavailable,
     /// The object is encrypted, but no key provider is configured.
@@ -59,22 +64,24 @@ pub enum KeyError {
     NoKeeper,
 }
 
-/// Keeps the keys that wrap data keys. Called on the store's side thread only.
+/// A key provider, which holds the keys that wrap data keys. Only the store's background thread
+/// calls it.
 pub trait KeyKeeper: Send {
-    /// A new data key, open and wrapped.
+    /// Generates a data key, and returns it both in plaintext and wrapped.
     ///
     /// # Errors
-    /// When the keeper cannot be reached.
+    /// Fails if the provider cannot be reached.
     fn generate(&mut self) -> Result<(DataKey, WrappedKey), KeyError>;
 
-    /// Opens a key that this keeper wrapped.
+    /// Unwraps a data key that this provider wrapped.
     ///
     /// # Errors
-    /// When the key that wrapped it is gone, or the bytes are not what this keeper made.
+    /// Fails if the wrapping key is gone, or if the bytes are not a key that this provider wrapped.
     fn open(&mut self, wrapped: &WrappedKey) -> Result<DataKey, KeyError>;
 }
 
-/// Keys in a text file: one `name hexkey` a line, the last one is used for what is new.
+/// A key provider that reads its keys from a text file with one `name hexkey` per line. The last
+/// key wraps new data keys.
 ///
 /// A wrapped key is `name length u8 | name | nonce 12 B | 32 B + tag 16 B`.
 #[derive(Clone)]
@@ -91,14 +98,14 @@ impl fmt::Debug for FileKeeper {
     }
 }
 
-/// A longer file is none of keys.
+/// The size in bytes from which a file is refused as a key file.
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
 impl FileKeeper {
-    /// Reads a file of keys.
+    /// Reads a key file.
     ///
     /// # Errors
-    /// When it cannot be read, or is not such a file.
+    /// Fails if the file cannot be read or is not a valid key file.
     pub fn open(path: &Path) -> Result<Self, KeyError> {
         let mut bytes = Vec::new();
         let read =
@@ -111,10 +118,10 @@ impl FileKeeper {
         Self::parse(&text)
     }
 
-    /// The same from its text. Empty lines and lines that begin with `#` are passed over.
+    /// Parses the text of a key file. Empty lines and lines that start with `#` are ignored.
     ///
     /// # Errors
-    /// When a line is not a key.
+    /// Fails if a line is not a key, if a name repeats, or if there is no key.
     pub fn parse(text: &str) -> Result<Self, KeyError> {
         let mut keys = BTreeMap::new();
         let mut newest = None;
@@ -155,7 +162,7 @@ impl FileKeeper {
     }
 }
 
-/// Decodes a text file in UTF-8, or in UTF-16 with its mark, as the shell of Windows writes it.
+/// Decodes text in UTF-8, or in UTF-16 with a byte order mark, which Windows PowerShell writes.
 pub(crate) fn text_of(bytes: Vec<u8>) -> Option<String> {
     let wide = |unit: fn([u8; 2]) -> u16| {
         let units = bytes[2..].chunks_exact(2);
@@ -182,7 +189,7 @@ fn parse_line(line: &str) -> Option<(&str, [u8; 32])> {
     Some((name, key))
 }
 
-/// The cipher under a key.
+/// Returns the AES-256-GCM cipher for a key.
 pub(crate) fn cipher(key: &[u8; 32]) -> LessSafeKey {
     LessSafeKey::new(UnboundKey::new(&AES_256_GCM, key).expect("the key has the cipher's length"))
 }
@@ -290,7 +297,7 @@ mod tests {
         ));
     }
 
-    /// A panic prints its values in this form.
+    /// Panic messages use the `Debug` form, so that form must not contain keys.
     #[test]
     fn debug_output_has_no_key() {
         let mut keeper = FileKeeper::parse(&line("one", 'a')).expect("a key");

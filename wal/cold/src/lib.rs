@@ -1,15 +1,22 @@
-//! Keeps immutable files in an object store, and reads them back.
+//! The cold tier, which keeps immutable files in an object store and reads them back.
 //!
-//! Sealed segments of a group's log leave the local disk in this order; each step may be interrupted and repeated:
+//! A sealed segment of a group's log leaves the local disk in three steps. Each step may be
+//! interrupted and repeated.
 //!
-//! 1. **upload**: the file becomes an [`object`], checked and optionally encrypted in chunks, named by its content; it is
-//!    uploaded if it does not exist, in parts if it is large, then read back and compared;
-//! 2. **publish**: a numbered edit of the group's [`manifest`] references it, created only if the number is free;
-//! 3. a receipt in the group's log allows replicas to delete their local copies (not in this crate).
+//! 1. **Upload.** The file is encoded as an [`object`], in chunks that are checksummed and
+//!    optionally encrypted, and is named after its content. It is uploaded unless it exists, and is
+//!    then read back and verified.
+//! 2. **Publish.** A numbered edit of the group's [`manifest`] references the object. The edit is
+//!    created only if its number is free.
+//! 3. **Receipt.** An entry in the group's log allows the replicas to delete their local copies.
+//!    This step is outside this crate.
 //!
-//! A [`reader`] keeps downloaded segments in a bounded cache and prefetches by access patterns. Unreferenced objects are
-//! deleted after a grace period. Everything runs as [`jobs`] in a [`tier`], which never blocks; the [`store`] interface
-//! does the waiting: a background thread in production, memory with faults in tests.
+//! A [`reader`] keeps downloaded segments in a bounded cache and prefetches according to access
+//! patterns. Unreferenced objects are deleted after a grace period.
+//!
+//! All work runs as [`jobs`] in a [`tier`], which never blocks. Jobs send single requests, called
+//! tasks, through the [`store`] interface. A background thread implements it in production, and
+//! memory with injected faults in tests.
 //!
 //! ```
 //! use cold::{manifest::{Manifest, Retention}, name::{ContentHash, Segment}, store::memory::Memory, tier};

@@ -1,62 +1,67 @@
-//! Every bound of the cold tier, and how they relate.
+//! The limits of the cold tier, and the relations between them.
 
-/// Bytes of a chunk: what is checked, and encrypted, at a time.
+/// The size in bytes of a chunk, the unit in which a file is checksummed and encrypted.
 pub const CHUNK_BYTES: usize = 64 << 10;
 
-/// The largest file that may leave.
+/// The size in bytes of the largest file that can be uploaded.
 pub const SEGMENT_BYTES_MAX: u64 = 256 << 20;
 
-/// Objects up to this size are put in one request, which may be conditional; larger ones in parts.
+/// The size in bytes up to which an object is uploaded in one conditional request. Larger objects
+/// use a multipart upload.
 pub const PUT_BYTES_MAX: usize = 16 << 20;
 
-/// Bytes of a part. Stores require at least 5 MiB, and equal parts.
+/// The size in bytes of a part of a multipart upload. Stores require equal parts of at least 5 MiB.
 pub const PART_BYTES: usize = 8 << 20;
 
-/// Bytes of one request when an object is read.
+/// The number of bytes that one request reads from an object.
 pub const GET_BYTES: u64 = 8 << 20;
 
-/// Bytes of a wrapped data key.
+/// The maximum size in bytes of a wrapped data key.
 pub const WRAPPED_KEY_BYTES_MAX: usize = 512;
 
-/// Segments in one manifest.
+/// The maximum number of segments in one manifest.
 pub const MANIFEST_SEGMENTS_MAX: usize = 1 << 16;
 
-/// Bytes of a manifest's object.
+/// The maximum size in bytes of a manifest's edit or snapshot.
 pub const MANIFEST_BYTES_MAX: u64 = 32 << 20;
 
-/// Objects that a store may refuse to delete in one sweep: with more, the rest waits for the next one.
+/// The number of refused deletions after which a sweep stops. The remaining objects wait for the
+/// next sweep.
 pub const REFUSALS_MAX: usize = 256;
 
-/// Lookups in progress or waiting; more are refused.
+/// The maximum number of lookups that are in progress or whose results have not been collected.
 pub const LOOKUPS_MAX: usize = 32;
 
-/// Groups that may wait for their chores.
+/// The maximum number of groups that are queued for their chores.
 pub const CHORES_MAX: usize = 4_096;
 
-/// Groups whose last chores are remembered: as many as a node may have.
+/// The maximum number of groups for which the time of the last chores is remembered. It equals the
+/// most groups that a node can have.
 pub const PACED_MAX: usize = 1 << 20;
 
-/// Uploads in parts that are remembered.
+/// The maximum number of unfinished multipart uploads that are remembered.
 pub const RESUMES_MAX: usize = 64;
 
-/// Small neighbours in a manifest that are joined, at least.
+/// The minimum number of small adjacent segments in one merge.
 pub const MERGE_MIN: usize = 8;
 
-/// Small neighbours in a manifest that are joined, at most.
+/// The maximum number of small adjacent segments in one merge.
 pub const MERGE_MAX: usize = 64;
 
-/// Maximum difference, in seconds, between the retention ends of files that are joined.
+/// The maximum difference, in seconds, between the retention ends of segments that are merged.
 pub const MERGE_STAY_SPREAD: u64 = 86_400;
 
-/// Tasks that wait for or are with the store at a time; more are refused.
+/// The maximum number of tasks that are queued or in flight at the store. Further tasks are
+/// refused.
 pub const TASKS_MAX: usize = 64;
 
-/// Names that one listing returns.
+/// The maximum number of objects that one listing returns.
 pub const LIST_MAX: usize = 1_000;
 
 const _: () = assert!(PUT_BYTES_MAX.is_multiple_of(PART_BYTES) && PART_BYTES >= 5 << 20);
 const _: () = assert!(GET_BYTES.is_multiple_of(CHUNK_BYTES as u64));
 
-/// A stored file must be referenced within this part of a sweep's grace period.
+/// Has no effect. It was the fraction of a sweep's grace period within which a stored file had to
+/// be referenced.
 #[deprecated(note = "the age of an object decides nothing any more")]
 pub const NAMED_WITHIN: u64 = 2;

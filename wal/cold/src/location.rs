@@ -1,10 +1,12 @@
-//! Where the object store is: an address from the command line, checked before anything is contacted.
+//! The address of the object store, which is parsed and validated before anything is contacted.
 //!
-//! - `file:///path/to/folder`: a local folder, the embedded default.
-//! - `s3://bucket/prefix?endpoint=URL&region=NAME`: S3 or a compatible store. The address never contains credentials; they
-//!   come from the environment (`AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY`, `AWS_SESSION_TOKEN`, or the machine's role).
-//! - In a bucket's keys the prefix is written as by [`object_store::path::Path`]: characters that stores advise against
-//!   are percent-encoded, a blank or a letter beyond ASCII twice, and several slashes become one.
+//! - `file:///path/to/folder` names a local folder, which needs no server.
+//! - `s3://bucket/prefix?endpoint=URL&region=NAME` names S3 or a compatible store. The address
+//!   never contains credentials. They come from the environment (`AWS_ACCESS_KEY_ID`,
+//!   `AWS_SECRET_ACCESS_KEY`, `AWS_SESSION_TOKEN`) or from the machine's role.
+//! - In a bucket's keys, the prefix is encoded as by [`object_store::path::Path`]. Characters that
+//!   stores advise against are percent-encoded, spaces and non-ASCII letters are percent-encoded
+//!   twice, and repeated slashes become one.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -13,55 +15,55 @@ use std::str::FromStr;
 use thiserror::Error;
 use url::Url;
 
-/// A place for objects.
+/// The location of an object store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Location {
-    /// A folder of this machine.
+    /// A folder on this machine.
     Folder(PathBuf),
-    /// A bucket.
+    /// A bucket of S3 or a compatible store.
     Bucket(Bucket),
 }
 
 /// A bucket of an S3 store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Bucket {
-    /// Its name.
+    /// The name of the bucket.
     pub name: String,
-    /// What the names of all objects begin with; without slashes at its ends, may be empty.
+    /// The prefix of all object names, without leading or trailing slashes. It may be empty.
     pub prefix: String,
-    /// The server, when it is not the cloud's own.
+    /// The URL of the server, if it is not Amazon's default.
     pub endpoint: Option<String>,
-    /// The region to sign for.
+    /// The region for which requests are signed.
     pub region: Option<String>,
 }
 
-/// An address that names no place.
+/// The reason why the address of a store is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum LocationError {
-    /// It is no address at all.
+    /// The text is not a URL.
     #[error("not an address: {0}; write file:///folder or s3://bucket/prefix")]
     Unreadable(url::ParseError),
-    /// Its scheme is unknown.
+    /// The scheme is neither `file` nor `s3`.
     #[error("objects cannot be kept in {0}://; write file:///folder or s3://bucket/prefix")]
     Scheme(String),
-    /// A folder on another host, or none.
+    /// A `file` address has a host or lacks an absolute path.
     #[error("a folder is named by an absolute path without a host: file:///folder")]
     Folder,
     /// No bucket is named.
     #[error("no bucket is named; write s3://bucket/prefix")]
     NoBucket,
-    /// An option that is not known.
+    /// The address has this unknown query option.
     #[error("unknown option {0}; known are endpoint and region")]
     Option(String),
-    /// The address carries a secret.
+    /// The address contains a user name or a password.
     #[error("credentials do not belong into an address; give them in the environment")]
     Credentials,
-    /// Part of it would be ignored.
+    /// The address has a fragment or a port, which would be ignored.
     #[error(
         "{0} is no part of such an address; write s3://bucket/prefix?endpoint=URL&region=NAME, and %23 for a # in a prefix"
     )]
     Ignored(String),
-    /// The endpoint is no http or https address.
+    /// The endpoint is not an HTTP or HTTPS URL.
     #[error("the endpoint is not an http:// or https:// address")]
     Endpoint,
 }
@@ -98,7 +100,7 @@ fn bucket(url: &Url) -> Result<Location, LocationError> {
     if name.is_empty() {
         return Err(LocationError::NoBucket);
     }
-    // s3://host:9000/bucket: the server is named by its own option.
+    // A port suggests `s3://host:9000/bucket`, but the server belongs in the option `endpoint`.
     if let Some(port) = url.port() {
         return Err(LocationError::Ignored(format!(":{port}")));
     }

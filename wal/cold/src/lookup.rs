@@ -1,12 +1,14 @@
-//! Lookups: finds the stored segment that holds an entry and downloads it, for readers of a group's history.
+//! Lookups, which find and download the stored segment that holds an entry, for readers of a
+//! group's history.
 //!
 //! ```text
-//! the known manifest -> does not hold the entry -> the newest -> the segment, from the cache or the store
+//! search the cached manifest -> on a miss, read the newest -> get the segment from cache or store
 //! ```
 //!
-//! - An answer is a whole, verified file, or says that no manifest has the entry and where the next one begins.
-//! - If a segment has disappeared, it was merged or has expired: the manifest is read again before answering.
-//! - The number of questions is limited; the cache holds the bytes, see [`crate::reader`].
+//! - The result is either a complete, verified file, or the report that the manifest lacks the
+//!   entry, with the next index that it has.
+//! - If a segment has disappeared, it was merged or has expired, so the manifest is read again.
+//! - The number of lookups is limited. Downloaded files are cached by [`crate::reader`].
 
 use std::collections::VecDeque;
 
@@ -21,62 +23,63 @@ use crate::reader::{Bytes, Reader, ReaderCounts, Want};
 use crate::store::{ObjectStore, StoreError};
 use crate::tier::{Ending, Finished, JobId};
 
-/// Seconds of an hour.
+/// The number of seconds in an hour.
 const HOUR: u64 = 3_600;
-/// How long before an hour begins the files that earlier weeks read in it are prefetched.
+/// The number of seconds before the start of an hour at which the segments that are usually read in
+/// that hour are prefetched.
 const BEFORE_THE_HOUR: u64 = 300;
-/// Segments that are prefetched for an hour.
+/// The maximum number of segments that are prefetched for one hour.
 const DUE_MAX: usize = 4;
-/// How often the manifest is read again for one lookup.
+/// The maximum number of times that the manifest is read for one lookup.
 const READS_MAX: u32 = 3;
 
-/// A question.
+/// A request for the stored segment that holds an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Question {
-    /// A number that comes back with the answer.
+    /// An id that the caller chooses and gets back with the result.
     pub token: u64,
-    /// The group.
+    /// The group of the entry.
     pub group: u64,
-    /// The entry.
+    /// The log index of the entry.
     pub index: u64,
 }
 
-/// The result of a question.
+/// The result of a lookup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
     /// The file that holds the entry.
     Here(Segment, Bytes),
-    /// The store does not have the entry; the next entry that it has, if any.
+    /// The store does not have the entry. The field is the next higher index that it has, if any.
     Nowhere(Option<u64>),
 }
 
 enum LookupStage {
-    /// Looks into what is known.
+    /// The cached manifest is searched next.
     Look,
     /// The newest manifest is being read.
     Manifest(JobId),
-    /// Downloading this segment.
+    /// This segment is being downloaded.
     Segment(Segment),
 }
 
 struct Asking {
     question: Question,
     stage: LookupStage,
-    /// How often the manifest was read.
+    /// The number of times that the manifest was read for this lookup.
     reads: u32,
 }
 
-/// The lookups in progress, and their caches; one per store.
+/// The lookups in progress, and the cache of downloaded files. There is one per store.
 pub struct Lookups {
     reader: Reader,
     asking: Vec<Asking>,
     answered: VecDeque<(u64, Result<Answer, JobError>)>,
-    /// The hour that was prepared last.
+    /// The last hour, counted from the Unix epoch, for which segments were prefetched.
     prepared: u64,
 }
 
 impl Lookups {
-    /// With a cache of this many bytes.
+    /// Creates the lookups with a cache of `cache_bytes`.
     #[must_use]
     pub fn new(cache_bytes: u64) -> Self {
         Self {
@@ -87,10 +90,10 @@ impl Lookups {
         }
     }
 
-    /// Takes a question; an answer with its token follows.
+    /// Starts a lookup. `next_answered` later returns its result with its token.
     ///
     /// # Errors
-    /// The question, when as many are in progress as may be.
+    /// Returns the request if the maximum number of lookups is in progress.
     pub fn ask(&mut self, question: Question) -> Result<(), Question> {
         if self.asking.len() + self.answered.len() >= LOOKUPS_MAX {
             return Err(question);
@@ -103,7 +106,7 @@ impl Lookups {
         Ok(())
     }
 
-    /// Continues all lookups at this second since the Unix epoch.
+    /// Advances all lookups, and prefetches for the coming hour. `second` is the Unix time.
     pub(crate) fn go_on<S: ObjectStore>(&mut self, offloads: &mut Offloads<S>, second: u64) {
         let coming = (second + BEFORE_THE_HOUR) / HOUR;
         if coming > self.prepared {
@@ -122,7 +125,8 @@ impl Lookups {
         }
     }
 
-    /// Handles an ended job of the tier; returns it if no lookup started it.
+    /// Handles a finished job of the tier. Returns the job's result unchanged if it does not belong
+    /// to a lookup.
     pub(crate) fn ended<S: ObjectStore>(
         &mut self,
         offloads: &mut Offloads<S>,
@@ -164,7 +168,8 @@ impl Lookups {
         None
     }
 
-    /// Passes an arrived file to the lookups that wait for it, even if it is larger than the cache.
+    /// Passes a downloaded file to the lookups that wait for it, even if it is larger than the
+    /// cache.
     fn arrived(&mut self, segment: Segment, file: &Bytes) {
         let waits =
             |one: &Asking| matches!(one.stage, LookupStage::Segment(wanted) if wanted == segment);
@@ -182,18 +187,18 @@ impl Lookups {
         self.answered.push_back((asked.question.token, Err(error)));
     }
 
-    /// The next answer, with the token of its question.
+    /// Returns the token and the result of the next finished lookup.
     pub fn next_answered(&mut self) -> Option<(u64, Result<Answer, JobError>)> {
         self.answered.pop_front()
     }
 
-    /// Whether no lookup is in progress.
+    /// Returns whether no lookup is in progress and all results have been collected.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         self.asking.is_empty() && self.answered.is_empty()
     }
 
-    /// Reads answered from the cache and others, results of prefetching, and bytes in the cache.
+    /// Returns the cache's hits and misses, the prefetch counters, and the bytes in the cache.
     #[must_use]
     pub fn counts(&self) -> (ReaderCounts, Guessed, u64) {
         let reader = &self.reader;
@@ -201,7 +206,7 @@ impl Lookups {
     }
 }
 
-/// Continues one lookup; returns its answer when it is known.
+/// Advances one lookup, and returns its result once that is known.
 fn step<S: ObjectStore>(
     asking: &mut Asking,
     reader: &mut Reader,
@@ -220,7 +225,7 @@ fn step<S: ObjectStore>(
             }
             None => {
                 let known = known.cloned().unwrap_or_else(|| Manifest::empty(group));
-                // A busy tier is asked again.
+                // If the tier is busy, the next call tries again.
                 if let Ok(job) = offloads.tier().publish(Change::Read, known) {
                     asking.reads += 1;
                     asking.stage = LookupStage::Manifest(job);
@@ -236,7 +241,7 @@ fn step<S: ObjectStore>(
     let empty = Manifest::empty(group);
     match reader.want(tier, known.unwrap_or(&empty), &segment, second / HOUR) {
         Ok(Want::Here(file)) => Some(Answer::Here(segment, file)),
-        // Asked again: the segment is being downloaded, or there is no room for it yet.
+        // The segment is being downloaded or the tier is busy, so the next call tries again.
         Ok(Want::Coming) | Err(_) => None,
     }
 }

@@ -1,14 +1,17 @@
-//! The manifest: the list of a group's segments in the store, as a log of numbered edits with occasional snapshots.
+//! The manifest, which lists a group's segments in the store as a log of numbered edits with
+//! occasional snapshots.
 //!
-//! Everything is text, readable without tools: a header line, a line for each segment, and a line with the BLAKE3 hash of
-//! all bytes before it.
+//! Edits and snapshots are JSON lines that can be read without tools: a header line, one line for
+//! each segment, and a line with the BLAKE3 hash of all preceding bytes.
 //!
-//! - Edits are numbered from 1 without gaps, created only if the name is free, and never deleted: so each number has one
-//!   writer for ever. The manifest is the result of all edits in order.
-//! - After every 64th edit the whole manifest is saved as a snapshot, only to save reading.
-//! - Segments do not overlap. One that covers others replaces them.
-//! - Before objects are deleted, an edit releases them. The order of the edits decides between a sweep and a writer: what
-//!   was referenced before is not released, and what was released can never be referenced again.
+//! - Edits are numbered from 1 without gaps, are created only if their name is free, and are never
+//!   deleted. Each number therefore has exactly one writer. The manifest is the result of applying
+//!   all edits in order.
+//! - After every 64th edit, the complete manifest is saved as a snapshot, which only saves reads.
+//! - Segments do not overlap. A new segment that covers others replaces them.
+//! - An edit must *release* an object before it is deleted. The order of the edits resolves races
+//!   between a sweep and a writer: a referenced object is not released, and a released object can
+//!   never be referenced.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -23,35 +26,35 @@ const FORMAT: &str = "quorate-cold-manifest";
 const EDIT_FORMAT: &str = "quorate-cold-manifest-edit";
 const VERSION: u32 = 1;
 
-/// Edits from one snapshot to the next.
+/// The number of edits between two snapshots.
 pub const SNAPSHOT_EVERY: u64 = 64;
 
-/// How long a segment stays.
+/// The time until which a stored segment is kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Retention {
-    /// For ever.
+    /// The segment is kept indefinitely.
     #[default]
     Keep,
-    /// Deleted after this second since the Unix epoch.
+    /// The segment expires after this Unix time in seconds.
     Until(u64),
-    /// Nobody can delete it before this second; then it expires.
+    /// The segment is locked against deletion until this Unix time in seconds, and then expires.
     Locked(u64),
 }
 
 /// A segment that is in the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stored {
-    /// The file.
+    /// The identity of the segment's file.
     #[serde(flatten)]
     pub segment: Segment,
-    /// How long it stays.
+    /// The time until which the segment is kept.
     #[serde(default)]
     pub retention: Retention,
 }
 
 impl Retention {
-    /// The second up to which it is locked, if that is in the future.
+    /// Returns the end of the lock in Unix seconds, if there is a lock that ends after `now`.
     #[must_use]
     pub const fn locked_at(self, now: u64) -> Option<u64> {
         match self {
@@ -62,7 +65,7 @@ impl Retention {
 }
 
 impl Stored {
-    /// Whether it may go at this second.
+    /// Returns whether the segment's retention has ended at the Unix time `now`.
     #[must_use]
     pub fn is_over(&self, now: u64) -> bool {
         match self.retention {
@@ -75,52 +78,53 @@ impl Stored {
 /// A group's manifest.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Manifest {
-    /// The group.
+    /// The group whose segments are listed.
     pub group: u64,
-    /// Its number; 0 is the empty one that was never written.
+    /// The number of the last edit that was applied, or 0 if there is none.
     pub number: u64,
     segments: Vec<Stored>,
     /// Objects that the last sweep released and that may still exist.
     swept: BTreeSet<String>,
-    /// No object of a segment that ends after this index was ever released.
+    /// The highest last index among all segments whose objects were ever released.
     swept_upto: u64,
 }
 
 /// Errors in a manifest, or in a change to one.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum ManifestError {
-    /// It is not text of this form.
+    /// The line with this number cannot be parsed.
     #[error("line {0} of the manifest cannot be read")]
     Line(usize),
-    /// It ends early, or its hash is another.
+    /// The text is truncated or does not match its hash.
     #[error("the manifest is damaged: its hash does not fit")]
     Hash,
-    /// It is another format or version.
+    /// The text has an unknown format or version.
     #[error("the manifest has version {0}, which is not known; use a newer program")]
     Version(u32),
-    /// It belongs to another group or has another number than its name.
+    /// The group or the number in the content is not the expected one.
     #[error("the manifest is of group {group}, number {number}")]
     Misplaced {
-        /// Its group.
+        /// The group that the content states.
         group: u64,
-        /// Its number.
+        /// The edit number that the content states.
         number: u64,
     },
-    /// Segments overlap in part.
+    /// A segment partly overlaps another, or its range is empty.
     #[error("segment {first}..={last} overlaps another")]
     Overlap {
-        /// First index.
+        /// The first index of the refused segment.
         first: u64,
-        /// Last index.
+        /// The last index of the refused segment.
         last: u64,
     },
-    /// It is full.
+    /// The manifest has the maximum number of segments.
     #[error("the manifest is full; merge segments")]
     Full,
-    /// A sweep released the object before an edit could reference it: its file must be stored under another name.
+    /// A sweep released the object before an edit could reference it, so the file must be stored
+    /// under another name.
     #[error("a sweep released the object before the manifest referenced it")]
     Swept,
-    /// There are edits behind this one, which is not there.
+    /// An edit is missing although later edits exist.
     #[error("the object is missing, although later edits exist")]
     Missing,
 }
@@ -144,7 +148,7 @@ struct LastLine {
 }
 
 impl Manifest {
-    /// The manifest of a group that has nothing in the store.
+    /// Returns the manifest of a group that has nothing in the store.
     #[must_use]
     pub const fn empty(group: u64) -> Self {
         Self {
@@ -156,13 +160,13 @@ impl Manifest {
         }
     }
 
-    /// The segments, in the order of their indexes.
+    /// Returns the segments in the order of their indexes.
     #[must_use]
     pub fn segments(&self) -> &[Stored] {
         &self.segments
     }
 
-    /// The segment that holds an index.
+    /// Returns the segment that holds this log index.
     #[must_use]
     pub fn holding(&self, index: u64) -> Option<&Stored> {
         let nth = self
@@ -173,7 +177,8 @@ impl Manifest {
             .filter(|stored| stored.segment.first <= index)
     }
 
-    /// Whether this file, or one that covers it, is named already.
+    /// Returns whether the manifest references this segment, or a larger one that contains its
+    /// range.
     #[must_use]
     pub fn covers(&self, segment: &Segment) -> bool {
         self.holding(segment.first).is_some_and(|stored| {
@@ -183,32 +188,32 @@ impl Manifest {
         })
     }
 
-    /// Whether it names this file.
+    /// Returns whether the manifest references exactly this segment.
     #[must_use]
     pub fn names(&self, segment: &Segment) -> bool {
         self.holding(segment.first)
             .is_some_and(|stored| stored.segment == *segment)
     }
 
-    /// Whether it names the segment that this object holds.
+    /// Returns whether the manifest references the object with this name.
     #[must_use]
     pub fn names_object(&self, object: &str) -> bool {
         let by_name = |stored: &Stored| stored.segment.object().as_str().cmp(object);
         self.segments.binary_search_by(by_name).is_ok()
     }
 
-    /// Whether the last sweep gave this object up.
+    /// Returns whether the last sweep released the object with this name.
     #[must_use]
     pub fn has_swept(&self, object: &str) -> bool {
         self.swept.contains(object)
     }
 
-    /// A name under which a file can be stored, given this manifest: one that no sweep ever released. `taken` is a copy
-    /// that cannot be used, since it is lost or damaged.
+    /// Returns the file with a copy number whose object name no sweep has released. `taken` is a
+    /// copy number that cannot be used because that object is lost or damaged.
     ///
-    /// An earlier sweep may have released a name and delete the object only later. Where this is possible, the manifest's
-    /// number becomes the copy number: nobody could use it before this edit, and the job that adds the segment sees all
-    /// later edits.
+    /// A sweep may release a name and delete the object much later. If that could affect this file,
+    /// the copy number is derived from the manifest's number. No earlier writer can have used that
+    /// name, and the job that adds the segment sees all later edits.
     #[must_use]
     pub const fn free_name(&self, file: Segment, taken: Option<u64>) -> Segment {
         let next = match taken {
@@ -221,10 +226,11 @@ impl Manifest {
         file.as_copy(COPIES_COUNTED + self.number)
     }
 
-    /// Adds a segment, in place of those that it covers.
+    /// Adds a segment, which replaces all segments that it covers.
     ///
     /// # Errors
-    /// When it overlaps one in part, is of another group, or there are too many.
+    /// Fails if the segment partly overlaps another, belongs to another group, or exceeds the limit
+    /// on segments.
     pub fn put(&mut self, stored: Stored) -> Result<(), ManifestError> {
         let Segment {
             group, first, last, ..
@@ -254,7 +260,8 @@ impl Manifest {
         Ok(())
     }
 
-    /// The next edit: these segments go, this one comes.
+    /// Returns the next edit, which removes the segments that start at the indexes in `gone` and
+    /// adds `put`.
     #[must_use]
     pub const fn edit(&self, put: Option<Stored>, gone: Vec<u64>) -> Edit {
         Edit {
@@ -266,7 +273,8 @@ impl Manifest {
         }
     }
 
-    /// The next edit: releases these unreferenced objects, which can then never be referenced.
+    /// Returns the next edit, which releases these unreferenced objects. They can never be
+    /// referenced afterwards.
     #[must_use]
     pub const fn sweep(&self, objects: BTreeSet<String>) -> Edit {
         Edit {
@@ -278,10 +286,11 @@ impl Manifest {
         }
     }
 
-    /// Carries out the next edit.
+    /// Applies the next edit.
     ///
     /// # Errors
-    /// When it is not the next, or does not fit; the manifest may be changed in part then.
+    /// Fails if the edit does not have the next number or conflicts with the manifest. The manifest
+    /// may then be partly changed.
     pub fn apply(&mut self, edit: &Edit) -> Result<(), ManifestError> {
         if (edit.group, edit.number) != (self.group, self.number + 1) {
             return Err(ManifestError::Misplaced {
@@ -304,7 +313,7 @@ impl Manifest {
         Ok(())
     }
 
-    /// Its text.
+    /// Encodes the manifest as a snapshot.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let first = FirstLine {
@@ -323,10 +332,10 @@ impl Manifest {
         sign(text)
     }
 
-    /// Reads the manifest that is under this number.
+    /// Decodes the snapshot that is stored under this group and number.
     ///
     /// # Errors
-    /// When it is damaged, of another version, or is in another's place.
+    /// Fails if it is damaged, has an unknown version, or states another group or number.
     pub fn decode(bytes: &[u8], group: u64, number: u64) -> Result<Self, ManifestError> {
         let mut lines = verified(bytes)?.lines();
         let first: FirstLine = lines
@@ -359,19 +368,21 @@ impl Manifest {
 /// One change of a manifest.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Edit {
-    /// The group.
+    /// The group whose manifest is changed.
     pub group: u64,
-    /// Its number.
+    /// The position of the edit in the manifest's history, counted from 1.
     pub number: u64,
-    /// First indexes of the segments that go.
+    /// The first indexes of the segments that are removed.
     pub gone: Vec<u64>,
-    /// The segment that comes, in place of those that it covers.
+    /// The segment that is added, if any. It replaces all segments that it covers.
     pub put: Option<Stored>,
-    /// Released objects: the writer of this edit deletes them, and nobody may reference them any more.
+    /// The names of the released objects. The writer of this edit deletes them, and nobody may
+    /// reference them afterwards.
     pub swept: BTreeSet<String>,
 }
 
-/// Copies of a file below this number are counted; from there on they are numbered by manifests.
+/// The limit up to which copy numbers are consecutive. Higher copy numbers are this value plus a
+/// manifest's number.
 const COPIES_COUNTED: u64 = 256;
 
 #[derive(Serialize, Deserialize)]
@@ -386,7 +397,7 @@ struct EditLine {
 }
 
 impl Edit {
-    /// Its text.
+    /// Encodes the edit as text.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let first = EditLine {
@@ -400,10 +411,10 @@ impl Edit {
         sign(to_line(&first) + &self.put.iter().map(to_line).collect::<String>())
     }
 
-    /// Reads the edit that is under this number.
+    /// Decodes the edit that is stored under this group and number.
     ///
     /// # Errors
-    /// When it is damaged, of another version, or is in another's place.
+    /// Fails if it is damaged, has an unknown version, or states another group or number.
     pub fn decode(bytes: &[u8], group: u64, number: u64) -> Result<Self, ManifestError> {
         let mut lines = verified(bytes)?.lines();
         let first: EditLine = lines
@@ -434,13 +445,13 @@ impl Edit {
     }
 }
 
-/// The text with the line of its hash.
+/// Appends the line with the text's hash.
 fn sign(text: String) -> Vec<u8> {
     let hash = ContentHash::of(text.as_bytes());
     (text + &to_line(&LastLine { blake3: hash })).into_bytes()
 }
 
-/// The text without the line of its hash, which fits.
+/// Verifies the hash in the last line, and returns the text before that line.
 fn verified(bytes: &[u8]) -> Result<&str, ManifestError> {
     let text = std::str::from_utf8(bytes).map_err(|_| ManifestError::Hash)?;
     let body = text.strip_suffix('\n').ok_or(ManifestError::Hash)?;

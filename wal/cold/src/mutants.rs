@@ -1,15 +1,17 @@
-//! Faults that tests plant into the keeping of objects to show that they would be noticed.
+//! Deliberate bugs that tests plant in uploads, to show that the tests detect them (mutation
+//! testing).
 //!
-//! - Without the feature `mutants` the question is a constant: a production build has no such branch.
+//! Without the feature `mutants`, a production build contains none of these branches.
 
 #[cfg(not(feature = "mutants"))]
 use crate::key::{DataKey, WrappedKey};
 
-/// A known way of getting an object wrong.
+/// A bug that can be planted in uploads.
 #[cfg(feature = "mutants")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Mutant {
-    /// The first key serves all objects, so nonces depend on the chunk's index alone.
+    /// All objects are encrypted with the first object's key, so the same pairs of key and nonce
+    /// are reused.
     NonceOfIndexAlone,
 }
 

@@ -1,4 +1,5 @@
-//! Names of objects: derived from their content, so that a file stored twice is one object.
+//! The names of objects, which are content-addressed, so that storing a file twice gives one
+//! object.
 //!
 //! ```text
 //! v1/{group:016x}/segments/{first:020}-{last:020}-{hash:32 hex}[-{copy:2 hex}]
@@ -6,22 +7,23 @@
 //! v1/{group:016x}/snapshots/{number:020}
 //! ```
 //!
-//! - A group's objects share a prefix; names sort by index and by number.
-//! - A segment's name contains the first 128 bits of the file's BLAKE3 hash: two files never share a name, and an object
-//!   is never overwritten with other content.
-//! - A name that a sweep released is never used again, because the sweep may pause before it deletes: a file that is
-//!   needed again is stored as another copy, under a new name ([`crate::manifest::Manifest::free_name`]).
+//! - A group's objects share a prefix. Segments sort by index, and edits and snapshots by number.
+//! - A segment's name contains the first 128 bits of the file's BLAKE3 hash. Two different files
+//!   therefore never share a name, and an object is never overwritten with other content.
+//! - A name that a sweep has released is never used again, because the sweep may pause before it
+//!   deletes the object. If the file is needed again, it is stored under a new copy number
+//!   ([`crate::manifest::Manifest::free_name`]).
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// BLAKE3 hash of a whole file as it lay on the local disk.
+/// The BLAKE3 hash of a file's content, before it is encoded as an object.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ContentHash(pub [u8; 32]);
 
 impl ContentHash {
-    /// Of these bytes.
+    /// Computes the hash of these bytes.
     #[must_use]
     pub fn of(bytes: &[u8]) -> Self {
         Self(*blake3::hash(bytes).as_bytes())
@@ -76,7 +78,7 @@ impl<'de> Deserialize<'de> for ContentHash {
 /// A file in the store: its group, range of entries and content hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Segment {
-    /// The group.
+    /// The group that the entries belong to.
     pub group: u64,
     /// Index of the first entry.
     pub first: u64,
@@ -86,7 +88,8 @@ pub struct Segment {
     pub bytes: u64,
     /// Hash of the file.
     pub hash: ContentHash,
-    /// Which of the objects that hold it; 0 but for those that were stored again.
+    /// The copy number, which distinguishes objects that hold the same file. It is 0 unless the
+    /// file had to be stored under another name.
     #[serde(default, skip_serializing_if = "is_first_copy")]
     pub copy: u64,
 }
@@ -97,7 +100,7 @@ const fn is_first_copy(copy: &u64) -> bool {
 }
 
 impl Segment {
-    /// The object that holds it.
+    /// Returns the name of the object that holds this segment.
     #[must_use]
     pub fn object(&self) -> String {
         let hash = self.hash.to_string();
@@ -114,20 +117,20 @@ impl Segment {
         }
     }
 
-    /// The copy after this one.
+    /// Returns the same file with the next copy number.
     #[deprecated(note = "use `Manifest::free_name`: a sweep may have given up the next copy, too")]
     #[must_use]
     pub fn next_copy(self) -> Option<Self> {
         self.copy.checked_add(1).map(|copy| self.as_copy(copy))
     }
 
-    /// The same file as another copy.
+    /// Returns the same file with this copy number.
     #[must_use]
     pub const fn as_copy(self, copy: u64) -> Self {
         Self { copy, ..self }
     }
 
-    /// Whether both hold the same file.
+    /// Returns whether both segments are the same file, regardless of their copy numbers.
     #[must_use]
     pub fn is_same_file(&self, other: &Self) -> bool {
         let copy = self.copy;
@@ -135,19 +138,20 @@ impl Segment {
     }
 }
 
-/// What all objects of a group begin with.
+/// Returns the name prefix of all objects of a group.
 #[must_use]
 pub fn all_of(group: u64) -> String {
     format!("v1/{group:016x}/")
 }
 
-/// What all segments of a group begin with.
+/// Returns the name prefix of all segments of a group.
 #[must_use]
 pub fn segments_of(group: u64) -> String {
     format!("v1/{group:016x}/segments/")
 }
 
-/// The last index of the segment that an object of the group is named after; nothing when it is no such name.
+/// Returns the last index in the object name of a segment, or `None` if `name` is not a segment of
+/// this group.
 #[must_use]
 pub fn last_of(group: u64, name: &str) -> Option<u64> {
     let rest = name.strip_prefix(&segments_of(group))?;
@@ -159,32 +163,33 @@ pub fn last_of(group: u64, name: &str) -> Option<u64> {
     last.parse().ok().filter(|_| are_indexes)
 }
 
-/// What all edits of a group's manifest begin with.
+/// Returns the name prefix of all edits of a group's manifest.
 #[must_use]
 pub fn edits_of(group: u64) -> String {
     format!("v1/{group:016x}/manifest/")
 }
 
-/// A group's manifest edit with this number.
+/// Returns the object name of the manifest edit with this number.
 #[must_use]
 pub fn edit(group: u64, number: u64) -> String {
     format!("v1/{group:016x}/manifest/{number:020}")
 }
 
-/// The number in the name of a group's manifest edit; nothing when it is no such name.
+/// Returns the number in the object name of a manifest edit, or `None` if `name` is not an edit of
+/// this group.
 #[must_use]
 pub fn number_of_edit(group: u64, name: &str) -> Option<u64> {
     let number = name.rsplit('/').next()?.parse().ok()?;
     (edit(group, number) == name).then_some(number)
 }
 
-/// What all snapshots of a group's manifest begin with.
+/// Returns the name prefix of all snapshots of a group's manifest.
 #[must_use]
 pub fn snapshots_of(group: u64) -> String {
     format!("v1/{group:016x}/snapshots/")
 }
 
-/// A group's whole manifest as it was after the edit with this number.
+/// Returns the object name of the snapshot that holds the manifest after the edit with this number.
 #[must_use]
 pub fn snapshot(group: u64, number: u64) -> String {
     format!("v1/{group:016x}/snapshots/{number:020}")

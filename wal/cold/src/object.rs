@@ -1,4 +1,5 @@
-//! The format of an object: a head, and the file in chunks of 64 KiB, each with a checksum and optionally encrypted.
+//! The format of an object: a header, and the file in chunks of 64 KiB that are checksummed and
+//! optionally encrypted.
 //!
 //! ```text
 //!   0  8 B   "QRTCOLD1"
@@ -17,9 +18,11 @@
 //!            encrypted ones are followed by a tag of 16 bytes
 //! ```
 //!
-//! - Numbers are little-endian. The nonce of chunk `n` is `n` in 12 bytes, under this object's own key; the associated
-//!   data is the head's first 80 bytes, so that a chunk of another object or place does not fit.
-//! - The CRC reveals damage without the key; the hash verifies the whole file.
+//! - Numbers are little-endian.
+//! - Each object has its own key, and the nonce of chunk `n` is `n` in 12 bytes. The associated
+//!   data is the header's first 80 bytes. A chunk from another object or position therefore fails
+//!   authentication.
+//! - The CRCs reveal damage without the key. The hash verifies the complete file.
 
 use bytes::Bytes;
 use ring::aead::{Aad, LessSafeKey, NONCE_LEN, Nonce};
@@ -36,12 +39,12 @@ const VERSION: u16 = 1;
 const CRC_BYTES: usize = 4;
 const TAG_BYTES: usize = 16;
 
-/// Bytes of a head before its key.
+/// The size in bytes of an object's header, without the wrapped key.
 pub const HEAD_BYTES: usize = size_of::<Head>();
 const SIGNED_BYTES: usize = HEAD_BYTES - CRC_BYTES;
 const _: () = assert!(HEAD_BYTES == 84);
 
-/// The fixed part of an object.
+/// The fixed-size header of an object.
 #[derive(Clone, Copy, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
 struct Head {
@@ -58,49 +61,50 @@ struct Head {
     crc: U32,
 }
 
-/// What is wrong with an object.
+/// A defect of a stored object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum ObjectError {
-    /// It does not begin like one.
+    /// The object does not start with the cold tier's magic number.
     #[error("this is not an object of the cold tier")]
     Magic,
-    /// A version that is not known.
+    /// The object has this unknown format version.
     #[error("the object has version {0}, which is not known; use a newer program")]
     Version(u16),
-    /// Its head is damaged.
+    /// The object's header is damaged.
     #[error("the object's head is damaged")]
     Head,
-    /// Its cipher is not known.
+    /// The object uses this unknown cipher.
     #[error("the object has the unknown cipher {0}")]
     Cipher(u8),
-    /// It is shorter or longer than its head says.
+    /// The object is shorter or longer than its header implies.
     #[error("the object has {found} bytes, {expected} expected")]
     Length {
-        /// The value in its head.
+        /// The expected length in bytes.
         expected: u64,
-        /// What is there.
+        /// The actual length in bytes.
         found: u64,
     },
-    /// A chunk is damaged.
+    /// A chunk does not match its checksum.
     #[error("the object is damaged at byte {at} of the file")]
     Chunk {
-        /// Where in the file.
+        /// The offset of the chunk in the decoded file.
         at: u64,
     },
-    /// A chunk does not open with this key.
+    /// A chunk cannot be decrypted with the given key.
     #[error(
         "the object cannot be decrypted at byte {at} of the file: the key is wrong, or the object was changed"
     )]
     Secret {
-        /// Where in the file.
+        /// The offset of the chunk in the decoded file.
         at: u64,
     },
-    /// Every chunk is intact, but together they are another file.
+    /// The object holds another file than its name or its header says.
     #[error("the object holds another file than its name says")]
     Hash,
 }
 
-/// Bytes of the object that holds a file of `bytes`.
+/// Returns the size of the object for a file of `bytes` with a wrapped key of `key_bytes`, which is
+/// 0 without encryption.
 #[must_use]
 pub fn object_bytes(bytes: u64, key_bytes: usize) -> u64 {
     let chunks = bytes.div_ceil(CHUNK_BYTES as u64);
@@ -108,13 +112,14 @@ pub fn object_bytes(bytes: u64, key_bytes: usize) -> u64 {
     (HEAD_BYTES + key_bytes) as u64 + bytes + chunks * extra as u64
 }
 
-/// The part of a copy's number in the head: the object's name has all of it.
+/// Returns the byte of a copy number that the header stores. Only the object's name has the full
+/// number.
 const fn low_byte(copy: u64) -> u8 {
     copy.to_le_bytes()[0]
 }
 
 impl Headed {
-    /// Whether it is the head of this object.
+    /// Returns whether this header belongs to the object of `segment`.
     #[must_use]
     pub fn is_of(&self, segment: &Segment) -> bool {
         let copy = u64::from(low_byte(segment.copy));
@@ -128,7 +133,7 @@ fn nonce(chunk: u64) -> Nonce {
     Nonce::assume_unique_for_key(bytes)
 }
 
-/// Turns a file into an object, a few chunks at a time.
+/// An incremental encoder that turns a file into an object, a few chunks at a time.
 #[derive(Debug)]
 pub struct Encoder {
     head: Head,
@@ -138,7 +143,8 @@ pub struct Encoder {
 }
 
 impl Encoder {
-    /// For this file; under a key if one is given, which must serve no other object.
+    /// Creates the encoder for a segment's file. If a key is given, the file is encrypted, and the
+    /// key must not be used for any other object.
     #[must_use]
     pub fn new(segment: &Segment, key: Option<(&DataKey, &WrappedKey)>) -> Self {
         let wrapped = key.map_or(&[][..], |(_, wrapped)| &wrapped.0);
@@ -166,7 +172,7 @@ impl Encoder {
         }
     }
 
-    /// Encodes about `budget` more bytes of the file. True when the object is complete.
+    /// Encodes about `budget` more bytes of the file. Returns true when the object is complete.
     pub fn step(&mut self, file: &[u8], budget: usize) -> bool {
         let chunks = budget.div_ceil(CHUNK_BYTES).max(1);
         for _ in 0..chunks {
@@ -199,7 +205,7 @@ impl Encoder {
         self.at >= file.len() as u64
     }
 
-    /// The object, in the order of its pieces.
+    /// Returns the object as a list of consecutive pieces.
     #[must_use]
     pub fn finish(self) -> Vec<Bytes> {
         self.pieces
@@ -213,24 +219,24 @@ fn head_crc(head: &Head, wrapped: &[u8]) -> u32 {
     hasher.finalize()
 }
 
-/// The contents of an object's head.
+/// The parsed header of an object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Headed {
-    /// What it holds.
+    /// The segment that the object holds. Its copy number is reduced to the lowest byte.
     pub segment: Segment,
-    /// The wrapped data key, of an object that is encrypted.
+    /// The wrapped data key, if the object is encrypted.
     pub key: Option<WrappedKey>,
-    /// Bytes of the object.
+    /// The expected size of the complete object in bytes.
     pub object_bytes: u64,
 }
 
-/// Bytes that are enough to read any head.
+/// The number of bytes that suffice to read any object's header, including its wrapped key.
 pub const HEAD_BYTES_MAX: usize = HEAD_BYTES + WRAPPED_KEY_BYTES_MAX;
 
-/// Reads a head from an object's first bytes.
+/// Parses the header in an object's first bytes.
 ///
 /// # Errors
-/// When it is invalid, damaged, or of an unknown version or cipher.
+/// Fails if the header is invalid or damaged, or has an unknown version or cipher.
 pub fn read_head(start: &[u8]) -> Result<Headed, ObjectError> {
     let too_short = ObjectError::Length {
         expected: HEAD_BYTES as u64,
@@ -272,13 +278,13 @@ pub fn read_head(start: &[u8]) -> Result<Headed, ObjectError> {
     })
 }
 
-/// Turns an object back into its file, piece by piece, as they come.
+/// A streaming decoder that turns an object back into its file.
 #[derive(Debug)]
 pub struct Decoder {
     headed: Headed,
     signed: [u8; SIGNED_BYTES],
     cipher: Option<LessSafeKey>,
-    /// Bytes of the object to pass over before the next chunk.
+    /// The number of header bytes that remain to be skipped before the first chunk.
     skip: usize,
     seen: u64,
     pending: Vec<u8>,
@@ -288,10 +294,12 @@ pub struct Decoder {
 }
 
 impl Decoder {
-    /// Decodes the object that begins with these bytes. Returns the file if `keep` is set, else only verifies it.
+    /// Creates a decoder for the object that starts with these bytes. It collects the file if
+    /// `keep` is true, and otherwise only verifies it.
     ///
     /// # Errors
-    /// When the head is invalid.
+    /// Fails if the header is invalid, or if a key is missing for an encrypted object or given for
+    /// a plaintext one.
     pub fn new(start: &[u8], key: Option<&DataKey>, keep: bool) -> Result<Self, ObjectError> {
         let headed = read_head(start)?;
         if headed.key.is_some() != key.is_some() {
@@ -300,7 +308,8 @@ impl Decoder {
         Ok(Self::of(headed, start, key, keep))
     }
 
-    /// Verifies without a key: of an encrypted object, that is its length and checksums.
+    /// Creates a decoder that verifies without a key. For an encrypted object, it checks only the
+    /// length and the checksums.
     pub(crate) fn without_key(headed: Headed, start: &[u8]) -> Self {
         Self::of(headed, start, None, false)
     }
@@ -323,7 +332,7 @@ impl Decoder {
         }
     }
 
-    /// The object's head.
+    /// Returns the object's parsed header.
     #[must_use]
     pub const fn headed(&self) -> &Headed {
         &self.headed
@@ -341,10 +350,10 @@ impl Decoder {
             }
     }
 
-    /// Takes the next bytes of the object, its head included.
+    /// Decodes the next bytes of the object. The first call must start with the header.
     ///
     /// # Errors
-    /// At the first chunk that is not what it should be.
+    /// Fails at the first invalid chunk, or if the object is too long.
     pub fn take(&mut self, mut bytes: &[u8]) -> Result<(), ObjectError> {
         self.seen += bytes.len() as u64;
         if self.seen > self.headed.object_bytes {
@@ -401,10 +410,10 @@ impl Decoder {
         }
     }
 
-    /// The whole object was taken: the file, if it was to be kept.
+    /// Finishes decoding, and returns the file if it was to be kept.
     ///
     /// # Errors
-    /// When something is missing, or the file is not the one that its head names.
+    /// Fails if bytes are missing, or if the file does not match the hash in the header.
     pub fn finish(self) -> Result<Option<Vec<u8>>, ObjectError> {
         if self.seen != self.headed.object_bytes {
             return Err(self.wrong_length());

@@ -1,16 +1,20 @@
-//! Offloading: uploads a sealed segment, reads it back, adds it to its group's manifest, and only then returns a receipt.
+//! Offloading, which uploads a sealed segment, verifies it, adds it to the group's manifest and
+//! only then returns a receipt.
 //!
 //! ```text
-//! read the manifest -> upload, read back, compare -> publish -> receipt
-//!          └─ it already has a part of the file -> read that back -> receipt for that part
-//!                            └─ it is lost or damaged, and the same file: stored again, as another copy
+//! read the manifest
+//!   ├─ no segment overlaps the file -> upload -> read back -> publish -> receipt
+//!   └─ a segment overlaps the file -> read that segment back -> receipt for that segment
+//!        └─ it is the same file, but lost or damaged -> upload it as another copy
 //! ```
 //!
-//! - Entries that the manifest already has are not stored again in other ranges: the caller gets a receipt for what is
-//!   there, verified, and seals the rest anew.
-//! - After a crash at any step a new upload finds what was done, since names are derived from content.
+//! - Entries that the manifest already has are not stored again in another range. The caller gets a
+//!   receipt for the existing, verified segment, and seals the remaining entries again.
+//! - After a crash at any step, a new upload finds the earlier work, because names are derived from
+//!   content.
 //! - A receipt says how far back the manifest reaches without a gap.
-//! - A file that a sweep released before it was referenced is stored again under a new name.
+//! - If a sweep releases an object before it is referenced, the file is stored again under a new
+//!   name.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -23,32 +27,33 @@ use crate::store::{ObjectStore, StoreError};
 use crate::tier::{Finished, JobId, Tier, TierBusy, stored};
 use crate::unfinished::Unfinished;
 
-/// Manifests that are remembered to be spared reading.
+/// The maximum number of manifests that are cached to save reads.
 const KNOWN_MAX: usize = 1_024;
 
-/// Other writers that may come first before a file is returned.
+/// The number of races with other writers that an upload may lose before it fails.
 const RACES_MAX: u32 = 8;
 
-/// Minimum age in seconds at which a sweep deletes unreferenced objects: a day.
+/// The default grace period in seconds (one day): a sweep deletes only unreferenced objects that
+/// are older.
 pub const GRACE: u64 = 86_400;
 
-/// Files in progress at a time.
+/// The maximum number of uploads in progress.
 pub const UPLOADS_MAX: usize = 16;
 
-/// How long what is stored stays.
+/// The retention policy for uploaded segments.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Policy {
-    /// For ever.
+    /// Segments are kept indefinitely.
     #[default]
     Keep,
-    /// This many seconds.
+    /// Segments expire this many seconds after their upload.
     Expire(u64),
-    /// Kept for this many seconds, and locked against deletion.
+    /// Segments are locked against deletion for this many seconds, and then expire.
     Lock(u64),
 }
 
 impl Policy {
-    /// For what is stored at this second since the Unix epoch.
+    /// Returns the retention of a segment that is stored at the Unix time `now`.
     #[must_use]
     pub const fn from(self, now: u64) -> Retention {
         match self {
@@ -59,29 +64,30 @@ impl Policy {
     }
 }
 
-/// A file that is to be stored.
+/// A request to upload a sealed segment.
 #[derive(Clone)]
 pub struct SegmentUpload {
-    /// A number that comes back with its end.
+    /// An id that the caller chooses and gets back with the result.
     pub token: u64,
-    /// The group.
+    /// The group that the entries belong to.
     pub group: u64,
     /// Index of the first entry.
     pub first: u64,
     /// Index of the last entry.
     pub last: u64,
-    /// The file.
+    /// The bytes of the sealed segment.
     pub file: File,
 }
 
-/// What the store holds, read back and named.
+/// The confirmation that a segment is in the store, has been verified and is referenced by the
+/// manifest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Receipt {
-    /// Everything from here up to the segment's last index is in the store.
+    /// The lowest index from which the store has all entries up to the segment's last index.
     pub since: u64,
-    /// The segment: the file that was offered, or one that holds a part of it.
+    /// The stored segment: either the file that was offered, or an existing one that overlaps it.
     pub segment: Segment,
-    /// The manifest that names it.
+    /// The number of a manifest that references the segment.
     pub number: u64,
 }
 
@@ -97,16 +103,18 @@ struct Moving {
     manifest: Manifest,
     stage: UploadStage,
     job: Option<JobId>,
-    /// How often it was started again, because another writer was first or the existing object was damaged.
+    /// The number of restarts, because another writer was faster or the existing object was
+    /// damaged.
     races: u32,
-    /// Retention, counted from the beginning of the upload; the store and the manifest get the same time.
+    /// The retention, counted from the start of the upload. The store's lock and the manifest get
+    /// the same end.
     retention: Retention,
 }
 
-/// An upload's token and its end.
+/// The token and the result of a finished upload.
 pub type Ending = (u64, Result<Receipt, JobError>);
 
-/// Files on their way, over one tier.
+/// The uploads in progress on one tier, and the cache of manifests.
 pub struct Offloads<S> {
     tier: Tier<S>,
     policy: Policy,
@@ -114,14 +122,15 @@ pub struct Offloads<S> {
     moving: Vec<Moving>,
     known: BTreeMap<u64, Manifest>,
     ended: VecDeque<Ending>,
-    /// Ended jobs of the tier that are none of these files'.
+    /// Finished jobs of the tier that belong to other users, such as lookups and chores.
     others: VecDeque<crate::tier::Ending>,
-    /// Uploads in parts that are in progress, or were when the process before ended.
+    /// The multipart uploads that are in progress or that an earlier process left unfinished.
     unfinished: Unfinished,
 }
 
 impl<S: ObjectStore> Offloads<S> {
-    /// Over this tier; what else is done with it comes out of [`Offloads::next_other`].
+    /// Creates the offloader on this tier. [`Offloads::next_other`] returns the results of jobs
+    /// that others start on the tier.
     #[must_use]
     pub fn new(tier: Tier<S>, policy: Policy) -> Self {
         Self {
@@ -136,7 +145,8 @@ impl<S: ObjectStore> Offloads<S> {
         }
     }
 
-    /// With another grace of sweeps than [`GRACE`], seconds.
+    /// Replaces the default [`GRACE`], in seconds. A multipart upload that nobody continues for
+    /// this long is aborted.
     #[must_use]
     pub const fn with_grace(mut self, grace: u64) -> Self {
         self.grace = grace;
@@ -150,38 +160,40 @@ impl<S: ObjectStore> Offloads<S> {
         self
     }
 
-    /// Uploads in parts in progress, when they changed since the last call: what to remember beyond the process.
+    /// Returns the unfinished multipart uploads if they changed since the last call. The caller
+    /// should persist them for the next process.
     pub fn changed_resumes(&mut self) -> Option<&BTreeMap<Segment, Resume>> {
         self.unfinished.changed()
     }
 
-    /// Multipart uploads that were abandoned and then aborted, since the start.
+    /// Returns the number of abandoned multipart uploads that this process has aborted.
     #[must_use]
     pub const fn uploads_given_up(&self) -> u64 {
         self.unfinished.given_up()
     }
 
-    /// The upload in parts of this file that was begun and has not ended.
+    /// Returns the state of this segment's unfinished multipart upload, if there is one.
     pub(crate) fn resume_of(&self, segment: &Segment) -> Option<Resume> {
         self.unfinished.get(segment).cloned()
     }
 
-    /// Another user of the tier began an upload, perhaps in parts: remember it, so that it continues after a restart.
+    /// Records the progress of an upload that another user of the tier started, so that it can
+    /// continue after a restart.
     pub(crate) fn note_upload(&mut self, id: JobId, second: u64) {
         if let Some((segment, resume)) = self.tier.resume_of(id) {
             self.unfinished.note(segment, resume, second);
         }
     }
 
-    /// An upload of another user of the tier is complete.
+    /// Records that an upload by another user of the tier is complete.
     pub(crate) fn note_stored(&mut self, segment: &Segment) {
         self.unfinished.stored(segment);
     }
 
-    /// Takes a file.
+    /// Starts to upload a file. `next_ended` later returns the result.
     ///
     /// # Errors
-    /// The upload, when as many are in progress as may be.
+    /// Returns the request if the maximum number of uploads is in progress.
     pub fn offer(&mut self, segment_upload: SegmentUpload) -> Result<(), SegmentUpload> {
         if self.moving.len() >= UPLOADS_MAX {
             return Err(segment_upload);
@@ -198,7 +210,8 @@ impl<S: ObjectStore> Offloads<S> {
         Ok(())
     }
 
-    /// Continues: see [`Tier::turn`]. `second` is the time since the Unix epoch. A new file is hashed in one step.
+    /// Advances all uploads and the tier (see [`Tier::turn`]). `second` is the Unix time. A new
+    /// file is hashed in one step, regardless of `budget`.
     pub fn turn(&mut self, now_ns: u64, second: u64, budget: usize, dice: &mut dyn FnMut() -> u64) {
         self.begin(second);
         self.tier.turn(now_ns, budget, dice);
@@ -237,7 +250,7 @@ impl<S: ObjectStore> Offloads<S> {
         }
     }
 
-    /// Looks how far the uploads in parts have come.
+    /// Records the progress of the running multipart uploads.
     fn note_resumes(&mut self, second: u64) {
         for moving in &self.moving {
             if let Some((segment, resume)) = moving.job.and_then(|id| self.tier.resume_of(id)) {
@@ -246,7 +259,7 @@ impl<S: ObjectStore> Offloads<S> {
         }
     }
 
-    /// A file of this group is in progress.
+    /// Returns whether an upload of this group is in progress.
     #[must_use]
     pub fn is_moving(&self, group: u64) -> bool {
         self.moving
@@ -254,28 +267,28 @@ impl<S: ObjectStore> Offloads<S> {
             .any(|moving| moving.segment_upload.group == group)
     }
 
-    /// The group's manifest as it was last read.
+    /// Returns the group's cached manifest, which may be out of date.
     #[must_use]
     pub fn known(&self, group: u64) -> Option<&Manifest> {
         self.known.get(&group)
     }
 
-    /// The tier, and the group's manifest as it was last read.
+    /// Returns the tier together with the group's cached manifest.
     pub fn tier_and_known(&mut self, group: u64) -> (&mut Tier<S>, Option<&Manifest>) {
         (&mut self.tier, self.known.get(&group))
     }
 
-    /// Drops the known manifest of the group, so that the next use reads it again.
+    /// Drops the group's cached manifest, so that the next use reads it again.
     pub fn forget(&mut self, group: u64) {
         self.known.remove(&group);
     }
 
-    /// An ended job of the tier that another user began.
+    /// Returns the next finished job that another user of the tier started.
     pub fn next_other(&mut self) -> Option<crate::tier::Ending> {
         self.others.pop_front()
     }
 
-    /// Remembers a manifest that was read.
+    /// Caches a manifest, unless a newer one of its group is cached.
     pub fn remember(&mut self, manifest: Manifest) {
         if self.known.len() >= KNOWN_MAX && !self.known.contains_key(&manifest.group) {
             self.known.pop_first();
@@ -286,26 +299,26 @@ impl<S: ObjectStore> Offloads<S> {
         }
     }
 
-    /// The next upload that has ended.
+    /// Returns the token and the result of the next finished upload.
     pub fn next_ended(&mut self) -> Option<Ending> {
         self.ended.pop_front()
     }
 
-    /// Whether nothing is in progress.
+    /// Returns whether nothing is in progress and all results have been collected.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         let nothing_moves = self.moving.is_empty() && self.unfinished.is_idle();
         nothing_moves && self.ended.is_empty() && self.others.is_empty()
     }
 
-    /// The tier, for its counters and its store.
+    /// Returns the tier, for access to its counters and its store.
     pub const fn tier(&mut self) -> &mut Tier<S> {
         &mut self.tier
     }
 }
 
 impl Moving {
-    /// Starts the next job of the tier, if none is in progress and it has room.
+    /// Starts the job for the current stage, unless one is running or the tier is busy.
     fn begin<S: ObjectStore>(
         &mut self,
         tier: &mut Tier<S>,
@@ -333,12 +346,13 @@ impl Moving {
         self.job = begun.ok();
     }
 
-    /// This very file is to be uploaded.
+    /// Returns whether this upload is at the stage of uploading exactly this segment.
     fn uploads(&self, segment: &Segment) -> bool {
         matches!(&self.stage, UploadStage::Upload(one) if one == segment)
     }
 
-    /// Handles the end of a job, which may be the end of the upload.
+    /// Handles the result of the current job. Returns the upload's result if the upload is
+    /// finished.
     fn ended(&mut self, result: Result<Finished, JobError>) -> Option<Result<Receipt, JobError>> {
         match (&self.stage, result) {
             (UploadStage::Read, Ok(Finished::Published(manifest))) => {
@@ -348,7 +362,8 @@ impl Moving {
             (UploadStage::Verify(asked), Ok(Finished::Verified(segment))) if segment == *asked => {
                 return Some(Ok(self.receipt(segment)));
             }
-            // The store lost the file after returning it once, or it is corrupt there; this is the same file.
+            // The referenced object is lost or corrupt. We have the same file, so store it as
+            // another copy.
             (
                 UploadStage::Verify(asked),
                 Err(JobError::Store(StoreError::NotFound) | JobError::Object { .. }),
@@ -362,7 +377,7 @@ impl Moving {
                 self.races += 1;
                 self.stage = UploadStage::Upload(self.manifest.free_name(*asked, Some(asked.copy)));
             }
-            // A sweep deleted it before it was read back.
+            // A sweep deleted the object before it was read back.
             (UploadStage::Upload(_), Err(JobError::Store(StoreError::NotFound)))
                 if self.races == 0 =>
             {
@@ -392,14 +407,16 @@ impl Moving {
         None
     }
 
-    /// Another writer published first, or a sweep released the object: read again what exists.
+    /// Restarts from reading the manifest, after another writer published first or a sweep released
+    /// the object. Fails after too many restarts.
     fn came_second(&mut self) -> Option<Result<Receipt, JobError>> {
         self.races += 1;
         self.stage = UploadStage::Read;
         (self.races > RACES_MAX).then_some(Err(JobError::Confused))
     }
 
-    /// The manifest is fresh: a part of the file is there, or all of it is new.
+    /// Chooses the next stage from the freshly read manifest: verify a segment that overlaps the
+    /// file, or else upload the file.
     fn decide(&mut self) {
         let (first, last) = (self.segment_upload.first, self.segment_upload.last);
         let mut segments = self.manifest.segments().iter().map(|one| one.segment);

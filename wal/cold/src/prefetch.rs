@@ -1,26 +1,29 @@
-//! Which segments to prefetch: those behind sequential reads, and those read in the same hour of earlier weeks.
+//! Predicts which segments to prefetch: those after a sequential read, and those read in the same
+//! hour of earlier weeks.
 //!
-//! - Only a hint: it may waste downloads but never changes an answer.
-//! - If more than a tenth of the prefetched bytes was never used, prefetching stops until enough predictions have been
-//!   right again.
-//! - The number of remembered groups and segments is limited; the least recently read are dropped first.
+//! - A prediction is only a hint. It may waste a download, but never changes a result.
+//! - If more than a tenth of the recently prefetched bytes was never read, prefetching pauses. It
+//!   resumes after enough cache misses.
+//! - The numbers of remembered groups and segments are limited, and the least recently read are
+//!   dropped first.
 
 use std::collections::BTreeMap;
 
 use crate::manifest::Manifest;
 use crate::name::Segment;
 
-/// Hours of a week.
+/// The number of hours in a week.
 pub const HOURS: usize = 168;
-/// The furthest that is read ahead.
+/// The maximum number of segments that are prefetched ahead of a sequential read.
 const AHEAD_MAX: u32 = 8;
-/// Groups whose sequential reads are remembered.
+/// The maximum number of groups whose sequential reads are tracked.
 const RUNS_MAX: usize = 1_024;
-/// Segments whose hours of use are remembered.
+/// The maximum number of segments whose hours of use are tracked.
 const HABITS_MAX: usize = 4_096;
-/// This many weeks must have seen a segment read in an hour.
+/// The number of the last eight weeks in which a segment must have been read in an hour to be
+/// prefetched for that hour.
 const HABIT_WEEKS: u32 = 2;
-/// Bytes that are guessed before the share of wasted ones counts.
+/// The number of bytes that are prefetched before waste can pause prefetching.
 const TRIAL_BYTES: u64 = 256 << 20;
 
 #[derive(Clone, Copy, Debug)]
@@ -32,43 +35,44 @@ struct Run {
 
 #[derive(Clone, Debug)]
 struct Habit {
-    /// For each hour of the week: in which of the last eight weeks it was read, the newest in bit 0.
+    /// For each hour of the week, a bitmap of the last eight weeks in which the segment was read.
+    /// Bit 0 is the newest week.
     weeks: Box<[u8; HOURS]>,
     week: u64,
     read: u64,
 }
 
-/// The result of guessing, in bytes.
+/// The counters of prefetching, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Guessed {
-    /// Brought back ahead.
+    /// The bytes whose prefetch was started.
     pub fetched: u64,
-    /// Of these, read later.
+    /// The prefetched bytes that were later read.
     pub used: u64,
-    /// Of these, dropped without having been read.
+    /// The prefetched bytes that were evicted unread, or whose download failed.
     pub wasted: u64,
 }
 
-/// The guesses of one core.
+/// The predictor that chooses segments to prefetch.
 #[derive(Debug, Default)]
 pub struct Prefetch {
     runs: BTreeMap<u64, Run>,
     habits: BTreeMap<Segment, Habit>,
     guessed: Guessed,
-    /// The same over the recent past, halved now and then.
+    /// The counters for the recent past, which are halved whenever they grow large.
     recent: Guessed,
     reads: u64,
 }
 
 impl Prefetch {
-    /// Nothing remembered.
+    /// Creates a predictor without any history.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Records that a segment was read, in this hour since the Unix epoch. Returns the segments to prefetch next, in
-    /// order.
+    /// Records that a segment was read in `hour`, counted from the Unix epoch. Returns the segments
+    /// to prefetch, in order.
     pub fn read(&mut self, manifest: &Manifest, segment: &Segment, hour: u64) -> Vec<Segment> {
         self.reads += 1;
         self.remember(segment, hour);
@@ -78,7 +82,7 @@ impl Prefetch {
             read: 0,
         });
         run.read = self.reads;
-        // Continues a sequential read: the longer it is, the more is prefetched.
+        // The read-ahead doubles with each sequential read, and a jump resets it.
         run.ahead = if segment.first == run.last + 1 {
             (run.ahead * 2).clamp(1, AHEAD_MAX)
         } else if segment.last == run.last {
@@ -114,8 +118,8 @@ impl Prefetch {
         forget_oldest(&mut self.habits, HABITS_MAX, |habit| habit.read);
     }
 
-    /// The segments that were read in this hour since the Unix epoch in earlier weeks, at most `most`; call it shortly
-    /// before.
+    /// Returns at most `most` segments that earlier weeks read in the same hour of the week. `hour`
+    /// is counted from the Unix epoch. Call this shortly before that hour starts.
     pub fn due(&mut self, hour: u64, most: usize) -> Vec<Segment> {
         if !self.may_guess() {
             return Vec::new();
@@ -132,7 +136,7 @@ impl Prefetch {
             .collect()
     }
 
-    /// Whether enough recent predictions were right.
+    /// Returns whether prefetching is allowed, which requires that little was wasted recently.
     #[must_use]
     pub const fn may_guess(&self) -> bool {
         self.recent.fetched < TRIAL_BYTES || self.recent.wasted * 10 <= self.recent.fetched
@@ -155,28 +159,29 @@ impl Prefetch {
         }
     }
 
-    /// A guess was brought back.
+    /// Records that a prefetch of this size was started.
     pub fn fetched(&mut self, bytes: u64) {
         self.count(|guessed| guessed.fetched += bytes);
     }
 
-    /// A guess came true.
+    /// Records that a prefetched segment of this size was read.
     pub fn used(&mut self, bytes: u64) {
         self.count(|guessed| guessed.used += bytes);
     }
 
-    /// A guess was dropped.
+    /// Records that prefetched segments of this size were dropped unread.
     pub fn wasted(&mut self, bytes: u64) {
         self.count(|guessed| guessed.wasted += bytes);
     }
 
-    /// Records a read that was not predicted; after some of them, prefetching is tried again.
+    /// Records a cache miss. Each miss reduces the recent waste, so that paused prefetching
+    /// eventually resumes.
     pub const fn missed(&mut self, bytes: u64) {
         let forgiven = bytes / 20;
         self.recent.wasted = self.recent.wasted.saturating_sub(forgiven);
     }
 
-    /// The result of guessing since the start.
+    /// Returns the counters since the predictor was created.
     #[must_use]
     pub const fn guessed(&self) -> Guessed {
         self.guessed
@@ -184,7 +189,7 @@ impl Prefetch {
 }
 
 impl Habit {
-    /// Moves the weeks on to this one.
+    /// Shifts the bitmaps, so that bit 0 stands for `week`.
     fn age(&mut self, week: u64) {
         let passed = week.saturating_sub(self.week).min(8) as u32;
         if passed > 0 {

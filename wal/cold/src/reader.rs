@@ -1,8 +1,10 @@
-//! Reads of cold segments: through a bounded cache, with one download for concurrent readers, and prefetching.
+//! Reads stored segments through a bounded cache, with prefetching and one shared download for
+//! concurrent readers.
 //!
-//! - The cache has whole, verified files; the tier downloads others.
-//! - The cache is limited in bytes, and a single scan does not evict everything (S3-FIFO).
-//! - Prefetching uses only spare capacity of the tier, and nobody waits for it.
+//! - The cache holds complete, verified files. The tier downloads the others.
+//! - The cache is limited in bytes and is scan-resistant (S3-FIFO), so a single scan does not evict
+//!   everything.
+//! - A prefetch is skipped if the tier is busy.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,19 +23,19 @@ use crate::tier::{Ending, Finished, JobId, Tier, TierBusy};
 /// A segment's file in memory.
 pub type Bytes = Arc<Vec<u8>>;
 
-/// What a reader gets.
+/// The result of requesting a segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Want {
-    /// It is here.
+    /// The segment's file, from the cache.
     Here(Bytes),
-    /// It is being downloaded; ask again.
+    /// The segment is being downloaded. Request it again later.
     Coming,
 }
 
 #[derive(Clone)]
 struct Held {
     file: Bytes,
-    /// It was prefetched and not yet read.
+    /// True if the file was prefetched and has not been read yet.
     is_guess: bool,
 }
 
@@ -59,27 +61,27 @@ impl Lifecycle<Segment, Held> for CountWasted {
     }
 }
 
-/// Counters since the start.
+/// The counters of the cache since it was created.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ReaderCounts {
-    /// Reads answered from the cache.
+    /// The number of reads that were served from the cache.
     pub hits: u64,
-    /// Reads that had to wait.
+    /// The number of reads that started a download.
     pub misses: u64,
 }
 
-/// Reads of one core.
+/// The cache of downloaded segments, with its downloads in progress.
 pub struct Reader {
     cache: Cache<Segment, Held, Weigh, FxBuildHasher, CountWasted>,
     coming: BTreeMap<JobId, (Segment, bool)>,
     prefetch: Prefetch,
     counts: ReaderCounts,
-    /// The last file that arrived, for those that wait for it.
+    /// The most recently downloaded file, which is kept for the lookups that wait for it.
     arrived: Option<(Segment, Bytes)>,
 }
 
 impl Reader {
-    /// With a cache of this many bytes.
+    /// Creates a reader with a cache of `cache_bytes`.
     #[must_use]
     pub fn new(cache_bytes: u64) -> Self {
         let items = usize::try_from(cache_bytes >> 20)
@@ -94,10 +96,11 @@ impl Reader {
         }
     }
 
-    /// Returns or downloads a segment of the manifest, in this hour since the Unix epoch.
+    /// Returns a segment of the manifest from the cache, or starts its download. `hour` is the
+    /// current hour, counted from the Unix epoch.
     ///
     /// # Errors
-    /// When the tier is busy; ask again later.
+    /// Fails if the tier is busy. Try again later.
     pub fn want<S: ObjectStore>(
         &mut self,
         tier: &mut Tier<S>,
@@ -143,7 +146,8 @@ impl Reader {
         }
     }
 
-    /// Brings back what earlier weeks read in the hour that is about to begin.
+    /// Prefetches at most `most` segments that earlier weeks read in the hour that is about to
+    /// start.
     pub fn prepare<S: ObjectStore>(&mut self, tier: &mut Tier<S>, hour: u64, most: usize) {
         for segment in self.prefetch.due(hour, most) {
             self.bring(tier, segment);
@@ -155,17 +159,18 @@ impl Reader {
         if is_coming || self.cache.contains_key(&segment) {
             return;
         }
-        // A guess that finds no room is none.
+        // The prefetch is skipped if the tier is busy.
         if let Ok(id) = tier.download(segment) {
             self.coming.insert(id, (segment, true));
             self.prefetch.fetched(segment.bytes);
         }
     }
 
-    /// Handles an ended job of the tier; returns it if the reader did not start it.
+    /// Handles a finished job of the tier. Returns the job's result unchanged if the reader did not
+    /// start it.
     ///
     /// # Errors
-    /// When a requested segment could not be downloaded.
+    /// Fails if a requested segment could not be downloaded.
     pub fn finished(
         &mut self,
         id: JobId,
@@ -193,24 +198,24 @@ impl Reader {
         }
     }
 
-    /// The files that the last finished job downloaded; returned once.
+    /// Takes the file that the last finished download produced.
     pub const fn take_arrived(&mut self) -> Option<(Segment, Bytes)> {
         self.arrived.take()
     }
 
-    /// Bytes in the cache.
+    /// Returns the total size of the cached files in bytes.
     #[must_use]
     pub fn cached_bytes(&self) -> u64 {
         self.cache.weight()
     }
 
-    /// Counters.
+    /// Returns the counters of hits and misses.
     #[must_use]
     pub const fn counts(&self) -> ReaderCounts {
         self.counts
     }
 
-    /// The result of guessing.
+    /// Returns the counters of prefetching.
     #[must_use]
     pub const fn guessed(&self) -> Guessed {
         self.prefetch.guessed()

@@ -1,14 +1,15 @@
-//! Retry delays: they double after each failure, and are shortened at random so that nodes do not retry at the same time.
+//! Retry delays: exponential backoff with jitter, so that nodes do not all retry at the same time.
 
-/// The wait after the first failure, ns.
+/// The longest delay after the first failure, in nanoseconds.
 const FIRST: u64 = 200_000_000;
-/// The longest wait, ns.
+/// The upper limit of any delay, in nanoseconds.
 const LONGEST: u64 = 30_000_000_000;
 
-/// How often a task is tried before its job fails.
+/// The number of attempts of a task after which its error is passed to the job.
 pub const ATTEMPTS_MAX: u32 = 10;
 
-/// Nanoseconds to wait after the `failures`-th failure in a row: between half and all of a doubling span.
+/// Returns the delay in nanoseconds after `failures` consecutive failures. The random number `dice`
+/// picks it between half and all of a span that doubles with each failure.
 #[must_use]
 pub fn wait(failures: u32, dice: u64) -> u64 {
     let span = FIRST

@@ -1,12 +1,15 @@
-//! Rewrapping: puts the keys of stored objects under the provider's newest key, so that older ones can be destroyed.
+//! Rewrapping, which wraps the data keys of stored objects under the provider's newest key, so that
+//! older keys can be destroyed.
 //!
 //! ```text
 //! keys/{hash of the object's wrapped key}/{own hash}   "QRTWRAP1" | 12 B nonce | the object's key, encrypted | 16 B tag
 //!                                                      | the wrapped key that it is encrypted with
 //! ```
 //!
-//! - Objects may be locked, so they stay as they are. A reader looks for a rewrapped key when an object's own does not open.
-//! - Nothing is overwritten or deleted: rewrapping may be interrupted, repeated, and run beside nodes.
+//! - Objects may be locked, so they are not changed, and the rewrapped key is stored as a separate
+//!   object. A reader searches for it if the object's own wrapped key cannot be unwrapped.
+//! - Nothing is overwritten or deleted. Rewrapping may therefore be interrupted, be repeated and
+//!   run while nodes are running.
 
 use ring::aead::{Aad, NONCE_LEN, Nonce};
 
@@ -19,24 +22,26 @@ use crate::store::{Outcome, StoreError, Task};
 const MAGIC: &[u8; 8] = b"QRTWRAP1";
 const SECRET_BYTES: usize = 32 + 16;
 
-/// Bytes of a rewrapped key, at most.
+/// The maximum size in bytes of a rewrapped key.
 pub(crate) const BYTES_MAX: usize = MAGIC.len() + NONCE_LEN + SECRET_BYTES + WRAPPED_KEY_BYTES_MAX;
 
-/// Has a store do a task, and waits for it.
+/// A function that performs a task on a store and waits for its result.
 pub type Perform<'a> = &'a mut dyn FnMut(Task) -> Result<Outcome, StoreError>;
 
-/// What the names of a key's newer wrappings begin with.
+/// Returns the name prefix of all rewrapped forms of the wrapped key `original`.
 pub(crate) fn prefix(original: &WrappedKey) -> String {
     format!("keys/{}/", ContentHash::of(&original.0))
 }
 
-/// An object's key under another key.
+/// Encrypts an object's data key with the key `under`, and returns the rewrapped key as it is
+/// stored.
 pub(crate) fn encode(
     key: &DataKey,
     original: &WrappedKey,
     under: &(DataKey, WrappedKey),
 ) -> Vec<u8> {
-    // One wrapped key is of one key, so a nonce repeats only with the same text.
+    // A wrapped key belongs to exactly one data key, so a nonce repeats only with the same
+    // plaintext.
     let mut nonce = [0; NONCE_LEN];
     nonce.copy_from_slice(&ContentHash::of(&original.0).0[..NONCE_LEN]);
     let mut secret = key.0.to_vec();
@@ -50,7 +55,7 @@ pub(crate) fn encode(
     [&MAGIC[..], &nonce, &secret, &under.1.0].concat()
 }
 
-/// Opens a newer wrapping of `original`.
+/// Recovers the data key from a rewrapped form of `original`.
 pub(crate) fn open(
     bytes: &[u8],
     original: &WrappedKey,
@@ -68,30 +73,31 @@ pub(crate) fn open(
     key.map(DataKey).ok_or(KeyError::Damaged)
 }
 
-/// The objects of a store, by their keys.
+/// The objects of a store, classified by whether their keys can be unwrapped.
 #[derive(Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Objects {
-    /// Those whose keys opened.
+    /// The number of objects whose key could be unwrapped.
     pub opened: u64,
-    /// Those that are not encrypted.
+    /// The number of objects that are not encrypted.
     pub clear: u64,
-    /// The others, each with its name and why.
+    /// The name of each object whose header or key is unreadable, with the reason.
     pub unreadable: Vec<String>,
 }
 
-/// Opens the key of every object.
+/// Tries to unwrap the key of every segment object in the store.
 ///
 /// # Errors
-/// When the store or the key provider cannot be reached.
+/// Fails if the store or the key provider cannot be reached.
 pub fn check(perform: Perform<'_>) -> Result<Objects, StoreError> {
     each_key(perform, &mut |_, _, _, _| Ok(()))
 }
 
-/// Stores the key of every object under the provider's newest key, locked as long as the object is after `second`.
+/// Stores the key of every segment object under the provider's newest key. If an object is locked
+/// beyond the Unix time `second`, its rewrapped key gets the same lock.
 ///
 /// # Errors
-/// When the store or the key provider cannot be reached, or refuses.
+/// Fails if the store or the key provider cannot be reached or refuses a request.
 pub fn rewrap(perform: Perform<'_>, second: u64) -> Result<Objects, StoreError> {
     let Outcome::Key(key, wrapped) = perform(Task::NewKey)? else {
         return Err(StoreError::Unsupported);
@@ -120,13 +126,14 @@ pub fn rewrap(perform: Perform<'_>, second: u64) -> Result<Objects, StoreError> 
                 perform(Task::Lock { name, until }).map(drop)
             }
             Err(error) if error.is_passing() => Err(error),
-            // A bucket without locks needs no right to read them.
+            // A refusal is ignored, because users of a bucket without locks need no permission to
+            // read locks.
             _ => Ok(()),
         }
     })
 }
 
-/// The task that reads the beginning of an object.
+/// Returns the task that reads the first `bytes` of an object.
 pub(crate) fn beginning(name: &str, bytes: usize) -> Task {
     Task::Get {
         name: name.to_owned(),
@@ -148,7 +155,7 @@ fn each_key(
         for name in names.filter(|name| name.contains("/segments/")) {
             let head = match perform(beginning(name, HEAD_BYTES_MAX)) {
                 Ok(Outcome::Bytes(start)) => read_head(&start),
-                // It has expired or was merged since the listing.
+                // The object has expired or was merged since the listing.
                 Err(StoreError::NotFound) => continue,
                 other => return other.and(Err(StoreError::Unsupported)),
             };

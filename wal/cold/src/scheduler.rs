@@ -1,7 +1,9 @@
-//! The scheduler of a node's work with its object store: uploads, lookups of old entries, and chores, over one tier.
+//! The scheduler of a node's work with its object store, which runs uploads, lookups and chores on
+//! one shared tier.
 //!
-//! - Uploads come first, then lookups, then chores.
-//! - It never waits: its caller provides time, budget and random numbers, and sleeps in between.
+//! - A group's chores wait until its uploads are finished.
+//! - The scheduler never blocks. Its caller provides the time, a work budget and random numbers,
+//!   and sleeps between calls.
 
 use crate::chores::{ChoreCounts, Chores, Plan};
 use crate::jobs::JobError;
@@ -12,24 +14,24 @@ use crate::reader::ReaderCounts;
 use crate::store::ObjectStore;
 use crate::tier::TierCounts;
 
-/// Counters since the start.
+/// All counters of a scheduler since it was created.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SchedulerCounts {
-    /// Of the tier.
+    /// The counters of tasks, jobs and transferred bytes.
     pub tier: TierCounts,
-    /// Of reads.
+    /// The hits and misses of the cache.
     pub reader: ReaderCounts,
-    /// Of guesses, bytes.
+    /// The counters of prefetching, in bytes.
     pub guessed: Guessed,
     /// Bytes in the cache.
     pub cached_bytes: u64,
-    /// Of chores.
+    /// The counters of chores.
     pub chores: ChoreCounts,
-    /// Multipart uploads that were abandoned and then aborted.
+    /// The number of abandoned multipart uploads that were aborted.
     pub uploads_given_up: u64,
 }
 
-/// One per store.
+/// The scheduler of all work with one object store.
 pub struct Scheduler<S> {
     offloads: Offloads<S>,
     lookups: Lookups,
@@ -37,8 +39,8 @@ pub struct Scheduler<S> {
 }
 
 impl<S: ObjectStore> Scheduler<S> {
-    /// A scheduler with a limit on files in progress, a cache of this size, and chores by this plan, whose grace period
-    /// applies to all.
+    /// Creates a scheduler with a cache of `cache_bytes` and with `plan` for the chores. The plan's
+    /// grace period also applies to unfinished multipart uploads.
     #[must_use]
     pub fn new(offloads: Offloads<S>, cache_bytes: u64, plan: Plan) -> Self {
         Self {
@@ -48,10 +50,10 @@ impl<S: ObjectStore> Scheduler<S> {
         }
     }
 
-    /// Takes a file: see [`Offloads::offer`].
+    /// Starts to upload a file. See [`Offloads::offer`].
     ///
     /// # Errors
-    /// The upload, when too many are in flight.
+    /// Returns the request if too many uploads are in progress.
     pub fn offer(
         &mut self,
         segment_upload: offload::SegmentUpload,
@@ -59,20 +61,20 @@ impl<S: ObjectStore> Scheduler<S> {
         self.offloads.offer(segment_upload)
     }
 
-    /// Begins a lookup: see [`Lookups::ask`].
+    /// Starts a lookup. See [`Lookups::ask`].
     ///
     /// # Errors
-    /// The question, when too many are in progress.
+    /// Returns the request if too many lookups are in progress.
     pub fn ask(&mut self, question: Question) -> Result<(), Question> {
         self.lookups.ask(question)
     }
 
-    /// A group is to be looked after now and then: see [`Chores::tend`].
+    /// Queues a group's chores if they are due. See [`Chores::tend`].
     pub fn tend(&mut self, group: u64, second: u64) {
         self.chores.tend(group, second);
     }
 
-    /// Continues: see [`Offloads::turn`].
+    /// Advances all uploads, lookups and chores. The arguments are those of [`Offloads::turn`].
     pub fn turn(&mut self, now_ns: u64, second: u64, budget: usize, dice: &mut dyn FnMut() -> u64) {
         self.lookups.go_on(&mut self.offloads, second);
         self.chores.go_on(&mut self.offloads, second);
@@ -84,35 +86,35 @@ impl<S: ObjectStore> Scheduler<S> {
             let Some(ending) = self.lookups.ended(&mut self.offloads, ending) else {
                 continue;
             };
-            // A job without an owner belongs to one that has failed since.
+            // A job that nobody claims belongs to an operation that has failed in the meantime.
             let _ = self.chores.ended(&mut self.offloads, ending, second);
         }
         self.lookups.go_on(&mut self.offloads, second);
         self.chores.go_on(&mut self.offloads, second);
     }
 
-    /// The next upload that has ended.
+    /// Returns the token and the result of the next finished upload.
     pub fn next_ended(&mut self) -> Option<offload::Ending> {
         self.offloads.next_ended()
     }
 
-    /// The next answer, with the token of its question.
+    /// Returns the token and the result of the next finished lookup.
     pub fn next_answered(&mut self) -> Option<(u64, Result<Answer, JobError>)> {
         self.lookups.next_answered()
     }
 
-    /// The files in progress, for what else is known of them.
+    /// Returns the offloader, for access to its uploads, its cached manifests and its tier.
     pub const fn offloads(&mut self) -> &mut Offloads<S> {
         &mut self.offloads
     }
 
-    /// Whether nothing is in progress.
+    /// Returns whether nothing is in progress and all results have been collected.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         self.offloads.is_idle() && self.lookups.is_idle() && self.chores.is_idle()
     }
 
-    /// Counters.
+    /// Returns all counters.
     pub fn counts(&mut self) -> SchedulerCounts {
         let (reader, guessed, cached_bytes) = self.lookups.counts();
         SchedulerCounts {

@@ -1,8 +1,10 @@
-//! The interface to the object store and the key provider: tasks are submitted and polled, never waited for.
+//! The asynchronous interface to the object store and the key provider, on which tasks are
+//! submitted and then polled.
 //!
-//! - A task comes back with its token, done or failed, in any order.
-//! - After `Exists` or `Unknown` a change may have happened: check before repeating it.
-//! - Listings may lack recent changes; known names are checked one by one.
+//! - Each task's result is returned with its token. Results arrive in any order.
+//! - After the error `Exists` or `Unknown`, a change may have taken effect. Check before you repeat
+//!   it.
+//! - A listing may lack recent changes, so objects with known names are checked one by one.
 
 mod answer;
 mod lock;
@@ -18,152 +20,155 @@ use thiserror::Error;
 
 use crate::key::{DataKey, KeyError, WrappedKey};
 
-/// A task for the store.
+/// A single request to the store or to the key provider.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Task {
-    /// Puts an object unless one of this name is there.
+    /// Creates an object, unless one with this name exists (a conditional put).
     Create {
-        /// Its name.
+        /// The object's name.
         name: String,
-        /// Its content, in the order of its pieces.
+        /// The object's content as a list of consecutive pieces.
         pieces: Vec<Bytes>,
     },
-    /// Begins an upload in parts.
+    /// Starts a multipart upload.
     Begin {
         /// The object's name.
         name: String,
     },
-    /// Uploads one part; again, if need be.
+    /// Uploads one part of a multipart upload. A part may be uploaded more than once.
     Part {
         /// The object's name.
         name: String,
-        /// The upload.
+        /// The upload id.
         upload: String,
-        /// Number of the part, from 0.
+        /// The number of the part, counted from 0.
         part: usize,
-        /// Its content, in the order of its pieces.
+        /// The part's content as a list of consecutive pieces.
         pieces: Vec<Bytes>,
     },
-    /// Makes the object of its parts, in their order.
+    /// Completes a multipart upload, which creates the object from its parts.
     Complete {
         /// The object's name.
         name: String,
-        /// The upload.
+        /// The upload id.
         upload: String,
-        /// What each part was answered with.
+        /// The store's tag (ETag) for each part, in order.
         parts: Vec<String>,
     },
-    /// Gives an upload up.
+    /// Aborts a multipart upload.
     Abort {
         /// The object's name.
         name: String,
-        /// The upload.
+        /// The upload id.
         upload: String,
     },
-    /// Reads a range of an object; less if the object ends earlier.
+    /// Reads a range of an object. It returns fewer bytes if the object ends earlier.
     Get {
-        /// Its name.
+        /// The object's name.
         name: String,
-        /// The bytes.
+        /// The range of byte offsets to read.
         range: Range<u64>,
     },
-    /// Reads an object's length and age.
+    /// Reads an object's length and modification time.
     Head {
-        /// Its name.
+        /// The object's name.
         name: String,
     },
-    /// Lists objects whose names begin with `prefix` and sort after `after`; at most [`crate::limits::LIST_MAX`], in the
-    /// order of their names.
+    /// Lists objects whose names begin with `prefix` and sort after `after`; at most
+    /// [`crate::limits::LIST_MAX`], in the order of their names.
     List {
-        /// What names begin with.
+        /// The prefix of the names to list.
         prefix: String,
-        /// Behind this one; empty for all.
+        /// The name after which the listing starts, or an empty string to start at the beginning.
         after: String,
     },
-    /// Deletes an object. One that is not there is deleted already.
+    /// Deletes an object. Deleting an object that does not exist succeeds.
     Delete {
-        /// Its name.
+        /// The object's name.
         name: String,
     },
-    /// Locks an object up to this second since the Unix epoch: nobody can delete or change it before, whatever their
-    /// rights. A longer lock stays as it is. `Unsupported` if the store has no locks.
+    /// Locks an object, so that nobody can delete or change it before `until`, whatever their
+    /// permissions. An existing longer lock is kept. Fails with `Unsupported` if the store has no
+    /// locks.
     Lock {
-        /// Its name.
+        /// The object's name.
         name: String,
-        /// The second.
+        /// The end of the lock in Unix seconds.
         until: u64,
     },
-    /// Reads until when an object is locked. `Unsupported` if the store has no locks.
+    /// Reads the end of an object's lock. Fails with `Unsupported` if the store has no locks.
     LockOf {
-        /// Its name.
+        /// The object's name.
         name: String,
     },
-    /// Makes a key for one object's data.
+    /// Generates a data key for one object.
     NewKey,
-    /// Opens a key that was wrapped once.
+    /// Unwraps a data key.
     OpenKey(WrappedKey),
 }
 
 /// An object in a listing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listed {
-    /// Its name.
+    /// The object's name.
     pub name: String,
-    /// Its length.
+    /// The object's length in bytes.
     pub bytes: u64,
-    /// When it was last written, seconds since the Unix epoch by the store's clock.
+    /// The time of the object's last write, in Unix seconds by the store's clock.
     pub written: u64,
 }
 
 /// The result of a task.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// Created, deleted, completed, aborted, locked.
+    /// A task without a return value succeeded: create, delete, complete, abort or lock.
     Done,
-    /// The upload's name.
+    /// A multipart upload was started with this id.
     Begun(String),
-    /// What a part was answered with.
+    /// A part was uploaded, and the store returned this tag (ETag).
     Part(String),
-    /// The bytes.
+    /// The bytes that were read.
     Bytes(Bytes),
-    /// The object's length, and when it was last written, seconds since the Unix epoch by the store's clock.
+    /// The object's length in bytes, and the time of its last write in Unix seconds by the store's
+    /// clock.
     Length(u64, u64),
-    /// The objects, and whether there are more behind the last.
+    /// The listed objects, and whether more follow after the last one.
     Listed(Vec<Listed>, bool),
-    /// The object is locked up to this second since the Unix epoch; 0: not locked.
+    /// The end of the object's lock in Unix seconds, or 0 if it is not locked.
     LockedUntil(u64),
-    /// A data key, open and wrapped.
+    /// A data key, both in plaintext and wrapped.
     Key(DataKey, WrappedKey),
 }
 
-/// Why a task was not done.
+/// The reason why a task failed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum StoreError {
-    /// An object of this name is there.
+    /// An object with this name exists already.
     #[error("the object exists")]
     Exists,
     /// There is no object with this name, or no such upload.
     #[error("no such object")]
     NotFound,
-    /// The store is busy or cannot be reached. Nothing was done, or it can be done again without harm.
+    /// The store is busy or cannot be reached. Nothing was done, or it can be done again without
+    /// harm.
     #[error("the store cannot be reached or is busy: {0}")]
     Unavailable(String),
-    /// The answer was lost: the task may have been done.
+    /// The response was lost, so the task may or may not have taken effect.
     #[error("no answer; it may have been done: {0}")]
     Unknown(String),
-    /// The store refuses the request: because of credentials, rights, or a lock.
+    /// The store refuses the request, for example because of credentials, permissions or a lock.
     #[error("the store refuses: {0}")]
     Denied(String),
-    /// The store does not do this.
+    /// The store does not support this kind of task.
     #[error("the store does not support this")]
     Unsupported,
-    /// The keeper of keys failed.
+    /// The key provider failed.
     #[error(transparent)]
     Key(#[from] KeyError),
 }
 
 impl StoreError {
-    /// Whether the same task may be tried again later.
+    /// Returns whether the error is temporary, so that the same task may be retried.
     #[must_use]
     pub fn is_passing(&self) -> bool {
         matches!(
@@ -176,23 +181,24 @@ impl StoreError {
 /// A task that ended.
 #[derive(Debug)]
 pub struct Ended {
-    /// The name it was given.
+    /// The token with which the task was submitted.
     pub token: u64,
-    /// The result of it.
+    /// The task's result.
     pub result: Result<Outcome, StoreError>,
 }
 
-/// As many tasks are in progress as the store takes; try again when one has ended.
+/// The error for a store that has its maximum number of tasks in progress. Try again when one has
+/// ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("the store is busy")]
 pub struct Busy;
 
-/// A store of objects, and its keys.
+/// An object store together with its key provider.
 pub trait ObjectStore {
-    /// Begins a task.
+    /// Starts a task. `poll` later returns its result with `token`.
     ///
     /// # Errors
-    /// When as many are in progress as the store takes.
+    /// Fails if the maximum number of tasks is in progress.
     fn submit(&mut self, token: u64, task: Task) -> Result<(), Busy>;
 
     /// Appends the tasks that have ended.

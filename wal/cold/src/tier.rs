@@ -1,9 +1,11 @@
-//! The cold tier of one core: runs jobs that upload, download, publish and sweep, concurrently over one store.
+//! The tier, which runs jobs such as uploads, downloads, manifest changes and sweeps concurrently
+//! on one store.
 //!
-//! - The core calls `turn` now and then, with the time and a budget; it never waits.
-//! - A task that failed for a temporary reason is repeated after a pause that doubles; a failed job is returned with its
-//!   error, and its caller may repeat it.
-//! - The number of jobs and the bytes of their files are limited; more is refused as busy.
+//! - The owner calls `turn` periodically with the time and a work budget. The tier never blocks.
+//! - A task that fails temporarily is retried with exponential backoff. A failed job is returned
+//!   with its error, and the caller may start it again.
+//! - The number of jobs and the total size of their files are limited. Further jobs are refused as
+//!   busy (backpressure).
 
 use std::collections::BTreeMap;
 
@@ -23,40 +25,40 @@ use crate::name::Segment;
 use crate::retry::{self, ATTEMPTS_MAX};
 use crate::store::{Ended, Listed, ObjectStore, Task};
 
-/// Jobs at a time.
+/// The maximum number of concurrent jobs.
 pub const JOBS_MAX: usize = 32;
 
-/// A job's number.
+/// The id of a job, which is unique within its tier.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct JobId(pub u64);
 
-/// What a job came to.
+/// The result of a successful job.
 #[derive(Debug)]
 pub enum Finished {
-    /// The file is in the store, and was read back whole.
+    /// The file was uploaded, read back and verified.
     Uploaded(Segment),
-    /// The file.
+    /// The file was downloaded and has this content.
     Downloaded(Segment, Vec<u8>),
-    /// The file is in the store, whole.
+    /// The file is in the store and is intact.
     Verified(Segment),
-    /// Up to this second the store itself keeps the file; 0: it does not.
+    /// The store locks the file until this Unix time. 0 means that there is no lock.
     LockedUntil(Segment, u64),
-    /// The group's newest manifest, the change in it.
+    /// The group's newest manifest, including the requested change.
     Published(Manifest),
-    /// What a sweep found.
+    /// The result of a sweep.
     Swept(Swept),
     /// The groups that have objects in the store, ascending.
     Groups(Vec<u64>),
     /// The store has deleted the parts of this upload.
     Aborted,
-    /// All that is in the store of a group.
+    /// All objects of a group in the store.
     Inventory(Vec<Listed>),
 }
 
-/// A job that has ended, and how.
+/// The id and the result of a finished job.
 pub type Ending = (JobId, Result<Finished, JobError>);
 
-/// As many jobs, or bytes in them, as the tier takes.
+/// The error for a tier that has reached its limit of jobs or of bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("the cold tier is busy")]
 pub struct TierBusy;
@@ -73,11 +75,11 @@ enum Kind {
 }
 
 enum Phase {
-    /// To be stepped.
+    /// The job can be stepped.
     Ready,
-    /// The store has its task.
+    /// The job waits for the result of this task.
     Asked(Task),
-    /// Its task is to be submitted again, from this instant on.
+    /// This task is submitted again at the given time, in nanoseconds.
     Waiting(Task, u64),
 }
 
@@ -88,31 +90,31 @@ struct Running {
     bytes: u64,
 }
 
-/// Counters since the start.
+/// The counters of a tier since it was created.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TierCounts {
-    /// Tasks given to the store.
+    /// The number of tasks submitted to the store, including retries.
     pub tasks: u64,
-    /// Tasks repeated.
+    /// The number of retries after temporary errors.
     pub repeated: u64,
-    /// Jobs done.
+    /// The number of jobs that succeeded.
     pub done: u64,
-    /// Jobs returned as failed.
+    /// The number of jobs that failed.
     pub failed: u64,
-    /// Bytes of files stored.
+    /// The total size in bytes of the uploaded files.
     pub uploaded_bytes: u64,
-    /// Bytes of files brought back.
+    /// The total size in bytes of the downloaded files.
     pub downloaded_bytes: u64,
 }
 
-/// The tier.
+/// The executor of jobs on one object store.
 pub struct Tier<S> {
     store: S,
     jobs: BTreeMap<JobId, Running>,
     next: u64,
     bytes: u64,
     bytes_max: u64,
-    /// Whether what is stored is encrypted.
+    /// True if uploads are encrypted.
     is_secret: bool,
     ended: Vec<Ended>,
     finished: Vec<Ending>,
@@ -121,8 +123,8 @@ pub struct Tier<S> {
 }
 
 impl<S: ObjectStore> Tier<S> {
-    /// A tier over this store, for files of at most `bytes_max` bytes together (one larger file is accepted alone).
-    /// Encrypts if asked to.
+    /// Creates a tier on this store. Uploads are encrypted if `is_secret` is true. The files of all
+    /// running jobs may total `bytes_max` bytes, but a larger file is accepted on its own.
     #[must_use]
     pub const fn new(store: S, is_secret: bool, bytes_max: u64) -> Self {
         Self {
@@ -164,10 +166,10 @@ impl<S: ObjectStore> Tier<S> {
         Ok(id)
     }
 
-    /// Stores a file and reads it back.
+    /// Starts a job that uploads a file and reads it back.
     ///
     /// # Errors
-    /// When the tier is busy.
+    /// Fails if the tier is busy.
     pub fn upload(
         &mut self,
         segment: Segment,
@@ -177,10 +179,11 @@ impl<S: ObjectStore> Tier<S> {
         self.upload_locked(segment, file, resume, None)
     }
 
-    /// The same; the store keeps it up to second `locked_until`, where it can.
+    /// Starts an upload like `upload`, and locks the object until the Unix time `locked_until` if
+    /// the store supports locks.
     ///
     /// # Errors
-    /// When the tier is busy.
+    /// Fails if the tier is busy.
     pub fn upload_locked(
         &mut self,
         segment: Segment,
@@ -193,10 +196,10 @@ impl<S: ObjectStore> Tier<S> {
         self.begin(Kind::Upload(Box::new(upload)), segment.bytes)
     }
 
-    /// As [`Tier::upload_locked`].
+    /// Starts an upload exactly like [`Tier::upload_locked`].
     ///
     /// # Errors
-    /// When the tier is busy.
+    /// Fails if the tier is busy.
     #[deprecated(note = "the age of an object decides nothing any more: use `upload_locked`")]
     pub fn upload_since(
         &mut self,
@@ -209,19 +212,19 @@ impl<S: ObjectStore> Tier<S> {
         self.upload_locked(segment, file, resume, locked_until)
     }
 
-    /// Brings a file back.
+    /// Starts a job that downloads a file.
     ///
     /// # Errors
-    /// When the tier is busy.
+    /// Fails if the tier is busy.
     pub fn download(&mut self, segment: Segment) -> Result<JobId, TierBusy> {
         let download = Download::new(segment, true);
         self.begin(Kind::Download(Box::new(download), true), segment.bytes)
     }
 
-    /// Reads a file to see that it is there and whole.
+    /// Starts a job that reads a file to verify that it exists and is intact.
     ///
     /// # Errors
-    /// When the tier is busy.
+    /// Fails if the tier is busy.
     pub fn verify(&mut self, segment: Segment) -> Result<JobId, TierBusy> {
         self.begin(
             Kind::Download(Box::new(Download::new(segment, false)), false),
@@ -229,66 +232,71 @@ impl<S: ObjectStore> Tier<S> {
         )
     }
 
-    /// As `verify`; of an encrypted file only length and checksums, which need no key.
+    /// Starts a verification that needs no keys. For an encrypted file, it checks only the length
+    /// and the checksums.
     ///
     /// # Errors
-    /// When the tier is busy.
+    /// Fails if the tier is busy.
     pub fn verify_without_keys(&mut self, segment: Segment) -> Result<JobId, TierBusy> {
         let download = Box::new(Download::without_keys(segment));
         self.begin(Kind::Download(download, false), 0)
     }
 
-    /// Reads until when the store locks a file.
+    /// Starts a job that reads the end of a file's lock.
     ///
     /// # Errors
-    /// When the tier is busy.
+    /// Fails if the tier is busy.
     pub fn lock_of(&mut self, segment: Segment) -> Result<JobId, TierBusy> {
         self.begin(Kind::LockOf(LockOf::new(segment)), 0)
     }
 
-    /// Changes or reads the manifest of a group, of which `known` was read once ([`Manifest::empty`] if none was). A
-    /// segment that is put must have been uploaded after `known` was read, as [`Manifest::free_name`] calls it.
+    /// Starts a job that changes or reads a group's manifest. `known` is any earlier state of that
+    /// manifest, or [`Manifest::empty`].
+    ///
+    /// A segment that is added must have been uploaded after `known` was read, under the name that
+    /// [`Manifest::free_name`] returned.
     ///
     /// # Errors
-    /// When the tier is busy.
+    /// Fails if the tier is busy.
     pub fn publish(&mut self, change: Change, known: Manifest) -> Result<JobId, TierBusy> {
         self.begin(Kind::Publish(Box::new(Publish::new(change, known))), 0)
     }
 
-    /// Deletes what the group's manifest does not name and is older than `grace` seconds at second `now`.
+    /// Starts a job that deletes the group's unreferenced objects that are older than `grace`
+    /// seconds at the Unix time `now`.
     ///
     /// # Errors
-    /// When the tier is busy.
+    /// Fails if the tier is busy.
     pub fn sweep(&mut self, group: u64, now: u64, grace: u64) -> Result<JobId, TierBusy> {
         self.begin(Kind::Sweep(Box::new(Sweep::new(group, now, grace))), 0)
     }
 
-    /// Finds the groups that have anything in the store.
+    /// Starts a job that finds the groups that have any object in the store.
     ///
     /// # Errors
-    /// When the tier is busy.
+    /// Fails if the tier is busy.
     pub fn groups(&mut self) -> Result<JobId, TierBusy> {
         self.begin(Kind::Groups(Groups::new()), 0)
     }
 
-    /// Lists all that is in the store of a group, named by its manifest or not.
+    /// Starts a job that lists all objects of a group, whether or not its manifest references them.
     ///
     /// # Errors
-    /// When the tier is busy.
+    /// Fails if the tier is busy.
     pub fn inventory(&mut self, group: u64) -> Result<JobId, TierBusy> {
         self.begin(Kind::Inventory(Inventory::new(group)), 0)
     }
 
-    /// Aborts an abandoned multipart upload.
+    /// Starts a job that aborts an abandoned multipart upload.
     ///
     /// # Errors
-    /// When the tier is busy.
+    /// Fails if the tier is busy.
     pub fn abort(&mut self, segment: Segment, upload: String) -> Result<JobId, TierBusy> {
         self.begin(Kind::Abort(Abort::new(segment.object(), upload)), 0)
     }
 
-    /// Continues: takes results from the store, lets jobs compute for about `budget` bytes together, submits their tasks.
-    /// `dice` returns random numbers.
+    /// Advances all jobs: collects results from the store, lets the jobs process about `budget`
+    /// bytes in total, and submits their tasks. `dice` returns random numbers for the retry delays.
     pub fn turn(&mut self, now_ns: u64, budget: usize, dice: &mut dyn FnMut() -> u64) {
         let mut ended = std::mem::take(&mut self.ended);
         self.store.poll(&mut ended);
@@ -354,7 +362,7 @@ impl<S: ObjectStore> Tier<S> {
                     }
                 }
             };
-            // A job whose task is refused submits it again.
+            // If the store is busy, the task is submitted again in the next turn.
             running.phase = match self.store.submit(id.0, task.clone()) {
                 Ok(()) => {
                     self.counts.tasks += 1;
@@ -385,12 +393,12 @@ impl<S: ObjectStore> Tier<S> {
         self.finished.push((id, result));
     }
 
-    /// The next job that has ended.
+    /// Returns the id and the result of the next finished job.
     pub fn next_finished(&mut self) -> Option<Ending> {
         (!self.finished.is_empty()).then(|| self.finished.remove(0))
     }
 
-    /// The state of a multipart upload in progress, which another process needs to continue it.
+    /// Returns the state of a job's multipart upload, with which another process can continue it.
     #[must_use]
     pub fn resume_of(&self, id: JobId) -> Option<(Segment, Resume)> {
         match &self.jobs.get(&id)?.kind {
@@ -399,46 +407,49 @@ impl<S: ObjectStore> Tier<S> {
         }
     }
 
-    /// Whether nothing is in progress and nothing waits to be fetched.
+    /// Returns whether no job is running and all results have been collected.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         self.jobs.is_empty() && self.finished.is_empty()
     }
 
-    /// Counters.
+    /// Returns the counters.
     #[must_use]
     pub const fn counts(&self) -> TierCounts {
         self.counts
     }
 
-    /// A task has failed so often in a row that the cause is probably not temporary.
+    /// Returns whether a task has failed so often in a row that the cause is probably not
+    /// temporary.
     #[must_use]
     pub fn is_stuck(&self) -> bool {
         let is_stuck = |running: &Running| running.failures >= STUCK_AFTER;
         self.jobs.values().any(is_stuck)
     }
 
-    /// Why something was last repeated or failed, since the last call.
+    /// Returns the message of the latest error that caused a retry or a failed job, if there was
+    /// one since the last call.
     pub fn next_trouble(&mut self) -> Option<String> {
         self.trouble.take()
     }
 
-    /// The store.
+    /// Returns the store.
     pub const fn store(&mut self) -> &mut S {
         &mut self.store
     }
 
-    /// The store, all jobs forgotten.
+    /// Drops all jobs and returns the store.
     #[must_use]
     pub fn into_store(self) -> S {
         self.store
     }
 }
 
-/// Consecutive failures, some seconds, after which a store is reported as unreachable.
+/// The number of consecutive failures after which a store is reported as unreachable. They take a
+/// few seconds.
 const STUCK_AFTER: u32 = 5;
 
-/// Bytes that a job computes at a time.
+/// The maximum number of bytes that a job processes in one step.
 const SLICE_BYTES: usize = 256 << 10;
 
 enum Stepped {
@@ -495,7 +506,7 @@ impl Kind {
     }
 }
 
-/// A segment with how long it stays, as a change of its group's manifest.
+/// Returns the manifest change that adds a segment with this retention.
 #[must_use]
 pub const fn stored(segment: Segment, retention: crate::manifest::Retention) -> Change {
     Change::Put(Stored { segment, retention })

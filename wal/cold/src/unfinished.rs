@@ -1,9 +1,13 @@
-//! Unfinished multipart uploads: continued when their file is offered again, aborted when it is not.
+//! Tracks unfinished multipart uploads, which are continued if their file is offered again, and are
+//! aborted otherwise.
 //!
-//! - A store keeps the parts of an upload, and charges for them, until it is completed or aborted.
-//! - An upload that nobody continued for a sweep's grace period is aborted; if its file comes later, it is uploaded anew.
-//! - It is forgotten only when the store confirms that it is gone. Uploads that only a dead process knew stay there: a
-//!   bucket rule should remove them, as docs/buckets.md advises.
+//! - A store keeps the parts of an upload, and charges for them, until the upload is completed or
+//!   aborted.
+//! - An upload that nobody has continued for a sweep's grace period is aborted. If its file is
+//!   offered later, it is uploaded from the start.
+//! - Such an upload is forgotten only when the store confirms the abort.
+//! - Uploads that only a dead process knew remain in the store. A lifecycle rule of the bucket
+//!   should remove them, as docs/buckets.md advises.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -14,11 +18,12 @@ use crate::name::Segment;
 use crate::store::ObjectStore;
 use crate::tier::{Finished, JobId, Tier};
 
-/// All that are known; one per store.
+/// The known unfinished multipart uploads of one store.
 #[derive(Default)]
 pub(crate) struct Unfinished {
     resumes: BTreeMap<Segment, Resume>,
-    /// When each was last continued; absent until the first look.
+    /// The Unix time at which each upload was last continued. An earlier process's uploads get a
+    /// time at the first check.
     touched: BTreeMap<Segment, u64>,
     is_changed: bool,
     /// Superseded uploads, to be aborted.
@@ -28,7 +33,7 @@ pub(crate) struct Unfinished {
 }
 
 impl Unfinished {
-    /// What a process before had begun.
+    /// Creates the set from the uploads that an earlier process started.
     pub(crate) fn of(resumes: impl IntoIterator<Item = (Segment, Resume)>) -> Self {
         Self {
             resumes: resumes.into_iter().collect(),
@@ -36,17 +41,18 @@ impl Unfinished {
         }
     }
 
-    /// The upload of this file, if one was begun.
+    /// Returns the unfinished upload of this segment, if there is one.
     pub(crate) fn get(&self, segment: &Segment) -> Option<&Resume> {
         self.resumes.get(segment)
     }
 
-    /// All of them, when they changed since the last call.
+    /// Returns all unfinished uploads if they have changed since the last call.
     pub(crate) fn changed(&mut self) -> Option<&BTreeMap<Segment, Resume>> {
         std::mem::take(&mut self.is_changed).then_some(&self.resumes)
     }
 
-    /// An upload is in progress, and has come so far.
+    /// Records the progress of a running upload. If there are too many uploads, the stalest is
+    /// queued to be aborted.
     pub(crate) fn note(&mut self, segment: Segment, resume: Resume, second: u64) {
         self.touched.insert(segment, second);
         let known = self.resumes.get(&segment);
@@ -78,7 +84,7 @@ impl Unfinished {
         }
     }
 
-    /// The file is stored, so uploads of its other copies are no longer needed.
+    /// Records that a file is stored, and queues the uploads of its other copies to be aborted.
     pub(crate) fn stored(&mut self, segment: &Segment) {
         self.is_changed |= self.resumes.remove(segment).is_some();
         self.touched.remove(segment);
@@ -87,7 +93,8 @@ impl Unfinished {
         others.iter().for_each(|other| self.orphan(other));
     }
 
-    /// Aborts uploads that nobody continued for `grace` seconds, one at a time; `is_used` says which are in use.
+    /// Aborts uploads that nobody continued for `grace` seconds, one at a time; `is_used` says
+    /// which are in use.
     pub(crate) fn go_on<S: ObjectStore>(
         &mut self,
         tier: &mut Tier<S>,
@@ -108,7 +115,7 @@ impl Unfinished {
             let is_due = |touched: u64| touched.saturating_add(grace) < second;
             let mut due = self.touched.iter().filter(|one| is_due(*one.1));
             if let Some(segment) = due.next().map(|one| *one.0) {
-                // Remembered beyond the process until it is gone.
+                // The upload stays in `resumes`, and so stays persisted, until the abort succeeds.
                 let upload = self.resumes.get(&segment).map(|one| one.upload.clone());
                 self.orphans.extend(upload.map(|upload| (segment, upload)));
             }
@@ -116,14 +123,14 @@ impl Unfinished {
         let Some((segment, upload)) = self.orphans.front() else {
             return;
         };
-        // A busy tier is asked again.
+        // If the tier is busy, the next call tries again.
         if let Ok(id) = tier.abort(*segment, upload.clone()) {
             self.giving_up = Some((id, *segment, upload.clone()));
             self.orphans.pop_front();
         }
     }
 
-    /// A job of the tier has ended; true if it was one of these.
+    /// Handles a finished job of the tier. Returns true if it was the job that aborts an upload.
     pub(crate) fn ended(
         &mut self,
         id: JobId,
@@ -142,18 +149,18 @@ impl Unfinished {
                 self.is_changed = true;
             }
         } else if is_known {
-            // Once more after another grace.
+            // The abort failed, so try it again after another grace period.
             self.touched.insert(segment, second);
         }
         true
     }
 
-    /// Whether no upload is being aborted.
+    /// Returns whether no upload is being aborted.
     pub(crate) const fn is_idle(&self) -> bool {
         self.giving_up.is_none()
     }
 
-    /// Uploads aborted since the start.
+    /// Returns the number of uploads that this process has aborted.
     pub(crate) const fn given_up(&self) -> u64 {
         self.given_up
     }

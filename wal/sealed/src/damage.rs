@@ -1,89 +1,90 @@
-//! What is wrong with a sealed segment, by place, by group and indexes where they are known, and what to do.
+//! Reports of damage in a sealed segment, with its location, the affected entries and the remedy.
 //!
-//! - Damage is a value: no reader panics on bytes, and none gives an answer from bytes that did not pass.
+//! Damage is returned as a value. No input makes a reader panic, and no reader returns data that
+//! failed a checksum.
 
 use thiserror::Error;
 
-/// One thing found wrong in a sealed segment.
+/// One instance of damage in a sealed segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error("{part} at byte {offset}, {bytes} bytes: {kind}")]
 pub struct Damage {
-    /// The part of the file.
+    /// The part of the file that is damaged.
     pub part: Part,
-    /// Where the part begins, in bytes.
+    /// The offset in bytes at which the part starts.
     pub offset: u64,
-    /// Bytes of the part.
+    /// The length of the part in bytes.
     pub bytes: u64,
-    /// What is wrong with it.
+    /// The kind of damage.
     pub kind: DamageKind,
-    /// The group of the file, if a valid part of it says so.
+    /// The group that the file belongs to, if the file's header is valid.
     pub group: Option<u64>,
-    /// First index concerned, if known.
+    /// The first affected log index, if known.
     pub first: Option<u64>,
-    /// Last index concerned, if known.
+    /// The last affected log index, if known.
     pub last: Option<u64>,
 }
 
 /// A part of a sealed segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum Part {
-    /// The whole file.
+    /// The file as a whole.
     #[error("the file")]
     File,
-    /// What the file begins with.
+    /// The header at the start of the file.
     #[error("the header")]
     Header,
     /// A data block, counted from 0.
     #[error("block {0}")]
     Block(u32),
-    /// What the file ends with.
+    /// The footer and the envelope at the end of the file.
     #[error("the footer")]
     Footer,
 }
 
-/// What is wrong with a part.
+/// The kinds of damage that a part of a sealed segment can have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum DamageKind {
-    /// It does not begin like a file of this kind.
+    /// The file has no magic number of a sealed segment, neither at its start nor at its end.
     #[error("not a file of this kind")]
     Foreign,
-    /// A newer program wrote it.
+    /// A newer version wrote the file in a format that this version cannot read.
     #[error("format {found}, newer than {supported}, the newest that this program reads")]
     Newer {
-        /// The file's format.
+        /// The format version of the file.
         found: u32,
-        /// The newest format that this program reads.
+        /// The newest format that this version reads.
         supported: u32,
     },
-    /// The file is shorter or longer than it was.
+    /// The file does not have the length with which it was written.
     #[error("it has {found} bytes and should have {expected}")]
     Length {
-        /// Its length in bytes.
+        /// The actual length in bytes.
         found: u64,
-        /// The length in its header, or the least that is valid.
+        /// The length in bytes that the file's envelope states, or the minimum length of a segment.
         expected: u64,
     },
-    /// The bytes are not those that were written.
+    /// A checksum does not match, so the bytes differ from those that were written.
     #[error("its checksum does not match")]
     Checksum,
-    /// The bytes are intact, but belong to another place or file.
+    /// The bytes are intact, but belong to another position or another file.
     #[error("it belongs to another place or file")]
     Misplaced,
-    /// The checksum is right, but the content is contradictory.
+    /// The checksum matches, but the content is inconsistent.
     #[error("its checksum is right, but its fields contradict each other")]
     Contradiction,
 }
 
-/// What to do about damage.
+/// The action that an operator should take about damage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum Remedy {
-    /// Every replica holds the same bytes.
+    /// Fetch the file from another replica. All replicas hold the same bytes.
     #[error("fetch the file from a replica of the group, and compare its bytes")]
     Refetch,
-    /// A newer program can read it.
+    /// Read the file with a newer version.
     #[error("read it with a program at least as new as the one that wrote it")]
     Upgrade,
-    /// Another file is at this place.
+    /// The file is not a sealed segment, so check its name and its folder.
     #[error(
         "the file is no sealed segment of this kind: look whether its name or its folder is wrong"
     )]
@@ -91,7 +92,7 @@ pub enum Remedy {
 }
 
 impl Damage {
-    /// What to do about it.
+    /// Returns the action that an operator should take about this damage.
     #[must_use]
     pub const fn remedy(&self) -> Remedy {
         match self.kind {

@@ -1,7 +1,8 @@
-//! Entry points for fuzz targets and property tests: every reader of this crate, on any bytes.
+//! Entry points for fuzz targets and property tests, which run every reader of this crate on
+//! arbitrary bytes.
 //!
-//! - No reader may panic, whatever the bytes are, also behind right checksums: [`reseal_segment`] makes the
-//!   checksums right, so that contradictions are met that chance would never reach.
+//! No input may make a reader panic, even if its checksums are valid. [`reseal_segment`] corrects
+//! the checksums, so that the fuzzer reaches the consistency checks that follow them.
 
 use std::sync::Arc;
 
@@ -11,7 +12,7 @@ use crate::segment::merge::Merge;
 use crate::segment::read::SegmentReader;
 use crate::segment::{self, Envelope, SEGMENT_ENVELOPE_BYTES, SEGMENT_HEADER_BYTES, block, footer};
 
-/// Calls every function on bytes as a sealed segment.
+/// Opens the bytes as a sealed segment, and calls every reading function on it.
 pub fn segment(bytes: &[u8]) {
     let Ok(segment) = SegmentReader::open(bytes) else {
         return;
@@ -32,7 +33,7 @@ pub fn segment(bytes: &[u8]) {
     }
 }
 
-/// Makes the checksums of a segment right, as far as its parts can be found.
+/// Recomputes the checksums of a segment, as far as its parts can be located.
 pub fn reseal_segment(bytes: &mut [u8]) {
     let Some(start) = bytes.len().checked_sub(SEGMENT_ENVELOPE_BYTES) else {
         return;
@@ -60,7 +61,7 @@ pub fn reseal_segment(bytes: &mut [u8]) {
     bytes[start..].copy_from_slice(envelope.as_bytes());
 }
 
-/// Makes the two checksums of a header right; answers the second.
+/// Recomputes both checksums of a header, and returns the one that covers the complete header.
 fn reseal_header<const BYTES: usize>(bytes: &mut [u8]) -> Option<u32> {
     let prefix = segment::checksum(0, bytes.get(..12)?);
     bytes

@@ -1,8 +1,10 @@
-//! Whether some bytes are a sealed segment, by what they begin with, or end with when the beginning is damaged.
+//! Recognises a sealed segment by the magic number at its start, or at its end if the start is
+//! damaged.
 
 use crate::segment;
 
-/// Whether a file is a sealed segment, given its first and its last bytes, at least 128 of each if it has as many.
+/// Returns whether a file is a sealed segment. `first` and `last` are the file's first and last
+/// bytes: at least 128 each, unless the file is shorter.
 #[must_use]
 pub fn is_sealed(first: &[u8], last: &[u8]) -> bool {
     let start = last.len().checked_sub(segment::SEGMENT_ENVELOPE_BYTES);

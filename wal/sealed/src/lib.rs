@@ -1,23 +1,25 @@
-//! Immutable files: sealed segments, written in slices and read in place.
+//! The format of sealed segments, which are immutable, compressed files with a range of one group's
+//! log entries.
 //!
-//! The crate holds formats and algorithms and does no I/O: a writer appends the next bytes of its file to a buffer, about
-//! as many as requested, and reports when the file is complete; a reader uses bytes that are a mapped file in production
-//! and a `Vec` in the simulator. No input makes a reader panic, and every answer comes from bytes with a correct checksum.
-//! The same input gives the same bytes on every replica.
+//! The crate contains formats and algorithms, and does no I/O. A writer works incrementally: each
+//! call appends about the requested number of bytes to a buffer. A reader works on a byte slice,
+//! which is a mapped file in production and a `Vec` in the simulator.
 //!
-//! | file | holds |
+//! - No input makes a reader panic, and every result comes from bytes whose checksum matched.
+//! - The same entries and settings give the same bytes on every replica.
+//! - The crate uses no log, disk, clock or thread.
+//!
+//! | module | purpose |
 //! |---|---|
-//! | `limits` | every bound, with the relations between them |
-//! | `damage` | what is wrong with a file, and what to do |
+//! | `limits` | all limits, and the relations between them |
+//! | `damage` | reports of damage, and their remedies |
 //! | `fuzz` | entry points for fuzz targets and property tests |
-//! | `kind` | whether some bytes are a sealed segment |
-//! | `segment` | a range of a group's log: its header and envelope |
-//! | `segment/record`, `segment/block`, `segment/columns` | entries in checked, compressed blocks |
+//! | `kind` | recognises a sealed segment |
+//! | `segment` | the layout of the file, with its header and envelope |
+//! | `segment/record`, `segment/block`, `segment/columns` | entries in checksummed, compressed blocks |
 //! | `segment/footer`, `merkle` | the index of blocks and terms, and the Merkle tree |
-//! | `segment/write`, `segment/merge` | entries, or neighbouring segments, become one segment |
-//! | `segment/open`, `segment/read`, `segment/entries` | and back |
-//!
-//! The crate uses no log, disk, clock or thread.
+//! | `segment/write`, `segment/merge` | write a segment from entries or from adjacent segments |
+//! | `segment/open`, `segment/read`, `segment/entries` | validate a segment and read its entries |
 //!
 //! # Example
 //!
@@ -30,7 +32,7 @@
 //!     let payload = [index as u8; 1_280];
 //!     let payload_crc = crc32fast::hash(&payload);
 //!     let entry = Entry { index, term: 3, time: index * 10, head: &[1; 48], payload: &payload, payload_crc };
-//!     // About 64 KiB of an entry at a time: pass a large one again until all of it is taken.
+//!     // Each call takes about 64 KiB, so a large entry is passed again until all of it is taken.
 //!     while writer.append(&entry, 64 << 10, &mut file)? == Taken::Part {}
 //! }
 //! while !writer.finish(64 << 10, &mut file)? {}

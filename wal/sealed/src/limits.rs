@@ -1,28 +1,28 @@
-//! Every bound of sealed segments, and the relations between the bounds.
+//! The limits of sealed segments, and the relations between them.
 
-/// Default size of a segment's block, before compression.
+/// The default size of a block in bytes, before compression.
 pub const SEGMENT_BLOCK_BYTES: u32 = 64 << 10;
 
-/// Least and most bytes of a segment's block, before compression.
+/// The smallest allowed block size in bytes, before compression.
 pub const SEGMENT_BLOCK_BYTES_LEAST: u32 = 1 << 10;
-/// See [`SEGMENT_BLOCK_BYTES_LEAST`].
+/// The largest allowed block size in bytes, before compression.
 pub const SEGMENT_BLOCK_BYTES_MOST: u32 = 1 << 20;
 
-/// Most blocks of a segment.
+/// The maximum number of blocks in a segment.
 pub const SEGMENT_BLOCKS_MAX: u32 = 1 << 20;
 
-/// Most bytes of an entry's head.
+/// The maximum size of an entry's head in bytes.
 pub const ENTRY_HEAD_MAX: usize = 256;
 
-/// Most bytes of an entry's payload: what the log takes.
+/// The maximum size of an entry's payload in bytes. It equals the limit of the write-ahead log.
 pub const ENTRY_PAYLOAD_MAX: usize = (1 << 20) + (64 << 10);
 
-/// Most runs of terms in a segment, and most keys that it names.
+/// The maximum number of different terms in a segment.
 pub const TERM_RUNS_MAX: usize = 1 << 16;
-/// See [`TERM_RUNS_MAX`].
+/// The maximum number of encryption key ids that a segment lists.
 pub const KEY_IDS_MAX: usize = 64;
 
-/// Most segments that one merge joins.
+/// The maximum number of segments in one merge.
 pub const MERGE_SEGMENTS_MAX: usize = 256;
 
 const _: () = assert!(

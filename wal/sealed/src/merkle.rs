@@ -1,12 +1,13 @@
-//! A Merkle tree over a file's blocks, and proofs that a block belongs to it.
+//! A Merkle tree over a file's blocks, and inclusion proofs for single blocks.
 //!
-//! - Shape and prefixes are those of RFC 6962: a leaf's hash begins with 0x00, an inner node's with 0x01, so
-//!   that one can never be taken for the other. The hash is BLAKE3.
+//! The tree's shape and the hash prefixes follow RFC 6962, with BLAKE3 as the hash function. The
+//! hashed input starts with 0x00 for a leaf and with 0x01 for an inner node, so that neither can be
+//! passed off as the other.
 
-/// A hash of the tree.
+/// The hash of a leaf or an inner node.
 pub type Hash = [u8; 32];
 
-/// The hash of a leaf, whose bytes come in parts.
+/// Returns the hash of a leaf whose content is the concatenation of `parts`.
 #[must_use]
 pub fn leaf(parts: &[&[u8]]) -> Hash {
     let mut hasher = blake3::Hasher::new();
@@ -23,12 +24,13 @@ fn node(left: &Hash, right: &Hash) -> Hash {
     *hasher.finalize().as_bytes()
 }
 
-/// Where the left part of a tree of `leaves` leaves ends: the greatest power of two below their number.
+/// Returns the number of leaves in the left subtree, which is the greatest power of two below
+/// `leaves`.
 const fn split(leaves: usize) -> usize {
     1 << (usize::BITS - 1 - (leaves - 1).leading_zeros())
 }
 
-/// The root over these leaves; of none the hash of nothing.
+/// Returns the root hash over these leaves. For no leaves, it is the hash of the empty input.
 #[must_use]
 pub fn root(leaves: &[Hash]) -> Hash {
     match leaves {
@@ -41,7 +43,8 @@ pub fn root(leaves: &[Hash]) -> Hash {
     }
 }
 
-/// The hashes beside the way from leaf `nth` to the root, from the leaf upwards; `None` if there is no such leaf.
+/// Returns the audit path of leaf `nth`: the sibling hashes from the leaf up to the root. Returns
+/// `None` if there is no such leaf.
 #[must_use]
 pub fn path(leaves: &[Hash], nth: usize) -> Option<Vec<Hash>> {
     if nth >= leaves.len() {
@@ -61,7 +64,8 @@ pub fn path(leaves: &[Hash], nth: usize) -> Option<Vec<Hash>> {
     Some(path)
 }
 
-/// The root that leaf `nth` of `leaves` has with this path; `None` if a path to it has another length.
+/// Computes the root from leaf `nth` of a tree with `leaves` leaves and from its audit path.
+/// Returns `None` if there is no such leaf or the path has the wrong length.
 #[must_use]
 pub fn root_of(leaf: Hash, nth: usize, leaves: usize, path: &[Hash]) -> Option<Hash> {
     if nth >= leaves {

@@ -1,17 +1,19 @@
-//! A sealed segment: the entries of one group from one index to another, in one immutable file.
+//! The layout of a sealed segment, an immutable file with a contiguous range of one group's
+//! entries.
 //!
 //! ```text
 //! header      64 bytes
 //! block 0 | block 1 | ...   56 bytes of header each, then the stored bytes, compressed or not
-//! footer      an archive (rkyv): the places of blocks and terms, times, the Merkle tree
-//! envelope    64 bytes: how long the footer and the file are, and the footer's checksum
+//! footer      serialised with rkyv: the index of blocks, terms and times, and the Merkle tree
+//! envelope    64 bytes: the lengths of the footer and the file, and the footer's checksum
 //! ```
 //!
-//! - The entries are one canonical stream of records, cut into blocks of equal size; an entry that does not fit into a
-//!   block continues in the next. So the work for a block is bounded, however large an entry is.
-//! - Checksums cover the stored bytes, and the canonical bytes; each starts from the header's and the block's number, so
-//!   that a block of another place or file fails.
-//! - The archive is read only after its length and checksum were verified.
+//! - The entries are encoded as one stream of uncompressed records, the *canonical bytes*. The
+//!   stream is cut into blocks of limited size, and an entry may span several blocks. The work per
+//!   block is therefore bounded, however large an entry is.
+//! - Checksums cover both the stored and the canonical bytes of a block. They are seeded with the
+//!   header's checksum and the block's number, so a block from another position or file fails them.
+//! - The footer is parsed only after its length and checksum have been verified.
 //! - The same entries and settings give the same bytes.
 
 use thiserror::Error;
@@ -33,27 +35,27 @@ pub(crate) mod read;
 pub(crate) mod record;
 pub(crate) mod write;
 
-/// The version of the format that this program writes, and the newest that it reads.
+/// The format that this version writes, and the newest that it reads.
 pub const SEGMENT_VERSION: u32 = 1;
 
 /// Bytes of the file's header.
 pub const SEGMENT_HEADER_BYTES: usize = 64;
 
-/// Bytes of the envelope behind the footer.
+/// The size in bytes of the envelope, the fixed trailer that follows the footer.
 pub const SEGMENT_ENVELOPE_BYTES: usize = 64;
 
 pub(crate) const HEADER_MAGIC: [u8; 8] = *b"QUORSEG\0";
 pub(crate) const ENVELOPE_MAGIC: [u8; 8] = *b"QSEGFOOT";
 
-/// How the footer is archived: rkyv 0.8, little-endian, unaligned, pointers of 32 bits.
+/// The id of the footer's serialisation: rkyv 0.8, little-endian, unaligned, with 32-bit pointers.
 const ARCHIVE_FORMAT: u8 = 1;
 
-/// How blocks are compressed.
+/// The compression method for blocks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Codec {
-    /// Not at all.
+    /// No compression.
     Plain,
-    /// LZ4: cheap both ways.
+    /// LZ4, which is fast both to compress and to decompress.
     Lz4,
     /// Zstandard at a level from 1 to 19.
     Zstd(u8),
@@ -78,25 +80,27 @@ impl Codec {
     }
 }
 
-/// What a segment is and how it is laid out.
+/// The owner of a segment and the settings of its layout.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SegmentSpec {
-    /// The cluster.
+    /// The id of the cluster.
     pub cluster: u128,
     /// The group of the entries.
     pub group: u64,
-    /// How blocks are compressed.
+    /// The compression method for blocks.
     pub codec: Codec,
-    /// Whether payloads that are arrays of 128-byte records are turned into columns before they are compressed.
+    /// True if payloads that are arrays of 128-byte records are transposed into columns before
+    /// compression.
     pub columns: bool,
-    /// Bytes of a block before compression.
+    /// The maximum size of a block in bytes, before compression.
     pub block_bytes: u32,
-    /// The keys with which payloads are encrypted, as the caller names them.
+    /// The caller's ids of the keys with which it has encrypted the payloads. The segment only
+    /// stores them.
     pub key_ids: Vec<u128>,
 }
 
 impl SegmentSpec {
-    /// A segment with the usual layout: blocks of 64 KiB, columns, Zstandard at its quickest level.
+    /// Returns the default settings: blocks of 64 KiB, columns, and Zstandard at level 1.
     #[must_use]
     pub const fn new(cluster: u128, group: u64) -> Self {
         Self {
@@ -122,7 +126,7 @@ impl SegmentSpec {
     }
 }
 
-/// Why a segment was not begun, or an entry not taken.
+/// The reason why a segment could not be started or finished, or why an entry was refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum SegmentError {
     /// A setting is out of its bounds.
@@ -130,40 +134,40 @@ pub enum SegmentError {
         "settings out of bounds: zstd levels 1 to 19, blocks of 1 KiB to 1 MiB, at most {KEY_IDS_MAX} keys"
     )]
     Settings,
-    /// Entries come one after the other.
+    /// The entry does not have the next index. Entries must be consecutive.
     #[error("entry {found} where {expected} is next")]
     Order {
-        /// The entry that is next.
+        /// The index that was expected.
         expected: u64,
-        /// The one that came.
+        /// The index that was given.
         found: u64,
     },
-    /// Terms do not fall.
+    /// The entry's term is lower than that of the previous entry.
     #[error("entry {index} is of term {found}, the one before of term {before}")]
     Term {
-        /// The entry.
+        /// The index of the entry.
         index: u64,
-        /// The term before it.
+        /// The term of the previous entry.
         before: u64,
-        /// Its term.
+        /// The term of the entry.
         found: u64,
     },
-    /// A part of the entry is larger than an entry's may be.
+    /// The entry's head or payload exceeds its limit.
     #[error("a part of entry {index} is too large")]
     TooLarge {
-        /// The entry.
+        /// The index of the entry.
         index: u64,
     },
-    /// The payload does not match its checksum: read it again, or get it from a peer.
+    /// The payload does not match its checksum. Read it again, or get it from a peer.
     #[error("the payload of entry {index} does not match its checksum")]
     Payload {
-        /// The entry.
+        /// The index of the entry.
         index: u64,
     },
-    /// The segment has as many blocks or runs of terms as it may: finish it and begin another.
+    /// The segment has reached its limit of blocks or of terms. Finish it and start another.
     #[error("the segment is full")]
     Full,
-    /// A segment holds at least one entry.
+    /// No entry was appended, but a segment must hold at least one.
     #[error("no entries")]
     Empty,
 }
@@ -185,11 +189,11 @@ pub(crate) struct Header {
     columns: u8,
     archive: u8,
     reserved: U32,
-    /// CRC-32 of the 60 bytes before; the seed of all checksums behind it.
+    /// The CRC-32 of the preceding 60 bytes. It seeds all later checksums in the file.
     header_crc: U32,
 }
 
-/// The last 64 bytes of a segment.
+/// The trailer in the last 64 bytes of a segment, which locates and protects the footer.
 #[derive(Debug, Clone, Copy, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
 pub(crate) struct Envelope {
@@ -202,21 +206,22 @@ pub(crate) struct Envelope {
     /// CRC-32 of the footer.
     pub(crate) footer_crc: U32,
     pub(crate) reserved: [u8; 20],
-    /// CRC-32 of the 60 bytes before.
+    /// The CRC-32 of the envelope's preceding 60 bytes.
     pub(crate) envelope_crc: U32,
 }
 
 const _: () = assert!(size_of::<Header>() == SEGMENT_HEADER_BYTES, "as drawn");
 const _: () = assert!(size_of::<Envelope>() == SEGMENT_ENVELOPE_BYTES, "as drawn");
 
-/// CRC-32 of `bytes`, started from `seed`.
+/// Returns the CRC-32 of `bytes` with the initial value `seed`.
 pub(crate) fn checksum(seed: u32, bytes: &[u8]) -> u32 {
     let mut hasher = crc32fast::Hasher::new_with_initial(seed);
     hasher.update(bytes);
     hasher.finalize()
 }
 
-/// Where the checksums of one file start.
+/// The header's checksum, from which the initial values of all other checksums in the file are
+/// derived.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Seed(u32);
 
@@ -281,7 +286,8 @@ impl Header {
         self.group.get()
     }
 
-    /// Checks the header of a file; answers what the segment is, but for its keys.
+    /// Validates the header of a file. Returns it with the segment's settings, except for the key
+    /// ids, which are in the footer.
     pub(crate) fn check(bytes: &[u8]) -> Result<(Self, SegmentSpec), Damage> {
         let damage = |kind| Damage {
             part: Part::Header,

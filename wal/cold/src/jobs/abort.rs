@@ -5,7 +5,7 @@
 use super::{Job, JobError, Step};
 use crate::store::{Outcome, StoreError, Task};
 
-/// Gives one upload up.
+/// The job that aborts one multipart upload.
 #[derive(Debug)]
 pub struct Abort {
     name: String,
@@ -14,7 +14,7 @@ pub struct Abort {
 }
 
 impl Abort {
-    /// Of this object, by the upload's name.
+    /// Creates the job for the object `name` and the upload id `upload`.
     #[must_use]
     pub const fn new(name: String, upload: String) -> Self {
         Self {

@@ -1,7 +1,8 @@
-//! Brings one file back, or only reads it to see that it is there and whole.
+//! Downloads one file, or reads it only to verify that it exists and is intact.
 //!
-//! - An object may be replaced meanwhile by another one of the same content and another key: what does not fit is
-//!   read once more from its beginning before it is called damaged.
+//! During the download, another writer may replace the object by one with the same content and a
+//! different key. An object that fails a check is therefore read once more from its start before it
+//! is reported as damaged.
 
 use super::{Job, JobError, Step};
 use crate::limits::GET_BYTES;
@@ -17,7 +18,7 @@ enum DownloadState {
     Done(Option<Vec<u8>>),
 }
 
-/// Brings one file back.
+/// The job that downloads or verifies one file.
 pub struct Download {
     segment: Segment,
     keep: bool,
@@ -28,7 +29,7 @@ pub struct Download {
 }
 
 impl Download {
-    /// Downloads this file and returns it, or only verifies it.
+    /// Creates the job. It returns the file if `keep` is true, and otherwise only verifies it.
     #[must_use]
     pub const fn new(segment: Segment, keep: bool) -> Self {
         Self {
@@ -41,7 +42,7 @@ impl Download {
         }
     }
 
-    /// Verifies as far as that needs no keys.
+    /// Creates a job that verifies as much of the object as is possible without keys.
     pub(crate) fn without_keys(segment: Segment) -> Self {
         Self {
             has_keys: false,
@@ -49,7 +50,7 @@ impl Download {
         }
     }
 
-    /// What is brought back.
+    /// Returns the segment that is being downloaded.
     #[must_use]
     pub const fn segment(&self) -> &Segment {
         &self.segment
@@ -115,7 +116,7 @@ impl Job for Download {
     fn step(&mut self, _budget: usize) -> Step<Option<Vec<u8>>> {
         let segment = self.segment;
         match &mut self.state {
-            // If an object ends before the range does, a store returns a shorter range.
+            // If the object is shorter than this range, the store returns fewer bytes.
             DownloadState::Head => Step::Ask(Task::Get {
                 name: segment.object(),
                 range: 0..HEAD_BYTES_MAX as u64,

@@ -1,9 +1,10 @@
-//! Finds the groups that have anything in the store.
+//! Finds the groups that have any object in the store.
 
 use super::{Job, JobError, Step};
 use crate::store::{Outcome, StoreError, Task};
 
-/// Finds groups, by jumping from one to the next in a listing.
+/// The job that finds all groups. After each group that it finds, it continues the listing after
+/// that group's objects.
 #[derive(Debug, Default)]
 pub struct Groups {
     found: Vec<u64>,
@@ -13,14 +14,14 @@ pub struct Groups {
 }
 
 impl Groups {
-    /// From the first on.
+    /// Creates the job.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 }
 
-/// The group that a name belongs to.
+/// Returns the group that an object's name belongs to.
 fn group_of(name: &str) -> Option<u64> {
     let digits = name.strip_prefix("v1/")?.get(..16)?;
     u64::from_str_radix(digits, 16).ok()
@@ -49,7 +50,8 @@ impl Job for Groups {
                     .filter_map(|listed| group_of(&listed.name))
                     .find(|group| newest.is_none_or(|newest| *group > newest));
                 match next {
-                    // `0` sorts behind the slash, and so behind everything that is below a group.
+                    // The character `0` sorts after the slash, and so after all names of this
+                    // group.
                     Some(group) => {
                         self.after = format!("v1/{group:016x}0");
                         self.found.push(group);

@@ -1,12 +1,13 @@
-//! Lists all objects of a group in the store, referenced by the manifest or not.
+//! Lists all objects of a group in the store, whether or not the manifest references them.
 //!
-//! - A listing may be slightly out of date: an object that it lacks is checked by name before it is reported missing.
+//! A listing may be slightly out of date. Callers should look up an absent object by name before
+//! they report it as missing.
 
 use super::{Job, JobError, Step};
 use crate::name;
 use crate::store::{Listed, Outcome, StoreError, Task};
 
-/// Lists one group's objects.
+/// The job that lists one group's objects.
 #[derive(Debug)]
 pub struct Inventory {
     prefix: String,
@@ -16,7 +17,7 @@ pub struct Inventory {
 }
 
 impl Inventory {
-    /// Of this group.
+    /// Creates the job for this group.
     #[must_use]
     pub fn new(group: u64) -> Self {
         Self {

@@ -4,7 +4,8 @@ use super::{Job, JobError, Step};
 use crate::name::Segment;
 use crate::store::{Outcome, StoreError, Task};
 
-/// Reads the lock of one file; the result is the second since the Unix epoch, or 0 without a lock.
+/// The job that reads the lock of one file. Its result is the lock's end in Unix seconds, or 0 if
+/// there is no lock.
 #[derive(Debug)]
 pub struct LockOf {
     segment: Segment,
@@ -12,7 +13,7 @@ pub struct LockOf {
 }
 
 impl LockOf {
-    /// Of this file.
+    /// Creates the job for this segment.
     #[must_use]
     pub const fn new(segment: Segment) -> Self {
         Self {
@@ -21,7 +22,7 @@ impl LockOf {
         }
     }
 
-    /// For this file.
+    /// Returns the segment whose lock is read.
     #[must_use]
     pub const fn segment(&self) -> &Segment {
         &self.segment

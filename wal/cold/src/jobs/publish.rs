@@ -1,12 +1,17 @@
-//! Changes a group's manifest: finds the newest number, reads the new edits, and claims the next number.
+//! Changes a group's manifest with optimistic concurrency control.
 //!
-//! - Edits are numbered without gaps and never deleted, so the newest is found by probing numbers, by doubling steps and
-//!   then by bisection. No listing is needed, and a writer that paused cannot claim a number twice.
-//! - Snapshots only save reading: each can be made again from the edits.
-//! - An object is complete and verified before an edit references it, and is deleted only after an edit has released it.
-//!   So every segment stays reachable.
-//! - A job that adds a segment reads every edit since its upload began, not a snapshot, because one of them may have
-//!   released the object.
+//! The job finds the newest edit, reads the edits that it does not know yet, and writes its own
+//! edit under the next number with a conditional create. If another writer was faster, it starts
+//! again.
+//!
+//! - Edits are numbered without gaps and never deleted, so an exponential and then a binary search
+//!   finds the newest. No listing is needed, and a writer that was paused cannot claim a used
+//!   number.
+//! - Snapshots only save reads. Each can be rebuilt from the edits.
+//! - An object is complete and verified before an edit references it, and is deleted only after an
+//!   edit has released it. So every referenced segment exists.
+//! - A job that adds a segment reads every edit since its upload began and uses no snapshot,
+//!   because one of those edits may have released the object.
 
 use std::collections::BTreeSet;
 
@@ -16,28 +21,29 @@ use crate::manifest::{Edit, Manifest, ManifestError, Retention, SNAPSHOT_EVERY, 
 use crate::name;
 use crate::store::{Outcome, StoreError, Task};
 
-/// What is to be changed.
+/// A change to a group's manifest.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// Nothing: reads the newest manifest.
+    /// Changes nothing, and only reads the newest manifest.
     Read,
-    /// A segment is in the store, whole and verified.
+    /// Adds a segment that has been uploaded and verified.
     Put(Stored),
-    /// Removes the segments whose retention has ended at this second.
+    /// Removes the segments whose retention has ended at this Unix time.
     Expire(u64),
-    /// Removes all segments that end at or below this index, except those locked at this second.
+    /// Removes all segments that end at or below `upto`, except those that are still locked.
     Truncate {
-        /// The last index that goes.
+        /// The highest log index that may be removed.
         upto: u64,
-        /// The second.
+        /// The current Unix time in seconds.
         now: u64,
     },
-    /// Releases those of these objects that are not referenced; the caller may then delete them.
+    /// Releases the unreferenced objects among these, so that the caller may delete them.
     Sweep(BTreeSet<String>),
 }
 
 impl Change {
-    /// The edit that this change makes to the manifest; `None` if nothing has to change.
+    /// Returns the edit that applies this change to the manifest, or `None` if nothing has to
+    /// change.
     fn edit(&self, manifest: &Manifest) -> Option<Edit> {
         let gone = |goes: &dyn Fn(&Stored) -> bool| {
             let segments = manifest.segments().iter().filter(|stored| goes(stored));
@@ -65,15 +71,17 @@ impl Change {
 
 #[derive(Debug)]
 enum PublishState {
-    /// Probes the number this far ahead; steps double until one does not exist.
+    /// Checks whether the edit this far beyond `newest` exists. The distance doubles until an edit
+    /// is missing.
     Double(u64),
-    /// The newest is at least `newest` and less than this.
+    /// Bisects the range from `newest` up to this number, which is known not to exist.
     Halve(u64),
     /// Reads the snapshot with this number instead of the edits before it.
     Snapshot(u64),
-    /// Reads the edit behind what is known.
+    /// Reads the next edit after the known manifest.
     Edit,
-    /// Claims the next number for this edit, which results in this manifest.
+    /// Creates this edit under the next number. The second field is the manifest that results from
+    /// it.
     Claim(Edit, Manifest),
     /// Saves a snapshot, so that later readers need fewer edits.
     Save(Manifest),
@@ -81,19 +89,20 @@ enum PublishState {
     Done(Manifest),
 }
 
-/// Changes one group's manifest; its result is the newest one.
+/// The job that changes one group's manifest. Its result is the newest manifest.
 #[derive(Debug)]
 pub struct Publish {
     change: Change,
     known: Manifest,
-    /// A number that is there.
+    /// The highest edit number that is known to exist.
     newest: u64,
     state: PublishState,
 }
 
 impl Publish {
-    /// Of the group of `known`, a manifest of it that was read once; [`Manifest::empty`] when none was. For a segment
-    /// that is put it was read before the upload began.
+    /// Creates the job for the group of `known`, which is any earlier state of the manifest or
+    /// [`Manifest::empty`]. To add a segment, `known` must have been read before the segment's
+    /// upload began.
     #[must_use]
     pub const fn new(change: Change, known: Manifest) -> Self {
         Self {
@@ -112,7 +121,7 @@ impl Publish {
         name::edit(self.known.group, number)
     }
 
-    /// Handles the result of a probe: continues the search, or has found the newest.
+    /// Handles the result of a probe, and either continues the search or starts to read the edits.
     fn probed(&mut self, state: &PublishState, is_there: bool) -> PublishState {
         match (state, is_there) {
             (PublishState::Double(step), true) => {
@@ -136,7 +145,8 @@ impl Publish {
         self.snapshot(self.newest - self.newest % SNAPSHOT_EVERY)
     }
 
-    /// Reads this snapshot if it saves reading, else edit by edit.
+    /// Reads this snapshot if that saves reads and the change allows it, and otherwise reads edit
+    /// by edit.
     fn snapshot(&mut self, number: u64) -> PublishState {
         let must_see_all = matches!(self.change, Change::Put(_));
         if number > self.known.number && !must_see_all {
@@ -146,7 +156,7 @@ impl Publish {
         }
     }
 
-    /// Reads on to the newest, and changes it.
+    /// Reads the next edit or, once the manifest is current, prepares the edit for the change.
     fn follow(&mut self) -> PublishState {
         if self.known.number < self.newest {
             return PublishState::Edit;
@@ -167,7 +177,8 @@ impl Publish {
                 self.known = manifest;
                 self.follow()
             }
-            // An unreadable snapshot costs only time.
+            // A damaged snapshot is skipped in favour of an older one. Only an unknown version is
+            // an error.
             Err(ManifestError::Version(version)) => self.failed(
                 name::snapshot(self.known.group, number),
                 ManifestError::Version(version),
@@ -243,7 +254,8 @@ impl Job for Publish {
                 self.snapshot(number - SNAPSHOT_EVERY)
             }
             (PublishState::Edit, Ok(Outcome::Bytes(bytes))) => self.read_edit(&bytes),
-            // Another writer was faster, or the answer to this one was lost: read the edit to find out.
+            // Either another writer was faster, or the response to our own create was lost. Reading
+            // the edit shows which.
             (PublishState::Claim(edit, _), Err(StoreError::Exists)) => {
                 self.newest = edit.number;
                 PublishState::Double(1)

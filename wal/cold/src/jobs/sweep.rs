@@ -1,16 +1,18 @@
-//! Deletes unreferenced objects of expired or merged segments and aborted uploads, and old snapshots of the manifest,
-//! which can be made again.
+//! The sweep, which is the garbage collection of a group's objects.
+//!
+//! It deletes the objects of expired and merged segments, uploads that were never referenced, and
+//! old snapshots of the manifest.
 //!
 //! ```text
 //! read the manifest -> no later edits? -> list -> an edit releases unreferenced objects -> delete them
 //! ```
 //!
-//! - An object is deleted only after an edit has released it. A writer that is about to reference such an object reads
-//!   that edit first and stores its file under another name; one that referenced it before is seen by the edit. So clocks
-//!   and ages never decide whether data is lost. The grace period only spares uploads in progress and readers of an older
-//!   manifest.
-//! - Without a manifest, or with one that lacks edits, references are unknown and nothing is deleted.
-//! - Objects that the store refuses to delete are counted; the others are deleted.
+//! - An object is deleted only after an edit has released it. A writer that is about to reference
+//!   the object reads that edit first, and then stores its file under another name. If the writer
+//!   was first, the sweep sees its reference. Safety therefore never depends on clocks.
+//! - The grace period only spares uploads in progress and readers of an older manifest.
+//! - If the manifest is absent or lacks edits, the references are unknown and nothing is deleted.
+//! - If the store refuses to delete an object, the sweep counts it and continues.
 
 use std::collections::BTreeSet;
 
@@ -21,24 +23,24 @@ use crate::manifest::{Manifest, ManifestError, SNAPSHOT_EVERY};
 use crate::name;
 use crate::store::{Listed, Outcome, StoreError, Task};
 
-/// What a sweep found.
+/// The result of a sweep.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Swept {
-    /// Objects that the manifest names.
+    /// The number of objects that the manifest references.
     pub named: u64,
-    /// Objects deleted.
+    /// The number of segment objects that were deleted.
     pub deleted: u64,
-    /// Unreferenced objects that are too young to be deleted.
+    /// The number of unreferenced objects that are younger than the grace period.
     pub young: u64,
-    /// Unreferenced objects that the store refuses to delete.
+    /// The number of unreferenced objects that the store refused to delete.
     pub locked: u64,
-    /// Old snapshots of the manifest deleted.
+    /// The number of old manifest snapshots that were deleted.
     pub snapshots: u64,
 }
 
 enum SweepState {
     Manifest(Box<Publish>),
-    /// Looks for edits behind the newest that was found.
+    /// Lists the edits after the newest known one, to detect a gap in their numbers.
     Behind,
     List,
     /// An edit releases the objects to be deleted.
@@ -47,15 +49,15 @@ enum SweepState {
     Failed(JobError),
 }
 
-/// Sweeps one group.
+/// The job that sweeps one group.
 pub struct Sweep {
     group: u64,
-    /// Objects written before this second may go.
+    /// The Unix time before which an object must have been written to be deleted.
     before: u64,
     manifest: Manifest,
-    /// Segments are swept, snapshots are next.
+    /// True once the segments are swept and the manifest's snapshots are being swept.
     at_snapshots: bool,
-    /// Snapshots from this name on stay.
+    /// The name of the oldest snapshot that is kept.
     oldest_snapshot: String,
     after: String,
     more: bool,
@@ -67,7 +69,8 @@ pub struct Sweep {
 }
 
 impl Sweep {
-    /// Sweeps this group at this second; objects younger than `grace` seconds by the store's clock are kept.
+    /// Creates the job for a sweep at the Unix time `now`. Objects that were written in the last
+    /// `grace` seconds, by the store's clock, are kept.
     #[must_use]
     pub fn new(group: u64, now: u64, grace: u64) -> Self {
         Self {
@@ -88,7 +91,8 @@ impl Sweep {
         }
     }
 
-    /// The newest manifest is read, and perhaps changed.
+    /// Adopts a manifest that was just read or changed, and keeps its two newest snapshots from
+    /// deletion.
     fn read(&mut self, manifest: Manifest) {
         let newest = manifest.number - manifest.number % SNAPSHOT_EVERY;
         let oldest = newest.saturating_sub(SNAPSHOT_EVERY);
@@ -96,8 +100,9 @@ impl Sweep {
         self.manifest = manifest;
     }
 
-    /// Handles what was listed after the newest edit: nothing, or a newer one. A gap means that edits, and the references
-    /// in them, are lost.
+    /// Handles the listing of edits after the newest known one. If the next edit exists, the
+    /// manifest is read again. A gap means that edits and their references are lost, so the sweep
+    /// fails.
     fn behind(&mut self, listed: &[Listed]) {
         let number = |object: &Listed| name::number_of_edit(self.group, &object.name);
         let next = self.manifest.number + 1;
@@ -123,7 +128,7 @@ impl Sweep {
                 let is_named = self.manifest.names_object(name);
                 self.swept.named += u64::from(is_named);
                 self.swept.young += u64::from(is_young && !is_named);
-                // Objects with another form of name are foreign.
+                // An object whose name has another form is not ours and is never deleted.
                 !is_named && !is_young && name::last_of(self.group, name).is_some()
             };
             if is_doomed {
@@ -132,14 +137,16 @@ impl Sweep {
             self.after.clone_from(name);
         }
         if !self.doomed.is_empty() && !self.at_snapshots {
-            // Refused objects are still there: named again, they need no edit of their own next time.
+            // Refused objects are listed in the edit again, so that the next sweep needs no new
+            // edit for them.
             let objects = self.doomed.union(&self.refused).cloned().collect();
             let publish = Publish::new(Change::Sweep(objects), self.manifest.clone());
             self.state = SweepState::GiveUp(Box::new(publish));
         }
     }
 
-    /// Releases objects by an edit; those that were referenced meanwhile stay.
+    /// Handles the edit that released objects. Objects that were referenced in the meantime are not
+    /// deleted.
     fn given_up(&mut self, manifest: Manifest) {
         let goes = |object: &String| manifest.has_swept(object) && !manifest.names_object(object);
         self.doomed.retain(goes);
@@ -160,14 +167,16 @@ impl Sweep {
         if is_refused {
             self.refused.insert(object);
         }
-        // The error is not about single objects: the credentials may not delete, or everything is locked.
+        // So many refusals mean that the credentials may not delete or that everything is locked,
+        // so stop.
         if self.refused.len() >= REFUSALS_MAX {
             self.doomed.clear();
             (self.at_snapshots, self.more) = (true, false);
         }
     }
 
-    /// Runs the manifest job; returns what follows once it is done.
+    /// Advances the nested manifest job, if one is running. Returns `None` if the sweep itself can
+    /// continue.
     fn publish(&mut self, budget: usize) -> Option<Step<Swept>> {
         let (SweepState::Manifest(publish) | SweepState::GiveUp(publish)) = &mut self.state else {
             return None;

@@ -1,12 +1,15 @@
-//! Stores one file: encodes it, uploads it whole or in parts, reads it back and compares.
+//! Stores one file: encodes it, uploads it in one request or in parts, and reads it back to verify
+//! it.
 //!
-//! - Done means that the store returned exactly this file. It does not matter which writer stored it: names contain
-//!   hashes.
-//! - A large object is uploaded in parts; an interrupted upload continues from [`Resume`]. One that the store has lost, or
-//!   refuses to continue, is begun anew.
-//! - A lock is set after the file was read back, if the store has locks, and before an edit references the object.
-//! - An object that was there before counts as well; the job that references it checks whether a sweep released it
-//!   meanwhile.
+//! - Success means that the store returned exactly this file. It does not matter which writer
+//!   stored it, because the object's name contains the file's hash.
+//! - A large object uses a multipart upload, which can continue from a [`Resume`] after an
+//!   interruption. If the store has lost the upload or refuses to continue it, the upload starts
+//!   again.
+//! - If the store supports locks, the lock is set after the verification and before an edit
+//!   references the object.
+//! - An object that already exists is accepted too. The job that references it checks whether a
+//!   sweep has released it in the meantime.
 
 use std::sync::Arc;
 
@@ -21,17 +24,17 @@ use crate::name::Segment;
 use crate::object::Encoder;
 use crate::store::{Outcome, StoreError, Task};
 
-/// The file that is to be stored, read in place.
+/// The shared bytes of a file to upload.
 pub type File = Arc<dyn AsRef<[u8]> + Send + Sync>;
 
-/// A multipart upload in progress: what another process needs to continue it.
+/// The state of a multipart upload, with which another process can continue it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Resume {
-    /// The upload's name.
+    /// The upload id that the store assigned.
     pub upload: String,
     /// The wrapped key that the parts are encrypted under.
     pub key: Option<WrappedKey>,
-    /// What each part so far was answered with.
+    /// The store's tag (ETag) for each part uploaded so far.
     pub parts: Vec<String>,
 }
 
@@ -43,8 +46,8 @@ enum UploadState {
     Begin,
     Parts,
     Complete,
-    /// Checks what exists: another object, or this one if the answer was lost or the upload has ended. If nothing exists,
-    /// an upload begins.
+    /// Checks whether the object exists already, for example after a lost response. If it does, it
+    /// is verified. Otherwise an upload starts.
     Look {
         in_parts: bool,
     },
@@ -54,7 +57,7 @@ enum UploadState {
     Failed(JobError),
 }
 
-/// Stores one file.
+/// The job that uploads one file.
 pub struct Upload {
     segment: Segment,
     file: File,
@@ -65,17 +68,19 @@ pub struct Upload {
     key: Option<(DataKey, WrappedKey)>,
     pieces: Vec<Bytes>,
     resume: Option<Resume>,
-    /// How often it was begun anew after the store lost the upload, and the last error.
+    /// The number of times that the upload was started again. `lost` is the error that last ended a
+    /// multipart upload.
     restarts: u32,
     lost: StoreError,
     locked_until: Option<u64>,
 }
 
-/// How often an upload is begun anew before the job fails.
+/// The number of times that an upload is started again before the job fails.
 const RESTARTS_MAX: u32 = 3;
 
 impl Upload {
-    /// Uploads this file, encrypted if there is a key, from where an earlier upload was interrupted.
+    /// Creates the job. The file is encrypted if `is_secret` is true. `resume` continues an
+    /// interrupted multipart upload.
     #[must_use]
     pub fn new(segment: Segment, file: File, is_secret: bool, resume: Option<Resume>) -> Self {
         let mut upload = Self {
@@ -107,7 +112,8 @@ impl Upload {
         upload
     }
 
-    /// With other sizes for requests and parts, for tests and other stores.
+    /// Sets the largest size for a single request and the size of a part, for tests and for stores
+    /// with other limits.
     #[must_use]
     pub const fn with_sizes(mut self, put_bytes_max: usize, part_bytes: usize) -> Self {
         (self.put_bytes_max, self.part_bytes) = (put_bytes_max, part_bytes);
@@ -121,20 +127,21 @@ impl Upload {
         self
     }
 
-    /// Has the store lock the object up to this second, if it has locks.
+    /// Requests a lock on the object until this Unix time, if the store supports locks.
     #[must_use]
     pub const fn locked_until(mut self, second: Option<u64>) -> Self {
         self.locked_until = second;
         self
     }
 
-    /// What a later process needs to continue a multipart upload.
+    /// Returns the state with which a later process can continue the multipart upload, if one is in
+    /// progress.
     #[must_use]
     pub const fn resume(&self) -> Option<&Resume> {
         self.resume.as_ref()
     }
 
-    /// What is stored.
+    /// Returns the segment that is being uploaded.
     #[must_use]
     pub const fn segment(&self) -> &Segment {
         &self.segment
@@ -164,7 +171,7 @@ impl Upload {
         };
     }
 
-    /// The pieces of one part.
+    /// Returns the slices of the encoded object that form the part with this number.
     fn part(&self, number: usize) -> Vec<Bytes> {
         let (mut skip, mut wanted) = (number * self.part_bytes, self.part_bytes);
         let mut part = Vec::new();
@@ -287,7 +294,7 @@ impl Job for Upload {
                 self.begin_encoding();
                 return;
             }
-            // The key of the parts may have been destroyed since.
+            // The key of the uploaded parts may have been destroyed, so start again with a new key.
             (UploadState::OpenKey, Err(StoreError::Key(_))) => {
                 self.resume = None;
                 UploadState::Key
@@ -297,9 +304,10 @@ impl Job for Upload {
             (UploadState::Lock(_), Ok(Outcome::Done) | Err(StoreError::Unsupported)) => {
                 UploadState::Done
             }
-            // The object was stored before, perhaps by this upload: compare it.
+            // The object exists already, perhaps from an earlier attempt of this upload, so verify
+            // it.
             (UploadState::Put, Err(StoreError::Exists)) => UploadState::Look { in_parts: false },
-            // A store without parts takes everything at once.
+            // A store without multipart uploads gets the object in one request.
             (UploadState::Begin, Err(StoreError::Unsupported)) => UploadState::Put,
             (UploadState::Begin, Ok(Outcome::Begun(upload))) => {
                 self.resume = Some(Resume {

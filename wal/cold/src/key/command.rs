@@ -1,12 +1,14 @@
-//! A program as key provider, so that any key service can be used through its maker's own client.
+//! A key provider that runs an external program, so that any key service can be used through its
+//! vendor's client.
 //!
-//! | argument | reads a line | prints a line |
+//! | argument | line on standard input | line on standard output |
 //! |---|---|---|
 //! | `wrap` | a key in base64 | the wrapped key: printable ASCII, 512 bytes at most |
-//! | `open` | what `wrap` printed | the key in base64 |
+//! | `open` | a line that `wrap` printed | the key in base64 |
 //!
-//! - Exit code 65 says that the key does not open, for good. Any other failure may pass.
-//! - It runs without a shell. What it prints may hold keys, so none of it reaches a log or an error.
+//! - Exit code 65 means that the key can never be unwrapped. Any other failure counts as temporary.
+//! - The program runs without a shell. Its output may contain keys, so none of it appears in a log
+//!   or an error.
 
 use std::io::{self, Read, Write};
 use std::os::unix::process::CommandExt;
@@ -23,33 +25,33 @@ use rustix::process::{Pid, Signal, kill_process_group};
 use crate::key::{DataKey, KeyError, WrappedKey, text_of};
 use crate::limits::WRAPPED_KEY_BYTES_MAX;
 
-/// `EX_DATAERR` of `sysexits.h`.
+/// The exit code for a key that can never be unwrapped: `EX_DATAERR` of `sysexits.h`.
 const REFUSED: i32 = 65;
 const OUTPUT_BYTES_MAX: u64 = 64 << 10;
 
-/// Why the program gave no key.
+/// The reason why the key program returned no key.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum CommandError {
-    /// It is not there, or not executable.
+    /// The program could not be started, for example because it is missing or not executable.
     #[error("the program cannot be run: {0}")]
     Start(#[from] io::Error),
-    /// It did not end in time, and was killed.
+    /// The program did not finish within the timeout and was killed.
     #[error("the program did not answer within {0:?}")]
     Silent(Duration),
-    /// It failed.
+    /// The program ended with this unsuccessful status.
     #[error("the program failed ({0})")]
     Failed(ExitStatus),
-    /// It ended with code 65.
+    /// The program ended with code 65, so the key can never be unwrapped.
     #[error("the program refuses the key (exit status: 65)")]
     Refused,
-    /// It printed something else than it should.
+    /// The program's output, or the wrapped key that it should get, violates the protocol.
     #[error("{0}")]
     Answer(&'static str),
 }
 
 impl CommandError {
-    /// Whether asking again later may help.
+    /// Returns whether the error is temporary, so that a retry may succeed.
     #[must_use]
     pub const fn is_passing(&self) -> bool {
         matches!(self, Self::Silent(_) | Self::Failed(_))
@@ -65,14 +67,14 @@ impl From<CommandError> for KeyError {
     }
 }
 
-/// The program.
+/// An external program that wraps and unwraps keys.
 #[derive(Clone, Debug)]
 pub struct KeyCommand {
     program: PathBuf,
     patience: Duration,
 }
 
-/// The one line of an output, as a wrapped key.
+/// Parses the program's output as a wrapped key, which must be one line of printable ASCII.
 pub(crate) fn line_of(output: Vec<u8>) -> Option<WrappedKey> {
     let text = text_of(output)?;
     let line = text.trim_start_matches('\u{feff}').trim();
@@ -80,23 +82,24 @@ pub(crate) fn line_of(output: Vec<u8>) -> Option<WrappedKey> {
     (is_line && (1..=WRAPPED_KEY_BYTES_MAX).contains(&line.len())).then(|| WrappedKey(line.into()))
 }
 
-/// The one line of an output, as a key.
+/// Parses the program's output as a data key, which must be one line of base64.
 pub(crate) fn key_of(output: Vec<u8>) -> Option<DataKey> {
     let key = BASE64_STANDARD.decode(line_of(output)?.0).ok()?;
     key.try_into().ok().map(DataKey)
 }
 
 impl KeyCommand {
-    /// A run that takes longer than `patience` is killed.
+    /// Creates the provider. A run of the program that exceeds the timeout `patience` is killed.
     #[must_use]
     pub const fn new(program: PathBuf, patience: Duration) -> Self {
         Self { program, patience }
     }
 
-    /// A new key, open and wrapped. It was opened once, so nothing gets encrypted with a key that does not come back.
+    /// Generates a data key, and returns it both in plaintext and wrapped. The key is unwrapped
+    /// once as a test, so that no data is encrypted with an unrecoverable key.
     ///
     /// # Errors
-    /// When the program fails, or does not keep to the protocol.
+    /// Fails if the program fails or violates the protocol.
     pub fn generate(&self) -> Result<(DataKey, WrappedKey), CommandError> {
         let mut key = DataKey([0; 32]);
         let filled = SystemRandom::new().fill(&mut key.0);
@@ -116,12 +119,13 @@ impl KeyCommand {
         Ok((key, wrapped))
     }
 
-    /// Opens a key that the program wrapped.
+    /// Unwraps a key that the program wrapped.
     ///
     /// # Errors
-    /// As `generate`.
+    /// The same as for `generate`.
     pub fn open(&self, wrapped: &WrappedKey) -> Result<DataKey, CommandError> {
-        // These bytes come from a disk or a store: the program is given nothing but a line.
+        // These bytes come from a disk or a store, so pass them on only if they are one printable
+        // line.
         if line_of(wrapped.0.clone()).as_ref() != Some(wrapped) {
             return Err(CommandError::Answer("the key was not wrapped by a program"));
         }
@@ -133,7 +137,7 @@ impl KeyCommand {
 
     fn run(&self, verb: &str, line: &[u8]) -> Result<Vec<u8>, CommandError> {
         let (input, mut writer) = io::pipe()?;
-        // A line fits any pipe.
+        // The line fits into the pipe's buffer, so this write cannot block.
         writer.write_all(&[line, b"\n"].concat())?;
         drop(writer);
         let mut command = Command::new(&self.program);
@@ -147,14 +151,14 @@ impl KeyCommand {
             let mut output = Vec::new();
             let stdout = child.stdout.take().expect("it is piped");
             let read = stdout.take(OUTPUT_BYTES_MAX).read_to_end(&mut output);
-            // After the time is up nobody listens.
+            // The send fails only if the caller has timed out.
             let _ = sender.send(read.and(child.wait()).map(|status| (status, output)));
         };
         thread::Builder::new()
             .name("key-command".to_owned())
             .spawn(wait)?;
         let Ok(ended) = ended.recv_timeout(self.patience) else {
-            // With all that it started; it may have ended just now.
+            // Kill the program and its children. The call fails if they have just ended.
             let _ = kill_process_group(group, Signal::KILL);
             return Err(CommandError::Silent(self.patience));
         };

@@ -1,8 +1,12 @@
-//! Classifies an S3 server's answer: done before, try again, or refused for good, with what to do.
+//! Classifies an S3 server's error response as already done, temporary or permanent, and adds
+//! advice for the operator.
 //!
-//! - The status decides, and the code in the body where a status has several meanings. Servers that imitate S3 invent
-//!   statuses of their own: what is not known to pass by itself is final, so that nobody waits for it in silence.
-//! - object_store tells only some of the statuses by its errors: the last answer is asked for them (`noted.rs`).
+//! - The HTTP status decides. Where a status has several meanings, the error code in the body
+//!   decides.
+//! - S3-compatible servers invent their own errors. A client error or redirect that is not known to
+//!   be temporary counts as permanent, so that it is reported and not retried silently.
+//! - The errors of `object_store` reveal only some statuses, so the status is taken from the task's
+//!   last recorded response.
 
 use std::fmt::Write as _;
 use std::io::ErrorKind;
@@ -13,11 +17,11 @@ use object_store::Error;
 use super::noted::{Last, last};
 use super::{StoreError, Task};
 
-/// The failed request, for error messages.
+/// A description of a request, for error messages.
 pub(super) struct Asked {
     what: &'static str,
     name: String,
-    /// The rights that a bucket's policy must grant for it.
+    /// The permissions that a bucket's policy must grant for the request.
     rights: &'static str,
     pub(super) changes: bool,
 }
@@ -61,7 +65,8 @@ impl Asked {
         }
     }
 
-    /// No answer came, or one without more information.
+    /// Returns the error for a missing or inconclusive response: `Unknown` for a change, and
+    /// `Unavailable` for a read.
     pub(super) const fn no_answer(&self, why: String) -> StoreError {
         if self.changes {
             StoreError::Unknown(why)
@@ -96,7 +101,7 @@ impl Asked {
         StoreError::Denied(format!("{why}; {advice}"))
     }
 
-    /// The result of a task, by the client's error and the last answer.
+    /// Classifies a failed task by the client library's error and the last response.
     pub(super) fn failed(&self, error: &Error, last: Last) -> StoreError {
         let text = reason(error);
         let said = Said::of(&text);
@@ -120,7 +125,7 @@ impl Asked {
         }
     }
 
-    /// What a status means.
+    /// Classifies an HTTP status together with the error code in the body.
     fn answered(&self, status: StatusCode, said: &Said<'_>, text: String) -> StoreError {
         match status {
             StatusCode::NOT_FOUND if said.code != "NoSuchBucket" => StoreError::NotFound,
@@ -148,7 +153,7 @@ const BROKEN_ON_THE_WAY: [&str; 5] = [
     "XAmzContentChecksumMismatch",
 ];
 
-/// Whether the last answer says that the object exists.
+/// Returns whether the last response says that the object exists.
 pub(super) fn says_it_exists() -> bool {
     matches!(
         last(),
@@ -156,7 +161,7 @@ pub(super) fn says_it_exists() -> bool {
     )
 }
 
-/// Whether a read may have failed because the object ends before it.
+/// Returns whether a read may have failed because its range starts beyond the end of the object.
 pub(super) fn may_be_behind_the_end(error: &Error) -> bool {
     match last() {
         Last::Bucket(status) => status.is_success() || status == StatusCode::RANGE_NOT_SATISFIABLE,
@@ -165,13 +170,14 @@ pub(super) fn may_be_behind_the_end(error: &Error) -> bool {
     }
 }
 
-/// Whether the last answer, which caused this error, may have refused the form of the request: another form may succeed.
+/// Returns whether the server may have refused only the form of the request, so that another form
+/// could succeed.
 pub(super) fn is_form_refused(error: &Error) -> bool {
     match last() {
         Last::Bucket(StatusCode::BAD_REQUEST) => {
             let text = reason(error);
             let said = Said::of(&text);
-            // Credentials that have ended are refused under this status, too.
+            // Expired credentials also get status 400, and another form would not help.
             !said.passes() && !said.code.contains("Token")
         }
         Last::Bucket(status) => {
@@ -181,7 +187,7 @@ pub(super) fn is_form_refused(error: &Error) -> bool {
     }
 }
 
-/// Whether the file system refuses for good.
+/// Returns whether the error is a permanent refusal by the local file system.
 fn is_folder_closed(error: &dyn std::error::Error) -> bool {
     let is_final = |error: &std::io::Error| {
         matches!(
@@ -194,7 +200,7 @@ fn is_folder_closed(error: &dyn std::error::Error) -> bool {
         .any(is_final)
 }
 
-/// The body of an error.
+/// The code and the message in the body of an error response.
 struct Said<'a> {
     code: &'a str,
     message: &'a str,
@@ -212,14 +218,14 @@ impl<'a> Said<'a> {
         }
     }
 
-    /// Whether the request may succeed when it is repeated. The service that keeps a bucket's keys says so when it is asked too
-    /// often.
+    /// Returns whether a retry may succeed. `Throttling` comes from the key service of an encrypted
+    /// bucket.
     fn passes(&self) -> bool {
         BROKEN_ON_THE_WAY.contains(&self.code) || self.code.contains("Throttling")
     }
 }
 
-/// The error with all its causes in one line.
+/// Formats the error and all its causes as one line.
 pub(super) fn reason(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();

@@ -1,9 +1,11 @@
-//! S3's Object Lock: a bucket protects an object up to a date, whatever the caller's rights.
+//! S3 Object Lock, with which a bucket protects an object until a date, whatever the caller's
+//! permissions.
 //!
-//! - Locks use compliance mode, which no rights override. A longer lock stays as it is.
-//! - The bucket is first asked whether it has locks: a server that does not support them might take the request that sets
-//!   a lock for the object's new content.
-//! - object_store signs and sends these requests; it has no call of its own for them.
+//! - Locks use compliance mode, which no permission overrides. An existing longer lock is kept.
+//! - The bucket's lock configuration is checked first. A server without Object Lock might otherwise
+//!   store the body of the lock request as the object's new content.
+//! - `object_store` has no functions for locks, so the requests are built here and only signed and
+//!   sent through it.
 
 use std::time::{Duration, SystemTime};
 
@@ -20,7 +22,7 @@ use serde::Deserialize;
 use super::Outcome;
 use super::noted::Noting;
 
-/// Signatures are valid for this long.
+/// The time for which a signed request is valid.
 const SIGNED_FOR: Duration = Duration::from_secs(300);
 const NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
 
@@ -43,7 +45,7 @@ impl Locks {
         Ok(Self { http })
     }
 
-    /// Locks the object up to this second.
+    /// Locks the object until the Unix time `until`.
     pub(super) async fn lock(
         &self,
         bucket: &AmazonS3,
@@ -68,14 +70,15 @@ impl Locks {
         if status.is_success() {
             return Ok(Outcome::Done);
         }
-        // A lock in this mode cannot be shortened: another writer set a longer one first.
+        // The refusal may mean that another writer has just set a longer lock, which cannot be
+        // shortened.
         if status == StatusCode::FORBIDDEN && self.date_of(bucket, path).await? >= until {
             return Ok(Outcome::Done);
         }
         Err(refused(path, status, &text))
     }
 
-    /// Up to when the object is locked.
+    /// Returns the end of the object's lock.
     pub(super) async fn lock_of(&self, bucket: &AmazonS3, path: &Path) -> Result<Outcome, Error> {
         self.has_locks(bucket).await?;
         Ok(Outcome::LockedUntil(self.date_of(bucket, path).await?))
@@ -97,7 +100,8 @@ impl Locks {
         };
         match status {
             StatusCode::OK => {
-                // A server that does not know the request may answer with a listing: it has no locks.
+                // A server without Object Lock may ignore the query and return a listing, which
+                // counts as "no locks".
                 let said: Option<Configuration> = quick_xml::de::from_str(&text).ok();
                 let enabled = said.and_then(|said| said.object_lock_enabled);
                 (enabled.as_deref() == Some("Enabled"))
@@ -115,7 +119,8 @@ impl Locks {
         }
     }
 
-    /// The end of an object's lock in compliance mode; 0 if it has none, or none that these credentials may see.
+    /// Returns the end of an object's compliance lock in Unix seconds, or 0 if these credentials
+    /// see no such lock.
     async fn date_of(&self, bucket: &AmazonS3, path: &Path) -> Result<u64, Error> {
         let (status, headers, text) = self
             .ask(bucket, Method::HEAD, path, None, String::new())
@@ -171,7 +176,7 @@ impl Locks {
     }
 }
 
-/// The first second that a date of four digits for the year does not reach.
+/// The start of the year 10000 in Unix seconds. RFC 3339 cannot express later dates.
 const YEAR_10000: u64 = 253_402_300_800;
 
 fn generic(cause: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Error {

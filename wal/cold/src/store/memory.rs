@@ -1,9 +1,9 @@
-//! A store in memory that fails on command, for tests and the simulator.
+//! An in-memory object store with fault injection, for tests and the simulator.
 //!
-//! - Objects are linearizable; listings may lack a limited number of changes.
-//! - An object that was uploaded in parts has the age of its upload, as with S3.
-//! - If an answer is lost, the task may have been done or not; both happen.
-//! - Everything is decided by the seed of the faults.
+//! - Operations on objects are linearizable. A listing may lack the last few changes.
+//! - As in S3, the modification time of a multipart object is the start of its upload.
+//! - When a response is lost, the task may or may not have taken effect. Both cases are simulated.
+//! - The behaviour is deterministic for a given source of random numbers.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -14,24 +14,24 @@ use super::{Busy, Ended, Listed, ObjectStore, Outcome, StoreError, Task};
 use crate::key::{KeyError, KeyKeeper};
 use crate::limits::{LIST_MAX, TASKS_MAX};
 
-/// How often things go wrong, each in 256.
+/// The faults to inject. Each field except `slow` is a probability in 256ths.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Faults {
-    /// The store is busy: nothing was done.
+    /// The chance that the store is busy and does nothing.
     pub unavailable: u8,
-    /// It was done, and the answer is lost.
+    /// The chance that a task takes effect but its response is lost.
     pub lost_answer: u8,
-    /// The task never arrives, without an answer.
+    /// The chance that a task is lost before it takes effect.
     pub lost_task: u8,
-    /// A read returns fewer bytes than requested.
+    /// The chance that a read returns fewer bytes than requested.
     pub truncated: u8,
-    /// A read gives bytes of which one bit is wrong.
+    /// The chance that a read returns one flipped bit.
     pub flipped: u8,
-    /// A listing is that of a while ago.
+    /// The chance that a listing is stale.
     pub stale_listing: u8,
-    /// An upload in parts is forgotten.
+    /// The chance that the store forgets a multipart upload when a part arrives.
     pub lost_upload: u8,
-    /// A task takes this many polls at the most.
+    /// The maximum number of polls by which a task is delayed.
     pub slow: u8,
 }
 
@@ -41,21 +41,21 @@ struct Object {
     locked_until: u64,
 }
 
-/// An upload in parts that has not ended.
+/// An unfinished multipart upload.
 struct InParts {
     begun: u64,
     parts: BTreeMap<usize, Bytes>,
 }
 
-/// Random numbers.
+/// A source of random numbers.
 pub type Dice = Box<dyn FnMut() -> u64 + Send>;
 
-/// The store.
+/// An in-memory object store.
 pub struct Memory {
     objects: BTreeMap<String, Object>,
     uploads: BTreeMap<String, InParts>,
     uploads_begun: u64,
-    /// Earlier listings.
+    /// Earlier listings, from which stale listings are served.
     past: Vec<Vec<Listed>>,
     waiting: Vec<(u64, Task, u64)>,
     keeper: Option<Box<dyn KeyKeeper>>,
@@ -63,11 +63,12 @@ pub struct Memory {
     dice: Dice,
     /// The store's clock, seconds since the Unix epoch.
     pub now: u64,
-    /// Objects written from here on cannot be deleted for this many seconds.
+    /// The number of seconds for which newly written objects are locked, like a bucket's default
+    /// retention.
     pub lock_seconds: u64,
-    /// Whether single objects can be locked.
+    /// True if the store supports locking individual objects.
     pub has_locks: bool,
-    /// How many faults of any kind happened.
+    /// The total number of faults injected so far.
     pub faults_injected: u64,
     done: BTreeMap<&'static str, u64>,
 }
@@ -75,13 +76,13 @@ pub struct Memory {
 const PAST_MAX: usize = 4;
 
 impl Memory {
-    /// An empty store that never fails.
+    /// Creates an empty store that never fails.
     #[must_use]
     pub fn new() -> Self {
         Self::with_faults(Faults::default(), Box::new(|| 0))
     }
 
-    /// An empty store that fails as its dice fall.
+    /// Creates an empty store that injects these faults, using the random numbers of `dice`.
     #[must_use]
     pub fn with_faults(faults: Faults, dice: Dice) -> Self {
         Self {
@@ -101,19 +102,20 @@ impl Memory {
         }
     }
 
-    /// With a keeper of keys.
+    /// Sets the key provider.
     #[must_use]
     pub fn with_keeper(mut self, keeper: Box<dyn KeyKeeper>) -> Self {
         self.keeper = Some(keeper);
         self
     }
 
-    /// Other faults from here on.
+    /// Replaces the faults for all later tasks.
     pub const fn set_faults(&mut self, faults: Faults) {
         self.faults = faults;
     }
 
-    /// Forgets every task in progress, as after a killed process. Each may have been done or not.
+    /// Drops all tasks in progress, as if the process was killed. Each takes effect or not, at
+    /// random.
     pub fn abandon(&mut self) {
         for (_, task, _) in std::mem::take(&mut self.waiting) {
             if (self.dice)() & 1 == 1 {
@@ -123,31 +125,32 @@ impl Memory {
         }
     }
 
-    /// Names and bytes of all objects.
+    /// Returns the name and content of every object.
     pub fn objects(&self) -> impl Iterator<Item = (&str, &Bytes)> {
         self.objects
             .iter()
             .map(|(name, object)| (name.as_str(), &object.bytes))
     }
 
-    /// How many tasks of a kind were carried out: create, begin, part, complete, abort, get, head, list, delete, lock, key.
+    /// Returns how many tasks of a kind were performed. The kinds are create, begin, part,
+    /// complete, abort, get, head, list, delete, lock and key.
     #[must_use]
     pub fn tasks_done(&self, kind: &str) -> u64 {
         self.done.get(kind).copied().unwrap_or(0)
     }
 
-    /// Multipart uploads that were begun and neither completed nor aborted.
+    /// Returns the number of multipart uploads that were started and neither completed nor aborted.
     #[must_use]
     pub fn uploads_open(&self) -> usize {
         self.uploads.len()
     }
 
-    /// Loses an object.
+    /// Removes an object regardless of any lock, to simulate its loss.
     pub fn lose(&mut self, name: &str) {
         self.objects.remove(name);
     }
 
-    /// Changes an object's bytes by hand.
+    /// Lets `change` modify an object's bytes, to simulate corruption.
     pub fn damage(&mut self, name: &str, change: impl FnOnce(&mut Vec<u8>)) {
         if let Some(object) = self.objects.get_mut(name) {
             let mut bytes = object.bytes.to_vec();

@@ -1,4 +1,5 @@
-//! An HTTP client that records the last answer for each task, and whether it came from the bucket.
+//! An HTTP client that records the status of each task's last response, and whether it came from
+//! the bucket.
 
 use std::cell::Cell;
 use std::future::Future;
@@ -14,37 +15,38 @@ tokio::task_local! {
     static LAST: Cell<Last>;
 }
 
-/// The last answer that a task got.
+/// The outcome of a task's last HTTP request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Last {
-    /// None yet, or its connection broke.
+    /// No response has arrived yet, or the connection broke.
     #[default]
     Nothing,
-    /// Of the bucket.
+    /// The bucket responded with this status.
     Bucket(StatusCode),
-    /// Credentials were requested, and refused.
+    /// The last request was for credentials, so a failed task never reached the bucket.
     Credentials,
 }
 
-/// Runs a task and records its answers.
+/// Runs a task and records its responses.
 pub(super) async fn noting<F: Future>(task: F) -> F::Output {
     LAST.scope(Cell::default(), task).await
 }
 
-/// The last answer of this task.
+/// Returns the outcome of the current task's last request.
 pub(super) fn last() -> Last {
     LAST.try_with(Cell::get).unwrap_or_default()
 }
 
 fn note(last: Last) {
-    // Answers outside of a task are not needed.
+    // Responses outside of a task need not be recorded.
     let _ = LAST.try_with(|noted| noted.set(last));
 }
 
-/// Creates HTTP clients that record their answers.
+/// A factory of HTTP clients that record their responses.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Noting {
-    /// Whether requests to the bucket are signed. Requests for credentials cannot be signed.
+    /// True if requests to the bucket are signed. This distinguishes them from requests for
+    /// credentials, which are never signed.
     pub(super) signs: bool,
 }
 
@@ -62,7 +64,8 @@ struct Noted {
     signs: bool,
 }
 
-/// Services for credentials may also require a header of this name, with another value.
+/// Returns whether a request has an AWS signature. The `Authorization` header alone does not show
+/// this, because credential services may require it too.
 fn is_signed(request: &HttpRequest) -> bool {
     let head = request.headers().get(header::AUTHORIZATION);
     let query = request.uri().query().unwrap_or_default();

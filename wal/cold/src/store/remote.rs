@@ -1,13 +1,14 @@
-//! The production store: a folder or S3, behind one background thread that does all the waiting.
+//! The production store: a local folder or an S3 bucket, accessed by one background thread.
 //!
-//! - The thread runs object_store on a single-threaded runtime, and the key provider; the core only submits tasks and
-//!   polls results.
-//! - Every task has a deadline. After a timeout or a broken connection a change is reported as unknown, and a read as
-//!   unavailable.
-//! - Objects are deleted one by one: not every S3 server deletes several in one request, and one of several may be
-//!   refused.
-//! - Checksums are sent if the server takes them, but nothing depends on that: each file is read back and compared.
-//! - Nothing is retried here; the tier does that.
+//! - The thread runs `object_store` on a single-threaded runtime, and also calls the key provider.
+//!   The caller only submits tasks and polls results.
+//! - Every request to the store has a deadline. After a timeout or a broken connection, a change is
+//!   reported as unknown, and a read as unavailable.
+//! - Objects are deleted one by one, because not every S3 server supports bulk deletion, and single
+//!   objects may be refused.
+//! - Checksums are sent if the server accepts them. Correctness does not depend on that, because
+//!   each file is read back and verified.
+//! - Nothing is retried here. The tier does that.
 
 use std::ops::Range;
 use std::path::{Path as FolderPath, PathBuf};
@@ -41,22 +42,23 @@ use crate::limits::{LIST_MAX, TASKS_MAX};
 use crate::location::{Bucket, Location};
 use crate::rewrap;
 
-/// The empty object that is created twice to test a bucket.
+/// The name of an empty object that is created twice, to test whether a bucket honours conditional
+/// puts.
 const PROBE: &str = "created-once";
 
-/// A task has so long, and one more second for every MiB that it carries.
+/// The base timeout of a task. One second is added for every MiB that the task transfers.
 const DEADLINE: Duration = Duration::from_secs(30);
 
-/// A server may take minutes to make an object of its parts.
+/// The timeout for completing a multipart upload, which can take a server minutes.
 const COMPLETING: Duration = Duration::from_secs(300);
 
-/// Why a store could not be opened.
+/// The reason why a store could not be opened.
 #[derive(Debug, ThisError)]
 pub enum OpenError {
-    /// The folder cannot be made or entered.
+    /// The folder cannot be created or accessed.
     #[error("the folder {0} cannot be used: {1}")]
     Folder(String, std::io::Error),
-    /// The certificates that the environment names cannot be read.
+    /// The certificate file in `AWS_CA_BUNDLE` cannot be read.
     #[error(
         "AWS_CA_BUNDLE names {0}, which cannot be read: {1}; name a file of certificates in PEM form, or none"
     )]
@@ -64,15 +66,16 @@ pub enum OpenError {
     /// The client library refuses the settings.
     #[error("the store cannot be used: {0}")]
     Client(#[from] Error),
-    /// The side thread could not be started.
+    /// The background thread or its runtime could not be started.
     #[error("the thread for the store could not be started: {0}")]
     Thread(#[from] std::io::Error),
 }
 
-/// Called when a task has ended, so that a sleeping core may look.
+/// A function that the background thread calls when a task has ended, to wake the thread that
+/// polls.
 pub type Wake = Arc<dyn Fn() + Send + Sync>;
 
-/// A store and its thread.
+/// The handle of a folder or bucket store and of its background thread.
 pub struct Remote {
     tasks: Option<UnboundedSender<(u64, Task)>>,
     ended: Receiver<Ended>,
@@ -81,11 +84,11 @@ pub struct Remote {
 }
 
 impl Remote {
-    /// Opens the store at this address, with credentials and settings from the environment. It is first contacted by the
-    /// first task.
+    /// Opens the store at this address, with credentials and settings from the environment. A
+    /// server is not contacted before the first task.
     ///
     /// # Errors
-    /// When the address cannot be used.
+    /// Fails if the address or the settings cannot be used.
     pub fn open(
         location: &Location,
         keeper: Option<Box<dyn KeyKeeper>>,
@@ -97,10 +100,11 @@ impl Remote {
         Self::open_with(location, keeper, wake, variables)
     }
 
-    /// The same with these variables in place of the environment's.
+    /// Opens the store like `open`, but takes the settings from `variables` and not from the
+    /// environment.
     ///
     /// # Errors
-    /// When the place cannot be used.
+    /// Fails if the address or the settings cannot be used.
     pub fn open_with(
         location: &Location,
         keeper: Option<Box<dyn KeyKeeper>>,
@@ -137,7 +141,7 @@ impl Drop for Remote {
         // The closed channel ends the thread, which abandons its tasks at their next wait.
         self.tasks = None;
         if let Some(thread) = self.thread.take() {
-            // A panic over there was reported there.
+            // If the thread panicked, the panic has been printed already.
             let _ = thread.join();
         }
     }
@@ -183,23 +187,23 @@ impl Side {
                         self.outbox.clone(),
                         Arc::clone(&self.wake),
                     );
-                    // The runtime owns it until it ends.
+                    // Dropping the handle detaches the task, which the runtime runs to its end.
                     drop(tokio::spawn(async move {
                         let result = backend.perform_in_time(task).await;
-                        // The receiver may be dropped.
+                        // The send fails only if the store's handle was dropped.
                         let _ = outbox.send(Ended { token, result });
                         wake();
                     }));
                     continue;
                 }
             };
-            // The receiver may be dropped.
+            // The send fails only if the store's handle was dropped.
             let _ = self.outbox.send(Ended { token, result });
             (self.wake)();
         }
     }
 
-    /// Opens an object's key, or else one of its newer wrappings.
+    /// Unwraps an object's key. If that fails, tries the key's rewrapped forms, newest first.
     async fn open_key(
         &self,
         keeper: &mut Option<Box<dyn KeyKeeper>>,
@@ -243,18 +247,18 @@ enum Backend {
 
 /// A client of one bucket.
 struct BucketClient {
-    /// Sends checksums along.
+    /// The client that sends checksums. `plain` sends none.
     checked: AmazonS3,
     plain: AmazonS3,
-    /// The server refuses checksums.
+    /// True once the server has turned out to refuse checksums.
     is_plain: AtomicBool,
     prefix: String,
-    /// What the keys of all objects begin with: the prefix, in which some characters are written otherwise.
+    /// The prefix as it appears in the bucket's keys, with special characters percent-encoded.
     root: Path,
-    /// Whether a listing is in the order of names.
+    /// True if the bucket returns listings sorted by name.
     is_ordered: bool,
     locks: Locks,
-    /// Whether it creates objects only if they do not exist; tested once.
+    /// The result of the one-time test of whether the bucket honours conditional puts.
     creates_once: OnceCell<bool>,
 }
 
@@ -267,19 +271,20 @@ impl BucketClient {
         }
     }
 
-    /// The server has refused a request, perhaps since a checksum came with it.
+    /// Returns whether the server may have refused a request only because of its checksum.
     fn may_want_it_plain(&self, error: &Error) -> bool {
         answer::is_form_refused(error) && !self.is_plain.load(Ordering::Relaxed)
     }
 
-    /// What came of the same request without a checksum. If it was taken, none are sent from here on; else it was refused for
-    /// something else. Buckets that lock all objects take none without.
+    /// Passes on the result of retrying a request without a checksum. Checksums are disabled only
+    /// if the retry succeeded, because buckets that lock all objects require them.
     fn tried_plain<T>(&self, answer: Result<T, Error>) -> Result<T, Error> {
         self.is_plain.fetch_or(answer.is_ok(), Ordering::Relaxed);
         answer
     }
 
-    /// Creates an empty object: whether the server refuses that since it is there.
+    /// Creates an empty object with a conditional put. Returns whether the server refused because
+    /// the object exists.
     async fn says_it_exists(&self, path: &Path) -> Result<bool, Error> {
         match create_empty(self.client(), path).await {
             Err(error) if self.may_want_it_plain(&error) => {
@@ -392,8 +397,10 @@ impl Backend {
         }
     }
 
-    /// Reads a range of an object, or less if it ends earlier. Stores refuse a range that begins behind the object's end;
-    /// a truncated object is reported as such, not as an unreachable store.
+    /// Reads a range of an object, or less if the object ends earlier.
+    ///
+    /// Stores refuse a range that starts beyond the object's end. That refusal becomes an empty
+    /// result, so that the caller reports a truncated object and not an unreachable store.
     async fn get(&self, path: &Path, range: Range<u64>) -> Result<Bytes, Error> {
         let from = range.start;
         let options = GetOptions {
@@ -478,8 +485,9 @@ impl Backend {
         }
     }
 
-    /// Refuses a bucket that replaces objects although it should only create new ones: two writers would both believe that
-    /// they own a number of the manifest. Ceph's gateway does this for buckets with versions.
+    /// Fails if the bucket overwrites existing objects despite a conditional put, because two
+    /// writers could then both claim the same manifest edit. Ceph's gateway does this in versioned
+    /// buckets.
     async fn must_create_once(&self) -> Result<(), Error> {
         let Self::Bucket(place) = self else {
             return Ok(());
@@ -526,7 +534,7 @@ impl Backend {
             self.objects()
                 .list_with_offset(Some(&folder), &self.path(after))
         };
-        // A bucket lists in the order of names; a folder in any, and must be read to its end.
+        // Most buckets list in name order. Any other listing must be read to its end and sorted.
         let stops_early = matches!(self, Self::Bucket(place) if place.is_ordered);
         let mut found: Vec<Listed> = Vec::new();
         while let Some(meta) = stream.next().await {
@@ -561,7 +569,7 @@ fn open_bucket(
     bucket: &Bucket,
     variables: impl IntoIterator<Item = (String, String)>,
 ) -> Result<BucketClient, OpenError> {
-    // An error means that the program has already chosen a provider, which is fine.
+    // An error means that the process has already installed a TLS provider, which is fine.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let Settings {
         builder,

@@ -1,6 +1,7 @@
-//! Settings of a bucket's client from the environment: credentials, connections and others.
+//! Reads the settings of a bucket's client, such as credentials and connection options, from
+//! environment variables.
 //!
-//! - The address of the bucket overrides the environment. An empty variable counts as unset.
+//! Options in the bucket's address override the environment. An empty variable counts as unset.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -12,23 +13,24 @@ use object_store::client::Certificate;
 use super::remote::OpenError;
 use crate::location::Bucket;
 
-/// For the client that is built of them.
+/// The settings from which a bucket's client is built.
 pub(super) struct Settings {
     pub(super) builder: AmazonS3Builder,
     pub(super) options: ClientOptions,
-    /// The checksum that is sent along.
+    /// The name of the checksum algorithm for uploads.
     pub(super) checksum: String,
-    /// Whether requests are signed.
+    /// True if requests are signed.
     pub(super) signs: bool,
 }
 
-/// Amazon's directory buckets, which have names with this ending, have servers and sessions of their own, and list in any order.
+/// Returns whether the name is that of an Amazon directory bucket (S3 Express). Such buckets have
+/// their own endpoints and sessions, and return unsorted listings.
 pub(super) fn is_directory(bucket: &str) -> bool {
     bucket.ends_with("--x-s3")
 }
 
 impl Settings {
-    /// For this bucket, of these variables.
+    /// Builds the settings for this bucket from these environment variables.
     pub(super) fn of(
         bucket: &Bucket,
         variables: impl IntoIterator<Item = (String, String)>,
@@ -89,7 +91,7 @@ impl Settings {
             }
             Ok(AmazonS3ConfigKey::Checksum) => self.checksum = value,
             Ok(key) => self.builder = self.builder.with_config(key, value),
-            // Meant for other programs.
+            // An unknown `AWS_` variable is meant for other programs.
             Err(_) => {}
         }
         Ok(self)

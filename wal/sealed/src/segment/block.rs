@@ -1,4 +1,5 @@
-//! A block of a segment: its header, and the conversion between canonical and stored bytes.
+//! The format of a segment's block, and the conversion between its canonical (uncompressed) and
+//! stored bytes.
 //!
 //! ```text
 //!  0  "QSBK"   4  u32 header_crc (bytes 8..56)   8  u64 first: the entry of the block's first byte
@@ -8,11 +9,12 @@
 //! 48  u32 layouts   52  u32 records   56  stored bytes
 //! ```
 //!
-//! With columns the packed bytes are all that is not an array of records, in order, and then the columns of all arrays;
-//! without, they are the canonical bytes. The stored bytes are the packed bytes, compressed.
+//! A block is first *packed* and then compressed. With columns, the packed bytes are everything
+//! that is not an array of records, in order, followed by the columns of all arrays. Without
+//! columns, the packed bytes are the canonical bytes.
 //!
-//! - A block whose bytes do not become fewer is stored as it is.
-//! - An entry's payload is an array when its length is a multiple of 128 and not 0.
+//! - A block that does not shrink is stored uncompressed.
+//! - A payload counts as an array of records if its length is a positive multiple of 128.
 
 use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -29,12 +31,12 @@ pub(crate) const BLOCK_HEADER_BYTES: usize = 56;
 
 const MAGIC: [u8; 4] = *b"QSBK";
 
-/// Flag: arrays are stored as columns.
+/// The flag of a block whose arrays are stored as columns.
 const COLUMNS: u8 = 1;
-/// Flag: the payload that continues at the start of the block is an array.
+/// The flag of a block that starts with the rest of an array payload from the previous block.
 const LEAD_ARRAY: u8 = 2;
 
-/// Fewer records than this are not turned into columns.
+/// The minimum number of 128-byte records for which a block uses columns.
 const COLUMN_RECORDS_MIN: usize = 16;
 
 /// A block's header.
@@ -60,11 +62,11 @@ pub(crate) struct BlockHeader {
 
 const _: () = assert!(size_of::<BlockHeader>() == BLOCK_HEADER_BYTES, "as drawn");
 
-/// Canonical bytes gathered for one block.
+/// The canonical bytes that have been collected for one block.
 #[derive(Debug, Default)]
 pub(crate) struct Raw {
     pub(crate) bytes: Vec<u8>,
-    /// The bytes that are arrays of records, and those that are not, each in order.
+    /// The bytes of array payloads, in order. `rest` holds all other bytes.
     pub(crate) arrays: Vec<u8>,
     pub(crate) rest: Vec<u8>,
     pub(crate) first: u64,
@@ -91,12 +93,12 @@ impl Raw {
     }
 }
 
-/// Whether a payload of this length is an array of records.
+/// Returns whether a payload of this length counts as an array of 128-byte records.
 pub(crate) const fn is_array(payload: usize) -> bool {
     payload > 0 && payload.is_multiple_of(RECORD)
 }
 
-/// Packs blocks, one after the other.
+/// An encoder of blocks, which reuses its compressor and its buffers.
 pub(crate) struct Packer {
     codec: Codec,
     columns: bool,
@@ -123,7 +125,7 @@ impl Packer {
         }
     }
 
-    /// Appends the block to `out`, header and stored bytes; answers its header.
+    /// Appends a block's header and stored bytes to `out`, and returns the header.
     pub(crate) fn pack(
         &mut self,
         raw: &Raw,
@@ -172,7 +174,8 @@ impl Packer {
         header
     }
 
-    /// Packs the block in columns if that is enabled and saves space; returns their layouts.
+    /// Packs the block in columns if that is enabled and likely to save space. Returns the layouts
+    /// of the columns.
     fn lay_out(&mut self, raw: &Raw) -> Option<u32> {
         if !self.columns || raw.arrays.len() < COLUMN_RECORDS_MIN * RECORD {
             return None;
@@ -183,7 +186,7 @@ impl Packer {
     }
 }
 
-/// Appends the compressed bytes to `out`; false when they are not fewer than `bytes_max`.
+/// Appends the compressed bytes to `out`. Returns false unless they are fewer than `bytes_max`.
 fn compress(
     codec: Codec,
     zstd: Option<&mut Compressor<'static>>,
@@ -212,7 +215,8 @@ impl BlockHeader {
         checksum(seed.block_header(number), &self.as_bytes()[8..])
     }
 
-    /// Checks the header and the stored bytes of block `number`, which is all of `bytes`.
+    /// Verifies the header and the stored bytes of block `number`, and returns both. `bytes` must
+    /// be exactly that block.
     pub(crate) fn check(
         bytes: &[u8],
         number: u32,
@@ -239,14 +243,14 @@ impl BlockHeader {
         Ok((header, stored))
     }
 
-    /// The checksum of the stored bytes.
+    /// Returns the checksum of the stored bytes.
     pub(crate) const fn stored_crc(&self) -> u32 {
         self.stored_crc.get()
     }
 }
 
-/// Makes the checksums of block `number` right, at the start of `bytes`, so that its canonical bytes are those that it
-/// unpacks to; answers its bytes, `None` if no block fits.
+/// Recomputes the checksums of block `number` at the start of `bytes`, for fuzzing. Returns the
+/// block's length, or `None` if it does not fit into `bytes`.
 pub(crate) fn reseal(bytes: &mut [u8], number: u32, seed: Seed) -> Option<usize> {
     let (mut header, rest) = BlockHeader::read_from_prefix(bytes).ok()?;
     let stored = rest.get(..header.stored_bytes.get() as usize)?;
@@ -264,7 +268,7 @@ pub(crate) fn reseal(bytes: &mut [u8], number: u32, seed: Seed) -> Option<usize>
     Some(taken)
 }
 
-/// Unpacks blocks, one after the other, into memory of its own.
+/// A decoder of blocks, which reuses its decompressor and its buffers.
 pub(crate) struct Unpacker {
     zstd: Option<Decompressor<'static>>,
     words: Vec<u64>,
@@ -284,12 +288,13 @@ impl Unpacker {
         }
     }
 
-    /// The canonical bytes of the block that was unpacked last.
+    /// Returns the canonical bytes of the block that was unpacked last.
     pub(crate) fn decoded(&self) -> &[u8] {
         &self.decoded
     }
 
-    /// Unpacks a block with valid header and stored bytes.
+    /// Decodes a block whose header and stored bytes were verified, and checks the result against
+    /// its checksum.
     pub(crate) fn unpack(
         &mut self,
         header: &BlockHeader,
@@ -345,7 +350,7 @@ impl Unpacker {
     }
 }
 
-/// Weaves arrays and the rest together again.
+/// Interleaves the array payloads and the other bytes again, to restore the canonical bytes.
 struct Weaver<'a> {
     rest: &'a [u8],
     arrays: &'a [u8],
@@ -366,7 +371,7 @@ impl Weaver<'_> {
     }
 }
 
-/// Decompresses to exactly as many bytes as `out` has.
+/// Decompresses into `out`. Returns `None` unless the result fills `out` exactly.
 fn decompress(
     codec: u8,
     zstd: &mut Option<Decompressor<'static>>,

@@ -1,14 +1,15 @@
-//! Turns arrays of 128-byte records into columns, which compress better, and back.
+//! Transposes arrays of 128-byte records into columns, which compress better, and back.
 //!
-//! A record is 16 words of 64 bits. All first words become one column, all second words another, and each column is stored
-//! in the layout that suits its values; two bits of a layout word name it.
+//! A record consists of 16 words of 64 bits. The first words of all records form one column, the
+//! second words another, and so on. Each column is stored in the layout that suits its values. A
+//! 32-bit number holds the layouts, with two bits per column.
 //!
-//! | layout | |
+//! | layout | encoding |
 //! |---:|---|
-//! | 0 | bytes: all lowest bytes, then all second ones, and so on |
-//! | 1 | differences to the record before, folded so that small ones are small, laid out as bytes |
-//! | 2 | words: for wide values that repeat |
-//! | 3 | nothing: all are zero |
+//! | 0 | byte planes: the lowest byte of every value, then the second byte, and so on |
+//! | 1 | zigzag-encoded differences from the previous record, as byte planes |
+//! | 2 | unchanged words, for wide values that repeat |
+//! | 3 | no bytes, because all values are zero |
 
 /// Bytes of a record.
 pub(crate) const RECORD: usize = 128;
@@ -43,7 +44,8 @@ impl Layout {
     }
 }
 
-/// The difference to the value before, with the sign in the lowest bit.
+/// Returns the difference from the previous value in zigzag encoding, which has the sign in the
+/// lowest bit.
 #[inline]
 const fn fold(value: u64, before: u64) -> u64 {
     let difference = value.wrapping_sub(before);
@@ -60,7 +62,8 @@ const fn significant_bytes(value: u64) -> usize {
     (71 - value.leading_zeros() as usize) / 8
 }
 
-/// Chooses the layout for a column of these values; returns it with the number of bytes that then carry information.
+/// Chooses the layout for a column. Returns it with the number of significant bytes that the values
+/// have in that layout.
 fn choose(values: &[u64]) -> (Layout, usize) {
     let (mut plain, mut differences, mut again, mut before) = (0, 0, 0, 0);
     let mut seen = [0_u64; 256];
@@ -82,8 +85,9 @@ fn choose(values: &[u64]) -> (Layout, usize) {
     }
 }
 
-/// Appends the columns of `records` to `out`. Returns their layouts, or `None` if columns do not save space: when more
-/// than three bytes in four carry information. `words` is scratch memory.
+/// Appends the columns of `records` to `out` and returns their layouts. Returns `None` if more than
+/// three quarters of the bytes are significant, because columns then save no space. `words` is a
+/// scratch buffer.
 pub(crate) fn encode(records: &[u8], words: &mut Vec<u64>, out: &mut Vec<u8>) -> Option<u32> {
     let count = records.len() / RECORD;
     let (mut layouts, mut said) = (0, 0);
@@ -124,13 +128,13 @@ pub(crate) fn encode(records: &[u8], words: &mut Vec<u64>, out: &mut Vec<u8>) ->
     Some(layouts)
 }
 
-/// Bytes that the columns of `count` records take with these layouts.
+/// Returns the size in bytes of the columns of `count` records with these layouts.
 pub(crate) fn bytes(layouts: u32, count: usize) -> usize {
     let columns = (0..WORDS).filter(|word| Layout::of(layouts, *word) != Layout::Nothing);
     columns.count() * 8 * count
 }
 
-/// Joins records from their columns, which are as long as [`bytes`] says.
+/// Rebuilds records from their columns, which must have the length that [`bytes`] returns.
 pub(crate) fn decode(columns: &[u8], layouts: u32, words: &mut Vec<u64>, records: &mut [u8]) {
     let count = records.len() / RECORD;
     records.fill(0);

@@ -1,6 +1,6 @@
-//! Walks over a segment's entries in order, one unpacked block at a time.
+//! Iterates over a segment's entries in order, and decodes one block at a time.
 //!
-//! - An entry is put together from all the blocks in which it lies, and its payload's checksum is checked.
+//! Each entry is assembled from all blocks that it spans, and its payload's checksum is verified.
 
 use crate::damage::{Damage, DamageKind};
 use crate::limits::ENTRY_PAYLOAD_MAX;
@@ -8,11 +8,12 @@ use crate::segment::block::Unpacker;
 use crate::segment::read::SegmentReader;
 use crate::segment::record::{OwnedEntry, RecordHeader};
 
-/// A segment's entries in order.
+/// An iterator over a segment's entries in index order.
 pub struct SegmentEntries<R, B> {
     segment: R,
     unpacker: Unpacker,
-    /// The block that is unpacked, if one is, and where in it the next record begins.
+    /// The number of the currently decoded block, if any. `at` is the offset of the next record in
+    /// it.
     block: Option<u32>,
     at: usize,
     next: u64,
@@ -33,7 +34,7 @@ impl<R: core::ops::Deref<Target = SegmentReader<B>>, B: AsRef<[u8]>> SegmentEntr
         }
     }
 
-    /// Unpacks the block in which the next entry begins, and goes to its record.
+    /// Decodes the block in which the next entry starts, and moves to that entry's record.
     fn seek(&mut self) -> Result<u32, Damage> {
         let number = self.segment.block_of(self.next).unwrap_or_default();
         let header = self.segment.unpack(number, &mut self.unpacker)?;
@@ -105,7 +106,7 @@ impl<R: core::ops::Deref<Target = SegmentReader<B>>, B: AsRef<[u8]>> Iterator
 {
     type Item = Result<OwnedEntry, Damage>;
 
-    /// The next entry; after damage nothing.
+    /// Returns the next entry. The iteration ends after the first damage.
     fn next(&mut self) -> Option<Self::Item> {
         if self.over || self.next > self.segment.last() {
             return None;

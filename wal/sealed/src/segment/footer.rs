@@ -1,7 +1,8 @@
-//! The footer of a segment, an archive that is read in place.
+//! The footer of a segment: the index of its blocks and terms, serialised with rkyv and read
+//! without deserialisation.
 //!
-//! - The archive is a copy in memory of its own, which was validated once and never changes: what is corrupted later on the
-//!   disk cannot reach it.
+//! The reader copies the footer into its own memory and validates it once. Later corruption on the
+//! disk cannot affect that copy.
 
 #![expect(
     unsafe_code,
@@ -13,35 +14,36 @@ use rkyv::{Archive, Serialize};
 
 use crate::merkle::Hash;
 
-/// The entries of a segment from `first` on are of this term, until the next run.
+/// A run of consecutive entries with the same term. It lasts until the next run starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Archive, Serialize)]
 pub struct TermRun {
-    /// First index of the run.
+    /// The index of the run's first entry.
     pub first: u64,
-    /// Its term.
+    /// The term of the run's entries.
     pub term: u64,
 }
 
-/// Where a block is and what it holds.
+/// The footer's index entry for one block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Archive, Serialize)]
 pub(crate) struct BlockRow {
-    /// Where its header begins in the file.
+    /// The offset of the block's header in the file.
     pub offset: u64,
-    /// The entry to which its first byte belongs.
+    /// The index of the entry to which the block's first byte belongs.
     pub first: u64,
-    /// Entries that begin in it.
+    /// The number of entries that start in the block.
     pub begins: u32,
-    /// Whether its first byte continues an entry.
+    /// This is 1 if the block starts with the rest of an entry from the previous block, and 0
+    /// otherwise.
     pub continues: u8,
-    /// Bytes of its header and its stored bytes.
+    /// The size of the block in the file in bytes, including its header.
     pub bytes: u32,
-    /// Bytes before compression.
+    /// The size of the block in bytes before compression.
     pub decoded_bytes: u32,
     /// CRC-32 of the stored bytes.
     pub stored_crc: u32,
-    /// Earliest time of an entry that begins in it; the greatest number when none does.
+    /// The earliest time among the entries that start in the block, or `u64::MAX` if none does.
     pub time_least: u64,
-    /// Latest time of an entry that begins in it; 0 when none does.
+    /// The latest time among the entries that start in the block, or 0 if none does.
     pub time_most: u64,
     /// The block's leaf in the Merkle tree.
     pub leaf: Hash,
@@ -50,63 +52,65 @@ pub(crate) struct BlockRow {
 /// The contents of a segment's footer.
 #[derive(Debug, Clone, PartialEq, Eq, Archive, Serialize)]
 pub(crate) struct Footer {
-    /// The group.
+    /// The group that the entries belong to.
     pub group: u64,
-    /// First index.
+    /// The index of the first entry.
     pub first: u64,
-    /// Last index.
+    /// The index of the last entry.
     pub last: u64,
-    /// Earliest time of an entry.
+    /// The earliest time among the entries.
     pub time_least: u64,
-    /// Latest time of an entry.
+    /// The latest time among the entries.
     pub time_most: u64,
-    /// Bytes of all payloads.
+    /// The total size of all payloads in bytes.
     pub payload_bytes: u64,
-    /// Bytes of all blocks before compression.
+    /// The total size of all blocks in bytes, before compression.
     pub decoded_bytes: u64,
     /// Root of the Merkle tree over the blocks.
     pub root: Hash,
-    /// Where terms begin.
+    /// The first index of each term, in order.
     pub terms: Vec<TermRun>,
-    /// The blocks.
+    /// The index entries of the blocks, in order.
     pub blocks: Vec<BlockRow>,
-    /// The keys with which payloads are encrypted, as the caller names them.
+    /// The caller's ids of the keys with which it has encrypted the payloads.
     pub key_ids: Vec<u128>,
 }
 
-// The workspace's features of rkyv are the format: little-endian, unaligned, pointers of 32 bits.
+// The file format depends on the workspace's rkyv features (little-endian, unaligned, 32-bit
+// pointers). These assertions fail if the features change the layout.
 const _: () = assert!(size_of::<ArchivedTermRun>() == 16, "the archive's layout");
 const _: () = assert!(size_of::<ArchivedBlockRow>() == 81, "the archive's layout");
 const _: () = assert!(size_of::<ArchivedFooter>() == 112, "the archive's layout");
 const _: () = assert!(align_of::<ArchivedFooter>() == 1, "the archive's layout");
 
 impl ArchivedBlockRow {
-    /// The first entry that begins in the block, or in a later one if none does.
+    /// Returns the index of the first entry that starts in this block or, if none does, in a later
+    /// block.
     pub(crate) fn first_begin(&self) -> u64 {
         let first = self.first.to_native();
         first.saturating_add(u64::from(self.continues))
     }
 
-    /// The entry behind the last one that has a byte in the block.
+    /// Returns the index after the last entry that has a byte in the block.
     pub(crate) fn end(&self) -> u64 {
         let begins = u64::from(self.begins.to_native());
         self.first_begin().saturating_add(begins)
     }
 
-    /// The last entry that has a byte in the block.
+    /// Returns the index of the last entry that has a byte in the block.
     pub(crate) fn last(&self) -> u64 {
         self.end().saturating_sub(1)
     }
 }
 
-/// The archive's bytes.
+/// Serialises a footer.
 pub(crate) fn archive(footer: &Footer) -> Vec<u8> {
     let bytes = rkyv::to_bytes::<Failure>(footer);
     bytes.expect("numbers in memory can be archived").into_vec()
 }
 
-/// Puts the checksums that are in the headers of blocks into the rows of an archive, for fuzzing; nothing if the
-/// bytes are no archive.
+/// Copies the checksums from the block headers into a serialised footer, for fuzzing. Does nothing
+/// if the footer is invalid.
 pub(crate) fn copy_stored_crcs(blocks: &[u8], archive: &mut [u8]) {
     const STORED_CRC: usize = 40;
     let Ok(footer) = rkyv::access::<ArchivedFooter, Failure>(archive) else {
@@ -119,7 +123,8 @@ pub(crate) fn copy_stored_crcs(blocks: &[u8], archive: &mut [u8]) {
             .first_chunk::<4>()?;
         Some((row.stored_crc.to_native().to_le_bytes(), *crc))
     });
-    // A row is found again by the four bytes that it held: good enough to fuzz with.
+    // Each checksum is located by searching for its old four bytes, which is good enough for
+    // fuzzing.
     let crcs: Vec<_> = crcs.flatten().collect();
     for (old, new) in crcs {
         let place = archive.windows(4).position(|window| window == old);
@@ -129,11 +134,11 @@ pub(crate) fn copy_stored_crcs(blocks: &[u8], archive: &mut [u8]) {
     }
 }
 
-/// An archive that was validated.
+/// A serialised footer that has been validated.
 pub(crate) struct FooterArchive(Box<[u8]>);
 
 impl FooterArchive {
-    /// Copies and validates the archive; `None` if it is none.
+    /// Copies and validates a serialised footer. Returns `None` if it is invalid.
     pub(crate) fn open(bytes: &[u8]) -> Option<Self> {
         let bytes: Box<[u8]> = bytes.into();
         rkyv::access::<ArchivedFooter, Failure>(&bytes).ok()?;
@@ -142,8 +147,8 @@ impl FooterArchive {
 
     #[inline]
     pub(crate) fn get(&self) -> &ArchivedFooter {
-        // SAFETY: `open` validated these very bytes as an archive of this type; they are private, owned and never
-        // changed afterwards, and the type's alignment is 1.
+        // SAFETY: `open` validated these very bytes as an archive of this type; they are private,
+        // owned and never changed afterwards, and the type's alignment is 1.
         unsafe { rkyv::access_unchecked::<ArchivedFooter>(&self.0) }
     }
 

@@ -1,7 +1,7 @@
-//! Joins small neighbouring segments of a group into one, a bounded slice at a time.
+//! Merges small adjacent segments of a group into one, in steps of bounded work.
 //!
-//! - The result is the segment that sealing all the entries at once would have made, byte by byte.
-//! - A damaged segment ends the merge with its damage.
+//! - The result is byte for byte the segment that sealing all entries at once would have produced.
+//! - Damage in an input segment makes the merge fail with that damage.
 
 use std::sync::Arc;
 
@@ -15,52 +15,54 @@ use crate::segment::record::OwnedEntry;
 use crate::segment::write::{SegmentSummary, SegmentWriter, Taken};
 use crate::segment::{SegmentError, SegmentSpec};
 
-/// Why segments were not joined.
+/// The reason why segments could not be merged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum MergeError {
-    /// There is nothing to join, or too much.
+    /// There are no input segments, or too many.
     #[error("{given} segments, from 1 to {MERGE_SEGMENTS_MAX} can be joined")]
     Count {
-        /// How many were given.
+        /// The number of segments that were given.
         given: usize,
     },
-    /// The segments are not of one group, or one does not begin where the one before ended.
+    /// A segment belongs to another cluster or group, or does not start right after the previous
+    /// segment.
     #[error("segment {nth} does not follow the one before")]
     NotNeighbours {
-        /// The segment, counted from 0.
+        /// The position of the segment in the input, counted from 0.
         nth: usize,
     },
     /// A segment is damaged.
     #[error("segment {nth} is damaged")]
     Damaged {
-        /// The segment, counted from 0.
+        /// The position of the segment in the input, counted from 0.
         nth: usize,
-        /// Its damage.
+        /// The damage that was found.
         #[source]
         damage: Damage,
     },
-    /// The new segment cannot be written so.
+    /// The writer of the merged segment refused the settings or an entry.
     #[error("the joined segment cannot be written")]
     Segment(#[from] SegmentError),
 }
 
-/// A join of neighbouring segments into one.
+/// A merge of adjacent segments that is in progress.
 pub struct Merge<B: AsRef<[u8]>> {
     segments: Vec<Arc<SegmentReader<B>>>,
     nth: usize,
     entries: SegmentEntries<Arc<SegmentReader<B>>, B>,
-    /// An entry of which the writer took a part.
+    /// The entry that the writer has taken only in part, if any.
     entry: Option<OwnedEntry>,
     writer: SegmentWriter,
     read: bool,
 }
 
 impl<B: AsRef<[u8]>> Merge<B> {
-    /// Begins to join segments, the oldest first, into one with this layout. The keys that it names are those of
-    /// all segments, in order.
+    /// Starts to merge segments, given oldest first, into one with the settings `layout`. The
+    /// result lists the key ids of all inputs, sorted and without duplicates.
     ///
     /// # Errors
-    /// When there are none or too many, they are not neighbours, or the layout is out of bounds.
+    /// Fails if there are no segments or too many, if they are not adjacent, or if a setting is out
+    /// of bounds.
     pub fn new(
         segments: &[Arc<SegmentReader<B>>],
         mut layout: SegmentSpec,
@@ -89,11 +91,13 @@ impl<B: AsRef<[u8]>> Merge<B> {
         })
     }
 
-    /// Writes about `budget` bytes of the new file to `out`; returns true when it is complete. One entry is always read
-    /// whole.
+    /// Processes about `budget` bytes and appends the finished parts of the new file to `out`.
+    /// Returns true when the file is complete. Each entry is read completely, even if it exceeds
+    /// the budget.
     ///
     /// # Errors
-    /// The damage of a segment, or why the new one cannot be written; the merge has then failed.
+    /// Fails if an input is damaged or the new segment cannot be written. The merge cannot continue
+    /// afterwards.
     pub fn step(&mut self, budget: usize, out: &mut Vec<u8>) -> Result<bool, MergeError> {
         let mut spent = 0;
         while spent < budget.max(1) {
@@ -137,7 +141,7 @@ impl<B: AsRef<[u8]>> Merge<B> {
         }
     }
 
-    /// What was written, once the file is complete.
+    /// Returns a summary of the merged segment. It is valid once the file is complete.
     #[must_use]
     pub const fn summary(&self) -> SegmentSummary {
         self.writer.summary()

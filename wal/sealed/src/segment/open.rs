@@ -1,7 +1,9 @@
-//! Opens a segment: header, envelope, footer, and that they agree with each other.
+//! Opens a segment by validating its header, envelope and footer, and their consistency.
 //!
-//! - Length, then checksum, then version, then the archive: it is validated once, when its bytes have passed.
-//! - A segment that was opened has passed every check but those of its blocks, which are made at each reading.
+//! - The footer is parsed only after its length, checksum and version have been checked. It is
+//!   validated once.
+//! - An opened segment has passed all checks except those of its blocks, which are verified at each
+//!   read.
 
 use zerocopy::FromBytes as _;
 
@@ -14,7 +16,7 @@ use crate::segment::{
     Envelope, Header, SEGMENT_ENVELOPE_BYTES, SEGMENT_HEADER_BYTES, Seed, checksum,
 };
 
-/// The contents of a valid segment header.
+/// The facts about a segment that are verified so far, for use in damage reports.
 #[derive(Debug, Clone, Copy)]
 struct Known {
     group: u64,
@@ -36,7 +38,7 @@ impl Known {
     }
 }
 
-/// Opens the segment; the face is [`SegmentReader::open`].
+/// Opens a segment. This implements [`SegmentReader::open`].
 pub(crate) fn open<B: AsRef<[u8]>>(bytes: B) -> Result<SegmentReader<B>, Damage> {
     let file = bytes.as_ref();
     let (header, mut spec) = Header::check(file)?;
@@ -74,7 +76,7 @@ pub(crate) fn open<B: AsRef<[u8]>>(bytes: B) -> Result<SegmentReader<B>, Damage>
     })
 }
 
-/// Checks the envelope; answers it and where the footer begins.
+/// Validates the envelope, and returns it with the offset of the footer.
 fn check_envelope(file: &[u8], seed: Seed, known: Known) -> Result<(Envelope, usize), Damage> {
     let found = file.len() as u64;
     let least = SEGMENT_HEADER_BYTES + BLOCK_HEADER_BYTES + SEGMENT_ENVELOPE_BYTES;
@@ -108,11 +110,12 @@ fn check_envelope(file: &[u8], seed: Seed, known: Known) -> Result<(Envelope, us
         .ok_or(damage(DamageKind::Contradiction))
 }
 
-/// Whether blocks fill the file up to the footer, and each begins with the entry where the one before ended.
+/// Returns whether the blocks fill the file up to the footer and cover all entries without gaps.
 fn are_blocks_in_order(footer: &ArchivedFooter, end: u64) -> bool {
     let (mut offset, mut next) = (SEGMENT_HEADER_BYTES as u64, footer.first.to_native());
     for row in footer.blocks.iter() {
-        // A block that continues an entry begins with the entry before the one that is next.
+        // A block that continues an entry has `first` one below `next`, which `first_begin`
+        // accounts for.
         let sound = row.offset.to_native() == offset
             && row.continues <= 1
             && row.first_begin() == next
@@ -127,7 +130,7 @@ fn are_blocks_in_order(footer: &ArchivedFooter, end: u64) -> bool {
     begins_whole && offset == end && next.checked_sub(1) == Some(footer.last.to_native())
 }
 
-/// Whether runs of terms begin with the first entry and rise.
+/// Returns whether the runs of terms start at the first entry, and increase in both index and term.
 fn are_terms_in_order(footer: &ArchivedFooter) -> bool {
     let runs = || {
         footer

@@ -1,7 +1,8 @@
-//! Reads a sealed segment in place: entries by index or in order, terms, times, and proofs of inclusion.
+//! Reads a sealed segment in place, and provides its entries, terms, times and inclusion proofs.
 //!
-//! - Every block is checked each time it is read: its header against the footer, its stored bytes, and the canonical
-//!   bytes. What fails is named by block and by the entries that have a byte in it.
+//! A block is verified each time it is read: its header against the footer, and its stored and
+//! decompressed bytes against their checksums. A damage report names the block and the entries that
+//! it overlaps.
 
 use std::sync::Arc;
 
@@ -13,7 +14,7 @@ use crate::segment::footer::{ArchivedBlockRow, ArchivedFooter, FooterArchive, Te
 use crate::segment::record::{OwnedEntry, RecordHeader};
 use crate::segment::{SEGMENT_HEADER_BYTES, Seed, SegmentSpec, open};
 
-/// A sealed segment that was opened; the bytes are a mapped file, or memory.
+/// A reader of a sealed segment whose bytes are in a mapped file or in memory.
 pub struct SegmentReader<B> {
     pub(crate) bytes: B,
     pub(crate) spec: SegmentSpec,
@@ -21,19 +22,20 @@ pub struct SegmentReader<B> {
     pub(crate) footer: FooterArchive,
 }
 
-/// That a block belongs to the segment with a given root.
+/// A Merkle proof that a block belongs to the segment with a given root hash.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InclusionProof {
-    /// The block, counted from 0.
+    /// The number of the block, counted from 0.
     pub block: u32,
-    /// Blocks of the segment.
+    /// The number of blocks in the segment.
     pub blocks: u32,
-    /// The hashes beside the way from the block to the root.
+    /// The sibling hashes on the path from the block's leaf to the root.
     pub path: Vec<Hash>,
 }
 
 impl InclusionProof {
-    /// Whether the block with these bytes, of a segment with this header, belongs to the segment with this root.
+    /// Returns whether the proof shows that `block` belongs to the segment with this `header` and
+    /// this `root`.
     #[must_use]
     pub fn holds(&self, root: &Hash, header: &[u8], block: &[u8]) -> bool {
         let leaf = merkle::leaf(&[header, block]);
@@ -44,81 +46,81 @@ impl InclusionProof {
 }
 
 impl<B: AsRef<[u8]>> SegmentReader<B> {
-    /// Opens a segment. The work is in proportion to its number of blocks.
+    /// Opens a segment. The cost is proportional to its number of blocks.
     ///
     /// # Errors
-    /// What is wrong with header, footer or envelope.
+    /// Returns the damage of the header, the footer or the envelope.
     pub fn open(bytes: B) -> Result<Self, Damage> {
         open::open(bytes)
     }
 
-    /// What the segment is and how it is laid out.
+    /// Returns the segment's owner and the settings of its layout.
     #[must_use]
     pub const fn spec(&self) -> &SegmentSpec {
         &self.spec
     }
 
-    /// The footer, in place.
+    /// Returns the validated footer.
     pub(crate) fn footer(&self) -> &ArchivedFooter {
         self.footer.get()
     }
 
-    /// First index.
+    /// Returns the index of the first entry.
     #[must_use]
     pub fn first(&self) -> u64 {
         self.footer().first.to_native()
     }
 
-    /// Last index.
+    /// Returns the index of the last entry.
     #[must_use]
     pub fn last(&self) -> u64 {
         self.footer().last.to_native()
     }
 
-    /// Earliest and latest time of an entry.
+    /// Returns the earliest and the latest time among the entries.
     #[must_use]
     pub fn time_range(&self) -> (u64, u64) {
         let footer = self.footer();
         (footer.time_least.to_native(), footer.time_most.to_native())
     }
 
-    /// Root of the Merkle tree over the blocks.
+    /// Returns the root of the Merkle tree over the blocks.
     #[must_use]
     pub fn root(&self) -> Hash {
         self.footer().root
     }
 
-    /// Number of blocks.
+    /// Returns the number of blocks.
     #[must_use]
     pub fn blocks(&self) -> u32 {
         self.footer().blocks.len() as u32
     }
 
-    /// Bytes of all payloads.
+    /// Returns the total size of all payloads in bytes.
     #[must_use]
     pub fn payload_bytes(&self) -> u64 {
         self.footer().payload_bytes.to_native()
     }
 
-    /// Bytes of all blocks before compression.
+    /// Returns the total size of all blocks in bytes, before compression.
     #[must_use]
     pub fn decoded_bytes(&self) -> u64 {
         self.footer().decoded_bytes.to_native()
     }
 
-    /// Bytes of the file.
+    /// Returns the size of the file in bytes.
     #[must_use]
     pub fn file_bytes(&self) -> u64 {
         self.bytes.as_ref().len() as u64
     }
 
-    /// Bytes of memory that the footer occupies.
+    /// Returns the bytes of memory that the reader's copy of the footer occupies.
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
         self.footer.bytes()
     }
 
-    /// Where terms begin.
+    /// Returns the first index of each term, in order.
     pub fn terms(&self) -> impl Iterator<Item = TermRun> + '_ {
         self.footer().terms.iter().map(|run| TermRun {
             first: run.first.to_native(),
@@ -126,7 +128,7 @@ impl<B: AsRef<[u8]>> SegmentReader<B> {
         })
     }
 
-    /// The term of an entry; `None` outside of the segment.
+    /// Returns the term of an entry, or `None` if the index is outside the segment.
     #[must_use]
     pub fn term_at(&self, index: u64) -> Option<u64> {
         let footer = self.footer();
@@ -139,8 +141,9 @@ impl<B: AsRef<[u8]>> SegmentReader<B> {
         Some(footer.terms.get(past.checked_sub(1)?)?.term.to_native())
     }
 
-    /// An index at or before the first entry with a time of `time` or later, at a block's beginning; `None` if all entries
-    /// are older. Times of entries need not rise.
+    /// Returns an index from which to scan for the first entry with a time of at least `time`. That
+    /// is the first entry of the first block with such a time. Returns `None` if all entries are
+    /// older. The times of entries need not increase.
     #[must_use]
     pub fn seek_time(&self, time: u64) -> Option<u64> {
         let mut blocks = self.footer().blocks.iter();
@@ -149,10 +152,10 @@ impl<B: AsRef<[u8]>> SegmentReader<B> {
         row.map(ArchivedBlockRow::first_begin)
     }
 
-    /// The entry at an index; `None` outside of the segment.
+    /// Returns the entry at an index, or `None` if the index is outside the segment.
     ///
     /// # Errors
-    /// The damage of a block in which a part of it lies.
+    /// Returns the damage of a block that holds a part of the entry.
     pub fn entry(&self, index: u64) -> Result<Option<OwnedEntry>, Damage> {
         if index < self.first() || index > self.last() {
             return Ok(None);
@@ -160,23 +163,24 @@ impl<B: AsRef<[u8]>> SegmentReader<B> {
         self.entries(index).next().transpose()
     }
 
-    /// The entries from an index on, in order; from the first one if the index is below it.
+    /// Returns an iterator over the entries from index `from` on, or from the first entry if `from`
+    /// is lower.
     #[must_use]
     pub fn entries(&self, from: u64) -> SegmentEntries<&Self, B> {
         SegmentEntries::new(self, from)
     }
 
-    /// Iterates over the entries from an index on, and shares the segment.
+    /// Returns an iterator like `entries` that shares ownership of the segment.
     #[must_use]
     pub fn walk(segment: Arc<Self>, from: u64) -> SegmentEntries<Arc<Self>, B> {
         SegmentEntries::new(segment, from)
     }
 
-    /// Checks about `budget` canonical bytes of blocks from block `from` on, down to every record; returns where to
-    /// continue, `None` at the end.
+    /// Verifies blocks and their records, starting at block `from`, until about `budget`
+    /// decompressed bytes are done. Returns the block at which to continue, or `None` at the end.
     ///
     /// # Errors
-    /// The damage of the first invalid block.
+    /// Returns the first damage that it finds.
     pub fn verify(&self, from: u32, budget: usize) -> Result<Option<u32>, Damage> {
         if from == 0 && merkle::root(&self.leaves()) != self.root() {
             let kind = DamageKind::Contradiction;
@@ -199,14 +203,14 @@ impl<B: AsRef<[u8]>> SegmentReader<B> {
         Ok((number < self.blocks()).then_some(number))
     }
 
-    /// The file's header, which every leaf of the Merkle tree covers.
+    /// Returns the file's header, which every leaf of the Merkle tree covers.
     #[must_use]
     pub fn header_bytes(&self) -> &[u8] {
         let bytes = self.bytes.as_ref();
         &bytes[..bytes.len().min(SEGMENT_HEADER_BYTES)]
     }
 
-    /// A block as it is stored, header included.
+    /// Returns a block as it is stored, including its header.
     #[must_use]
     pub fn block_bytes(&self, number: u32) -> Option<&[u8]> {
         let row = self.row(number)?;
@@ -215,7 +219,8 @@ impl<B: AsRef<[u8]>> SegmentReader<B> {
         self.bytes.as_ref().get(start..end)
     }
 
-    /// The block in which an entry begins; `None` outside of the segment.
+    /// Returns the number of the block in which an entry starts, or `None` if the index is outside
+    /// the segment.
     #[must_use]
     pub fn block_of(&self, index: u64) -> Option<u32> {
         if index < self.first() || index > self.last() {
@@ -226,7 +231,7 @@ impl<B: AsRef<[u8]>> SegmentReader<B> {
         Some(past.checked_sub(1)? as u32)
     }
 
-    /// The proof that a block belongs to the segment; `None` if there is no such block.
+    /// Returns the inclusion proof for a block, or `None` if there is no such block.
     #[must_use]
     pub fn prove(&self, block: u32) -> Option<InclusionProof> {
         Some(InclusionProof {
@@ -273,7 +278,7 @@ impl<B: AsRef<[u8]>> SegmentReader<B> {
         self.damage(Part::Block(number), offset, bytes, kind, entries)
     }
 
-    /// Checks and unpacks a block.
+    /// Verifies a block, decodes it into `unpacker` and returns its header.
     pub(crate) fn unpack(
         &self,
         number: u32,
@@ -299,7 +304,8 @@ impl<B: AsRef<[u8]>> SegmentReader<B> {
     }
 }
 
-/// Whether a block's records begin where its header says, follow each other and fill it.
+/// Returns whether a block's records start where its header says, have consecutive indexes and fill
+/// the block.
 fn are_records_in_order(header: &BlockHeader, decoded: &[u8]) -> bool {
     let mut at = header.begins_at.get() as usize;
     let mut index = header.first.get().saturating_add(u64::from(at > 0));

@@ -1,11 +1,12 @@
-//! An entry, and its record in the canonical stream of a segment.
+//! A log entry, and the record that encodes it in the uncompressed stream of a segment.
 //!
 //! ```text
 //!  0  u64 index   8  u64 term   16  u64 time   24  u32 payload_bytes   28  u32 payload_crc
 //! 32  u16 head_bytes   34  6 zeros   40  head   ..  payload
 //! ```
 //!
-//! - A record's header and head are in one block; its payload may continue in the next ones.
+//! A record's header and head are always in one block. Its payload may continue in the following
+//! blocks.
 
 use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -15,14 +16,15 @@ use crate::limits::{ENTRY_HEAD_MAX, ENTRY_PAYLOAD_MAX};
 /// Bytes of a record's header.
 pub(crate) const RECORD_BYTES: usize = 40;
 
-/// An entry to seal; borrowed.
+/// An entry to append to a segment. It borrows its bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Entry<'a> {
-    /// Its index in the group's log.
+    /// The entry's index in its group's log.
     pub index: u64,
-    /// Its term.
+    /// The entry's Raft term.
     pub term: u64,
-    /// When it was proposed, as the caller counts time; 0 if that is not known.
+    /// The time at which the entry was proposed, in a unit that the caller chooses, or 0 if it is
+    /// unknown.
     pub time: u64,
     /// The small opaque part, at most [`ENTRY_HEAD_MAX`] bytes.
     pub head: &'a [u8],
@@ -35,11 +37,11 @@ pub struct Entry<'a> {
 /// An entry read back from a segment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OwnedEntry {
-    /// Its index in the group's log.
+    /// The entry's index in its group's log.
     pub index: u64,
-    /// Its term.
+    /// The entry's Raft term.
     pub term: u64,
-    /// When it was proposed, by the clock of the writer's choice.
+    /// The time at which the entry was proposed, in the unit that the segment's writer chose.
     pub time: u64,
     /// The small opaque part.
     pub head: Vec<u8>,
@@ -50,7 +52,7 @@ pub struct OwnedEntry {
 }
 
 impl OwnedEntry {
-    /// The entry to seal again.
+    /// Returns a view of this entry that can be appended to another segment.
     #[must_use]
     pub fn borrow(&self) -> Entry<'_> {
         Entry {
@@ -80,7 +82,7 @@ pub(crate) struct RecordHeader {
 const _: () = assert!(size_of::<RecordHeader>() == RECORD_BYTES, "as drawn");
 
 impl RecordHeader {
-    /// The header of an entry whose parts are within their limits.
+    /// Builds the header for an entry whose head and payload are within their limits.
     pub(crate) fn new(entry: &Entry<'_>) -> Self {
         Self {
             index: entry.index.into(),
@@ -93,7 +95,8 @@ impl RecordHeader {
         }
     }
 
-    /// Reads the header and the head at the start of `bytes`, if they are whole and within their bounds.
+    /// Parses the header and the head at the start of `bytes`. Returns `None` if they are
+    /// incomplete or a length exceeds its limit.
     pub(crate) fn read(bytes: &[u8]) -> Option<(&Self, &[u8])> {
         let (header, rest) = Self::ref_from_prefix(bytes).ok()?;
         let head_bytes = usize::from(header.head_bytes.get());
@@ -102,12 +105,12 @@ impl RecordHeader {
         Some((header, head))
     }
 
-    /// Bytes of the payload.
+    /// Returns the length of the payload in bytes.
     pub(crate) const fn payload(&self) -> usize {
         self.payload_bytes.get() as usize
     }
 
-    /// Bytes of header and head.
+    /// Returns the combined length of the header and the head in bytes.
     pub(crate) fn before_payload(&self) -> usize {
         RECORD_BYTES + usize::from(self.head_bytes.get())
     }

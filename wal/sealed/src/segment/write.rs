@@ -1,7 +1,9 @@
-//! Writes a segment from its entries, a bounded slice at a time.
+//! Writes a segment from its entries, in steps of bounded work.
 //!
-//! - A slice ends after about as many canonical bytes as the caller allows; a large entry is taken in pieces.
-//! - The payload's checksum is checked before the first piece is taken: what is corrupt is not sealed.
+//! - A call processes about as many uncompressed bytes as the caller allows, so a large entry is
+//!   taken in several calls.
+//! - A payload's checksum is verified before its first byte is taken, so corrupt data is never
+//!   sealed.
 
 use zerocopy::IntoBytes as _;
 
@@ -13,31 +15,31 @@ use crate::segment::footer::{BlockRow, Footer, TermRun, archive};
 use crate::segment::record::{Entry, RecordHeader};
 use crate::segment::{Envelope, Header, SEGMENT_ENVELOPE_BYTES, SegmentError, SegmentSpec};
 
-/// How much of an entry was taken.
+/// The amount of an entry that a call of `append` took.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Taken {
-    /// All of it: continue with the next.
+    /// The entry was taken completely. Continue with the next entry.
     Whole,
-    /// A part of it: offer the same entry again.
+    /// Only a part of the entry was taken. Pass the same entry again.
     Part,
 }
 
-/// What was written.
+/// A summary of a segment that was written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SegmentSummary {
-    /// First index.
+    /// The index of the first entry.
     pub first: u64,
-    /// Last index.
+    /// The index of the last entry.
     pub last: u64,
-    /// Bytes of the file.
+    /// The size of the file in bytes.
     pub bytes: u64,
-    /// Bytes of all payloads.
+    /// The total size of all payloads in bytes.
     pub payload_bytes: u64,
     /// Root of the Merkle tree over the blocks.
     pub root: Hash,
 }
 
-/// A segment being written.
+/// An incremental writer of one sealed segment.
 pub struct SegmentWriter {
     spec: SegmentSpec,
     header: Header,
@@ -45,20 +47,21 @@ pub struct SegmentWriter {
     raw: Raw,
     time_least: u64,
     time_most: u64,
-    /// Bytes of the entry's payload that were taken, when a part of it was.
+    /// The number of payload bytes taken so far, while an entry is only partly taken.
     part: Option<usize>,
     next: u64,
     offset: u64,
     footer: Footer,
-    /// What is left to write when the entries are complete.
+    /// The encoded footer and envelope, and the number of their bytes already written. It is set
+    /// once `finish` has been called.
     tail: Option<(Vec<u8>, usize)>,
 }
 
 impl SegmentWriter {
-    /// Begins a segment with the entry at `first`.
+    /// Starts a segment whose first entry has the index `first`.
     ///
     /// # Errors
-    /// [`SegmentError::Settings`] when a setting is out of its bounds.
+    /// Returns [`SegmentError::Settings`] if a setting is out of bounds.
     pub fn new(spec: SegmentSpec, first: u64) -> Result<Self, SegmentError> {
         spec.check()?;
         Ok(Self {
@@ -88,23 +91,25 @@ impl SegmentWriter {
         })
     }
 
-    /// The index of the entry that is next, or of the one of which a part was taken.
+    /// Returns the index that the next call of `append` must pass.
     #[must_use]
     pub const fn next_index(&self) -> u64 {
         self.next
     }
 
-    /// Bytes of the file so far; what is gathered for the next block is not among them.
+    /// Returns the number of file bytes written so far. Data that is buffered for the next block is
+    /// not included.
     #[must_use]
     pub const fn bytes(&self) -> u64 {
         self.offset
     }
 
-    /// Takes an entry, or a part of it of about `budget` bytes, and appends what is ready of the file to `out`.
+    /// Takes an entry, or about `budget` bytes of it, and appends the finished parts of the file to
+    /// `out`.
     ///
     /// # Errors
-    /// Why the entry was not taken; the segment is as it was, and can be finished unless a part of the entry had
-    /// been taken.
+    /// Returns the reason why the entry was refused. The segment is unchanged, and can still be
+    /// finished unless an entry is partly taken.
     pub fn append(
         &mut self,
         entry: &Entry<'_>,
@@ -228,10 +233,12 @@ impl SegmentWriter {
         self.raw.clear();
     }
 
-    /// Completes the file, about `budget` bytes at a time; true when it is complete.
+    /// Completes the file by appending about `budget` bytes per call to `out`. Returns true when
+    /// the file is complete.
     ///
     /// # Errors
-    /// [`SegmentError::Empty`] when no entry was taken, [`SegmentError::Order`] when only a part of the last was.
+    /// Returns [`SegmentError::Empty`] if no entry was taken, and [`SegmentError::Order`] if the
+    /// last entry was taken only in part.
     pub fn finish(&mut self, budget: usize, out: &mut Vec<u8>) -> Result<bool, SegmentError> {
         if self.next == self.header.first() && self.part.is_none() {
             return Err(SegmentError::Empty);
@@ -262,7 +269,7 @@ impl SegmentWriter {
         Ok(*written == tail.len())
     }
 
-    /// What was written, once the file is complete.
+    /// Returns a summary of the segment. It is valid once the file is complete.
     #[must_use]
     pub const fn summary(&self) -> SegmentSummary {
         SegmentSummary {
