@@ -24,7 +24,7 @@ use crate::trace::{What, Who};
 use crate::verdict::Broken;
 use crate::world::World;
 
-/// The lowest seed whose runs have actions, and the judges of health and levels.
+/// The lowest seed whose runs have operator actions and the checks of health and levels.
 pub const FIRST_SEED: u64 = 9_000_000;
 
 const MILLISECOND: u64 = 1_000_000;
@@ -52,14 +52,15 @@ pub enum Action {
     StartShort,
     /// All nodes of a cluster die, and each finds a different chapter of one group damaged.
     BadChapters,
-    /// The disks of all nodes of a cluster are replaced in turn, formatted by the newest program.
+    /// The disks of all nodes of a cluster are replaced in turn, and formatted by the newest
+    /// version.
     ReplaceDisks,
     /// The disks of all nodes of a cluster hang for longer than a stall may go unreported.
     HangDisks,
 }
 
 impl Action {
-    /// All of them.
+    /// All actions.
     pub const ALL: &[Self] = &[
         Self::MoveFolders,
         Self::AcceptLoss,
@@ -95,14 +96,14 @@ impl Action {
     }
 }
 
-/// The circumstances of a node's next start.
+/// The command-line flags and resource limits of a node's next start.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Flags {
     pub(crate) is_disk_lost: bool,
     accepts_loss: bool,
-    /// The level of the program that formatted its folder.
+    /// The level of the version that formatted the node's folder.
     pub(crate) level: u8,
-    /// The resource that runs out, and the number of files that can be opened before.
+    /// The resource that runs out, and the number of files that can be opened before it does.
     shortage: Option<(Shortage, u64)>,
 }
 
@@ -157,8 +158,8 @@ impl World {
         LEVEL - u8::from(is_older)
     }
 
-    /// Starts the nodes of a new world. In some runs the last founder starts after the first election,
-    /// while the clients are idle.
+    /// Starts the nodes of a new world. In some runs the last founder starts after the first
+    /// election, while the clients are idle.
     pub(crate) fn start_founders(&mut self) -> Result<(), Broken> {
         let mut chance = Chance::named(self.plan.seed, "late founder");
         let topology = &self.plan.asked.topology;
@@ -204,7 +205,7 @@ impl World {
         has_begun
     }
 
-    /// Takes the next step of the actions in progress, and lets the judges look.
+    /// Takes the next step of the actions in progress, and runs the health check.
     pub(crate) fn step_actions(&mut self) -> Result<(), Broken> {
         self.step_repairs();
         self.step_twin()?;
@@ -236,7 +237,8 @@ impl World {
         true
     }
 
-    /// Holds the disks of a cluster. It is rare, because the cluster does nothing else meanwhile.
+    /// Stalls all disks of a cluster. This action is rare, because the cluster does nothing else
+    /// meanwhile.
     fn hang_disks(&mut self, node: usize) -> bool {
         if self.faults.contains_key(Action::HangDisks.name()) || !self.dice.permille(300) {
             return false;

@@ -1,4 +1,4 @@
-//! The command line's arguments.
+//! The command-line arguments of the simulator.
 
 use std::ops::Range;
 
@@ -7,107 +7,118 @@ use clap::{Parser, ValueEnum};
 use crate::faults::{self, Kind};
 use crate::machine::Workload;
 
-/// Runs the real shards in a made-up world, from one seed.
+/// Tests Quorate by deterministic simulation. The production code runs on simulated disks, networks
+/// and clocks, and one seed determines every random choice and fault.
 #[derive(Clone, Debug, Parser)]
 #[command(name = "sim", version, about, max_term_width = 100)]
 pub struct Arguments {
-    /// `shrink`: reduces the failing run of SEED, and prints the command that repeats it.
+    /// With `shrink`, reduce the failing run of SEED and print the command that repeats the smaller
+    /// run.
     #[arg(value_enum, requires = "target", conflicts_with_all = ["seed", "seeds", "exam"])]
     pub verb: Option<Verb>,
     /// The seed to shrink.
     #[arg(value_name = "SEED")]
     pub target: Option<u64>,
-    /// Run one seed.
+    /// Run this one seed [default: 42]
     #[arg(long, conflicts_with = "seeds")]
     pub seed: Option<u64>,
-    /// Run many seeds, from A up to, not including, B.
+    /// Run the seeds from A up to, but not including, B.
     #[arg(long, value_name = "A..B", value_parser = range)]
     pub seeds: Option<Range<u64>>,
-    /// Simulated minutes with faults, per seed; fractions are allowed.
+    /// Simulated minutes during which faults are injected, per seed. Fractions are allowed.
     #[arg(long, default_value_t = 1.0)]
     pub minutes: f64,
-    /// three, five, sites, bank20x5, bank100, or a CSV file of round trips.
+    /// Nodes and their sites: three, five, sites, bank20x5, bank100, or a CSV file of round-trip
+    /// times.
     #[arg(long, default_value = "five")]
     pub topology: String,
-    /// What clients do [default: bank; in a campaign: of each world another one]
+    /// Kind of requests that the clients send [default: bank; a campaign rotates through several]
     #[arg(long, value_enum)]
     pub workload: Option<Workload>,
-    /// all, settled (nodes neither come nor go), none, or names of faults with commas; which of them are on is drawn from the seed.
+    /// Kinds of fault that may be enabled: all, settled (no nodes are added, removed or upgraded),
+    /// none, or a comma-separated list of names. The seed chooses among them.
     #[arg(long, default_value = "all", value_parser = faults::parse)]
     pub faults: Kinds,
-    /// All of these faults are on in every run.
+    /// Enable all kinds that --faults permits in every run, instead of a random subset.
     #[arg(long)]
     pub all_on: bool,
-    /// Faults are short and frequent, disks slow, clients restless.
+    /// Make faults short and frequent, and disks slow.
     #[arg(long)]
     pub storm: bool,
-    /// Groups of each cluster: 4 at one site and 1 on a map when not given.
+    /// Number of Raft groups in each cluster [default: 4 for the topologies three and five,
+    /// otherwise 1]
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=1024))]
     pub groups: Option<u64>,
-    /// Cores of every node; drawn when not given.
+    /// Number of cores of every node [default: chosen by the seed]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=8))]
     pub cores: Option<u16>,
-    /// Requests per second of each cluster; drawn when not given.
+    /// Requests per second to each cluster [default: chosen by the seed for the topologies three
+    /// and five, otherwise 10]
     #[arg(long)]
     pub rate: Option<u64>,
-    /// Folder with measured round trips.
+    /// Folder with CSV files of measured round-trip times, for the topologies bank20x5 and bank100.
     #[arg(long, env = "QUORATE_RTT", value_name = "FOLDER")]
     pub rtt: Option<std::path::PathBuf>,
-    /// Run the exam instead: plant known-bad variants and run at most so many seeds until each is caught.
+    /// Test the checkers instead: plant known bugs one at a time, and try up to this many seeds of
+    /// each fault profile until each bug is caught.
     #[arg(long, value_name = "SEEDS", conflicts_with_all = ["seed", "seeds"])]
     pub exam: Option<u64>,
-    /// Spreads the seeds over all topologies and workloads, in a fixed order, in place of the flags that describe one.
+    /// Spread the seeds over all topologies and workloads in a fixed order, instead of running one
+    /// configuration.
     #[arg(long, conflicts_with_all = ["exam", "topology", "minutes", "groups"])]
     pub campaign: bool,
-    /// In every world of the campaign nodes may come and go, not only in each fifth.
+    /// Allow nodes to be added and removed in every round of the campaign, instead of in every
+    /// fifth.
     #[arg(long, requires = "campaign")]
     pub moving: bool,
-    /// Plants a bug of the exam, by name, in the runs.
+    /// Plant the exam's bug with this name in every run.
     #[arg(long, value_name = "NAME", conflicts_with = "exam")]
     pub plant: Option<String>,
-    /// Clients often use a random node although they know the leader.
+    /// Let clients often send requests to a random node, even if they know the leader.
     #[arg(long)]
     pub restless: bool,
-    /// Only bugs of the exam whose name contains this.
+    /// Limit the exam to the bugs whose name contains this text.
     #[arg(long, requires = "exam", value_name = "NAME")]
     pub only: Option<String>,
-    /// Writes the clients' histories as JSON lines: one file for each seed, in this folder.
+    /// Write the clients' histories to this folder as JSON lines, one file for each seed.
     #[arg(long, value_name = "FOLDER")]
     pub history: Option<std::path::PathBuf>,
-    /// Lists every pair of a rare point and a fault that was never seen together.
+    /// List every combination of a coverage point and a kind of fault that never occurred together.
     #[arg(long)]
     pub pairs: bool,
-    /// Only the faults with these numbers strike, of those that the seed draws; `none` for none of them.
+    /// Of the faults that the seed draws, inject only those with these comma-separated numbers, or
+    /// `none`. `shrink` prints such a list.
     #[arg(long, value_name = "NUMBERS", value_parser = numbers)]
     pub only_faults: Option<FaultNumbers>,
-    /// Clients of each cluster; drawn when not given.
+    /// Number of clients of each cluster [default: chosen by the seed]
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=1024))]
     pub clients: Option<u64>,
-    /// Requests of all clients together at most, but for those at the end.
+    /// Maximum number of requests of all clients together, not counting the final writes that check
+    /// liveness.
     #[arg(long)]
     pub requests: Option<u64>,
-    /// How results are written.
+    /// Output format.
     #[arg(long, value_enum, default_value_t = Output::Text)]
     pub output: Output,
 }
 
-/// A list of faults; named so that it is one argument.
+/// A list of fault kinds. The alias makes clap parse the list as a single argument.
 pub type Kinds = Vec<Kind>;
 
-/// A list of numbers of faults; named so that it is one argument.
+/// A list of fault numbers. The alias makes clap parse the list as a single argument.
 pub type FaultNumbers = Vec<u64>;
 
-/// What may be done besides running.
+/// An action other than running seeds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Verb {
-    /// Makes a failing run smaller.
+    /// Reduce a failing run to a smaller one that still fails.
     Shrink,
 }
 
-/// How results are written.
+/// The format of the results.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Output {
-    /// For people.
+    /// Text for people to read.
     Text,
     /// One JSON document.
     Json,

@@ -1,9 +1,12 @@
-//! Maps from data: sites and round trips in CSV, and a geographic model for checkouts that have no measurements.
+//! Builds topologies from measured round-trip times, or from a geographic model where no
+//! measurements are available.
 //!
-//! - Files: `from,to,p50_ms,...` one line per ordered pair; sites: a header that names `name`, `lat`, `lon`.
-//! - Model: 1 ms and 0.0206 ms for each kilometre of great circle, which is fibre (204.2 km/ms, there and back) with a
-//!   route factor of 2.1. Of 9,900 measured pairs half are between 0.84 and 1.34 times the model (`docs/simulation.md`).
-//! - What cannot be read is an error with its line, never a guess.
+//! - A file of measurements is CSV with the header `from,to,p50_ms,...` and one line per ordered
+//!   pair of sites.
+//! - The model gives 1 ms plus 0.0206 ms for each kilometre of great-circle distance. That is the
+//!   speed of light in fibre (204.2 km/ms), there and back, with a route factor of 2.1. Of 9,900
+//!   measured pairs, half are between 0.84 and 1.34 times the model.
+//! - A line that cannot be parsed is an error that names the line. Nothing is guessed.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -16,44 +19,45 @@ use crate::topology::{Cluster, SITE_ROUND_TRIP_NS, Topology};
 
 const MILLISECOND: f64 = 1e6;
 const EARTH_RADIUS_KM: f64 = 6_371.0;
-/// Round trip of the model: a constant part, and a part per kilometre.
+/// The constant part of a modelled round trip, and below it the part per kilometre.
 const MODEL_BASE_MS: f64 = 1.0;
 const MODEL_MS_PER_KM: f64 = 0.0206;
-/// Nodes of each cluster on a map.
+/// The number of nodes in each cluster on a map.
 pub(crate) const CLUSTER_NODES: usize = 5;
-/// Clusters that are spread over all sites, on maps with as many regions as a cluster has nodes. They come last.
+/// The number of global clusters, which are spread over all sites and follow the regional ones. A
+/// map has them only if it has at least as many regions as a cluster has nodes.
 pub(crate) const GLOBAL_CLUSTERS: usize = 3;
 
-/// Why a map cannot be made.
+/// The reason why a topology cannot be built.
 #[derive(Debug, Error)]
 pub enum AtlasError {
     /// A file cannot be read.
     #[error("cannot read {path}")]
     Read {
-        /// Which.
+        /// The path of the file.
         path: PathBuf,
-        /// Why.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
-    /// A line is not what the header promises.
+    /// A line does not have the expected format.
     #[error("{path}, line {line}: {what}")]
     Line {
-        /// Which file.
+        /// The path of the file.
         path: PathBuf,
-        /// Which line, from 1.
+        /// The line number, counted from 1.
         line: usize,
-        /// What is wrong.
+        /// A description of the problem.
         what: &'static str,
     },
-    /// Two sites without a round trip between them.
+    /// The round-trip time between two sites is missing.
     #[error("no round trip is known from {from} to {to}")]
     Missing {
-        /// From.
+        /// The name of the first site.
         from: String,
-        /// To.
+        /// The name of the second site.
         to: String,
     },
-    /// No such map.
+    /// No topology has this name.
     #[error(
         "no topology is called `{0}`; there are three, five, sites, bank20x5, bank100, or a CSV file"
     )]
@@ -63,10 +67,12 @@ pub enum AtlasError {
     TooFew(usize),
 }
 
-/// The topology of this name: one site, a named map from `folder` or the built-in model, or a file of round trips.
+/// Returns the topology with this name. The name is that of a built-in topology or the path of a
+/// CSV file. The built-in maps take their round-trip times from `folder` if it is given, and
+/// otherwise from the model.
 ///
 /// # Errors
-/// If a file is named and cannot be used.
+/// Fails if the name is unknown, or if a file cannot be read or is invalid.
 pub fn topology(name: &str, folder: Option<&Path>, groups: u64) -> Result<Topology, AtlasError> {
     match name {
         "three" => Ok(Topology::one_site(name, 3, groups)),
@@ -94,12 +100,12 @@ pub fn topology(name: &str, folder: Option<&Path>, groups: u64) -> Result<Topolo
 #[derive(Debug)]
 struct Map {
     sites: Vec<String>,
-    /// Row by row; 0 is not known.
+    /// The matrix of round-trip times, row by row. A zero means that the time is unknown.
     round_trips_ns: Vec<u64>,
 }
 
 impl Map {
-    /// Reads `from,to,p50_ms`; further columns are left alone.
+    /// Reads a file with the columns `from,to,p50_ms`. Further columns are ignored.
     fn read(path: &Path) -> Result<Self, AtlasError> {
         let text = fs::read_to_string(path).map_err(|source| AtlasError::Read {
             path: path.to_owned(),
@@ -149,7 +155,7 @@ impl Map {
         })
     }
 
-    /// The built-in sites, by distance.
+    /// Builds a map whose round-trip times are modelled from the distances between the sites.
     fn model(places: &[Site]) -> Self {
         let sites = places.iter().map(|site| site.0.to_owned()).collect();
         let round_trips_ns = places
@@ -166,7 +172,8 @@ impl Map {
         }
     }
 
-    /// Regional clusters of five neighbours each, as the file lists them, and three global ones spread over all sites.
+    /// Forms a regional cluster from every five consecutive sites. On a large map it adds three
+    /// global clusters that are spread over all sites.
     fn topology(self, name: &str, groups: u64) -> Result<Topology, AtlasError> {
         let Self {
             sites,
@@ -222,14 +229,15 @@ impl Map {
     }
 }
 
-/// The model's round trip between two places given by latitude and longitude.
+/// Returns the modelled round-trip time between two locations, given as latitude and longitude.
 #[must_use]
 pub fn modelled_ns(one: (f64, f64), other: (f64, f64)) -> u64 {
     let kilometres = great_circle_km(one, other);
     if kilometres < 1.0 {
         return SITE_ROUND_TRIP_NS;
     }
-    // Rounded to microseconds: the last bits of a sine are the library's.
+    // Rounding to microseconds keeps runs reproducible, because the last bits of a sine depend on
+    // the maths library.
     ((MODEL_BASE_MS + MODEL_MS_PER_KM * kilometres) * 1e3).round() as u64 * 1_000
 }
 

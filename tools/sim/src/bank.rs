@@ -1,7 +1,9 @@
-//! The workload `bank`: a client creates accounts, moves money between them, reads, and repeats requests from long ago.
+//! The `bank` workload, in which clients create accounts, move money between them, read, and repeat
+//! old requests.
 //!
-//! - Ids are unique in the run; a retry carries the same bytes.
-//! - All kinds of transfers occur: plain, chains, reservations, posts, voids, refused ones, small and large batches.
+//! - Ids are unique within a run, and a retry carries the same bytes.
+//! - All kinds of transfer occur: plain, linked and pending ones, posts, voids and refused ones, in
+//!   small and large batches.
 
 use std::collections::BTreeMap;
 
@@ -24,12 +26,12 @@ use crate::machine::is_write;
 use crate::told;
 use crate::verdict::Scope;
 
-/// Accounts of each group.
+/// The number of accounts in each group.
 const ACCOUNTS: u64 = 12;
-/// Requests that a client remembers of each group.
+/// The maximum length of each list of past requests or transfers that a client keeps for a group.
 const REMEMBERED: usize = 64;
 
-/// One per client.
+/// The generator of `bank` requests. There is one per client.
 #[derive(Debug)]
 pub struct BankWorkload {
     chance: Chance,
@@ -38,9 +40,10 @@ pub struct BankWorkload {
     groups: u64,
     requests: u64,
     transfers: u64,
-    /// Now and then it changes credit limits: in one run of four, so that the others stay what they were.
+    /// True if the client occasionally changes credit limits. Only one seed in four does, so that
+    /// the other seeds keep their recorded runs.
     changes_limits: bool,
-    /// Now and then it has its session registered.
+    /// True if the client occasionally registers a session.
     pub registers: bool,
     groups_known: BTreeMap<u64, GroupKnowledge>,
 }
@@ -49,18 +52,18 @@ pub struct BankWorkload {
 #[derive(Debug, Default)]
 struct GroupKnowledge {
     has_accounts: bool,
-    /// The newest index of an answer.
+    /// The highest log index that a reply has named.
     newest: u64,
-    /// Transfers that exist.
+    /// The ids of transfers that are known to exist.
     known: Vec<u128>,
-    /// Reservations that were neither posted nor voided, as far as the client knows.
+    /// The ids of pending transfers that this client has neither posted nor voided.
     reserved: Vec<u128>,
-    /// Writes that were answered.
+    /// The operation and body of acknowledged writes, which the client may repeat.
     written: Vec<(u8, Bytes)>,
 }
 
 impl BankWorkload {
-    /// The workload of one client of a cluster.
+    /// Creates the workload for one client of a cluster.
     #[must_use]
     pub fn new(client: usize, cluster: usize, groups: u64, seed: u64) -> Self {
         let chance = Chance::named(seed.wrapping_add(client as u64), "teller");
@@ -77,13 +80,13 @@ impl BankWorkload {
         }
     }
 
-    /// The next request.
+    /// Returns the next request, for a random group.
     pub fn next_request(&mut self) -> Request {
         let group = self.chance.below(self.groups);
         self.next_for(group)
     }
 
-    /// The next request to this group.
+    /// Returns the next request for the given group.
     pub fn next_for(&mut self, group: u64) -> Request {
         let has_accounts = self.groups_known.entry(group).or_default().has_accounts;
         let draw = self.chance.below(100);
@@ -108,7 +111,7 @@ impl BankWorkload {
         request
     }
 
-    /// A write to this group that is sure to be one.
+    /// Returns a write to the given group that is retried until it is answered.
     pub fn write_to(&mut self, group: u64) -> Request {
         let payload = self.batch(group, 2);
         let mut request = self.request(group, operation::CREATE_TRANSFERS, payload);
@@ -155,7 +158,7 @@ impl BankWorkload {
         remember(&mut knowledge.written, written, self.chance.roll());
     }
 
-    /// Something that was done before, bytes and all.
+    /// Returns an earlier write, byte for byte, to test idempotency.
     fn again(&mut self, group: u64) -> (u8, Bytes) {
         let written = &self.groups_known.entry(group).or_default().written;
         if written.is_empty() {
@@ -164,13 +167,14 @@ impl BankWorkload {
         written[self.chance.place(written.len())].clone()
     }
 
-    /// An entry that is there or was, old ones as often as new ones.
+    /// Returns a uniformly random index of the group's log, which may have been truncated since.
     fn old_index(&mut self, group: u64) -> u64 {
         let newest = self.groups_known.entry(group).or_default().newest;
         1 + self.chance.below(newest.max(1))
     }
 
-    /// Another limit for the account that may not be overdrawn, or for one that has none.
+    /// Returns a request that changes a credit limit. It mostly names the account that may not be
+    /// overdrawn, and sometimes one without that restriction.
     fn limit(&mut self, group: u64) -> Bytes {
         self.transfers += 1;
         let change = CreditLimit {
@@ -183,14 +187,14 @@ impl BankWorkload {
         Bytes::copy_from_slice(change.as_bytes())
     }
 
-    /// The id of the newest transfer or change.
+    /// Returns the id of the newest transfer or credit limit change.
     fn event_id(&self, group: u64) -> u128 {
         u128::from(group + 1) << 96 | (self.client as u128 + 1) << 64 | u128::from(self.transfers)
     }
 
     fn account_ids(&mut self, group: u64) -> Bytes {
         let count = self.chance.between(1, ACCOUNTS);
-        // One too many: an account that does not exist.
+        // The range includes one account that does not exist.
         let ids: Vec<U128> = (0..count)
             .map(|_| U128::new(account_id(group, self.chance.below(ACCOUNTS + 1))))
             .collect();
@@ -225,7 +229,7 @@ impl BankWorkload {
         let id = self.event_id(group);
         let chance = &mut self.chance;
         let debit = chance.below(ACCOUNTS);
-        // Now and then both sides are the same: a refusal that is an outcome.
+        // Occasionally both accounts are the same, so that the ledger refuses the transfer.
         let credit = (debit + chance.below(ACCOUNTS)) % ACCOUNTS;
         let mut transfer = Transfer {
             id: U128::new(id),
@@ -293,7 +297,7 @@ fn account_id(group: u64, number: u64) -> u128 {
     u128::from(group + 1) << 64 | u128::from(number + 1)
 }
 
-/// The accounts of a group; one of them may not be overdrawn.
+/// Returns the request body that creates a group's accounts. One of them may not be overdrawn.
 fn accounts(group: u64) -> Bytes {
     let account = |number| Account {
         id: U128::new(account_id(group, number)),

@@ -1,26 +1,34 @@
-//! Memory budgets of a process: fixed amounts for its cores and groups, and a share for each byte of committed commands.
+//! Checks that every process stays within its memory budget.
 //!
-//! - A ledger's state may grow only with the commands of its group.
-//! - Each state is also checked by itself, so that the unused budget of others hides no excess.
+//! The budget has a fixed amount for each core and group, and a share for each byte of committed
+//! commands.
+//!
+//! - A ledger's state may grow only in proportion to the commands of its group.
+//! - Each state machine is also checked by itself, so that the unused budget of others hides no
+//!   excess.
 
 use crate::machine::Workload;
 use crate::plan::Plan;
 use crate::verdict::{Broken, Scope};
 use crate::world::World;
 
-/// What each core may hold for connections and queues.
+/// The memory that each core may use for connections and queues.
 const CORE_BYTES: u64 = 8 << 20;
-/// What each group may hold beside its window and its state: entries in progress.
+/// The memory that each group may use for entries in progress, in addition to its window and its
+/// state.
 const GROUP_BYTES: u64 = 2 << 20;
-/// Budget of a state without commands: initial tables, a snapshot in progress.
+/// The budget of an empty state machine, which covers its initial tables and a snapshot in
+/// progress.
 const STATE_BYTES: u64 = 256 << 10;
-/// What a state may hold for each byte of a command. A transfer of 128 bytes is kept in a row of 128 and the balances of 64
-/// after it, and with a reservation in a slot of 144, a heap and an index besides.
+/// The bytes that a state machine may use for each byte of a command. A transfer of 128 bytes needs
+/// a row of 128 bytes and 64 bytes of balances. A pending transfer also needs a slot of 144 bytes
+/// and entries in a heap and an index.
 const STATE_BYTES_PER_BYTE: u64 = 3;
 
-/// Budget of a state whose group has committed commands of this many bytes.
+/// Returns the budget of a state machine whose group has committed `agreed_bytes` of commands.
 const fn of_state(plan: &Plan, agreed_bytes: u64) -> u64 {
-    // An event of a chain over groups is stored twice: as a reservation, and as the transfer that ends it.
+    // An event of a cross-group transaction is stored twice: as a reservation, and as the transfer
+    // that ends it.
     let rows = match plan.asked.workload {
         Workload::Chains => 2,
         _ => 1,
@@ -28,13 +36,13 @@ const fn of_state(plan: &Plan, agreed_bytes: u64) -> u64 {
     STATE_BYTES + STATE_BYTES_PER_BYTE * rows * agreed_bytes
 }
 
-/// What a process may hold beside its states.
+/// Returns the memory that a process may use in addition to its state machines.
 const fn of_process(plan: &Plan, groups: u64) -> u64 {
     plan.cores as u64 * CORE_BYTES + groups * (GROUP_BYTES + plan.window_bytes as u64)
 }
 
 impl World {
-    /// Every state and every process is within its budget.
+    /// Checks that every state machine and every process is within its budget.
     pub(crate) fn budgets(&mut self) -> Result<(), Broken> {
         for node in &mut self.nodes {
             let mut most = of_process(&self.plan, node.groups);

@@ -1,39 +1,42 @@
-//! Two versions of the program: the older one writes the sessions in snapshots as version 2 and reads no later version.
+//! Simulates two versions of Quorate with different snapshot formats, to test rolling upgrades.
 //!
-//! - The rules are the same in both: otherwise the handshake would refuse (`engine::config::RULES`), and there would be
-//!   nothing to simulate.
-//! - Version 2 is version 3 without a floor for each origin, which exists only for sessions without an origin in groups
-//!   other than 0. So the older program's bytes differ from the newer one's only in the version.
+//! The older version writes the sessions in a snapshot in format 2, and cannot read a later format.
+//!
+//! - Both versions apply commands by the same rules. Otherwise the handshake would refuse the
+//!   connection (`engine::config::RULES`), and there would be nothing to simulate.
+//! - Format 2 is format 3 without the floor for each origin, which exists only for sessions without
+//!   an origin in groups other than 0. The snapshots of the two versions therefore differ only in
+//!   the format number.
 
-/// The place of the version in a snapshot that begins with sessions, and what precedes it.
+/// The magic bytes of a snapshot that begins with sessions. The format number follows them.
 const MAGIC: &[u8] = b"QSES";
 const VERSION_AT: usize = 4;
-/// Where the number of floors stands, four bytes.
+/// The offset of the four-byte count of floors.
 const FLOORS_AT: usize = 20;
-/// What the older program writes, and reads at most.
+/// The format that the older version writes, which is also the newest that it reads.
 const OLDER: u8 = 2;
-/// What the newer one writes.
+/// The format that the newer version writes.
 pub const NEWER: u32 = 3;
 
-/// What a program can meet at the beginning of a snapshot that the other one wrote.
+/// The outcome of reading a snapshot that the other version wrote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Met {
-    /// The newer program reads what the older one wrote.
+    /// The newer version read a snapshot of the older one.
     ReadOlder,
-    /// The older program does not read what the newer one wrote.
+    /// The older version refused a snapshot of the newer one.
     RefusedNewer,
 }
 
-/// A program, and whether it is at the beginning of a snapshot.
+/// The version that a replica runs, and whether the next piece is the first of a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Build {
-    /// The older one.
+    /// True for the older version.
     pub is_older: bool,
     is_at_start: bool,
 }
 
 impl Build {
-    /// A program of this age.
+    /// Creates the older or the newer version.
     #[must_use]
     pub fn new(is_older: bool) -> Self {
         Self {
@@ -42,15 +45,15 @@ impl Build {
         }
     }
 
-    /// A snapshot begins.
+    /// Notes that the next piece is the first of a snapshot.
     pub fn begin(&mut self) {
         self.is_at_start = true;
     }
 
-    /// The next bytes of a snapshot, as this program writes them.
+    /// Rewrites the next piece of a snapshot into this version's format.
     ///
     /// # Panics
-    /// If the older program could not have written them.
+    /// Panics if the older version could not have written these bytes.
     pub fn wrote(&mut self, bytes: &mut [u8]) {
         if std::mem::take(&mut self.is_at_start) && self.is_older {
             assert!(bytes.starts_with(MAGIC), "a snapshot begins with sessions");
@@ -63,7 +66,8 @@ impl Build {
         }
     }
 
-    /// The next bytes of a snapshot to read; at its beginning, checks whether the other version wrote it.
+    /// Inspects the next piece of a snapshot that is being restored. Returns an outcome if it is
+    /// the first piece and the other version wrote it.
     #[must_use]
     pub fn reads(&mut self, bytes: &[u8]) -> Option<Met> {
         if !std::mem::take(&mut self.is_at_start) {

@@ -1,9 +1,14 @@
-//! A campaign: spreads seeds over all topologies, workloads and levels of faults in a fixed order, for CI and long runs.
+//! Campaigns, which spread seeds over all topologies, workloads and fault intensities for CI and
+//! long runs.
 //!
-//! - Seed `n` uses configuration `n` modulo their number: a failing seed is repeated by its number alone.
-//! - In every fifth round nodes are also added and removed under new ids.
-//! - Seeds from [`stack::FIRST_SEED`] on run the production stack, in worlds of their own.
-//! - A campaign reports seeds, simulated hours, faults by kind, and operations checked.
+//! - Seed `n` uses configuration `n` modulo the number of configurations, so the seed alone is
+//!   enough to repeat a failing run.
+//! - In every fifth round through the configurations, nodes are also added and removed under new
+//!   ids.
+//! - Seeds from [`stack::FIRST_SEED`] on run the production stack, which has its own
+//!   configurations.
+//! - A campaign reports its seeds, the simulated hours, the faults by kind, and the operations
+//!   checked.
 
 use std::path::Path;
 
@@ -15,10 +20,10 @@ use crate::stack;
 use crate::topology::Topology;
 
 const SECOND: u64 = 1_000_000_000;
-/// One in this many rounds through the worlds is one in which nodes come and go.
+/// Nodes are added and removed in one of this many rounds through the worlds.
 const ROUNDS: u64 = 5;
 
-/// What differs from world to world.
+/// The parameters that differ between the worlds of a campaign.
 struct Row {
     topology: &'static str,
     workload: Workload,
@@ -86,17 +91,18 @@ const ROWS: &[Row] = &[
 #[derive(Clone, Debug)]
 pub struct Campaign {
     settled: Vec<Asked>,
-    /// The same worlds, in which nodes come and go.
+    /// The same worlds as `settled`, with faults that add, remove and upgrade nodes.
     moving: Vec<Asked>,
     /// The worlds of the production stack.
     stack: Vec<Asked>,
 }
 
 impl Campaign {
-    /// With round trips from this folder, or modelled.
+    /// Creates a campaign. Round-trip times come from the folder `measured`, or from the model
+    /// without one.
     ///
     /// # Errors
-    /// If the maps cannot be read.
+    /// Fails if the maps cannot be read.
     pub fn new(measured: Option<&Path>) -> Result<Self, AtlasError> {
         let worlds = ROWS.iter().map(|row| {
             let topology = atlas::topology(row.topology, measured, row.groups)?;
@@ -114,7 +120,7 @@ impl Campaign {
         })
     }
 
-    /// In all worlds clients do this.
+    /// Uses this workload in all worlds except those of the production stack.
     #[must_use]
     pub fn doing(mut self, workload: Workload) -> Self {
         for asked in self.settled.iter_mut().chain(&mut self.moving) {
@@ -123,14 +129,14 @@ impl Campaign {
         self
     }
 
-    /// In all rounds nodes come and go.
+    /// Allows nodes to be added and removed in every round.
     #[must_use]
     pub fn always_moving(mut self) -> Self {
         self.settled.clone_from(&self.moving);
         self
     }
 
-    /// The run of a seed.
+    /// Returns the configuration that this seed runs.
     #[must_use]
     pub fn of(&self, seed: u64) -> &Asked {
         if seed >= stack::FIRST_SEED {

@@ -1,6 +1,7 @@
-//! The judge of chains over several groups: both or neither, and nothing is reserved for ever.
+//! Checks that cross-group transactions are atomic and that no money stays reserved.
 //!
-//! What was left alone at the end is ended here, on the state that the history gives, by the code that does it in production.
+//! The check runs on ledgers that are rebuilt from the applied log. It first lets the production
+//! resolver finish the transactions that were abandoned at the end of the run.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,19 +22,20 @@ use crate::chronicle::Applied;
 use crate::federation::{Federation, account_id, scope_of};
 use crate::verdict::{Broken, Scope};
 
-/// Groups of one cluster, as their histories leave them.
+/// The ledgers of one cluster by group, after all committed entries have been applied.
 pub(crate) type Books = BTreeMap<u64, Ledger>;
 
-/// Rounds over all groups in which everything must end.
+/// The number of resolver passes over all groups within which every transaction must end.
 const ROUNDS: u64 = 3;
 
-/// A timestamp is less than this ahead of the latest time in any entry.
+/// An upper bound on how far a timestamp is ahead of the latest wall-clock time in any entry.
 const AHEAD_NS: u64 = 100_000_000;
 
-/// Judges the chains of all clusters.
+/// Checks the cross-group transactions of all clusters.
 ///
 /// # Errors
-/// The first that is not whole.
+/// Fails on a partly applied transaction, a duplicate timestamp, or money that is still reserved or
+/// not conserved.
 pub(crate) fn judge(
     clusters: BTreeMap<usize, Books>,
     history: &BTreeMap<Scope, BTreeMap<u64, Applied>>,
@@ -96,7 +98,7 @@ pub(crate) fn judge(
     Ok(())
 }
 
-/// No two changes of a cluster have one timestamp, once all its groups keep their lanes.
+/// Checks that no two changes in a cluster have the same timestamp once all its groups use lanes.
 fn timestamps_differ(
     books: &BTreeMap<Scope, Ledger>,
     history: &BTreeMap<Scope, BTreeMap<u64, Applied>>,
@@ -124,7 +126,7 @@ fn timestamps_differ(
     Ok(())
 }
 
-/// The events that a body reserves, with the number of each one's chain.
+/// Returns the events in the body of a reserve operation, each with the number of its transaction.
 fn events(mut body: &[u8]) -> Vec<(u128, Transfer)> {
     let mut all = Vec::new();
     while let Ok((head, rest)) = Reserve::ref_from_prefix(body) {

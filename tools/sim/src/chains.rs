@@ -1,8 +1,11 @@
-//! The workload `chains`: clients pay over several groups, each chain as a whole or not at all.
+//! The `chains` workload, in which clients make atomic payments across groups by two-phase commit.
 //!
-//! - A client carries its chains itself, by the code of production ([`transaction`]): each question is a request.
-//! - On a map the clusters are regions ([`crate::federation`]), and most chains leave their own.
-//! - Now and then it leaves a chain alone, carries one that another client has, too, or ends what was left alone.
+//! - A client coordinates its own transactions with the production code ([`transaction`]), and
+//!   sends each sub-request as an ordinary request.
+//! - On a map the clusters are regions ([`crate::federation`]), and most transactions involve
+//!   another region.
+//! - Occasionally a client abandons a transaction, coordinates the same one as another client, or
+//!   resolves abandoned ones.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -24,19 +27,19 @@ use crate::federation::{Federation, account_id, address_of, scope_of};
 use crate::history::{Done, Request};
 use crate::machine::is_write;
 
-/// Accounts of each group: the first lends to the others, which may not be overdrawn.
+/// The number of accounts in each group. The first lends to the others, which may not be overdrawn.
 pub(crate) const ACCOUNTS: u64 = 4;
 
-/// What a client is at.
+/// The client's current activity.
 enum At {
     Nothing,
     Chain(Box<Carrier>),
     LeftAlone(Box<Resolver>),
-    /// It tells other regions how a chain has ended.
+    /// The client reports the outcome of a transaction to other regions.
     News,
 }
 
-/// One per client.
+/// The generator of `chains` requests. There is one per client.
 pub struct ChainsWorkload {
     chance: Chance,
     client: usize,
@@ -49,9 +52,9 @@ pub struct ChainsWorkload {
     answers: Vec<Bytes>,
     /// Groups whose accounts exist.
     opened: BTreeMap<u64, ()>,
-    /// The latest moment that an answer has shown.
+    /// The latest timestamp that a reply has contained.
     latest: u64,
-    /// The request for the first question without an answer.
+    /// The number of the request that carries the first unanswered sub-request.
     sent: Option<u64>,
     pub(crate) federation: Option<Rc<Federation>>,
 }
@@ -63,7 +66,7 @@ impl std::fmt::Debug for ChainsWorkload {
 }
 
 impl ChainsWorkload {
-    /// The workload of one client of a cluster.
+    /// Creates the workload for one client of a cluster.
     #[must_use]
     pub fn new(client: usize, cluster: usize, groups: u64, seed: u64) -> Self {
         Self {
@@ -83,13 +86,13 @@ impl ChainsWorkload {
         }
     }
 
-    /// The next request.
+    /// Returns the next request.
     pub fn next_request(&mut self) -> Request {
         if let Some(group) = (0..self.groups).find(|group| !self.opened.contains_key(group)) {
             return self.request(group, operation::CREATE_ACCOUNTS, self.accounts(group));
         }
         if !matches!(self.at, At::Nothing) && self.chance.permille(15) {
-            // It goes away in the middle of it.
+            // The client abandons its work halfway, as a crashed coordinator would.
             self.at = At::Nothing;
         }
         loop {
@@ -99,7 +102,7 @@ impl ChainsWorkload {
             let ask = self.asks[self.answers.len()].clone();
             let body = match self.border() {
                 None => ask.body,
-                // The other region was silent.
+                // The sub-request was sent before, and the other region did not answer.
                 Some(_) if self.sent.is_some() => {
                     self.answered(Bytes::new());
                     continue;
@@ -116,7 +119,8 @@ impl ChainsWorkload {
         }
     }
 
-    /// What another region's peering port makes of the next question, if it goes there.
+    /// Applies the remote region's peering policy to the next sub-request. Returns `None` if the
+    /// sub-request is local.
     fn border(&self) -> Option<(Vec<Verdict>, bool)> {
         self.federation
             .as_ref()?
@@ -133,14 +137,16 @@ impl ChainsWorkload {
         }
     }
 
-    /// Its cluster only records decisions.
+    /// Returns whether the client's cluster is a decision cluster, which has no payments of its
+    /// own.
     fn decides(&self) -> bool {
         self.federation
             .as_ref()
             .is_some_and(|regions| regions.region(self.cluster).decides)
     }
 
-    /// Moves the events of a chain into regions, always the same ones; who decides is the carrier's choice.
+    /// Assigns the events of a transaction to regions. The same transaction always gets the same
+    /// regions, but each coordinator chooses the decision cluster itself.
     fn spread(&mut self, chain: &mut Chain) {
         let Some(regions) = &self.federation else {
             return;
@@ -155,7 +161,8 @@ impl ChainsWorkload {
                 home
             };
             leaves |= cluster != home;
-            // A neighbour that carries the same chain may be of another region.
+            // Another client that coordinates the same transaction may be in another region, so the
+            // ids include the region.
             event.id = (event.id.get() | (home as u128) << 48).into();
             event.ledger = regions.ledger(cluster, *group).into();
             *group = address_of(cluster, *group);
@@ -170,7 +177,7 @@ impl ChainsWorkload {
         });
     }
 
-    /// A write to this group that is sure to be one.
+    /// Returns a request to the given group that is certain to be a write.
     pub fn write_to(&mut self, group: u64) -> Request {
         self.request(group, operation::PULSE, Bytes::new())
     }
@@ -191,13 +198,15 @@ impl ChainsWorkload {
     fn begin(&mut self) {
         let asks = if self.chance.permille(100) || self.decides() {
             let group = self.chance.below(self.groups);
-            // Sometimes it gives up early, while its chain is still in progress.
+            // Half of the time the resolver's clock is ahead by the timeout, so that it also
+            // resolves transactions that are still in progress.
             let early = self.chance.below(2) * PATIENCE_NS;
             let home = self
                 .federation
                 .as_ref()
                 .map(|regions| regions.home(self.cluster));
-            // Clients of a cluster that decides learn no time from chains: now and then all seems old to them.
+            // Clients of a decision cluster get no timestamps from transactions. They occasionally
+            // treat every transaction as overdue instead.
             let now = if self.decides() && self.chance.permille(10) {
                 u64::MAX
             } else {
@@ -207,7 +216,7 @@ impl ChainsWorkload {
             self.at = At::LeftAlone(Box::new(resolver));
             vec![ask]
         } else {
-            // Each chain has two clients that may carry it.
+            // Two clients may coordinate each transaction: its owner and the owner's neighbour.
             let (owner, chain) = if self.chance.permille(100) && self.chains > 0 {
                 (
                     self.client ^ 1,
@@ -258,7 +267,7 @@ impl ChainsWorkload {
         }
     }
 
-    /// Takes a group's reply to the next question.
+    /// Handles a group's reply to the current sub-request.
     fn replied(&mut self, reply: &Bytes) {
         self.answered(match self.border() {
             None => reply.clone(),
@@ -290,7 +299,7 @@ impl ChainsWorkload {
     }
 }
 
-/// The accounts of a group.
+/// Returns the request body that creates a group's accounts.
 fn accounts(group: u64, ledger: u32) -> Bytes {
     let account = |number: u64| Account {
         id: account_id(group, number).into(),
@@ -307,7 +316,8 @@ fn accounts(group: u64, ledger: u32) -> Bytes {
     Bytes::copy_from_slice(all.as_bytes())
 }
 
-/// The events of a client's chain, always the same ones, each with its group; `user_data_64` is their number.
+/// Returns the events of a client's transaction, each with its group. The same arguments always
+/// give the same events. `user_data_64` holds the number of events.
 fn events(client: usize, chain: u32, groups: u64) -> Vec<(u64, Transfer)> {
     let mut chance = Chance::named(u64::from(chain), "chain");
     let length = 2 + chance.below(3);
@@ -317,7 +327,8 @@ fn events(client: usize, chain: u32, groups: u64) -> Vec<(u64, Transfer)> {
             1 => (first + 1) % groups,
             _ => (first + chance.below(2)) % groups,
         };
-        // Two of three payments lend, so that there is something to spend.
+        // Two of three payments come from the lending account, so that the other accounts have
+        // money to spend.
         let from = chance.below(3).saturating_sub(1) * (1 + chance.below(ACCOUNTS - 1));
         let to = (from + 1 + chance.below(ACCOUNTS - 1)) % ACCOUNTS;
         let is_last = place + 1 == length;

@@ -1,22 +1,22 @@
-//! Chance: everything that is drawn in a simulated world comes from one seed, through streams that do not disturb each other.
+//! Deterministic random numbers, in independent streams that all derive from one seed.
 //!
-//! - A stream is named when it is split off: drawing more from one changes nothing in another.
-//! - Integers only: the same seed draws the same numbers on every machine.
+//! - Each stream has a name. Drawing more numbers from one stream does not change another.
+//! - Only integers are used, so the same seed gives the same numbers on every machine.
 
 use net::dice::Dice;
 
-/// One stream of draws.
+/// One stream of random numbers.
 #[derive(Clone, Debug)]
 pub struct Chance(Dice);
 
 impl Chance {
-    /// The stream of a seed.
+    /// Creates the unnamed stream of a seed.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self(Dice::new(seed))
     }
 
-    /// The stream of this seed and name.
+    /// Creates the stream with this name for a seed.
     #[must_use]
     pub fn named(seed: u64, name: &str) -> Self {
         let name = u64::from(crc32fast::hash(name.as_bytes()));
@@ -24,48 +24,50 @@ impl Chance {
         Self(Dice::new(dice.roll()))
     }
 
-    /// Any number.
+    /// Returns a random 64-bit number.
     pub fn roll(&mut self) -> u64 {
         self.0.roll()
     }
 
-    /// A number below `bound`; 0 where the bound is 0.
+    /// Returns a number below `bound`, or 0 if the bound is 0.
     pub fn below(&mut self, bound: u64) -> u64 {
         self.0.below(bound)
     }
 
-    /// A place in a list of this length.
+    /// Returns a random index into a list of this length.
     ///
     /// # Panics
-    /// If there is none.
+    /// Panics if the length is 0.
     pub fn place(&mut self, length: usize) -> usize {
         assert!(length > 0, "nothing to choose from");
         usize::try_from(self.0.below(length as u64)).expect("below a usize")
     }
 
-    /// One of these.
+    /// Returns a random element of `among`.
     pub fn pick<T: Copy>(&mut self, among: &[T]) -> T {
         among[self.place(among.len())]
     }
 
-    /// A number from `least` to `most`, both included.
+    /// Returns a number from `least` to `most`, inclusive.
     pub fn between(&mut self, least: u64, most: u64) -> u64 {
         least + self.0.below(most.saturating_sub(least) + 1)
     }
 
-    /// A number from `least` to `most` of which every magnitude is as likely as any other.
+    /// Returns a number from `least` to `most` that is roughly log-uniform: every power of two is
+    /// equally likely.
     pub fn magnitude(&mut self, least: u64, most: u64) -> u64 {
         let (low, high) = (least.max(1).ilog2(), most.max(1).ilog2());
         let top = 1 << self.between(u64::from(low), u64::from(high));
         (top + self.0.below(top)).clamp(least, most)
     }
 
-    /// True so many times in a thousand.
+    /// Returns true with a probability of `odds` in 1,000.
     pub fn permille(&mut self, odds: u64) -> bool {
         self.0.below(1000) < odds
     }
 
-    /// A waiting time with this mean: the sum of two uniform draws, so that short and long ones are rarer.
+    /// Returns a waiting time with this mean. It is the sum of two uniform draws, so very short and
+    /// very long times are rare.
     pub fn around(&mut self, mean: u64) -> u64 {
         self.0.below(mean + 1) + self.0.below(mean + 1)
     }

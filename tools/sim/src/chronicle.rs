@@ -1,8 +1,11 @@
-//! Every applied entry of every group, with the state hash after it, as recorded from the first replica; all others must
-//! match.
+//! The applied log, which records every applied entry of every group and the state hash after it.
 //!
-//! - Every process of every replica applies entries once and in order, recoveries included.
-//! - At one index all replicas apply the same command, answer it with the same bytes and have the same digest.
+//! The first replica that applies an entry records it, and all other replicas must match the
+//! record.
+//!
+//! - Every process applies a replica's entries once and in order, also during recovery.
+//! - At the same index, all replicas apply the same command, reply with the same bytes and have the
+//!   same digest.
 
 mod watched;
 
@@ -21,70 +24,73 @@ use crate::verdict::{Broken, Scope};
 pub struct Applied {
     /// The leader's wall clock.
     pub time: u64,
-    /// What to do.
+    /// The operation number.
     pub operation: u8,
     /// The request's body.
     pub payload: Vec<u8>,
-    /// The client.
+    /// The id of the client that sent the command.
     pub client: u128,
     /// The level of the state machine.
     pub level: u8,
     /// The reply's hash.
     pub reply: u64,
-    /// The state hash afterwards.
+    /// The state hash after the command.
     pub digest: u128,
-    /// When the first replica applied it, on the world's clock.
+    /// The simulated time at which the first replica applied the command.
     pub seen_at: u64,
 }
 
 #[derive(Debug, Default)]
 struct Inner {
     groups: BTreeMap<Scope, BTreeMap<u64, Applied>>,
-    /// Bytes of all commands of a group.
+    /// The total size of each group's commands.
     agreed_bytes: BTreeMap<Scope, u64>,
     broken: Option<Broken>,
     applications: u64,
     now: u64,
-    /// Snapshots of the older program that the newer one read, and of the newer one that the older one refused.
+    /// The number of old snapshots that the newer version read, and of new snapshots that the older
+    /// version refused.
     met: [u64; 2],
 }
 
-/// All groups of all clusters; clones share it.
+/// The applied log of all groups of all clusters. Clones share the same log.
 #[derive(Clone, Debug, Default)]
 pub struct Chronicle(Rc<RefCell<Inner>>);
 
 impl Chronicle {
-    /// The first contradiction, once.
+    /// Returns and clears the first violation that was found.
     #[must_use]
     pub fn take_broken(&self) -> Option<Broken> {
         self.0.borrow_mut().broken.take()
     }
 
-    /// The world's clock shows this.
+    /// Sets the simulated time that is recorded with new entries.
     pub(crate) fn is_now(&self, now: u64) {
         self.0.borrow_mut().now = now;
     }
 
-    /// How often an entry was applied, by any replica.
+    /// Returns how often entries were applied, summed over all replicas.
     #[must_use]
     pub fn applications(&self) -> u64 {
         self.0.borrow().applications
     }
 
-    /// How often the newer program read a snapshot of the older one, and the older one refused one of the newer.
+    /// Returns how often the newer version read an old snapshot, and how often the older version
+    /// refused a new one.
     #[must_use]
     pub fn met(&self) -> [u64; 2] {
         self.0.borrow().met
     }
 
-    /// Bytes of all commands that a group agreed on, as far as any replica applied them.
+    /// Returns the total size of the group's commands that any replica has applied.
     #[must_use]
     pub fn agreed_bytes(&self, scope: Scope) -> u64 {
         let inner = self.0.borrow();
         inner.agreed_bytes.get(&scope).copied().unwrap_or_default()
     }
 
-    /// Forgets the entries that a cluster applied after this time, because it was put back to then.
+    /// Forgets the entries that a cluster applied from this time on, because it was restored from a
+    /// copy made at that time.
     pub(crate) fn forget_since(&self, cluster: usize, since: u64) {
         let groups = &mut self.0.borrow_mut().groups;
         for (_, group) in groups
@@ -103,7 +109,7 @@ impl Chronicle {
         }
     }
 
-    /// Reads the history of every group.
+    /// Calls `look` with the applied entries of all groups, by group and index.
     pub fn read<T>(&self, look: impl FnOnce(&BTreeMap<Scope, BTreeMap<u64, Applied>>) -> T) -> T {
         look(&self.0.borrow().groups)
     }

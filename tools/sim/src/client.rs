@@ -1,9 +1,11 @@
-//! A client: sends one request at a time, over real sessions, and repeats it with the same bytes at another node if there
-//! is no answer.
+//! A simulated client, which sends one request at a time over the production session protocol.
 //!
-//! - An attempt without an answer, or with "another node leads", may have been carried out: a request counts as refused
-//!   only if every attempt was.
-//! - Answers to earlier attempts of the same request count; answers to requests that timed out do not.
+//! If no answer arrives, the client repeats the request with the same bytes at another node.
+//!
+//! - An attempt that got no answer, or the answer "not leader" or "unavailable", may still have
+//!   been applied. A request counts as refused only if every attempt was definitely refused.
+//! - A late answer to an earlier attempt of the current request counts. Answers to requests that
+//!   have timed out are ignored.
 
 use std::collections::BTreeMap;
 
@@ -28,72 +30,74 @@ use crate::verdict::Scope;
 use crate::workloads::RequestSource;
 
 const MILLISECOND: u64 = 1_000_000;
-/// Timeout of an attempt.
+/// The timeout of one attempt.
 const ATTEMPT_NS: u64 = 1_200 * MILLISECOND;
-/// Timeout of a request.
+/// The timeout of a request, over all its attempts.
 const PATIENCE_NS: u64 = 15_000 * MILLISECOND;
-/// The same in another region.
+/// The timeout of a request to a remote region.
 const PATIENCE_ABROAD_NS: u64 = 3_000 * MILLISECOND;
-/// Attempts after which a write does without its demand: a node may be gone for good.
+/// The number of attempts after which a write drops its durability option, because a required node
+/// may be permanently gone.
 const DEMANDING_ATTEMPTS: u64 = 3;
-/// After a refusal, before the next attempt.
+/// The pause between a refusal and the next attempt.
 const PAUSE_NS: u64 = 20 * MILLISECOND;
 
 /// A client's configuration.
 #[derive(Clone, Debug)]
 pub struct ClientSetup {
-    /// Its number among all clients.
+    /// The client's number among all clients.
     pub number: usize,
-    /// Its cluster's number, for the handshake.
+    /// The id of the client's cluster, for the handshake.
     pub cluster_id: u64,
-    /// Its place in the network.
+    /// The client's endpoint in the network.
     pub place: Place,
-    /// Its machine.
+    /// The machine on which the client runs.
     pub machine: Machine,
     /// The cluster's nodes, in order of their ids.
     pub nodes: Vec<Machine>,
-    /// Cores of each.
+    /// The number of cores of each node.
     pub cores: u16,
     /// Mean time between an answer and the next request.
     pub think_ns: u64,
-    /// The round trips of its map may be long: added to every time limit.
+    /// Extra time that is added to the timeouts, because round trips on a map may be long.
     pub slack_ns: u64,
-    /// How often, in permille, it uses a random node although it knows the leader.
+    /// The share of attempts that go to a random node although the leader is known, in permille.
     pub roaming_permille: u64,
-    /// Requests of all clients together at most.
+    /// The maximum number of requests of all clients together.
     pub requests_max: u64,
-    /// Sends everything twice.
+    /// True if the client sends every request twice.
     pub stutters: bool,
 }
 
-/// One per client.
+/// A simulated client with at most one request in flight.
 #[derive(Debug)]
 pub struct Client {
     setup: ClientSetup,
     network: Network,
     chance: Chance,
     pool: Pool,
-    /// Where requests come from.
+    /// The generator of the client's requests.
     pub workload: RequestSource,
-    /// By cluster, node and core.
+    /// The open connections, by cluster, node and core.
     wires: BTreeMap<(usize, usize, u16), Wire>,
     leaders: BTreeMap<Scope, usize>,
     /// The nodes of all clusters, if they are regions.
     pub(crate) regions: Vec<Vec<Machine>>,
-    /// Draws its demands, if it makes any.
+    /// The random stream for consistency options, if the client uses them.
     pub(crate) demands: Option<Chance>,
-    /// The demand that the last answer claims to meet, until it is judged.
+    /// The consistency option that the last answer claims to meet. It is kept until it has been
+    /// checked.
     pub(crate) granted: Option<Demand>,
     current: Option<Current>,
     next_at: u64,
     attempts: u64,
-    /// No new requests.
+    /// True if the client generates no new requests.
     pub is_closing: bool,
-    /// Requests never time out.
+    /// True if requests never time out.
     pub is_patient: bool,
-    /// Requests to send first.
+    /// Requests that are sent before any generated ones.
     pub requests: Vec<Request>,
-    /// How it is just now.
+    /// The current load phase.
     pub mood: Mood,
 }
 
@@ -108,19 +112,19 @@ struct Current {
     request: Request,
     demand: Option<Demand>,
     asked_at: u64,
-    /// First and last attempt's id.
+    /// The ids of the first and the latest attempt.
     attempts: (u64, u64),
     /// The node of the present attempt.
     node: Option<usize>,
-    /// The request of the last attempt is on the wire.
+    /// True if the latest attempt has been sent.
     is_sent: bool,
     until: u64,
-    /// Some attempt may have happened.
+    /// True if some attempt may have been applied.
     is_unclear: bool,
 }
 
 impl Client {
-    /// A client that begins at `now`.
+    /// Creates a client that sends its first request at `now`.
     #[must_use]
     pub fn new(
         setup: ClientSetup,
@@ -151,7 +155,7 @@ impl Client {
         }
     }
 
-    /// The request that waits for an answer.
+    /// Returns the request that is waiting for an answer.
     #[must_use]
     pub fn waits_for(&self) -> Option<&Request> {
         self.current.as_ref().map(|current| &current.request)
@@ -288,8 +292,9 @@ impl Client {
             self.leaders.remove(&scope);
             let (is_once, is_sent) = (current.request.is_once, current.is_sent);
             let core = self.core_of(scope.group);
-            // Sometimes the connection is kept, and its answer comes late. One that never opened may be dead: the
-            // simulated network resets a forgotten stream only when something is written to it.
+            // Sometimes the connection is kept, and its answer comes late. One that never opened
+            // may be dead: the simulated network resets a forgotten stream only when something is
+            // written to it.
             if (self.chance.permille(600) || !is_sent)
                 && let Some(wire) = self.wires.remove(&(scope.cluster, node, core))
             {
@@ -310,7 +315,7 @@ impl Client {
         }
     }
 
-    /// Until the next request.
+    /// Returns the think time before the next request.
     fn pause(&mut self) -> u64 {
         let think_ns = match self.mood {
             Mood::Rush => self.setup.think_ns / 50,
@@ -367,7 +372,8 @@ impl Client {
         });
     }
 
-    /// Reads of any age get a bound, half of the others ask a quorum, and some writes want more copies.
+    /// Chooses a consistency option for a request. Most local reads get a staleness bound, half of
+    /// the other reads become quorum reads, and some writes require more copies.
     fn demand(&mut self, request: &Request) -> Option<Demand> {
         let chance = self
             .demands
@@ -417,7 +423,7 @@ impl Client {
             current.attempts.1 = self.attempts;
             current.node = Some(node);
             current.is_sent = false;
-            // Connecting and asking are three round trips.
+            // Connecting and sending the request take three round trips.
             let way_ns = self.network.link(self.setup.machine, nodes[node]).delay_ns;
             current.until = now + ATTEMPT_NS + (2 * self.setup.slack_ns).max(6 * way_ns);
             history.attempts += 1;
@@ -461,7 +467,7 @@ impl Client {
     }
 }
 
-/// Whether this refusal means that nothing was done.
+/// Returns whether this status proves that the request was not applied.
 fn is_clear(status: Status) -> bool {
     !matches!(status, Status::Ok | Status::Unavailable | Status::NotLeader)
 }
@@ -512,7 +518,8 @@ impl Wire {
         }
     }
 
-    /// Moves bytes both ways; false if the connection is over.
+    /// Sends and receives bytes, and collects complete frames. Returns false if the connection has
+    /// ended.
     pub(crate) fn drive(&mut self, network: &Network, now: u64, frames: &mut Vec<Frame>) -> bool {
         self.write(network);
         while network.is_ready(self.end) {

@@ -1,42 +1,43 @@
 //! A node's clocks: a monotonic one with its own speed, and a wall clock that can be set.
 //!
-//! - The monotonic clock starts anywhere, drifts a little, and never goes back, not even at a restart.
+//! - The monotonic clock starts anywhere, drifts a little, and never goes back, not even at a
+//!   restart.
 //! - The wall clock may show anything.
 
 use raft::ids::Time;
 use shard::clock::Clock;
 
-/// What the wall shows at the beginning of the world, nanoseconds since the Unix epoch.
+/// The wall-clock time at the start of a run, in nanoseconds since the Unix epoch.
 pub(crate) const WALL_START_NS: u64 = 1_700_000_000_000_000_000;
 const MILLION: u64 = 1_000_000;
 
-/// One per node.
+/// The monotonic clock and the wall clock of one node.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NodeClock {
-    /// What the monotonic clock shows at the beginning of the world.
+    /// The reading of the monotonic clock at the start of the run.
     pub start_ns: u64,
-    /// How much faster than the world it goes, in millionths.
+    /// The rate at which the monotonic clock gains on simulated time, in parts per million.
     pub fast_ppm: u64,
-    /// What the wall clock is ahead.
+    /// The offset of the wall clock from the true time.
     pub wall_ahead_ns: i64,
 }
 
 impl NodeClock {
-    /// What the monotonic clock shows when the world is at `at`.
+    /// Returns the reading of the monotonic clock at the simulated time `at`.
     #[must_use]
     pub fn local(&self, at: u64) -> u64 {
         let ahead = at / MILLION * self.fast_ppm;
         self.start_ns + at + ahead + at % MILLION * self.fast_ppm / MILLION
     }
 
-    /// The first instant of the world at which the monotonic clock shows `local` or more.
+    /// Returns the earliest simulated time at which the monotonic clock shows at least `local`.
     #[must_use]
     pub fn world(&self, local: u64) -> u64 {
         let since = local.saturating_sub(self.start_ns);
         if since > u64::MAX / 2 {
             return u64::MAX;
         }
-        // The pace is close to the world's: a guess from below, then steps.
+        // The drift is small, so a few steps from a low estimate reach the result.
         let mut at = since - ((since / MILLION + 1) * self.fast_ppm).min(since);
         loop {
             let shown = self.local(at);
@@ -48,18 +49,19 @@ impl NodeClock {
         }
     }
 
-    /// The machine stood still from `since` to `until`, on the world's clock, and its monotonic clock with it.
+    /// Sets both clocks back as if they had stopped between the simulated times `since` and
+    /// `until`.
     pub fn stood_still(&mut self, since: u64, until: u64) {
         let gone = self.local(until) - self.local(since);
         if gone > self.start_ns {
-            // A clock that has just begun cannot be set back further: it continues as if it had not stopped.
+            // The reading cannot become negative, so the clock continues as if it had not stopped.
             return;
         }
         self.start_ns -= gone;
         self.wall_ahead_ns = self.wall_ahead_ns.saturating_sub_unsigned(until - since);
     }
 
-    /// The clock interface of a turn that begins when the world is at `at`.
+    /// Returns the clock for a turn that begins at the simulated time `at`.
     #[must_use]
     pub fn at(&self, at: u64) -> Moment {
         let wall = (WALL_START_NS + at).saturating_add_signed(self.wall_ahead_ns);
@@ -70,8 +72,8 @@ impl NodeClock {
     }
 }
 
-/// Caches the last conversion of a node's time to simulated time: most turns of a core wait for the same heartbeat as the
-/// one before.
+/// Caches the last conversion of a node's time to simulated time: most turns of a core wait for the
+/// same heartbeat as the one before.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Lookup {
     start_ns: u64,
@@ -80,7 +82,7 @@ pub struct Lookup {
 }
 
 impl Lookup {
-    /// As [`NodeClock::world`].
+    /// Returns the result of [`NodeClock::world`], from the cache if possible.
     pub fn world(&mut self, clock: &NodeClock, local: u64) -> u64 {
         if (self.start_ns, self.local) != (clock.start_ns, local) {
             *self = Self {
@@ -93,7 +95,7 @@ impl Lookup {
     }
 }
 
-/// The clock of one turn: it stands still.
+/// The clock that a core sees during one turn. It does not advance within the turn.
 #[derive(Clone, Copy, Debug)]
 pub struct Moment {
     now: Time,

@@ -1,7 +1,8 @@
-//! Checks timestamps in the ledgers: each created row has its own, above all before it.
+//! Checks that the timestamps of created accounts and transfers are strictly increasing.
 //!
-//! - In the order of the log, strictly, in each ledger of a group and in the group as a whole.
-//! - Imported rows have their own times and are not checked.
+//! - They must increase in log order, both within each ledger of a group and in the group as a
+//!   whole.
+//! - Imported rows have their own timestamps and are not checked.
 
 use std::collections::BTreeMap;
 
@@ -14,15 +15,15 @@ use zerocopy::FromBytes;
 use crate::chronicle::Applied;
 use crate::verdict::{Broken, Scope};
 
-/// The highest timestamps of a group so far, by ledger; 0 means all of them together.
+/// The highest timestamps of a group so far, by ledger. The key 0 stands for the whole group.
 #[derive(Debug, Default)]
 pub(crate) struct Clocks(BTreeMap<u32, u64>);
 
 impl Clocks {
-    /// An entry was applied and answered like this.
+    /// Checks and records the timestamps in the reply to an applied entry.
     ///
     /// # Errors
-    /// The first timestamp that is not above those before.
+    /// Fails on the first timestamp that is not above all earlier ones.
     pub(crate) fn rise(
         &mut self,
         scope: Scope,
@@ -59,7 +60,7 @@ impl Clocks {
             _ => return Ok(()),
         };
         for (own, result) in ledgers.into_iter().zip(results) {
-            // A post or void may omit the ledger: then the group's clock counts.
+            // A post or void may omit the ledger. It is then checked only against the whole group.
             let [own, all] = [own.filter(|ledger| *ledger != 0), own.map(|_| 0)];
             for ledger in own.into_iter().chain(all) {
                 let after = result.timestamp.get();

@@ -1,7 +1,7 @@
-//! Actions of operators during a run: transfers of leadership, changes of members and quorums.
+//! Operator commands during a run: leadership transfers, membership changes and quorum changes.
 //!
-//! - Sent to the leader; a change that the core refuses has no effect.
-//! - At least a majority of the nodes stays voters.
+//! - A command goes to the leader. If Raft refuses it, it has no effect.
+//! - At least a majority of the nodes remain voters.
 
 use net::placement;
 use raft::change::{Change, Transition};
@@ -16,11 +16,13 @@ use crate::faults::Kind;
 use crate::verdict::Scope;
 use crate::world::World;
 
-/// Configurations of a group that may still be in progress somewhere.
+/// The number of recently requested configurations of a group that may still be in force on some
+/// replica.
 const REMEMBERED: usize = 6;
 
 impl World {
-    /// An operator changes one of the groups of this node's cluster; returns whether it was accepted.
+    /// Issues a command of this kind to a random group of the node's cluster. Returns whether the
+    /// leader accepted it.
     pub(crate) fn command(&mut self, kind: Kind, node: usize) -> bool {
         let group = self.dice.below(self.nodes[node].groups);
         let members = self.nodes[node].members.clone();
@@ -62,7 +64,8 @@ impl World {
                 .ok(),
             _ => None,
         };
-        // Changes that would block damaged replicas are not requested.
+        // A change is not requested if the damaged replicas would leave the new configuration
+        // without a quorum.
         if let Some(next) = next {
             if !survives(&next, &damaged) {
                 return false;
@@ -83,7 +86,7 @@ impl World {
         is_granted
     }
 
-    /// The node that leads a group, with the configuration there.
+    /// Returns the node that leads a group, and that node's configuration of the group.
     pub(crate) fn leader_of(&self, scope: Scope) -> Option<(usize, Membership)> {
         let mut members = self
             .nodes
@@ -95,7 +98,7 @@ impl World {
         })
     }
 
-    /// Requests a configuration.
+    /// Records a requested configuration, so that later disk faults leave it a quorum.
     pub(crate) fn grant(&mut self, scope: Scope, next: Membership) {
         let granted = self.granted.entry(scope).or_default();
         granted.push_back(next);
@@ -104,7 +107,7 @@ impl World {
         }
     }
 
-    /// Any sizes that make a quorum system of the voters.
+    /// Returns random election and commit quorum sizes that intersect for these voters.
     pub(crate) fn quorum(&mut self, membership: &Membership) -> Option<Quorum> {
         let voters = membership.quorum().voters();
         let election = voters / 2 + 1 + self.dice.place(voters - voters / 2);
@@ -113,7 +116,8 @@ impl World {
         Quorum::new(voters, election.min(voters), commit, voters).ok()
     }
 
-    /// A voter becomes a learner where enough others vote; learners become voters again, one or all of them.
+    /// Returns a random membership change. It either promotes all learners to voters, or demotes
+    /// `other` to a learner if enough voters remain.
     fn change(&mut self, membership: &Membership, other: NodeId) -> MembershipChange {
         let learners: Vec<NodeId> = membership
             .members()

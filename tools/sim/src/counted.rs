@@ -1,44 +1,44 @@
-//! Counters of a core for rare events, as of the last look.
+//! A sample of a core's counters, from which the simulator detects rare events.
 
 use crate::node::WorldShard;
 
-/// Counters of a core that show rare things.
+/// The counters of a core that reveal rare events.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Counted {
-    /// Reads of the log.
+    /// The number of reads from the log.
     pub reads: u64,
-    /// Corrupt blocks of the log made whole.
+    /// The number of corrupt log blocks that were repaired.
     pub repaired: u64,
-    /// Groups of which something corrupt was covered by a snapshot.
+    /// The number of groups whose corrupt entries were superseded by a snapshot.
     pub covered: u64,
-    /// Segments begun.
+    /// The number of log segments that were started.
     pub segments: u64,
-    /// Appends that found no room.
+    /// The number of appends that were refused because the log was busy.
     pub log_busy: u64,
-    /// Appends and writes that found no space.
+    /// The number of appends and writes that were refused because the disk was full.
     pub storage_full: u64,
-    /// Requests answered "busy".
+    /// The number of requests that were answered with "busy".
     pub busy: u64,
-    /// Peers cut off.
+    /// The number of peers that were disconnected because they did not read.
     pub deaf: u64,
-    /// Leaderships handed over.
+    /// The number of leadership transfers.
     pub transfers: u64,
-    /// Files sealed.
+    /// The number of sealed segments that were written.
     pub sealed: u64,
-    /// Of them, in the place of others.
+    /// The number of sealed segments that replaced other ones.
     pub sealed_anew: u64,
-    /// Receipts applied.
+    /// The number of receipts that were applied.
     pub receipts: u64,
-    /// Tries to store a file that failed.
+    /// The number of failed uploads to the object store.
     pub store_failures: u64,
-    /// Entries of histories read from sealed segments.
+    /// The number of old entries that were served from sealed segments.
     pub from_files: u64,
-    /// Entries of histories read from the object store.
+    /// The number of old entries that were served from the object store.
     pub from_store: u64,
 }
 
 impl Counted {
-    /// Of a core as it is.
+    /// Samples the counters of a shard.
     #[must_use]
     pub fn of(shard: &WorldShard) -> Self {
         let (log, counts) = (shard.log_stats(), shard.counts());

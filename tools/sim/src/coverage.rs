@@ -1,28 +1,30 @@
-//! Which rare things were reached, and together with which faults: blind spots are in what is never tried.
+//! Tracks which rare events a run reached, and under which faults, to reveal blind spots of the
+//! simulator.
 //!
-//! - A point is named where it is reached, by `sometimes!`; all points are in one list, so that one never reached shows.
-//! - A fault counts for a point while it lasts, and for a second after it struck.
+//! - The macro `sometimes!` records that a coverage point was reached. All points are declared in
+//!   one list, so that the report can show those that were never reached.
+//! - A fault counts as active while it lasts, and for at least a second after it was injected.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::faults::Kind;
 
-/// A fault counts for so long after it struck, at least.
+/// The minimum time for which a fault counts as active.
 const ECHO_NS: u64 = 1_000_000_000;
 
 macro_rules! points {
     ($($(#[$doc:meta])* $point:ident $name:literal,)*) => {
-        /// Something that happens rarely.
+        /// A coverage point: a rare event that runs should reach.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Point {
             $($(#[$doc])* $point,)*
         }
 
         impl Point {
-            /// All of them.
+            /// All coverage points.
             pub const ALL: &[Self] = &[$(Self::$point,)*];
 
-            /// In words.
+            /// Returns the point's name in reports.
             #[must_use]
             pub const fn name(self) -> &'static str {
                 match self {
@@ -36,13 +38,13 @@ macro_rules! points {
 points! {
     /// An election was won.
     Elected "elected",
-    /// A leader gave way.
+    /// A leader stepped down.
     Deposed "deposed",
-    /// Entries were cut from a log.
+    /// Entries were truncated from the end of a log.
     Cut "log-cut",
     /// A replica commits entries of an earlier term.
     OldTerm "commits-old-terms",
-    /// A process started with a log that it had to cut.
+    /// A process started with a torn write at the end of its log.
     TornTail "torn-tail",
     /// A process started with uncommitted entries.
     OpenTail "open-tail",
@@ -50,43 +52,43 @@ points! {
     TooFull "too-full-to-start",
     /// A process stopped because its disk failed.
     DiskFailed "disk-failed",
-    /// Entries were read back from the log for a laggard.
+    /// Entries were read back from the log for a lagging follower.
     ReadBack "read-back",
-    /// What was corrupted in a running log was written again where it lies.
+    /// A corrupt block in the log of a running node was repaired in place.
     CorruptionRepaired "corruption-repaired",
-    /// What was corrupted in a running log was covered by a snapshot.
+    /// Corrupt entries in the log of a running node were superseded by a snapshot.
     CorruptionCovered "corruption-covered",
     /// A log began another segment.
     Rotated "rotated",
-    /// The log had no room for what was to be written.
+    /// The log was too busy to accept an append.
     LogBusy "log-busy",
     /// A write was refused because the disk was full.
     StorageFull "storage-full",
     /// A request was answered "busy".
     Busy "busy",
-    /// A peer that did not read was cut off.
+    /// A peer was disconnected because it did not read.
     DeafPeer "deaf-peer",
     /// Leadership was handed over on purpose.
     Transferred "transferred",
     /// A configuration was changed.
     Reconfigured "reconfigured",
-    /// A replica lives in a joint configuration.
+    /// A replica is in a joint configuration.
     Joint "joint",
     /// The outcome of a request was unknown, and it was repeated.
     AskedAgain "asked-again",
     /// A request timed out with an unknown outcome.
     Unknown "unknown-outcome",
-    /// A request that was done before was done again.
+    /// A client repeated a request that had already been acknowledged.
     Repeated "repeated",
     /// A part of a log was sealed.
     Sealed "sealed",
-    /// A sealed segment took the place of others.
+    /// A sealed segment replaced other ones.
     SealedAnew "sealed-anew",
-    /// A log confirmed that a file is in the object store.
+    /// A receipt in the log confirmed that a file is in the object store.
     Stored "stored",
-    /// A file was not stored, for now.
+    /// An upload to the object store failed.
     StoreFailed "store-failed",
-    /// Files of the object store were joined.
+    /// Files in the object store were merged.
     StoreJoined "store-joined",
     /// A client read old entries from sealed segments.
     ToldFromFiles "told-from-files",
@@ -94,46 +96,46 @@ points! {
     ToldFromStore "told-from-store",
     /// A group has the voters that an operator requested, including nodes with new ids.
     Redrawn "voters-redrawn",
-    /// A program read a snapshot that an older one wrote.
+    /// A node read a snapshot that an older version wrote.
     OlderSnapshot "older-snapshot-read",
-    /// A program was given a snapshot that a newer one wrote, and refused it.
+    /// A node refused a snapshot that a newer version wrote.
     NewerSnapshot "newer-snapshot-refused",
-    /// A group is on its way to voters none of which voted before.
+    /// A group is moving to a set of voters that is disjoint from its previous one.
     Moved "group-moved",
     /// A quorum answered a read while its group had no leader.
     ReadWithoutLeader "read-without-leader",
 }
 
-/// Of one run.
+/// The coverage of one run, or of several merged runs.
 #[derive(Clone, Debug, Default)]
 pub struct Coverage {
-    /// How long each kind of fault counts.
+    /// The time until which each kind of fault counts as active.
     until: BTreeMap<Kind, u64>,
     reached: BTreeMap<Point, u64>,
     pairs: BTreeSet<(Point, Kind)>,
 }
 
 impl Coverage {
-    /// A fault strikes, and lasts.
+    /// Records that a fault was injected at `now` and lasts for `lasts_ns`.
     pub fn struck(&mut self, kind: Kind, now: u64, lasts_ns: u64) {
         let until = self.until.entry(kind).or_default();
         *until = (*until).max(now + lasts_ns.max(ECHO_NS));
     }
 
-    /// Until when the last fault of this kind counts.
+    /// Returns the time until which faults of this kind count as active.
     #[must_use]
     pub fn counts_until(&self, kind: Kind) -> Option<u64> {
         self.until.get(&kind).copied()
     }
 
-    /// A point was reached.
+    /// Records that a point was reached, together with the faults that are active.
     pub fn reached(&mut self, point: Point, now: u64) {
         *self.reached.entry(point).or_default() += 1;
         let active = self.until.iter().filter(|(_, until)| **until >= now);
         self.pairs.extend(active.map(|(kind, _)| (point, *kind)));
     }
 
-    /// Takes what another run reached.
+    /// Merges the coverage of another run into this one.
     pub fn join(&mut self, other: &Self) {
         for (point, count) in &other.reached {
             *self.reached.entry(*point).or_default() += count;
@@ -141,13 +143,13 @@ impl Coverage {
         self.pairs.extend(&other.pairs);
     }
 
-    /// How often a point was reached.
+    /// Returns how often a point was reached.
     #[must_use]
     pub fn count(&self, point: Point) -> u64 {
         self.reached.get(&point).copied().unwrap_or(0)
     }
 
-    /// How often each point was reached.
+    /// Returns how often each point was reached, by name.
     #[must_use]
     pub fn counts(&self) -> BTreeMap<&'static str, u64> {
         let count = |point: &Point| self.count(*point);
@@ -157,7 +159,7 @@ impl Coverage {
             .collect()
     }
 
-    /// Pairs of a point and one of these kinds that were never seen together.
+    /// Returns the pairs of a point and one of these fault kinds that never occurred together.
     #[must_use]
     pub fn never(&self, kinds: &[Kind]) -> Vec<(Point, Kind)> {
         let all = Point::ALL
@@ -167,7 +169,8 @@ impl Coverage {
     }
 }
 
-/// Notes that something rare happened: `sometimes!(coverage, Point, now)`, or with a condition in front of `=>`.
+/// Notes that something rare happened: `sometimes!(coverage, Point, now)`, or with a condition in
+/// front of `=>`.
 macro_rules! sometimes {
     ($coverage:expr, $point:ident, $now:expr) => {
         $coverage.reached($crate::coverage::Point::$point, $now)

@@ -1,12 +1,13 @@
 //! Damages the contents of disks, and tracks which nodes are damaged.
 //!
-//! - Only durable data with a later write behind it is damaged: corruption in the very last block looks like an incomplete
-//!   write, and is not injected.
-//! - Only so many members of a group are damaged at a time that the others form every quorum and everything has a good
-//!   copy: so every failure is a bug. A node whose sectors are readable again counts as damaged until all its replicas
-//!   report that they are complete; one whose log keeps the damage counts for ever, since every start finds it again.
-//! - The machine of a damaged disk loses power, so that the next start finds the damage. Silent corruption is left for the
-//!   scrubber, and counts until it is repaired.
+//! - Only durable data that a later write follows is damaged. Corruption in the very last block
+//!   looks like an incomplete write, and is not injected.
+//! - The undamaged members of a group always form every quorum and hold a good copy of everything,
+//!   so every failure is a bug. A node whose sectors are readable again counts as damaged until all
+//!   its replicas report that they are complete. A node whose log keeps the damage counts
+//!   permanently, because every start finds the damage again.
+//! - The machine of a damaged disk loses power, so that the next start finds the damage. Silent
+//!   corruption is left for the scrubber, and counts until it is repaired.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +23,7 @@ use crate::node::Ending;
 use crate::sealed_judges;
 use crate::world::World;
 
-/// What a disk holds: the log's slots, its marks, and the files beside it.
+/// The contents of a disk: the log's segment files, its marks, and the archive's files.
 pub(crate) type Disk = (BTreeMap<u32, Vec<u8>>, Vec<u8>, MemoryStore);
 
 /// A bit that was flipped while the node runs.
@@ -32,7 +33,7 @@ pub(crate) struct Rotting {
     place: usize,
     slot: u32,
     byte: u64,
-    /// The byte since.
+    /// The value of the byte after the flip. Any other value means that it was overwritten.
     value: Option<u8>,
 }
 
@@ -42,15 +43,15 @@ fn byte_of(disk: &MemoryDisk, slot: u32, byte: u64) -> Option<u8> {
     value
 }
 
-/// From this seed on, files are also cut, removed and exchanged in part, and damage is scattered where history is kept. Lower
-/// ones are known for what they find without.
+/// The lowest seed whose runs also truncate, remove and exchange single files, and scatter damage
+/// in clusters that keep their history. Lower seeds keep their recorded runs.
 pub(crate) const PARTIAL_LOSSES: u64 = 6_000_000;
 
-/// Tries to find something on the disk to damage.
+/// The number of attempts to find a write on the disk that may be damaged.
 const TRIES: usize = 8;
 
 impl World {
-    /// A disk of this node is damaged, if the atlas allows it; whether it was.
+    /// Damages one of the node's disks if the cluster can tolerate it. Returns whether it did.
     pub(crate) fn damage(&mut self, kind: Kind, node: usize, lasts: u64) -> bool {
         if !self.may_damage(node) {
             return false;
@@ -104,7 +105,8 @@ impl World {
         true
     }
 
-    /// A bit on a running node's disk is corrupted, if the atlas allows it; whether it did. It is for the scrubber to find.
+    /// Flips a bit on a running node's disk for the scrubber to find, if the cluster can tolerate
+    /// it. Returns whether it did.
     pub(crate) fn corrupt_quietly(&mut self, node: usize) -> bool {
         if !self.nodes[node].is_up() || !self.may_damage(node) {
             return false;
@@ -134,7 +136,7 @@ impl World {
         true
     }
 
-    /// Quiet corruption that was injected is still on the node's disks.
+    /// Returns whether injected silent corruption is still on the node's disks.
     fn is_rotting(&mut self, node: usize) -> bool {
         let nodes = &self.nodes;
         self.rotting.retain(|one| {
@@ -144,7 +146,8 @@ impl World {
         self.rotting.iter().any(|one| one.node == node)
     }
 
-    /// A node's disks are lost, if the atlas allows it; whether they were.
+    /// Replaces a node's disks by empty ones if the cluster can tolerate it. Returns whether it
+    /// did.
     pub(crate) fn lose_disks(&mut self, node: usize) -> bool {
         if !self.may_damage(node) {
             return false;
@@ -157,20 +160,21 @@ impl World {
         true
     }
 
-    /// What a node's disks hold is put aside, to take their place later.
+    /// Copies a node's disks, and schedules their rollback to that copy after `lasts`.
     pub(crate) fn put_aside(&mut self, node: usize, lasts: u64) {
         let (disks, stores) = (&self.nodes[node].disks, &self.nodes[node].stores);
         let copies = disks.iter().zip(stores);
         let copies = copies.map(|(disk, store)| (disk.image(), disk.marks(), store.copy()));
         let number = self.struck;
-        // Their corruption comes back with them, whatever was repaired meanwhile.
+        // The rollback also brings back the corruption in the copy, even if it was repaired
+        // meanwhile.
         let rotting = self.rotting.iter().filter(|one| one.node == node);
         let aside = (copies.collect(), rotting.cloned().collect());
         self.aside.insert(number, aside);
         self.later(lasts, Undo::Exchange(node, number));
     }
 
-    /// A node's disks are put back to what they held, if the atlas allows it.
+    /// Rolls a node's disks back to the copy with this number, if the cluster can tolerate it.
     pub(crate) fn exchange(&mut self, node: usize, number: u64) {
         let Some((disks, rotting)) = self.aside.remove(&number) else {
             return;
@@ -182,7 +186,8 @@ impl World {
         }
     }
 
-    /// The end of a log of this node becomes zeros, is cut off, or goes with its file, if the atlas allows it; whether it did.
+    /// Zeroes, truncates or deletes the end of one of the node's logs, if the cluster can tolerate
+    /// it. Returns whether it did.
     pub(crate) fn erase_end(&mut self, node: usize) -> bool {
         if !self.may_damage(node) {
             return false;
@@ -195,7 +200,8 @@ impl World {
         };
         let (is_marked, outlives_power) = disk.is_marked(slot, offset);
         if !is_marked {
-            // A loss of power took the marks, too: this looks as if it had never been written.
+            // The marks do not cover this write, for example after a power loss, so the node could
+            // not detect that it is missing.
             return false;
         }
         if !outlives_power {
@@ -204,14 +210,14 @@ impl World {
         self.strike(node, Ending::Killed);
         match self.variant(3) {
             0 => disk.edit(slot, |bytes| bytes[offset as usize..].fill(0)),
-            // As a folder presents a file that is too short.
+            // This is how the file device presents a file that is too short.
             1 => disk.edit(slot, |bytes| bytes[offset as usize..].fill(UNREADABLE)),
             _ => disk.remove(slot),
         }
         true
     }
 
-    /// What a node's logs hold is put aside, to take their place later.
+    /// Copies a node's logs, and schedules their rollback to that copy after `lasts`.
     pub(crate) fn put_log_aside(&mut self, node: usize, lasts: u64) {
         let log = |disk: &MemoryDisk| (disk.image(), disk.newest_birth());
         let logs = self.nodes[node].disks.iter().map(log);
@@ -219,7 +225,7 @@ impl World {
         self.later(lasts, Undo::PutBack(node, logs));
     }
 
-    /// A node's logs hold again what they held once, if the atlas allows it.
+    /// Rolls a node's logs back to an earlier copy, if the cluster can tolerate it.
     pub(crate) fn put_log_back(&mut self, node: usize, logs: Vec<(Slots, u64)>) {
         if !self.nodes[node].is_up() || !self.may_damage(node) {
             return;
@@ -231,7 +237,8 @@ impl World {
         }
     }
 
-    /// Ends the process; what its disk promised is not checked at the restart. Its log reports the loss at every start.
+    /// Ends the process and marks the node as permanently damaged, because its log reports the loss
+    /// at every start. The durability check at the restart is skipped.
     pub(crate) fn strike(&mut self, node: usize, ending: Ending) {
         self.suspects.insert(node);
         self.scarred.insert(node);
@@ -242,7 +249,8 @@ impl World {
         }
     }
 
-    /// Whether this node's knowledge of a loss is only in its marks, which a power failure would delete, too.
+    /// Returns whether only the node's marks record that it lost data. A power failure would delete
+    /// that record too.
     pub(crate) fn hangs_on_marks(&mut self, node: usize) -> bool {
         if self.remembering.contains(&node) && self.is_whole(node) {
             self.remembering.remove(&node);
@@ -250,7 +258,8 @@ impl World {
         self.remembering.contains(&node)
     }
 
-    /// Which of so many forms a loss takes; 0 is the plain one.
+    /// Chooses one of `forms` variants of a data loss. Variant 0 is the basic one, which low seeds
+    /// always get.
     fn variant(&mut self, forms: usize) -> usize {
         match self.plan.seed {
             ..PARTIAL_LOSSES => 0,
@@ -258,8 +267,8 @@ impl World {
         }
     }
 
-    /// Replaces the disks of the node's machine, without telling the node: all of them, those of one core, or only what lies
-    /// beside one log.
+    /// Replaces a node's data without notifying the node: all its disks, the disk of one core, or
+    /// only the archive files of one core.
     fn give(&mut self, node: usize, disks: Vec<Disk>) {
         self.suspects.insert(node);
         self.judges.excuse(node);
@@ -285,7 +294,8 @@ impl World {
         }
     }
 
-    /// A good copy of everything stays in the cluster, whatever happens to this node's disk.
+    /// Returns whether the cluster keeps its quorums and a good copy of everything if this node's
+    /// disk is damaged.
     pub(crate) fn may_damage(&mut self, node: usize) -> bool {
         self.clear_suspects();
         if self.scattered.contains(&self.nodes[node].cluster) || !self.keeps_the_past_without(node)
@@ -299,7 +309,8 @@ impl World {
         let cluster = self.nodes[node].cluster;
         let mut damaged = self.damaged_of(cluster);
         damaged.push(self.nodes[node].id);
-        // While no node runs, the voters are unknown: at most a minority, whatever the configuration.
+        // The voters are unknown while no node runs, so at most a minority is damaged in any
+        // configuration.
         if 2 * damaged.len() >= self.nodes[node].founders {
             return false;
         }
@@ -307,7 +318,8 @@ impl World {
             .all(|membership| survives(membership, &damaged))
     }
 
-    /// The configurations that may be in force in a cluster: those that replicas know, and those that were asked for lately.
+    /// Returns the configurations that may be in force in a cluster: those that replicas know, and
+    /// those that were requested recently.
     pub(crate) fn configurations(&self, cluster: usize) -> impl Iterator<Item = &Membership> {
         let nodes = self.nodes_of(cluster).into_iter();
         let cores = nodes.flat_map(|node| &node.cores);
@@ -321,8 +333,8 @@ impl World {
             .chain(self.rosters.goals(cluster))
     }
 
-    /// Whether other running nodes, or the object store, have all truncated entries. A node with a new disk is no copy of
-    /// the history before it has fetched it.
+    /// Returns whether other running nodes or the object store have all truncated entries. A node
+    /// with a new disk does not count as a copy until it has fetched the history.
     fn keeps_the_past_without(&self, node: usize) -> bool {
         if self.plan.history.is_none() {
             return true;
@@ -332,7 +344,7 @@ impl World {
         !others.is_empty() && sealed_judges::within_reach(&others, true).is_ok()
     }
 
-    /// Nodes of a cluster that may lack what was on their disks.
+    /// Returns the nodes of a cluster that may have lost data.
     pub(crate) fn damaged_of(&self, cluster: usize) -> Vec<NodeId> {
         let nodes = self.suspects.iter().map(|node| &self.nodes[*node]);
         nodes
@@ -341,7 +353,8 @@ impl World {
             .collect()
     }
 
-    /// Whether all its replicas report that they have recovered what they may have lost.
+    /// Returns whether the node runs and all its replicas report that they have recovered any lost
+    /// data.
     pub(crate) fn is_whole(&self, node: usize) -> bool {
         let node = &self.nodes[node];
         let replicas = node.cores.iter().flat_map(|core| core.shard.replicas());
@@ -354,7 +367,8 @@ impl World {
     }
 }
 
-/// A configuration outlives this damage: whole voters are enough for everything, and every commit has a whole copy.
+/// Returns whether a configuration tolerates damage on these nodes. The undamaged voters must form
+/// all quorums, and every committed entry must have an undamaged copy.
 pub(crate) fn survives(membership: &Membership, damaged: &[NodeId]) -> bool {
     let is_whole = |node: NodeId| !damaged.contains(&node);
     let hit = damaged.iter().filter(|node| membership.is_voter(**node));

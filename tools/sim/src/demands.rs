@@ -1,6 +1,7 @@
-//! The judges of requests with a demand: a read is never older than asked, and a write has its copies when it is answered.
+//! Checks requests with a consistency option: a read is never staler than requested, and a write
+//! has the requested copies when it is answered.
 //!
-//! - Quorum reads stand in for linearizable ones, and have their judges.
+//! Quorum reads must be linearizable, so the linearizability check covers them.
 
 use net::demand::{Demand, Durability, Freshness};
 use raft::config::Damage;
@@ -14,7 +15,8 @@ use crate::machine::Workload;
 use crate::verdict::Broken;
 use crate::world::World;
 
-/// From this seed on clients of the ledger make demands, too. Lower ones are known for what they find without.
+/// The lowest seed in which clients of the ledger also use consistency options. Lower seeds keep
+/// their recorded runs.
 pub const DEMANDING: u64 = 4_000_000;
 
 impl World {
@@ -29,7 +31,8 @@ impl World {
         }
     }
 
-    /// Judges the answer that this client has just got, if it was to a demand.
+    /// Checks the answer that this client has just received, if the request had a consistency
+    /// option.
     pub(crate) fn judge_demand(&mut self, client: usize) -> Result<(), Broken> {
         match self.clients[client]
             .granted
@@ -54,7 +57,8 @@ impl World {
     fn is_within(&self, read: &Done, age_ms: u32) -> Result<(), Broken> {
         let (scope, index) = (read.request.scope, read.index);
         let age = u64::from(age_ms) * 1_000_000;
-        // A clock that stood still takes a state from before for younger than it is; twice the age allows for its drift.
+        // A node whose clock was frozen underestimates the age of its state, so reads shortly after
+        // a freeze are exempt. The factor of two allows for clock drift.
         let thawed = self.coverage.counts_until(Kind::Freeze);
         if thawed.is_some_and(|thawed| read.asked_at <= thawed + 2 * age) {
             return Ok(());

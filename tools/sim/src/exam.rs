@@ -1,13 +1,16 @@
-//! The exam of the simulator itself: known-bad variants, each of which some seed must catch; and harmless ones, which none
-//! may.
+//! The exam, which tests the simulator's checkers by mutation testing.
 //!
-//! - What is planted from outside (disks, machines, clients) is always there; faults of the code under test only with the
-//!   feature `mutants`.
-//! - Every candidate names the seeds that are known to catch it; more are tried behind them.
-//! - Three profiles make the schedules likely in which a fault shows; a seed's remainder by three chooses. Seeds from
-//!   [`MOVING`] on are of two more, in which configurations change without a pause; those from [`LOSING`] on of another, in which
-//!   disks forget, and those from [`CLOCKS`] on of one in which clocks are set wrong. Seeds from
-//!   [`actions::FIRST_SEED`] on have one of the operator's actions each, which their remainder chooses.
+//! Some seed must catch each planted bug, and no seed may report a harmless variation.
+//!
+//! - Bugs in simulated disks, state machine wrappers and clients are always available. Bugs in the
+//!   production code need the feature `mutants`.
+//! - Every candidate lists the seeds that are known to catch it. Further seeds are tried after
+//!   those.
+//! - The seed selects a fault profile that makes certain bugs likely to show. Low seeds choose
+//!   among three profiles by their remainder. Seeds from [`MOVING`] on change configurations
+//!   constantly, seeds from [`LOSING`] on make disks lose data, and seeds from [`CLOCKS`] on set
+//!   clocks wrong. Seeds from [`actions::FIRST_SEED`] on each have one operator action, which their
+//!   remainder chooses.
 
 use crate::actions::{self, Action};
 use crate::chronicle::Flaw;
@@ -20,48 +23,49 @@ use crate::verdict::Broken;
 
 const SECOND: u64 = 1_000_000_000;
 
-/// From this seed on configurations change without a pause: of members under new ids, and of quorum sizes.
+/// The first seed of the profile in which members and quorum sizes change constantly.
 pub const MOVING: u64 = 1_000_000;
 
-/// From this seed on disks are exchanged, put back to what they held earlier, and lose their ends.
+/// The first seed of the profile in which disks are replaced or rolled back, and logs lose their
+/// ends.
 pub const LOSING: u64 = 2_000_000;
 
-/// From this seed on nothing but clocks goes wrong.
+/// The first seed of the profile in which only clocks fail.
 pub const CLOCKS: u64 = 3_000_000;
 
-/// A candidate.
+/// A bug, or a harmless variation, that the exam plants.
 #[derive(Clone, Debug)]
 pub struct Candidate {
-    /// What it does.
+    /// The name, which describes the behaviour.
     pub name: &'static str,
-    /// How it is planted.
+    /// The settings that plant it.
     pub planted: Planted,
-    /// Seeds that are known to catch it; they come first.
+    /// The seeds that are known to catch the bug. They are tried first.
     pub seeds: &'static [u64],
-    /// It has no effect, and no seed may find one.
+    /// True if the variation is harmless, so that no seed may report a violation.
     pub is_harmless: bool,
 }
 
-/// How a candidate did.
+/// The result of the exam for one candidate.
 #[derive(Clone, Debug)]
 pub struct Mark {
     /// The planted bug.
     pub candidate: Candidate,
-    /// Seeds that were run.
+    /// The number of seeds that were run.
     pub seeds: u64,
-    /// What gave it away, and with which seed.
+    /// The seed that caught the candidate, and the violation that it reported.
     pub verdict: Option<(u64, Broken)>,
 }
 
 impl Mark {
-    /// The simulator did what it is for.
+    /// Returns whether a bug was caught, or a harmless variation was not reported.
     #[must_use]
     pub fn is_passed(&self) -> bool {
         self.verdict.is_none() == self.candidate.is_harmless
     }
 }
 
-/// All planted bugs of the exam.
+/// Returns all candidates of the exam.
 #[must_use]
 pub fn candidates() -> Vec<Candidate> {
     let flawed = |name, flaw, seeds| Candidate {
@@ -103,7 +107,7 @@ pub fn candidates() -> Vec<Candidate> {
                 stutter: true,
                 ..Planted::default()
             },
-            // Seeds that catch others must not do so by themselves.
+            // These seeds catch other candidates, and must not fail without a bug.
             seeds: &[
                 2, 5, 85, 1_000_005, 1_000_093, 2_000_000, 2_000_001, 2_000_002,
             ],
@@ -114,8 +118,9 @@ pub fn candidates() -> Vec<Candidate> {
     all
 }
 
-/// The run of the exam for a seed: in turn all kinds of faults as the seed draws them, a storm of what opens narrow
-/// windows, and one kind alone with restless clients.
+/// Returns the configuration that the exam runs for a seed. Low seeds rotate through three
+/// profiles: a random subset of all faults, a storm of crashes and partitions, and a single kind of
+/// fault with clients that often pick a random node.
 #[must_use]
 pub fn question(seed: u64, planted: Planted) -> Asked {
     if seed >= stack::FIRST_SEED {
@@ -162,11 +167,12 @@ pub fn question(seed: u64, planted: Planted) -> Asked {
     }
 }
 
-/// One action of an operator, among the faults of the kind that it comes with.
+/// Returns a configuration with one operator action and the kind of fault that enables it.
 fn acting(seed: u64, settled: Asked) -> Asked {
     let action = Action::ALL[((seed - actions::FIRST_SEED) % Action::ALL.len() as u64) as usize];
-    // Most faults are mild, so that the cluster is well enough for the action. A new leader would
-    // announce a level that is missing.
+    // Most faults are mild, so that the cluster is healthy enough for the action. Replacing disks
+    // gets no leadership transfers, because a new leader would announce a missing level and hide
+    // the bug.
     let mut faults = match action {
         Action::ReplaceDisks => vec![Kind::SlowDisk; 5],
         _ => vec![Kind::Transfer; 5],
@@ -183,7 +189,8 @@ fn acting(seed: u64, settled: Asked) -> Asked {
     }
 }
 
-/// Everything that makes a node forget what it promised, between crashes and cuts.
+/// Returns a configuration with every fault that makes a node lose durable state, plus crashes and
+/// partitions.
 fn losing(seed: u64, settled: Asked) -> Asked {
     let mut faults = vec![
         Kind::EmptyDisk,
@@ -248,8 +255,9 @@ fn settled(seed: u64, planted: Planted) -> Asked {
     }
 }
 
-/// Runs the known seeds, then others of each kind of question, those like the known ones first, until the candidate is caught;
-/// at most so many of each kind. Harmless ones run a tenth of them.
+/// Runs seeds until the candidate is caught. The known seeds come first, then up to `others_max`
+/// seeds of each profile, starting with the profile of the known seeds. A harmless candidate gets a
+/// tenth as many further seeds.
 #[must_use]
 pub fn sit(candidate: Candidate, others_max: u64) -> Mark {
     let others_max = if candidate.is_harmless {
@@ -262,7 +270,8 @@ pub fn sit(candidate: Candidate, others_max: u64) -> Mark {
     let mut kinds = [0, MOVING, LOSING, CLOCKS];
     let first = candidate.seeds.first().copied().unwrap_or(0);
     kinds.sort_by_key(|&kind| !(kind..kind + MOVING).contains(&first));
-    // Only the worlds with actions, or with the production stack, reach the faults that belong to them.
+    // Only the worlds with actions, or with the production stack, reach the faults that belong to
+    // them.
     let own = [stack::FIRST_SEED, actions::FIRST_SEED].into_iter();
     let kinds = own
         .filter(|kind| (*kind..kind + MOVING).contains(&first))

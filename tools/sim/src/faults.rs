@@ -1,7 +1,8 @@
-//! The faults: what can fail, what fails in a run, and how it is repaired.
+//! The kinds of fault, the choice of kinds for a run, and the actions that end a fault.
 //!
-//! - Only faults that must be survived: every failing run is a bug.
-//! - Swarm testing: the seed decides which kinds are on, and how often they strike.
+//! - Only faults that Quorate must survive are injected, so every failing run is a bug.
+//! - The simulator uses swarm testing: the seed decides which kinds are enabled and how often they
+//!   occur.
 
 use std::collections::BTreeMap;
 
@@ -13,17 +14,17 @@ const MILLISECOND: u64 = 1_000_000;
 
 macro_rules! kinds {
     ($($(#[$doc:meta])* $kind:ident $name:literal,)*) => {
-        /// A way of going wrong.
+        /// A kind of fault.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Kind {
             $($(#[$doc])* $kind,)*
         }
 
         impl Kind {
-            /// All of them.
+            /// All kinds of fault.
             pub const ALL: &[Self] = &[$(Self::$kind,)*];
 
-            /// Its name on the command line.
+            /// Returns the kind's name on the command line.
             #[must_use]
             pub const fn name(self) -> &'static str {
                 match self {
@@ -35,21 +36,23 @@ macro_rules! kinds {
 }
 
 kinds! {
-    /// A process is killed; its machine keeps running, and with it the writes handed to the disk.
+    /// A process is killed. Its machine keeps running, so writes that were submitted to the disk
+    /// complete.
     Crash "crash",
-    /// A machine loses its power: writes in flight are torn, lost or reordered, streams end without a word.
+    /// A machine loses power. Writes in flight are torn, lost or reordered, and its peers are not
+    /// notified that their connections have ended.
     Power "power",
     /// All machines of a cluster lose their power at once.
     Blackout "blackout",
-    /// A process stands still for a while, its clocks do not.
+    /// A process is suspended for a while, and its clocks keep running.
     Pause "pause",
-    /// A machine's cores take long for everything.
+    /// Every turn of a machine's cores takes longer.
     SlowCore "slow-core",
-    /// A wall clock steps, forth or back.
+    /// A wall clock jumps forward or backward.
     ClockStep "clock-step",
-    /// A wall clock jumps forth and back, again and again.
+    /// A wall clock jumps forward and backward repeatedly.
     Strobe "strobe",
-    /// A machine stands still with all its clocks, as a virtual one does that is moved.
+    /// A machine and all its clocks stop for a while, as during the migration of a virtual machine.
     Freeze "freeze",
     /// A cluster's clients send requests without pauses.
     Rush "rush",
@@ -65,43 +68,44 @@ kinds! {
     OneWay "one-way",
     /// Two nodes are disconnected from each other; all others reach both.
     Bridge "bridge",
-    /// No node receives messages of one node, which still receives some.
+    /// All messages from one node to its peers are blocked, while it still receives from some of
+    /// them.
     Mute "mute",
-    /// A link comes and goes.
+    /// A link is cut and restored repeatedly.
     Flap "flap",
     /// A node's links become slow.
     Clog "clog",
     /// A node's links become slow one after the other, and fast again in another order.
     Swizzle "swizzle",
-    /// A node's links carry few bytes per second.
+    /// A node's links have little bandwidth.
     Narrow "narrow",
     /// One end of a stream is gone, and the other does not notice.
     HalfOpen "half-open",
     /// Connections are reset, frames torn in the middle.
     Reset "reset",
-    /// Bits are flipped behind right checksums of the network.
+    /// Bits are flipped in transit, and TCP's checksum does not detect it.
     Flip "flip",
     /// A disk becomes slow.
     SlowDisk "slow-disk",
-    /// A disk stands still for a while.
+    /// A disk completes no operation for a while.
     StallDisk "stall-disk",
-    /// A write fails for good: the node stops.
+    /// A write fails with an I/O error, which stops the node.
     Eio "eio",
     /// A disk is full for a while.
     Full "full",
-    /// A bit of something durable is corrupted, and shows when the log is read again.
+    /// A bit of durable log data is flipped, and the node finds it at its next start.
     Corruption "corruption",
-    /// Something durable turns out never to have been written.
+    /// A write that the disk acknowledged is lost.
     LostWrite "lost-write",
-    /// A durable write turns out to lie where another one should.
+    /// A write that the disk acknowledged lands at the offset of another write.
     Misdirected "misdirected",
     /// A part of a disk is unreadable for a while.
     BadSector "bad-sector",
     /// Reads of a part of a disk return its earlier contents for a while.
     StaleRead "stale-read",
-    /// A node's disks are replaced by empty ones, without telling it.
+    /// A node's disks are replaced by empty ones, and the node is not notified.
     EmptyDisk "empty-disk",
-    /// A node's disks are restored to an earlier state, without telling it.
+    /// A node's disks are rolled back to an earlier state, and the node is not notified.
     OldImage "old-image",
     /// Leadership of a group is handed over.
     Transfer "transfer",
@@ -109,38 +113,44 @@ kinds! {
     Quorums "quorums",
     /// A member of a group becomes a learner, or a voter again.
     Members "members",
-    /// The object store is busy: it refuses, and nothing was done.
+    /// The object store refuses requests as busy, without executing them.
     StoreBusy "store-busy",
-    /// The object store takes long for everything.
+    /// The object store answers slowly.
     StoreSlow "store-slow",
     /// Reads of the object store return fewer bytes than requested, or wrong ones.
     StoreShort "store-short",
-    /// Listings of the object store are those of a while ago.
+    /// The object store returns outdated listings.
     StoreStale "store-stale",
-    /// A bit of something durable is corrupted while the node runs, and reads its log again.
+    /// A bit of durable log data is flipped while the node keeps running, for the scrubber to find.
     QuietCorruption "quiet-corruption",
-    /// Answers of the object store are lost, also those of conditional writes: the operation was done, or was not.
+    /// Answers of the object store are lost, including those of conditional writes. The operation
+    /// may or may not have been executed.
     StoreMute "store-mute",
     /// A node under a new id joins all groups of its cluster.
     AddNode "add-node",
-    /// A node leaves all groups of its cluster for good; its machine stops and restarts with its old disk.
+    /// A node leaves all groups of its cluster permanently. Its machine stops, and restarts with
+    /// its old disk.
     RemoveNode "remove-node",
-    /// A node under a new id takes the place of another one in all groups, in one joint change each.
+    /// A node with a new id replaces another one in all groups, by one joint-consensus change in
+    /// each.
     ReplaceNode "replace-node",
-    /// A whole group moves to other nodes of its cluster, as far as there are any that never left it.
+    /// A group moves to other nodes of its cluster, as far as there are nodes that were never
+    /// removed from it.
     MoveGroup "move-group",
-    /// A node's program is exchanged for a newer one, which writes snapshots in another version than the one before.
+    /// A node is upgraded to a version that writes snapshots in a newer format.
     Upgrade "upgrade",
-    /// The end of a log becomes zeros, is cut off, or goes with its file, while its node is down.
+    /// The end of a log is zeroed, truncated or deleted while its node is down.
     ErasedEnd "erased-end",
-    /// The files of a log are put back to what they held a while ago, and nothing else is.
+    /// The segment files of a log are rolled back to an earlier state, while all other files stay
+    /// current.
     OldLog "old-log",
-    /// All nodes of a cluster die, and each finds other entries of its groups damaged: every entry keeps a good copy.
+    /// All nodes of a cluster die, and each finds different log entries damaged. Every entry keeps
+    /// a good copy.
     Scattered "scattered",
 }
 
 impl Kind {
-    /// Nodes come and go under new ids: worlds with these kinds have spare nodes.
+    /// Returns whether this kind adds or removes nodes. Worlds with such kinds have spare nodes.
     #[must_use]
     pub const fn is_of_nodes(self) -> bool {
         matches!(
@@ -149,7 +159,7 @@ impl Kind {
         )
     }
 
-    /// All kinds for clusters in which nodes and programs stay the same.
+    /// Returns all kinds except those that add, remove or upgrade nodes.
     #[must_use]
     pub fn of_settled_clusters() -> Vec<Self> {
         let kinds = Self::ALL.iter().copied();
@@ -157,7 +167,7 @@ impl Kind {
         kinds.filter(settled).collect()
     }
 
-    /// It is the object store that goes wrong.
+    /// Returns whether this kind affects the object store.
     #[must_use]
     pub const fn is_of_store(self) -> bool {
         matches!(
@@ -174,71 +184,74 @@ impl Kind {
 /// The bytes of a log's files.
 pub type Slots = BTreeMap<u32, Vec<u8>>;
 
-/// What puts something right again.
+/// A scheduled action that ends a fault or performs its next step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Undo {
     /// Starts the process of a node.
     Restart(usize),
-    /// Cores of a node are fast again.
+    /// Restores the normal speed of a node's cores.
     Hurry(usize),
-    /// These directions work again.
+    /// Reconnects these directed links.
     Heal(Vec<(Machine, Machine)>),
-    /// A link changes between cut and whole, so many times more.
+    /// Cuts or restores the link between two machines. The number counts the remaining changes.
     Flap(Machine, Machine, u64),
-    /// These directions are fast again.
+    /// Removes the extra delay of these directed links.
     Unclog(Vec<(Machine, Machine)>),
-    /// No more torn streams or flipped bits between these.
+    /// Stops resetting connections and flipping bits on these directed links.
     Calm(Vec<(Machine, Machine)>),
-    /// A disk is fast again.
+    /// Restores the normal latency of a node's disks.
     Spin(usize),
-    /// A held disk continues.
+    /// Lets a node's stalled disks continue.
     Release(usize),
-    /// A disk has room again.
+    /// Gives a node's full disks free space again.
     Free(usize),
-    /// A disk can be read again.
+    /// Makes the reads of a node's disks work again.
     Read(usize),
-    /// A direction becomes slow by so much.
+    /// Adds this delay in nanoseconds to a directed link.
     Clog((Machine, Machine), u64),
-    /// These directions carry as much as before.
+    /// Removes the bandwidth limit of these directed links.
     Widen(Vec<(Machine, Machine)>),
-    /// A wall clock is set forth or back by so much, so many times more.
+    /// Steps a node's wall clock by this many nanoseconds. The last number counts the remaining
+    /// steps.
     Strobe(usize, i64, u64),
-    /// A machine that stopped at this time continues.
+    /// Resumes a machine that was frozen at this time.
     Thaw(usize, u64),
-    /// The disks of a node are exchanged for those put aside under this number.
+    /// Rolls a node's disks back to the copy with this number.
     Exchange(usize, u64),
-    /// The logs of a node hold again what they held once.
+    /// Rolls a node's logs back to these contents.
     PutBack(usize, Vec<(Slots, u64)>),
-    /// A cluster's clients are as usual again.
+    /// Returns a cluster's clients to their usual load.
     Ease(usize),
-    /// The object store of a cluster is well again in this respect.
+    /// Ends this kind of fault in a cluster's object store.
     Store(usize, Kind),
 }
 
-/// In so many runs of a thousand, where it is allowed.
+/// The share of runs that enable silent corruption if it is allowed, in permille.
 const ODDS_OF_QUIET_CORRUPTION: u64 = 200;
 
-/// In so many runs of a thousand each, where they are allowed.
+/// The share of runs that enable each of `ErasedEnd`, `OldLog` and `Scattered` if it is allowed, in
+/// permille.
 const ODDS_OF_LOSS: u64 = 300;
 
-/// Which faults a run has.
+/// The kinds, frequency and duration of the faults in one run.
 #[derive(Clone, Debug)]
 pub struct Swarm {
-    /// The kinds that are on.
+    /// The enabled kinds.
     pub kinds: Vec<Kind>,
     /// Mean time between two faults.
     pub gap_ns: u64,
-    /// How long a fault lasts: from, to.
+    /// The minimum and maximum duration of a fault.
     pub lasts_ns: (u64, u64),
 }
 
 impl Swarm {
-    /// Draws which of the allowed kinds are on.
+    /// Chooses from the seed which of the allowed kinds are enabled.
     #[must_use]
     pub fn draw(allowed: &[Kind], seed: u64) -> Self {
         let mut chance = Chance::named(seed, "swarm");
         let odds = chance.pick(&[150, 400, 700]);
-        // Drawn apart: the seeds from before it was there are worth something as they are.
+        // Some kinds use a separate random stream, so that they do not change the other choices of
+        // recorded seeds.
         let mut apart = Chance::named(seed, "quiet rot");
         let mut kinds: Vec<Kind> = allowed
             .iter()
@@ -262,10 +275,11 @@ impl Swarm {
     }
 }
 
-/// Reads a list of kinds: `all`, `settled` (all but those of nodes and programs that come and go), `none`, or names with commas.
+/// Parses a list of kinds: `all`, `settled` (all except those that add, remove or upgrade nodes),
+/// `none`, or comma-separated names.
 ///
 /// # Errors
-/// The name that is no kind.
+/// Fails if a name is not a kind of fault.
 pub fn parse(list: &str) -> Result<Vec<Kind>, String> {
     match list {
         "all" => Ok(Kind::ALL.to_vec()),

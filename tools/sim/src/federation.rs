@@ -1,6 +1,8 @@
-//! The clusters of a map as regions that pay each other; the global ones decide.
+//! Turns the clusters of a map into regions that pay each other, with the global clusters as
+//! decision clusters.
 //!
-//! - Requests to another region pass the rules of production's peering port. Its threads and TLS are not simulated.
+//! Requests to another region pass through the production peering policy. The threads and TLS of
+//! the peering port are not simulated.
 
 use std::ops::Range;
 
@@ -12,22 +14,23 @@ use transaction::{Ask, address};
 use crate::atlas::{CLUSTER_NODES, GLOBAL_CLUSTERS};
 use crate::verdict::Scope;
 
-/// Groups of a region that others pay to.
+/// The number of groups in a region that have accounts open to other regions.
 const PAID_GROUPS: u64 = 4;
-/// Accounts of such a group that others may debit: one that lends, and one with a limit.
+/// The number of accounts in such a group that other regions may debit: one that lends, and one
+/// with a limit.
 const OPEN_ACCOUNTS: u64 = 2;
 
-/// The id of a group's account.
+/// Returns the id of a group's account with this number.
 pub(crate) fn account_id(group: u64, number: u64) -> u128 {
     u128::from(group + 1) << 64 | u128::from(number + 1)
 }
 
-/// A group as chains over regions name it.
+/// Returns the address by which cross-region transactions name a group.
 pub(crate) fn address_of(cluster: usize, group: u64) -> u64 {
     address::of(cluster as u64 + 1, group)
 }
 
-/// The group that an address means in this cluster.
+/// Returns the group that an address names. An address without a cluster refers to `home`.
 pub(crate) fn scope_of(address: u64, home: usize) -> Scope {
     let cluster = (address::cluster(address) as usize).checked_sub(1);
     Scope {
@@ -40,13 +43,14 @@ pub(crate) fn scope_of(address: u64, home: usize) -> Scope {
 #[derive(Debug)]
 pub(crate) struct Federation {
     pub(crate) map: Regions,
-    /// The clusters that decide; those before keep ledgers.
+    /// The indexes of the decision clusters. The clusters before them keep ledgers.
     pub(crate) deciders: Range<usize>,
     groups: u64,
 }
 
 impl Federation {
-    /// `None` for one cluster, and for more than a map may have.
+    /// Builds the map of regions. Returns `None` for a single cluster, and for more clusters than a
+    /// map allows.
     pub(crate) fn new(clusters: usize, groups: u64) -> Option<Self> {
         let keepers = if clusters > CLUSTER_NODES {
             clusters - GLOBAL_CLUSTERS
@@ -101,7 +105,8 @@ impl Federation {
         }
     }
 
-    /// What the other region's peering port makes of a request, and whether that region decides; `None` if it stays at home.
+    /// Returns the remote peering policy's results for a request, and whether that region is a
+    /// decision cluster. Returns `None` for a local request.
     pub(crate) fn border(&self, from: usize, ask: &Ask) -> Option<(Vec<Verdict>, bool)> {
         let to = Some(scope_of(ask.group, from)).filter(|to| to.cluster != from)?;
         let border = Border {

@@ -1,9 +1,11 @@
-//! The judges at the end: what the clients saw, held against what the groups agreed on.
+//! The final checks, which compare what the clients saw with what the groups committed.
 //!
-//! - The agreed history is done again on an empty ledger: state hashes and answers must come out the same, byte for byte.
-//!   The product names the index of every answer, so no search is needed.
-//! - An operation takes effect between its first attempt and its answer: its index is beyond every index that was
-//!   acknowledged before it began.
+//! - The committed log is replayed on an empty state machine. State hashes and replies must come
+//!   out the same, byte for byte. Every reply names its log index, so linearizability can be
+//!   checked without a search.
+//! - An operation takes effect between its first attempt and its answer. A write's index is
+//!   therefore above every index that was acknowledged before the write began, and a read's index
+//!   is at least as high.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,10 +31,10 @@ use crate::reckoning;
 use crate::told;
 use crate::verdict::{Broken, Scope};
 
-/// Everything that can be judged without looking at the nodes.
+/// Runs all checks that need only the applied log and the clients' history.
 ///
 /// # Errors
-/// The first promise that was not kept.
+/// Returns the first violation.
 pub fn judge(model: Model, chronicle: &Chronicle, history: &History) -> Result<(), Broken> {
     let mut done: BTreeMap<Scope, Vec<&Done>> = BTreeMap::new();
     for one in &history.done {
@@ -59,7 +61,8 @@ pub fn judge(model: Model, chronicle: &Chronicle, history: &History) -> Result<(
     })
 }
 
-/// The history from the beginning gives the same states.
+/// Replays a group's log from the beginning, checks that it gives the same states and replies, and
+/// returns the resulting state machine.
 fn redo(model: Model, scope: Scope, group: &BTreeMap<u64, Applied>) -> Result<Machine, Broken> {
     let mut machine = Machine::new(model, scope.group);
     let (mut reply, mut clocks) = (Vec::new(), Clocks::default());
@@ -106,7 +109,7 @@ fn apply(machine: &mut Machine, index: u64, applied: &Applied, reply: &mut Vec<u
     machine.apply(asker, command, reply);
 }
 
-/// Every answer is what the history gives at its index.
+/// Checks that every answer equals what the replayed log gives at the answer's index.
 fn answers(
     model: Model,
     scope: Scope,
@@ -166,7 +169,8 @@ fn answers(
     Ok(())
 }
 
-/// The order of the history agrees with the clients' time.
+/// Checks that the log order of linearizable requests agrees with their real-time order at the
+/// clients.
 fn real_time(scope: Scope, done: &[&Done]) -> Result<(), Broken> {
     let orders = |done: &&&Done| done.request.consistency == Consistency::Linearizable;
     let mut begun: Vec<&Done> = done.iter().filter(orders).copied().collect();
@@ -197,13 +201,14 @@ fn real_time(scope: Scope, done: &[&Done]) -> Result<(), Broken> {
     Ok(())
 }
 
-/// What was refused by every attempt did not happen.
+/// Checks that a request was not applied if every attempt was refused.
 fn refusals(
     groups: &BTreeMap<Scope, BTreeMap<u64, Applied>>,
     history: &History,
 ) -> Result<(), Broken> {
     for request in history.refused.iter().map(|refused| &refused.request) {
-        // Only transfers carry ids of their own; accounts are opened by many.
+        // Only transfers have a body that identifies the request. Many clients create the same
+        // accounts.
         if request.operation != operation::CREATE_TRANSFERS {
             continue;
         }
@@ -226,10 +231,11 @@ fn refusals(
     Ok(())
 }
 
-/// Every transfer that was acknowledged is in this ledger, once, as it was acknowledged; and the books balance.
+/// Checks that the ledger balances, and that it holds every acknowledged transfer exactly once and
+/// unchanged.
 ///
 /// # Errors
-/// The first that is not.
+/// Returns the first violation.
 pub fn books(scope: Scope, node: usize, ledger: &Ledger, history: &History) -> Result<(), Broken> {
     if !ledger.audit().conserves() {
         return Err(Broken::NotConserved { scope, node });
@@ -263,7 +269,8 @@ pub fn books(scope: Scope, node: usize, ledger: &Ledger, history: &History) -> R
             let mut found = Vec::new();
             ledger.query(operation::LOOKUP_TRANSFERS, asked.id.as_bytes(), &mut found);
             let status = result.transfer_status();
-            // A repeated chain fails, because it exists.
+            // When an existing linked chain is repeated, its other events fail with this status
+            // although they exist.
             if status == Some(CreateTransferStatus::LinkedEventFailed) {
                 continue;
             }

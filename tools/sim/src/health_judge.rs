@@ -1,10 +1,11 @@
-//! Checks that health is truthful: while `status` says healthy or `/ready` says 200, writes succeed.
+//! Checks that health reports are truthful: while `status` says healthy or `/ready` answers 200,
+//! writes succeed.
 //!
-//! - The verdicts are those of production, made by `admin` from the cores' own pages and reports.
-//! - The writes are those of the clients. A write counts while its client has unimpaired links to
-//!   all nodes, and it ends when its group applies any command.
-//! - No verdict can be instant. One may be wrong for twice the time after which a replica reports a
-//!   stall, and two seconds more: 8 s, unless the election timeout exceeds a second.
+//! - The production code in `admin` computes the reports from the cores' own status pages.
+//! - The writes are those of the clients. A write counts as waiting while its client has unimpaired
+//!   links to all nodes, and until its group applies any command.
+//! - A report cannot react instantly. It may be wrong for twice the time after which a replica
+//!   reports a stall, plus two seconds. That is 8 s, unless the election timeout exceeds a second.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +24,7 @@ const SECOND: u64 = 1_000_000_000;
 /// The time for which a cluster must have been healthy before its groups must have their level.
 const LEVEL_NS: u64 = 2 * SECOND;
 
-/// The verdicts so far. There is one per world.
+/// The health reports so far and the writes that are waiting. There is one per world.
 #[derive(Default)]
 pub(crate) struct HealthJudge {
     next_at: u64,
@@ -31,7 +32,8 @@ pub(crate) struct HealthJudge {
     ports: BTreeMap<usize, Port>,
     /// The time since which each cluster has been healthy without a break.
     healthy_since: BTreeMap<usize, u64>,
-    /// The writes that wait, by client and group: since when, and the group's progress at that time.
+    /// The writes that wait, by client and group: since when, and the group's progress at that
+    /// time.
     waiting: BTreeMap<(usize, Scope), (u64, u64)>,
 }
 
@@ -50,7 +52,7 @@ impl HealthJudge {
 }
 
 impl World {
-    /// Follows the waiting writes, and compares them with the verdicts once a second.
+    /// Tracks the waiting writes, and compares them with the health reports once a second.
     pub(crate) fn judge_health(&mut self) -> Result<(), Broken> {
         self.follow_writes();
         if self.now < self.actions.health.next_at {
@@ -89,7 +91,7 @@ impl World {
         self.judge_levels()
     }
 
-    /// Returns whether `status` said healthy at the last look.
+    /// Returns whether `status` said healthy at the last check.
     pub(crate) fn has_been_healthy(&self, cluster: usize) -> bool {
         self.actions.health.healthy_since.contains_key(&cluster)
     }
@@ -180,8 +182,8 @@ impl World {
         )
     }
 
-    /// Checks that no group exceeds the level of its founding without an order, and that the state
-    /// machines of a healthy cluster have that level.
+    /// Checks that no group exceeds the level with which it was founded, and that the state
+    /// machines of a healthy cluster have reached that level.
     fn judge_levels(&self) -> Result<(), Broken> {
         let founded = self.founding_level();
         for node in &self.nodes {

@@ -1,29 +1,30 @@
-//! The clients' view: every request with its outcome, for the checks at the end.
+//! The clients' history, which records every request and its outcome for the final checks.
 //!
-//! - A request is done, refused for good, or unknown; unknown ones may or may not have happened.
-//! - Times are simulated time: one clock for all clients.
+//! - A request is answered, definitely refused, or unknown. An unknown request may or may not have
+//!   been applied.
+//! - All times are simulated time, which is the same for all clients.
 
 use bytes::Bytes;
 use net::request::Consistency;
 
 use crate::verdict::Scope;
 
-/// A request.
+/// A request that a workload has generated.
 #[derive(Clone, Debug)]
 pub struct Request {
-    /// Unique in the run.
+    /// A number that is unique within the run.
     pub number: u64,
-    /// The group that it is for.
+    /// The group that the request is for.
     pub scope: Scope,
-    /// What to do.
+    /// The operation number.
     pub operation: u8,
-    /// The body.
+    /// The request's body.
     pub payload: Bytes,
-    /// How fresh a read must be.
+    /// The consistency that a read requires.
     pub consistency: Consistency,
-    /// It is sent once: a refusal or a timeout ends it.
+    /// True if the request is not retried after a refusal or a timeout.
     pub is_once: bool,
-    /// It was done before, by the same bytes.
+    /// True if the request repeats an acknowledged one byte for byte.
     pub is_repeat: bool,
 }
 
@@ -32,15 +33,15 @@ pub struct Request {
 pub struct Done {
     /// The request.
     pub request: Request,
-    /// Which client.
+    /// The number of the client.
     pub client: usize,
-    /// When it was first sent.
+    /// The time of the first attempt.
     pub asked_at: u64,
-    /// When the answer was there.
+    /// The time at which the answer arrived.
     pub answered_at: u64,
-    /// The index that the answer names.
+    /// The log index at which the request took effect, as the answer names it.
     pub index: u64,
-    /// The answer.
+    /// The body of the answer.
     pub reply: Bytes,
 }
 
@@ -49,32 +50,32 @@ pub struct Done {
 pub struct GivenUp {
     /// The request.
     pub request: Request,
-    /// Which client.
+    /// The number of the client.
     pub client: usize,
-    /// When it was first sent.
+    /// The time of the first attempt.
     pub asked_at: u64,
-    /// When it ended.
+    /// The time at which the client gave up.
     pub at: u64,
 }
 
 /// Everything that clients saw.
 #[derive(Debug, Default)]
 pub struct History {
-    /// Answered, in the order of the answers.
+    /// The answered requests, in the order of their answers.
     pub done: Vec<Done>,
-    /// Refused for good: no attempt can have been carried out.
+    /// The refused requests, of which no attempt can have been applied.
     pub refused: Vec<GivenUp>,
-    /// Timed out, with attempts of unknown outcome.
+    /// The abandoned requests, of which some attempt may have been applied.
     pub unknown: Vec<GivenUp>,
-    /// Attempts that were made.
+    /// The number of attempts.
     pub attempts: u64,
-    /// Requests that were begun.
+    /// The number of requests that were started.
     pub begun: u64,
-    /// Requests that were repeated although some attempt may have been carried out.
+    /// The number of retries that followed an attempt with an unknown outcome.
     pub asked_again: u64,
-    /// Requests that were answered and had been done before.
+    /// The number of answered requests that repeated an acknowledged one.
     pub repeated: u64,
-    /// Attempts that were not answered in time.
+    /// The number of attempts that timed out.
     pub timeouts: u64,
     /// The longest time from a first attempt to the answer.
     pub longest_ns: u64,

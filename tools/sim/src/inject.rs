@@ -13,7 +13,7 @@ use crate::world::World;
 const MILLISECOND: u64 = 1_000_000;
 
 impl World {
-    /// A fault of this kind strikes somewhere; false if it finds nothing that it may strike.
+    /// Injects a fault of this kind at a random node. Returns false if nothing was injected.
     pub(crate) fn inject(&mut self, kind: Kind) -> bool {
         let node = self.dice.place(self.nodes.len());
         let (least, most) = self.plan.swarm.lasts_ns;
@@ -40,7 +40,8 @@ impl World {
             Kind::Partition | Kind::Isolate | Kind::OneWay | Kind::Bridge | Kind::Mute => {
                 let pairs = self.sever(kind, node);
                 self.cut(&pairs);
-                // A node that is not heard is replaced only after an election timeout.
+                // The fault must outlast an election timeout, or a muted leader would not be
+                // replaced.
                 let least = u64::from(kind == Kind::Mute) * 2 * self.nodes[node].election_ns;
                 let lasts = lasts.max(least);
                 self.later(lasts, Undo::Heal(pairs));
@@ -60,7 +61,8 @@ impl World {
             }
             Kind::Freeze => {
                 self.nodes[node].frozen_at = Some(self.now);
-                // Clocks are not read before they are repaired.
+                // The pause outlasts the freeze, so the node cannot read its clocks before they are
+                // set back.
                 self.pause(node, lasts + 1);
                 self.later(lasts, Undo::Thaw(node, self.now));
             }
@@ -76,7 +78,8 @@ impl World {
             Kind::EmptyDisk => return self.lose_disks(node),
             Kind::ErasedEnd => return self.erase_end(node),
             Kind::Scattered => return self.scatter(node),
-            // These two strike when they are put back.
+            // These two faults only take a copy here. They count as injected when the copy is
+            // restored.
             Kind::OldLog => {
                 self.put_log_aside(node, lasts);
                 return false;
@@ -99,7 +102,8 @@ impl World {
         true
     }
 
-    /// The object store of a node's cluster goes wrong for a while; false where there is none.
+    /// Injects a fault into the object store of a node's cluster. Returns false if the cluster has
+    /// none.
     fn fail_store(&mut self, kind: Kind, node: usize, lasts: u64) -> bool {
         let cluster = self.nodes[node].cluster;
         let Some(object_store) = &self.nodes[node].object_store else {
@@ -118,7 +122,8 @@ impl World {
         self.nodes[node].clock_wrong_at = self.nodes[node].clock_wrong_at.min(self.now);
     }
 
-    /// Connections are torn once, or for a while torn or damaged now and then.
+    /// Resets a node's connections to one peer, or makes its links reset connections or flip bits
+    /// at random for a while.
     fn disturb(&mut self, kind: Kind, node: usize, lasts: u64) {
         let other = self.peer_of(node);
         if kind == Kind::Reset && self.dice.permille(500) {
@@ -169,7 +174,7 @@ impl World {
         }
     }
 
-    /// Puts something right.
+    /// Performs a scheduled action that ends or continues a fault.
     pub(crate) fn undo(&mut self, undo: Undo) -> Result<(), Broken> {
         match undo {
             Undo::Restart(node) => self.start(node)?,
@@ -226,10 +231,10 @@ impl World {
         Ok(())
     }
 
-    /// Everything is put right at once, and nothing goes wrong any more.
+    /// Ends all faults, restarts all nodes, and stops injecting new faults.
     ///
     /// # Errors
-    /// If a process cannot be started.
+    /// Fails if a process cannot be started.
     pub fn calm(&mut self) -> Result<(), Broken> {
         self.is_calm = true;
         for node in 0..self.nodes.len() {
@@ -258,7 +263,8 @@ impl World {
         Ok(())
     }
 
-    /// The node's process ends, and its next one is that of the newer program; false if this one is already.
+    /// Ends the node's process so that it restarts with the newer version. Returns false if it
+    /// already runs that version.
     fn upgrade(&mut self, node: usize) -> bool {
         let is_older = std::mem::take(&mut self.nodes[node].is_older);
         if is_older {
@@ -272,7 +278,8 @@ impl World {
         *until = (*until).max(self.now + lasts);
     }
 
-    /// The machine continues; its clocks show the time at which it stopped, unless its process was restarted meanwhile.
+    /// Resumes a frozen machine. Its clocks show the time at which it stopped, unless its process
+    /// was restarted meanwhile.
     fn thaw(&mut self, node: usize, since: u64) {
         let machine = &mut self.nodes[node];
         if machine.frozen_at != Some(since) {
@@ -323,7 +330,7 @@ impl World {
         }
     }
 
-    /// Another node of the same cluster.
+    /// Returns a random other node of the same cluster.
     pub(crate) fn peer_of(&mut self, node: usize) -> Machine {
         let others: Vec<Machine> = self.nodes[node]
             .members
@@ -338,7 +345,7 @@ impl World {
         }
     }
 
-    /// The directions between a node and all others of its cluster.
+    /// Returns the directed links between a node and all other nodes and clients of its cluster.
     pub(crate) fn all_of(&self, node: usize) -> Vec<(Machine, Machine)> {
         let others = self.nodes[node]
             .members
@@ -356,7 +363,7 @@ impl World {
         first..first + self.plan.clients
     }
 
-    /// The directions that a cut of this kind around `node` takes away.
+    /// Returns the directed links that a partition of this kind around `node` cuts.
     fn sever(&mut self, kind: Kind, node: usize) -> Vec<(Machine, Machine)> {
         let members = self.nodes[node].members.clone();
         match kind {

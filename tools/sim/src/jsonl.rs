@@ -1,15 +1,18 @@
-//! Histories as JSON lines, for external checkers: one line per call and per return, in the order of the clients' time.
+//! Writes client histories as JSON lines for external consistency checkers.
+//!
+//! There is one line for each call and each return, ordered by simulated time:
 //!
 //! ```text
 //! {"index":0,"time":12,"process":3,"type":"invoke","f":"txn","key":null,"value":[["append",7,21]]}
 //! {"index":1,"time":19,"process":3,"type":"ok","f":"txn","key":null,"value":[["append",7,21]]}
 //! ```
 //!
-//! - `append` and `set` are transactions of one operation; `register` reads, writes, and compares and sets; `bank` names
-//!   its transfers.
-//! - A process has one operation in flight; after an unknown outcome (`info`) its number is not used again.
+//! - The workloads `append` and `set` give transactions of one operation. `register` gives reads,
+//!   writes and compare-and-sets, and `bank` lists its transfers.
+//! - A process has one operation in flight. After an unknown outcome (`info`), its number is not
+//!   used again.
 //! - Repetitions of completed requests are left out, because they have no effect.
-//! - The key of an object is its group's number times 2^32, plus its own.
+//! - The key of an object is its group's number times 2^32, plus its key within the group.
 
 use ledger::instruction::operation;
 use ledger::status::CreateResult;
@@ -33,11 +36,11 @@ struct Line {
     value: Value,
 }
 
-/// The history, one JSON document a line.
+/// Returns the history with one JSON document per line.
 #[must_use]
 pub fn lines(history: &History) -> String {
     let mut all: Vec<Line> = Vec::new();
-    // Local reads guarantee nothing in real time.
+    // Local reads are left out, because they may be stale.
     let ordered = |done: &&Done| {
         done.request.consistency == Consistency::Linearizable && !done.request.is_repeat
     };
@@ -89,7 +92,8 @@ pub fn lines(history: &History) -> String {
     text
 }
 
-/// A compare-and-set that did not fit is a definite failure.
+/// Returns whether the request is a compare-and-set whose comparison failed, which is a definite
+/// failure.
 fn is_refusal(request: &Request, reply: &[u8]) -> bool {
     request.operation == objects::CAS && objects::numbers(reply).as_deref() == Some(&[0])
 }
@@ -116,7 +120,7 @@ fn pair(
     }
 }
 
-/// The request, or its result.
+/// Returns the fields `f`, `key` and `value` for a call, or for its return if a reply is given.
 fn words(request: &Request, reply: Option<&[u8]>) -> (&'static str, Value, Value) {
     let Some(wish) = Wish::decode(&request.payload).filter(|_| request.operation >= objects::READ)
     else {

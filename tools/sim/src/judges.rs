@@ -1,8 +1,11 @@
-//! Checks after every turn: indexes, terms, leaders, commit indexes and queues; and, less often, all logs.
+//! Checks Raft's invariants while a run is in progress.
 //!
-//! - After a turn only the replicas that the shard reports as touched are checked. A few times per simulated second all
-//!   others are, which must not have changed; then whole logs are compared, too.
-//! - After a restart a replica still has everything that it knew to be durable: term, vote and entries.
+//! - After every turn, the indexes, terms, votes and roles of the replicas that the shard reports
+//!   as touched are checked.
+//! - A few times per simulated second, all other replicas are checked to be unchanged, and complete
+//!   logs are compared.
+//! - After a restart, a replica must still have everything that it knew to be durable: its term,
+//!   vote and entries.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,47 +22,48 @@ use crate::seen::Seen;
 use crate::trace::{Trace, What, Who};
 use crate::verdict::{Broken, Scope};
 
-/// One per run.
+/// The state of the Raft checks. There is one per run.
 #[derive(Debug, Default)]
 pub struct Judges {
     groups: BTreeMap<Scope, Group>,
-    /// By node and group.
+    /// The last observed state of each replica, by node and group.
     seen: Vec<Vec<Seen>>,
     kept: BTreeMap<(usize, u64), Kept>,
-    /// Elections won.
+    /// The number of elections that were won.
     pub elections: u64,
-    /// Groups whose logs are compared at once, because the invariants must see every leader.
+    /// Groups with a new leader. Their logs are compared at once, because the invariants must see
+    /// every leader.
     pub elected: Vec<Scope>,
 }
 
 #[derive(Debug, Default)]
 struct Group {
     leaders: BTreeMap<u64, NodeId>,
-    /// Term of every entry ever seen committed.
+    /// The term of every entry that was ever seen committed, by index.
     committed: Vec<u64>,
     invariants: RaftInvariants,
-    /// Nodes that have been members by their own logs.
+    /// The nodes whose own logs have listed them as members.
     have_learned: BTreeSet<NodeId>,
 }
 
-/// A node's replicas, for the checks.
+/// Identifies the node and core whose replicas are being checked.
 #[derive(Clone, Copy, Debug)]
 pub struct Judged {
-    /// Its number in the world.
+    /// The node's number among all nodes of the run.
     pub node: usize,
-    /// Its cluster.
+    /// The index of the node's cluster.
     pub cluster: usize,
-    /// Its id there.
+    /// The node's id within its cluster.
     pub id: NodeId,
-    /// The core.
+    /// The number of the core.
     pub core: u16,
 }
 
 impl Judges {
-    /// A node's process was restarted with these replicas.
+    /// Checks the replicas with which a node's process has restarted.
     ///
     /// # Errors
-    /// If one of them lacks something that it knew to be durable.
+    /// Fails if a replica lacks something that it knew to be durable.
     pub fn restarted<'a, M: 'a>(
         &mut self,
         judged: Judged,
@@ -75,13 +79,15 @@ impl Judges {
                     group,
                 };
                 let raft = &replica.raft;
-                // Every start finds damage that stays on a disk; the lost entries are sent again.
+                // Permanent damage is found again at every start. The leader resends the lost
+                // entries.
                 let is_damaged = is_scarred && raft.damage() != Damage::None;
                 let group = self.groups.get(&scope);
                 let committed = group.map_or(&[][..], |group| group.committed.as_slice());
                 let is_excused = is_damaged || kept.is_replaced(committed, raft);
                 if is_damaged && raft.damage() == Damage::Votes {
-                    // It reports that it may have forgotten its votes, and does not vote until its group has confirmed it.
+                    // The replica reports that it may have lost its votes, and does not vote until
+                    // its group has confirmed it.
                     continue;
                 }
                 let node = judged.node;
@@ -98,7 +104,8 @@ impl Judges {
         Ok(())
     }
 
-    /// What a node's disk held is lost by a fault.
+    /// Exempts a node from the durability check at its next start, because a fault has destroyed
+    /// data on its disk.
     pub fn excuse(&mut self, node: usize) {
         self.kept.retain(|(kept, _), _| *kept != node);
     }
@@ -131,10 +138,10 @@ impl Judges {
         &mut seen[at]
     }
 
-    /// All replicas of a core are as they were when they were last touched.
+    /// Checks that no replica of a core has changed since the shard last reported it as touched.
     ///
     /// # Errors
-    /// If one of them is not.
+    /// Fails if a replica has changed.
     pub fn at_rest<M>(&mut self, judged: Judged, replicas: &[Replica<M>]) -> Result<(), Broken> {
         for replica in replicas {
             let group = replica.group.0;
@@ -151,10 +158,10 @@ impl Judges {
         Ok(())
     }
 
-    /// A core took a turn, in which these replicas were touched.
+    /// Checks the replicas that a core touched in its last turn.
     ///
     /// # Errors
-    /// The first promise that it broke.
+    /// Returns the first violation.
     pub fn turned<'a, M: 'a>(
         &mut self,
         judged: Judged,
@@ -216,7 +223,8 @@ impl Judges {
         }
         let from = was.commit.max(raft.first_index().0.saturating_sub(1));
         if is.role == Role::Leader && was.term == is.term && was.commit < is.commit {
-            // Raft paper, 5.4.2: only entries of its own term are committed by counting.
+            // A leader commits only entries of its own term by counting replicas (Raft paper,
+            // section 5.4.2).
             let term = raft.term_at(Index(is.commit)).map_or(0, |term| term.0);
             if term != is.term {
                 let (node, index) = (judged.node, is.commit);
@@ -240,7 +248,8 @@ impl Judges {
         Ok(())
     }
 
-    /// On the way to a target, no node gets a vote before the log has reached it.
+    /// Checks that a membership change makes no node a voter before that node has received the log
+    /// as a learner.
     fn voters_have_learned(
         &mut self,
         scope: Scope,
@@ -261,7 +270,7 @@ impl Judges {
         early.map_or(Ok(()), |node| Err(Broken::VotesEarly { scope, id: node.0 }))
     }
 
-    /// A new leader has a quorum of durable votes; no vote may be forgotten by a crash.
+    /// Checks that a new leader has a quorum of durable votes, which no crash can erase.
     fn votes_are_kept(&self, scope: Scope, judged: Judged, raft: &Raft) -> Result<(), Broken> {
         let term = raft.term().0;
         let first = judged.node + 1 - judged.id.0 as usize;
@@ -295,7 +304,7 @@ impl Judges {
     }
 }
 
-/// The rare things that a replica's numbers show.
+/// Records the coverage points that a change in a replica's state reveals.
 fn cover(raft: &Raft, was: Seen, is: Seen, now: u64, coverage: &mut Coverage) {
     if was.term == 0 {
         return;

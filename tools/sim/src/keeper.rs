@@ -1,7 +1,10 @@
-//! The key provider of a cluster's object store; it also checks that no nonce is used twice with one key.
+//! The key provider of a cluster's object store; it also checks that no nonce is used twice with
+//! one key.
 //!
-//! - Keys are derived from the seed; a wrapped key is the key's number, which is useless without the provider.
-//! - An object numbers its chunks from zero, so a key for two different objects would repeat its nonces.
+//! - Keys are derived from the seed; a wrapped key is the key's number, which is useless without
+//!   the provider.
+//! - An object numbers its chunks from zero, so a key for two different objects would repeat its
+//!   nonces.
 
 use std::collections::BTreeMap;
 
@@ -12,17 +15,17 @@ use cold::object::read_head;
 
 use crate::chance::Chance;
 
-/// One per cluster with secrets; it cannot be lost.
+/// The simulated key provider. Each cluster that encrypts its objects has one, and it never fails.
 #[derive(Clone, Debug)]
 pub(crate) struct Keeper {
     seed: u64,
     keys: u64,
-    /// Gives the first key again and again; planted by the exam.
+    /// True if the provider returns the same key every time. The exam plants this bug.
     repeats: bool,
 }
 
 impl Keeper {
-    /// With keys of this seed.
+    /// Creates a provider whose keys are derived from the seed.
     pub(crate) const fn new(seed: u64, repeats: bool) -> Self {
         Self {
             seed,
@@ -40,7 +43,8 @@ impl Keeper {
         DataKey(key)
     }
 
-    /// Of two different objects that are encrypted under one key, the second.
+    /// Looks for two different objects that are encrypted with the same key, and returns the
+    /// second.
     pub(crate) fn repeated<'a>(&self, objects: impl Iterator<Item = &'a Bytes>) -> Option<Segment> {
         let mut keeper = self.clone();
         let mut seen: BTreeMap<[u8; 32], Segment> = BTreeMap::new();
@@ -51,7 +55,8 @@ impl Keeper {
             let Some(Ok(key)) = head.key.map(|wrapped| keeper.open(&wrapped)) else {
                 continue;
             };
-            // The same file stored twice under one key is the same bytes twice.
+            // Storing the same file twice under one key is safe, because the ciphertext is
+            // identical.
             let known = *seen.entry(key.0).or_insert(head.segment);
             if (known.hash, known.copy) != (head.segment.hash, head.segment.copy) {
                 return Some(head.segment);

@@ -6,7 +6,7 @@ use raft::raft::Raft;
 
 use crate::seen::Seen;
 
-/// What one replica knew.
+/// The state that one replica knew to be durable.
 #[derive(Debug, Default)]
 pub(crate) struct Kept {
     pub(crate) term: u64,
@@ -15,14 +15,16 @@ pub(crate) struct Kept {
     last: (u64, u64),
     /// The durable entries beyond its commit index: the first one's index, and the terms of all.
     open: (u64, Vec<u64>),
-    /// Its votes were lost with its disk, and its group has not confirmed yet that it may vote again.
+    /// True if the replica lost its votes with its disk, and its group has not yet confirmed that
+    /// it may vote again.
     pub(crate) has_lost_votes: bool,
 }
 
 impl Kept {
-    /// The replica, as it is now.
+    /// Records the replica's current durable state.
     pub(crate) fn note(&mut self, raft: &Raft, is: Seen) {
-        // What it promised before its votes were lost is not known: it may have been counted since, and is not given again.
+        // A replica that lost its votes does not know whom it voted for. That vote may have been
+        // counted, so the recorded one is kept.
         if raft.damage() == Damage::Votes || raft.is_unconfirmed() {
             self.has_lost_votes = true;
         } else if is.keeps_vote {
@@ -36,8 +38,9 @@ impl Kept {
         terms.extend((*first..=is.durable).map_while(term_at));
     }
 
-    /// A snapshot of committed entries replaced a log that differs (Raft paper, section 7). It may be on the disk before
-    /// the replica knows, and power may fail in between.
+    /// Returns whether a snapshot of committed entries has replaced a conflicting log (Raft paper,
+    /// section 7). The snapshot may be durable before the replica learns that, and power may fail
+    /// in between.
     pub(crate) fn is_replaced(&self, committed: &[u64], raft: &Raft) -> bool {
         let snapshot = raft.first_index().prev();
         let (first, terms) = &self.open;
@@ -50,8 +53,8 @@ impl Kept {
         held.is_some() && held != agreed && agreed == is
     }
 
-    /// Whether the restarted replica has all of it, except entries if their loss is allowed. Otherwise the error says what
-    /// it lacks.
+    /// Checks that the restarted replica has the recorded term and vote, and also the entries
+    /// unless `is_excused`. The error names what is missing, with the old and the new value.
     pub(crate) fn is_in(
         &self,
         raft: &Raft,

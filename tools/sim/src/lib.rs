@@ -1,32 +1,36 @@
-//! Simulates clusters with the real shards: one seed, virtual time, every fault, and checks.
+//! Tests Quorate by deterministic simulation, with the production shards on simulated disks,
+//! networks and clocks.
 //!
 //! ```text
-//! run                       one seed from the first event to the verdict
-//!   world, inject           events in virtual time; injection and repair of faults
-//!     node      client      the process under test, run as in production; its clients
-//!     transport network     the endpoint of production over simulated streams
+//! run                       runs one seed from the first event to the result
+//!   world, inject           events in simulated time; injects and ends faults
+//!     node      client      the process under test; its clients
+//!     transport network     the production endpoint over simulated streams
 //!     clock     chance      a node's clocks; random numbers
-//!     object_store keeper   the object store, with production's client; its keys
-//!   stack                   gateways, sessions, peering and operators above the shards, with their judge
-//!   actions                 what an operator does to nodes, among the faults
-//!   health_judge            `status` and `/ready` tell the truth; levels follow orders
-//!   judges, chronicle       checks after every turn
-//!     kept                  what a replica knew to be durable, and must have after a restart
-//!   budgets                 memory limits of processes and states
-//!   sealed_judges           truncated entries are available and unchanged
-//!   finals, history         checks of what the clients saw
-//!     clocks    told        timestamps in the ledgers; histories read by clients
-//!   plan, faults            the arguments, and the choices of the seed
-//!   topology, atlas, sites  sites and round trips, measured or modelled, and their check
-//!   trace, verdict          events and results
-//! linear                    a linearizability checker for histories without indexes
-//! exam                      tests the checks with planted bugs
+//!     object_store keeper   the simulated object store; its encryption keys
+//!   stack                   gateways, sessions, peering and operators, with their checker
+//!   actions                 operator actions on single nodes
+//!   health_judge            checks `status`, `/ready` and the levels of groups
+//!   judges, chronicle       check Raft and the state machines after every turn
+//!     kept                  the durable state that a replica must have after a restart
+//!   budgets                 checks the memory use of processes and state machines
+//!   sealed_judges           checks that truncated entries are available and unchanged
+//!   finals, history         check what the clients saw
+//!     clocks    told        check timestamps, and old entries that clients read
+//!   plan, faults            the configuration, and the choices that the seed makes
+//!   topology, atlas, sites  sites and round-trip times, measured or modelled
+//!   trace, verdict          events and violations
+//! linear                    a linearizability checker for histories without log indexes
+//! exam                      tests the checkers with planted bugs
 //! ```
 //!
-//! - The code under test is that of production: only its I/O interfaces are simulated.
+//! A *world* is one simulated system: a topology, a workload and a set of faults. A *judge* is a
+//! checker.
+//!
+//! - The code under test is the production code. Only its I/O interfaces are simulated.
 //! - The same seed and the same binary give the same run, event for event.
 //!
-//! How to use it: `docs/simulation.md`.
+//! `docs/simulation.md` explains how to use the simulator.
 
 pub mod actions;
 pub mod arguments;

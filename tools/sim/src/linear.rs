@@ -1,53 +1,59 @@
-//! A linearizability checker: whether one copy could have done these operations, each between its call and its return.
+//! A linearizability checker, which searches for a sequential order of operations that respects
+//! their calls and returns.
 //!
-//! - Wing and Gong's search with Lowe's memory of configurations ("Testing for linearizability", 2017); histories of
-//!   independent keys are checked key by key by the caller.
-//! - An operation without a return may take effect at any time after its call, or never be seen.
-//! - Exponential in the worst case; for the product's own histories `finals` needs no search.
+//! - It uses Wing and Gong's search with Lowe's memoisation ("Testing for linearizability", 2017).
+//!   The caller splits a history by independent keys.
+//! - An operation without a return may take effect at any time after its call, or never be
+//!   observed.
+//! - The search is exponential in the worst case. The final checks of a run do not need it, because
+//!   Quorate's replies name their log index.
 
 use std::collections::BTreeSet;
 
-/// What a single copy does.
+/// The sequential specification of the object under test.
 pub trait Model {
-    /// Its state.
+    /// The state of the object.
     type State: Clone + Ord;
-    /// An operation with what came of it.
+    /// An operation together with its observed result.
     type Operation;
 
-    /// The state at the beginning.
+    /// Returns the initial state.
     fn begin(&self) -> Self::State;
 
-    /// The state after an operation; `None` if it cannot have come out this way.
+    /// Returns the state after an operation, or `None` if the observed result is impossible in
+    /// `state`.
     fn step(&self, state: &Self::State, operation: &Self::Operation) -> Option<Self::State>;
 }
 
-/// An operation and its time.
+/// An operation with the positions of its call and return.
 #[derive(Clone, Debug)]
 pub struct Interval<O> {
     /// Position of its call in the history.
     pub called: usize,
     /// Position of its return; `None` if it never returned.
     pub returned: Option<usize>,
-    /// What it did.
+    /// The operation and its result.
     pub operation: O,
 }
 
-/// Calls and returns in order, as a list from which operations are lifted out and put back.
+/// The calls and returns in order, as a doubly linked list from which the search removes and
+/// restores operations.
 struct Events {
     next: Vec<usize>,
     prev: Vec<usize>,
-    /// Operation and, for calls, the place of the return.
+    /// For each event, the number of its operation and, for a call, the position of the return.
     what: Vec<(usize, Option<usize>)>,
 }
 
-/// Can the history have happened to a single copy?
+/// Returns whether the history is linearizable.
 #[must_use]
 pub fn is_linearizable<M: Model>(model: &M, history: &[Interval<M::Operation>]) -> bool {
     search(model, history, u64::MAX).expect("a search without a limit ends")
 }
 
-/// Can the histories of independent keys have happened, all of them? Each gets more and more steps in turn: a wrong one
-/// is often found long before the hardest right one is proved.
+/// Returns whether the histories of several independent keys are all linearizable. They are
+/// searched in turn with a growing step limit, because a violation is often found long before the
+/// hardest valid history is proved.
 #[must_use]
 pub fn are_linearizable<M: Model>(model: &M, histories: &[&[Interval<M::Operation>]]) -> bool {
     let mut open = histories.to_vec();
@@ -67,7 +73,7 @@ pub fn are_linearizable<M: Model>(model: &M, histories: &[&[Interval<M::Operatio
     true
 }
 
-/// The search; `None` if it takes more than this many steps.
+/// Searches for a linearization. Returns `None` if that takes more than `steps_max` steps.
 fn search<M: Model>(model: &M, history: &[Interval<M::Operation>], steps_max: u64) -> Option<bool> {
     let mut steps = 0;
     let mut events = Events::of(history);
@@ -83,7 +89,7 @@ fn search<M: Model>(model: &M, history: &[Interval<M::Operation>], steps_max: u6
         }
         let (operation, end) = events.what[at];
         let Some(end) = end else {
-            // No call can be linearized here: go one step back.
+            // No call can be linearized here, so the search backtracks.
             let Some((call, before)) = lifted.pop() else {
                 return Some(false);
             };

@@ -1,16 +1,18 @@
-//! Links that are slow for a while, and streams of which one end is gone.
+//! Faults that slow links down for a while, or leave connections half open.
 //!
-//! - Nothing is lost by it: what waited arrives.
+//! A slow link loses no data. Everything that was delayed arrives.
 
 use crate::faults::{Kind, Undo};
 use crate::world::World;
 
 const MILLISECOND: u64 = 1_000_000;
-/// The least that a narrow link carries, per second: what queued before it is widened is through soon after.
+/// The lowest bandwidth of a narrowed link, in bytes per second. It is high enough that the queue
+/// drains soon after the fault.
 const NARROW_BYTES: u64 = 256 << 10;
 
 impl World {
-    /// The links of a node become slow, one way or another.
+    /// Injects a link fault of this kind around a node: delay, limited bandwidth or half-open
+    /// connections.
     pub(crate) fn slow_links(&mut self, kind: Kind, node: usize, lasts: u64) {
         match kind {
             Kind::Swizzle => self.swizzle(node, lasts),
@@ -38,7 +40,7 @@ impl World {
         }
     }
 
-    /// Links are slow or fast from here on.
+    /// Applies a scheduled change to the delay, bandwidth or error rate of links.
     pub(crate) fn hurry(&mut self, undo: Undo) {
         match undo {
             Undo::Unclog(pairs) => {
@@ -66,7 +68,7 @@ impl World {
         }
     }
 
-    /// Links become slow one after the other, and are well again in another order.
+    /// Slows a node's links down one after the other, and restores them in a different order.
     fn swizzle(&mut self, node: usize, lasts: u64) {
         for pair in self.all_of(node) {
             let clog = self.dice.magnitude(MILLISECOND, 400 * MILLISECOND);

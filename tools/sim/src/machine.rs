@@ -1,9 +1,10 @@
-//! The state machines of this world: the real ledger, and a set of objects of small objects for the other workloads.
+//! The state machines that runs use: the production ledger, and a store of small objects for the
+//! other workloads.
 //!
-//! - Each workload has one machine; all replicas of a run have the same.
-//! - Where programs are exchanged while a world runs, the ledger has the sessions of production around it: it is their part
-//!   of a snapshot that has versions.
-//! - Operations of the two never share a number.
+//! - Each workload has one kind of state machine, which all replicas of a run use.
+//! - In runs with upgrades, the ledger is wrapped in the production sessions, because their part of
+//!   a snapshot has several format versions.
+//! - The two kinds of state machine use different operation numbers.
 
 use engine::gateway::with_sessions;
 use ledger::ledger::Ledger;
@@ -14,52 +15,53 @@ use shard::sessions::{REGISTER, Sessions};
 
 use crate::objects::{self, Objects};
 
-/// What clients do.
+/// The kind of requests that clients send.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub enum Workload {
-    /// Accounts and transfers on the real ledger.
+    /// Accounts and transfers on the production ledger.
     #[default]
     Bank,
-    /// Payments over several groups of it.
+    /// Atomic payments across several groups of the ledger.
     Chains,
-    /// Registers that are read, written, and compared and set.
+    /// Reads, writes and compare-and-sets on registers.
     Register,
-    /// Lists that grow and are read.
+    /// Appends to lists, and reads of them.
     Append,
-    /// Sets that grow and are read.
+    /// Insertions into sets, and reads of them.
     Set,
 }
 
-/// From this seed on ledgers have chapters of a few rows: earlier runs end before their first one.
+/// The lowest seed whose ledgers have chapters of only a few rows. Runs with lower seeds end before
+/// their first chapter is full.
 pub const SMALL_CHAPTERS: u64 = 8_000_000;
 
-/// Which machine the replicas of a run have.
+/// The kind of state machine that the replicas of a run use.
 #[derive(Clone, Copy, Debug)]
 pub struct Model {
-    /// What clients do.
+    /// The workload that the state machine serves.
     pub workload: Workload,
-    /// With sessions around it.
+    /// True if the ledger is wrapped in sessions.
     pub has_sessions: bool,
 }
 
-/// A replica's machine.
+/// A replica's state machine.
 pub enum Machine {
-    /// The ledger of production.
+    /// The production ledger.
     Ledger(Box<Ledger>),
-    /// The same, with the sessions of production.
+    /// The production ledger, wrapped in the production sessions.
     Held(Box<Sessions<Ledger>>),
     /// Registers, lists or sets.
     Objects(Objects),
 }
 
 impl Machine {
-    /// An empty machine of a group.
+    /// Creates an empty state machine for a group.
     #[must_use]
     pub fn new(model: Model, group: u64) -> Self {
         Self::for_seed(model, group, 0)
     }
 
-    /// The same, with chapters of as many rows as the runs of this seed have.
+    /// Creates an empty state machine with the chapter size that this seed uses.
     pub(crate) fn for_seed(model: Model, group: u64, seed: u64) -> Self {
         let mut limits = limits();
         if seed >= SMALL_CHAPTERS {
@@ -72,7 +74,8 @@ impl Machine {
             }
             Workload::Chains => {
                 let mut ledger = Ledger::new(limits).expect("the limits are within bounds");
-                // All programs of this simulation support such chains.
+                // All simulated versions support cross-group transactions, so the ledger starts at
+                // their level.
                 ledger.raise(1);
                 ledger.assign_group(group, ledger::limits::LANES_MAX);
                 Self::Ledger(Box::new(ledger))
@@ -90,7 +93,7 @@ impl Machine {
         }
     }
 
-    /// The ledger, where there is one.
+    /// Returns the ledger, if the state machine has one.
     #[must_use]
     pub fn ledger(&self) -> Option<&Ledger> {
         match self {
@@ -100,7 +103,7 @@ impl Machine {
         }
     }
 
-    /// What is kept in snapshots and chapters, where anything is.
+    /// Returns the state machine if it supports snapshots and chapters, which only the ledger does.
     #[must_use]
     pub fn kept(&self) -> Option<&dyn StateMachine> {
         match self {
@@ -110,7 +113,7 @@ impl Machine {
         }
     }
 
-    /// The same, to be changed.
+    /// Returns the state machine mutably if it supports snapshots and chapters.
     pub fn kept_mut(&mut self) -> Option<&mut dyn StateMachine> {
         match self {
             Self::Ledger(ledger) => Some(&mut **ledger),
@@ -119,10 +122,10 @@ impl Machine {
         }
     }
 
-    /// May this request enter the log?
+    /// Validates a request before it enters the log.
     ///
     /// # Errors
-    /// Why not.
+    /// Returns the reason why the request is refused.
     pub fn admit(&self, operation: u8, payload: &[u8]) -> Result<Admission, Refusal> {
         match self {
             Self::Ledger(ledger) => ledger.admit(operation, payload),
@@ -149,7 +152,7 @@ impl Machine {
         }
     }
 
-    /// Bytes of its state in memory, as far as it counts them.
+    /// Returns the size of the state in memory, as far as the state machine tracks it.
     #[must_use]
     pub fn bytes(&self) -> usize {
         match self {
@@ -159,7 +162,7 @@ impl Machine {
         }
     }
 
-    /// The state hash.
+    /// Returns the state hash.
     #[must_use]
     pub fn digest(&self) -> u128 {
         match self {
@@ -170,7 +173,7 @@ impl Machine {
     }
 }
 
-/// Does this operation travel through the log?
+/// Returns whether this operation goes through the log.
 #[must_use]
 pub fn is_write(operation: u8) -> bool {
     Operation::find(operation).is_some_and(|row| row.writes)
@@ -178,7 +181,7 @@ pub fn is_write(operation: u8) -> bool {
         || objects::is_write(operation)
 }
 
-/// What a ledger of this world may hold.
+/// Returns the capacity limits of a simulated ledger.
 #[must_use]
 pub fn limits() -> ledger::limits::Limits {
     ledger::limits::Limits {

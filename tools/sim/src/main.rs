@@ -1,7 +1,8 @@
-//! The simulator's command: runs seeds, shows progress, and prints failures with the command that repeats them.
+//! The `sim` command, which runs seeds and prints each failure with the command that repeats it.
 //!
-//! - Exit codes: 0 all checks passed, 1 one failed, 2 usage.
-//! - Every hundredth seed is run twice; both runs must be the same, event for event.
+//! - The exit code is 0 if all checks passed, 1 if one failed, and 2 for a usage error.
+//! - Every hundredth seed is run twice to check determinism. Both runs must be the same, event for
+//!   event.
 
 use std::io::{IsTerminal, Write};
 use std::path::{Path, PathBuf};
@@ -25,9 +26,9 @@ use sim::{atlas, exam};
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// One seed in so many is run twice.
+/// One seed in this many is run twice.
 const TWICE_ONE_IN: u64 = 100;
-/// Where measured round trips are beside a checkout.
+/// The default folder of measured round-trip times, relative to the checkout.
 const MEASURED: &str = "../shared/data/rtt";
 
 fn main() -> ExitCode {
@@ -50,7 +51,8 @@ fn main() -> ExitCode {
         let asked = campaign
             .as_ref()
             .map_or(&asked, |campaign| campaign.of(seed));
-        // What is left of it is no world of the campaign any more.
+        // The shrunk run is not one of the campaign's worlds, so its replay command must name all
+        // settings.
         let arguments = Arguments {
             campaign: false,
             topology: asked.topology.name.clone(),
@@ -94,7 +96,8 @@ fn main() -> ExitCode {
     ExitCode::from(u8::from(!report.failed.is_empty()))
 }
 
-/// The speed of the median run, where there were several: a few large worlds decide that of all together.
+/// Returns a line with the speed of the median run, if there were several. The overall speed is
+/// dominated by a few large worlds.
 fn median_line(mut speeds: Vec<u64>) -> String {
     speeds.sort_unstable();
     match speeds.len() {
@@ -103,7 +106,7 @@ fn median_line(mut speeds: Vec<u64>) -> String {
     }
 }
 
-/// What came of a seed, and how many times faster than real time it ran.
+/// Runs a seed. Returns its outcome and how many times faster than real time it ran.
 fn run_seed(seed: u64, asked: &Asked, report: &mut Report) -> (Outcome, u64) {
     let began = elapsed();
     let mut outcome = run::run(seed, asked);
@@ -130,7 +133,7 @@ fn keep_history(outcome: &Outcome, folder: Option<&Path>) -> Result<(), String> 
         .map_err(|error| format!("cannot write {}: {error}", file.display()))
 }
 
-/// Makes a failing run smaller; one that does not fail is no use here.
+/// Shrinks a failing run and prints the result. A seed that does not fail is a usage error.
 fn shrink(seed: u64, asked: &Asked, arguments: &Arguments) -> ExitCode {
     let Some(shrunk) = shrink::shrink(seed, asked) else {
         return usage(&format!(
@@ -156,9 +159,9 @@ fn shrink(seed: u64, asked: &Asked, arguments: &Arguments) -> ExitCode {
     ExitCode::from(1)
 }
 
-/// Runs the exam; a bad variant that is not caught, or a harmless one that is, fails it.
+/// Runs the exam. It fails if a planted bug is not caught, or if a harmless variation is reported.
 fn sit_exam(seeds_max: u64, only: &str, output: Output) -> ExitCode {
-    // Planted faults fail assertions too: that is a way of being caught.
+    // A planted bug may be caught by a failed assertion, so panics are expected and not printed.
     std::panic::set_hook(Box::new(|_| {}));
     let mut failed = 0;
     let mut rows = Vec::new();
@@ -203,7 +206,7 @@ fn campaign(arguments: &Arguments) -> Result<Option<Campaign>, AtlasError> {
     })
 }
 
-/// The folder with measured round trips, if there is one.
+/// Returns the folder with measured round-trip times, if there is one.
 fn measured(arguments: &Arguments) -> Option<PathBuf> {
     let beside = Some(PathBuf::from(MEASURED)).filter(|folder| folder.is_dir());
     arguments.rtt.clone().or(beside)
@@ -241,13 +244,14 @@ fn asked(arguments: &Arguments) -> Result<Asked, String> {
     })
 }
 
-/// An error with its causes.
+/// Formats an error with all its causes.
 fn full(error: &dyn std::error::Error) -> String {
     let causes = std::iter::successors(error.source(), |error| error.source());
     causes.fold(error.to_string(), |text, cause| format!("{text}: {cause}"))
 }
 
-/// If the reader has closed the pipe, the output is not needed.
+/// Prints text. Errors are ignored, because a reader that has closed the pipe does not need the
+/// output.
 fn say(text: &str) {
     let _ = std::io::stdout().lock().write_all(text.as_bytes());
 }
@@ -257,7 +261,8 @@ fn usage(error: &str) -> ExitCode {
     ExitCode::from(2)
 }
 
-/// If panics abort, prints the last events before the end.
+/// Installs a panic hook that prints the last events and the replay command, in case the panic
+/// aborts the process.
 fn watch_panics(command: &str) {
     let command = command.to_owned();
     let usual = std::panic::take_hook();
@@ -281,7 +286,7 @@ fn progress(seeds: u64) -> ProgressBar {
     bar
 }
 
-/// Time that this process has spent on its processor; the simulated world never sees it.
+/// Returns the CPU time of this process in nanoseconds. It never influences the simulation.
 fn elapsed() -> u64 {
     let spent = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
     u64::try_from(spent.tv_sec).unwrap_or(0) * 1_000_000_000

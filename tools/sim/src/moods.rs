@@ -1,26 +1,26 @@
-//! Phases of the load: a cluster's clients are busy for a while, idle, or all at one group.
+//! Load phases, in which a cluster's clients send without pauses, are idle, or all use one group.
 //!
-//! - The usual phase is drawn once for a run; another one lasts for a while.
+//! The usual load is chosen once per run. Any other phase lasts for a limited time.
 
 use crate::faults::{Kind, Undo};
 use crate::world::World;
 
-/// How a client goes about its requests.
+/// The load phase of a client.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Mood {
     /// The run's default.
     #[default]
     Usual,
-    /// The next request follows at once.
+    /// The think time between requests is a fiftieth of the usual one.
     Rush,
-    /// No request is begun.
+    /// The client starts no requests.
     Idle,
     /// Every request is for this group.
     Crowd(u64),
 }
 
 impl World {
-    /// The clients of a node's cluster are in another mood for a while.
+    /// Puts the clients of a node's cluster into another load phase for a while.
     pub(crate) fn stir(&mut self, kind: Kind, node: usize, lasts: u64) {
         let group = self.dice.below(self.nodes[node].groups);
         let mood = match kind {
@@ -33,7 +33,7 @@ impl World {
         self.later(lasts, Undo::Ease(cluster));
     }
 
-    /// They are as usual again.
+    /// Returns a cluster's clients to the usual load.
     pub(crate) fn ease(&mut self, cluster: usize) {
         self.set_mood(cluster, Mood::Usual);
     }

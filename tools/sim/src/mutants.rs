@@ -1,10 +1,10 @@
-//! The list of faults in the code under test that the exam plants, each with seeds that catch it.
+//! The bugs that the exam plants in the production code, each with seeds that catch it.
 //!
-//! - Empty without the feature `mutants`.
+//! The list is empty without the feature `mutants`.
 
 use crate::exam::Candidate;
 
-/// All of them that a cluster of fixed members can reach.
+/// Returns no candidates, because this build has no planted bugs.
 #[cfg(not(feature = "mutants"))]
 pub(crate) fn candidates() -> Vec<Candidate> {
     Vec::new()
@@ -26,7 +26,7 @@ mod list {
     use crate::plan::Mutant::{self, Books, Chains, Consensus, Log, Stored, Turn};
     use crate::plan::Planted;
 
-    /// Name, fault, seeds that catch it.
+    /// The name of a bug, its mutant, and the seeds that catch it.
     type Row = (&'static str, Mutant, &'static [u64]);
 
     const ROWS: &[Row] = &[

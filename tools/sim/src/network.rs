@@ -1,10 +1,14 @@
-//! The simulated network: streams of bytes between places, with delays from a map and every fault that TCP does not hide.
+//! The simulated network, which carries byte streams with the delays of a map and with every fault
+//! that TCP does not hide.
 //!
-//! - A stream keeps order and loses only its tail when it breaks. Bytes held back by a partition arrive after it, like
-//!   retransmissions.
-//! - A machine that loses power closes no streams: the other end notices when it writes to the restarted machine.
-//! - In flight on one stream and direction are at most `WINDOW_BYTES`; a sender has to wait beyond.
-//! - Everything that a receiver must handle creates a wake-up, which the simulation turns into an event.
+//! - A stream keeps its order, and loses only its tail when it breaks. Bytes that a partition holds
+//!   back arrive after it has healed, like retransmissions.
+//! - A machine that loses power closes no streams. The other end notices when it writes to the
+//!   restarted machine.
+//! - At most `WINDOW_BYTES` are in flight in each direction of a stream. Beyond that the sender
+//!   must wait.
+//! - Everything that a receiver must handle creates a wake-up, which the simulation turns into an
+//!   event.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -14,72 +18,72 @@ use std::rc::Rc;
 
 use crate::chance::Chance;
 
-/// Bytes in flight on one stream and direction at most.
+/// The maximum number of bytes in flight in one direction of a stream.
 const WINDOW_BYTES: usize = 1 << 20;
-/// Longest piece that travels, and may arrive, by itself.
+/// The maximum size of a piece, the unit in which bytes are delivered.
 const PIECE_BYTES: usize = 64 << 10;
-/// Memory of pieces that is kept to be used again: so many of them, of this many bytes at most.
+/// The maximum number of buffers that are kept for reuse, and below it their maximum size.
 const SPARES_MAX: usize = 64;
 const SPARE_BYTES_MAX: usize = 16 << 10;
-/// The longest that a retransmission waits after a cut is healed.
+/// The maximum delay of a retransmission after a partition has healed.
 const RETRANSMIT_NS_MAX: u64 = 300_000_000;
 
-/// Where bytes come from and go to: a core, or a client.
+/// The number of a network endpoint, which is a core or a client.
 pub type Place = usize;
-/// A machine: all cores of a node, or a client.
+/// The number of a machine, which hosts all cores of a node, or one client.
 pub type Machine = usize;
 
-/// How one direction between two machines behaves.
+/// The behaviour of the link from one machine to another, in one direction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Link {
-    /// One way, in nanoseconds.
+    /// The one-way delay in nanoseconds.
     pub delay_ns: u64,
-    /// Up to this much is added, by chance.
+    /// The maximum random addition to the delay.
     pub jitter_ns: u64,
-    /// Bytes per second; 0 is without bound.
+    /// The bandwidth in bytes per second, or 0 for no limit.
     pub bytes_per_second: u64,
-    /// Nothing arrives for now.
+    /// True while a partition blocks the link.
     pub is_cut: bool,
-    /// Added while the link is clogged.
+    /// The extra delay while the link is congested.
     pub clog_ns: u64,
-    /// One in this many pieces has a bit flipped behind a right checksum; 0 is none.
+    /// One in this many pieces has a bit flipped that TCP does not detect. 0 disables the fault.
     pub flip_one_in: u64,
-    /// At one in this many pieces the connection is torn; 0 is none.
+    /// One in this many pieces resets the connection. 0 disables the fault.
     pub tear_one_in: u64,
 }
 
 /// One end of a stream: side 0 dialled, side 1 accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct End {
-    /// The stream.
+    /// The number of the stream.
     pub wire: usize,
-    /// Which end.
+    /// The side of the stream, 0 or 1.
     pub side: usize,
 }
 
-/// What a read finds.
+/// The result of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Taken {
-    /// This many bytes.
+    /// This many bytes were read.
     Bytes(usize),
-    /// Nothing yet.
+    /// No bytes have arrived yet.
     Nothing,
-    /// Nothing will come any more.
+    /// The stream was closed or reset.
     Ended,
 }
 
-/// What the network did; for reports.
+/// Counters of the network's traffic, for reports.
 #[derive(Clone, Copy, Debug, Default, serde::Serialize)]
 pub struct Traffic {
-    /// Pieces that were sent.
+    /// The number of pieces that were sent.
     pub pieces: u64,
-    /// Their bytes.
+    /// The number of bytes that were sent.
     pub bytes: u64,
-    /// Connections made.
+    /// The number of connections that were opened.
     pub connections: u64,
-    /// Connections torn.
+    /// The number of connections that a fault broke.
     pub torn: u64,
-    /// Pieces with a flipped bit.
+    /// The number of pieces with a flipped bit.
     pub flipped: u64,
 }
 
@@ -87,7 +91,7 @@ pub struct Traffic {
 struct Piece {
     arrives_at: u64,
     bytes: Vec<u8>,
-    /// So many of them were read.
+    /// The number of bytes that have been read.
     read: usize,
 }
 
@@ -95,13 +99,13 @@ struct Piece {
 struct Pipe {
     pieces: VecDeque<Piece>,
     bytes: usize,
-    /// When the last piece is through: the next one is not faster.
+    /// The arrival time of the last piece. No later piece may overtake it.
     last_at: u64,
-    /// When the line is free again.
+    /// The time at which the link has transmitted everything that is queued.
     free_at: u64,
-    /// When the end of the stream arrives.
+    /// The arrival time of the end of the stream.
     shut_at: Option<u64>,
-    /// Its sender found it full and waits for room.
+    /// True if the sender found the window full and is waiting.
     is_awaited: bool,
 }
 
@@ -109,15 +113,16 @@ struct Pipe {
 struct Wire {
     places: [Place; 2],
     machines: [Machine; 2],
-    /// Bytes towards each end.
+    /// The bytes in flight towards each end.
     pipes: [Pipe; 2],
-    /// Which ends were closed.
+    /// True for each end that was closed.
     is_gone: [bool; 2],
-    /// From when on each end sees the connection torn.
+    /// The time from which each end sees the connection as reset.
     torn_at: [Option<u64>; 2],
 }
 
-/// Since when each end of a stream finds something when it reads, unless the way to it is cut; `u64::MAX`: never.
+/// For each end of a stream, the time from which a read has a result unless the link is cut.
+/// `u64::MAX` means never.
 type News = [u64; 2];
 
 #[derive(Debug)]
@@ -127,14 +132,16 @@ struct World {
     machines: usize,
     links: Vec<Link>,
     has_power: Vec<bool>,
-    /// Places that listen, with streams on their way to them and when they are there.
+    /// The listening endpoints by address, each with its incoming connections and their arrival
+    /// times.
     listeners: BTreeMap<SocketAddr, Listener>,
-    /// Streams that wait at any of them.
+    /// The number of incoming connections of all listeners together.
     arriving: usize,
     wires: Vec<Wire>,
-    /// Of each stream, beside it: most looks at a stream find that there is nothing.
+    /// The readiness times of each stream. They are stored apart from `wires` for speed, because
+    /// most polls find nothing.
     news: Vec<News>,
-    /// Memory of pieces that were read, to be used again.
+    /// The buffers of pieces that were read, kept for reuse.
     spares: Vec<Vec<u8>>,
     live: BTreeSet<usize>,
     wakes: Vec<(u64, Place)>,
@@ -156,7 +163,7 @@ struct Listener {
 pub struct Network(Rc<RefCell<World>>);
 
 impl Network {
-    /// A network between so many machines, all links perfect.
+    /// Creates a network of this many machines, whose links have no delay and no faults.
     #[must_use]
     pub fn new(machines: usize, seed: u64) -> Self {
         Self(Rc::new(RefCell::new(World {
@@ -189,13 +196,13 @@ impl Network {
         wakes.append(&mut self.0.borrow_mut().wakes);
     }
 
-    /// What was done so far.
+    /// Returns the traffic counters.
     #[must_use]
     pub fn traffic(&self) -> Traffic {
         self.0.borrow().traffic
     }
 
-    /// Bytes that one machine has sent to another.
+    /// Returns the number of bytes that one machine has sent to another.
     #[must_use]
     pub fn carried(&self, from: Machine, to: Machine) -> u64 {
         let world = self.0.borrow();
@@ -204,14 +211,15 @@ impl Network {
 
     // ---- The map and its faults.
 
-    /// How a direction behaves.
+    /// Returns the behaviour of a directed link.
     #[must_use]
     pub fn link(&self, from: Machine, to: Machine) -> Link {
         let world = self.0.borrow();
         world.links[from * world.machines + to]
     }
 
-    /// Changes how a direction behaves. What a cut held back follows when it is healed.
+    /// Changes the behaviour of a directed link. When a cut heals, the bytes that it held back are
+    /// delivered.
     pub fn change(&self, from: Machine, to: Machine, change: impl FnOnce(&mut Link)) {
         let mut world = self.0.borrow_mut();
         let at = from * world.machines + to;
@@ -237,7 +245,8 @@ impl Network {
         }
     }
 
-    /// The first machine forgets its streams with the other, and sees them broken; the other does not notice.
+    /// Makes the streams between two machines half open. The first machine sees them as reset, and
+    /// the other does not notice.
     pub fn half_open(&self, one: Machine, other: Machine) {
         let mut world = self.0.borrow_mut();
         let now = world.now;
@@ -255,7 +264,7 @@ impl Network {
         }
     }
 
-    /// A machine's power goes: its streams end without a word.
+    /// Powers a machine off. Its streams end without any notice to the other ends.
     pub fn power_off(&self, machine: Machine) {
         let mut world = self.0.borrow_mut();
         world.has_power[machine] = false;
@@ -271,14 +280,14 @@ impl Network {
         }
     }
 
-    /// A machine has power again: it answers unknown streams with a reset.
+    /// Powers a machine on. It answers writes to its former streams with a reset.
     pub fn power_on(&self, machine: Machine) {
         self.0.borrow_mut().has_power[machine] = true;
     }
 
     // ---- Streams.
 
-    /// A place listens at `address`.
+    /// Lets an endpoint listen at `address`.
     pub fn listen(&self, address: SocketAddr, place: Place, machine: Machine) {
         let mut world = self.0.borrow_mut();
         let listener = world.listeners.entry(address).or_insert(Listener {
@@ -291,7 +300,7 @@ impl Network {
         listener.is_open = true;
     }
 
-    /// Nothing listens at `address` any more; unaccepted streams are broken.
+    /// Stops listening at `address`, and resets the streams that were not accepted yet.
     pub fn deafen(&self, address: SocketAddr) {
         let mut world = self.0.borrow_mut();
         let Some(listener) = world.listeners.get_mut(&address) else {
@@ -305,12 +314,13 @@ impl Network {
         }
     }
 
-    /// Opens a stream. It is open after one way if something listens; otherwise it breaks, or nothing ever arrives.
+    /// Opens a stream. If something listens at `address`, it can accept after the one-way delay.
+    /// Otherwise the stream is reset, or stays silent if the machine is unreachable.
     pub fn dial(&self, place: Place, machine: Machine, address: SocketAddr) -> Option<End> {
         self.0.borrow_mut().dial(place, machine, address)
     }
 
-    /// The next stream that has arrived at `address`, and from which machine.
+    /// Returns the next stream that has arrived at `address`, and the machine that opened it.
     pub fn accept(&self, address: SocketAddr) -> Option<(End, Machine)> {
         let mut world = self.0.borrow_mut();
         if world.arriving == 0 {
@@ -334,12 +344,12 @@ impl Network {
         Some((End { wire, side: 1 }, wires[wire].machines[0]))
     }
 
-    /// Takes bytes into the stream, as many as there is room for.
+    /// Writes as many bytes as the window allows, and returns their number.
     pub fn write(&self, end: End, bytes: &[u8]) -> usize {
         self.0.borrow_mut().write(end, bytes)
     }
 
-    /// As [`Network::write`], bytes that are in several places, in order.
+    /// Writes several slices in order, like [`Network::write`].
     pub fn write_all(&self, end: End, slices: &[IoSlice<'_>]) -> usize {
         let mut world = self.0.borrow_mut();
         if let [one] = slices {
@@ -354,28 +364,29 @@ impl Network {
         written
     }
 
-    /// Takes what has arrived out of the stream, one piece at most.
+    /// Reads bytes that have arrived, from at most one piece.
     pub fn read(&self, end: End, space: &mut [u8]) -> Taken {
         self.0.borrow_mut().read(end, space)
     }
 
-    /// Moves those of these ends to `ready` at which a read finds something.
+    /// Appends to `ready` those of `ends` at which a read has a result.
     pub fn ready<K: Copy>(&self, ends: &[(K, End)], ready: &mut Vec<(K, End)>) {
         let world = self.0.borrow();
         ready.extend(ends.iter().filter(|(_, end)| world.is_ready(*end)));
     }
 
-    /// A read at this end finds something.
+    /// Returns whether a read at this end has a result.
     pub fn is_ready(&self, end: End) -> bool {
         self.0.borrow().is_ready(end)
     }
 
-    /// Nothing will follow from this end.
+    /// Shuts down the sending direction of this end.
     pub fn shut(&self, end: End) {
         self.0.borrow_mut().shut(end);
     }
 
-    /// Closes this end: the other gets what is in flight, then the end, or (`reset`) at once a broken stream.
+    /// Closes this end. The other end receives the bytes in flight and then the end of the stream,
+    /// or a reset if `reset` is true.
     pub fn close(&self, end: End, reset: bool) {
         self.0.borrow_mut().let_go(end, reset);
     }
@@ -451,7 +462,8 @@ impl World {
             return bytes.len();
         }
         if wire.is_gone[to] {
-            // The kernel accepts the bytes; the other machine, if it answers, does not know the stream.
+            // The kernel accepts the bytes; the other machine, if it answers, does not know the
+            // stream.
             if self.has_power[receiver] && !link.is_cut && !back.is_cut {
                 let told = self.now + self.way(link) + self.way(back);
                 self.wires[end.wire].torn_at[from] = Some(told);
@@ -511,7 +523,7 @@ impl World {
         }
     }
 
-    /// Sees anew what an end will find, and since when.
+    /// Recomputes the time from which a read at this end has a result.
     fn look(&mut self, wire: usize, side: usize) {
         let state = &self.wires[wire];
         let pipe = &state.pipes[side];
@@ -561,7 +573,7 @@ impl World {
         Taken::Bytes(count)
     }
 
-    /// Keeps memory to be used again, as much as is worth it.
+    /// Keeps a buffer for reuse, unless it is large or enough are kept already.
     fn spare(&mut self, mut bytes: Vec<u8>) {
         if self.spares.len() < SPARES_MAX && bytes.capacity() <= SPARE_BYTES_MAX {
             bytes.clear();
@@ -598,7 +610,7 @@ impl World {
         self.bury(end.wire);
     }
 
-    /// The end at `side` is notified that the stream is broken, unless the notification cannot arrive.
+    /// Notifies the end at `side` that the stream is reset, unless the link to it is cut.
     fn tear(&mut self, wire: usize, side: usize) {
         let machines = self.wires[wire].machines;
         let link = self.link(machines[1 - side], machines[side]);
@@ -621,7 +633,7 @@ impl World {
         }
     }
 
-    /// The direction carries as much as before: what queued for it is through as soon as the way allows.
+    /// Delivers the queued bytes of a link within one delay, after its bandwidth limit was lifted.
     fn widened(&mut self, from: Machine, to: Machine) {
         let soon = self.now + self.way(self.link(from, to));
         for wire in self.streams(|machines| machines == [from, to] || machines == [to, from]) {
@@ -639,7 +651,8 @@ impl World {
         }
     }
 
-    /// The direction works again: what it held back arrives a little later, and what went nowhere is answered.
+    /// Handles the healing of a cut link. Bytes that were held back arrive after a retransmission
+    /// delay, and streams with a vanished end are reset.
     fn healed(&mut self, from: Machine, to: Machine) {
         for wire in self.streams(|machines| machines == [from, to] || machines == [to, from]) {
             let to_side = usize::from(self.wires[wire].machines[1] == to);

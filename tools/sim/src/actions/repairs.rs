@@ -17,7 +17,7 @@ use crate::sealed_judges;
 use crate::verdict::Scope;
 use crate::world::World;
 
-/// The time after which the operator repeats an acceptance that has not helped.
+/// The time after which the operator accepts a loss again if the cluster has not recovered.
 const REPEAT_NS: u64 = 8 * SECOND;
 
 /// The state of a cluster that has not recovered from an action yet.
@@ -25,10 +25,11 @@ const REPEAT_NS: u64 = 8 * SECOND;
 pub(super) enum Repair {
     /// The cluster needs no help.
     ByItself,
-    /// A founder starts late. Until it has met all others, it would take their new disks for the
-    /// first ones, so the loss of a disk would be one of two new disks.
+    /// A founding node starts late. Until it has met all other nodes, it cannot distinguish a
+    /// replaced disk from an original one. Losing a disk in that time would amount to having two
+    /// new disks.
     Founding,
-    /// The operator accepts the loss on a node, and did so last at this time.
+    /// The operator accepts the loss on `node`, and last did so at the time `at`.
     Accepting { node: usize, at: u64 },
     /// These nodes get new disks next, each when the one before has recovered.
     Replacing(Vec<usize>),
@@ -52,7 +53,8 @@ impl World {
         self.begin_repair(node, Repair::ByItself)
     }
 
-    /// Gives new disks to all nodes but one that has everything, and accepts the loss on `node`.
+    /// Gives new disks to all nodes except one that has every committed entry, and accepts the loss
+    /// on `node`.
     pub(super) fn lose_all_but_one(&mut self, node: usize) -> bool {
         let members = self.nodes[node].members.clone();
         let survivor = members
@@ -71,7 +73,7 @@ impl World {
         self.begin_repair(node, Repair::Accepting { node, at: self.now })
     }
 
-    /// Damages another chapter of one group on each node. Every chapter keeps a good copy.
+    /// Damages a different chapter of one group on each node. Every chapter keeps a good copy.
     pub(super) fn damage_chapters(&mut self, node: usize) -> bool {
         let (cluster, members) = (self.nodes[node].cluster, self.nodes[node].members.clone());
         let group = self.dice.below(self.nodes[node].groups);
@@ -119,7 +121,8 @@ impl World {
                 .collect();
             for &member in &members {
                 let node = &mut self.nodes[member];
-                // The loss is on the disk before any entry is.
+                // A node records the loss before it stores any entry, so it can then start without
+                // `--lost-disk`.
                 let mut replicas = node.cores.iter().flat_map(|core| core.shard.replicas());
                 if node.is_up() && replicas.all(|replica| replica.raft.durable().0 > 0) {
                     node.flags.is_disk_lost = false;
@@ -195,7 +198,8 @@ impl World {
         true
     }
 
-    /// Returns whether all nodes of the cluster run and are complete, with settled members.
+    /// Returns whether all nodes of the cluster are running and undamaged, and no membership change
+    /// is in progress.
     fn is_undamaged(&mut self, node: usize) -> bool {
         self.clear_suspects();
         let cluster = self.nodes[node].cluster;

@@ -1,4 +1,5 @@
-//! A copy of a node's folder that runs beside the cluster, and the check that it stays out.
+//! A second process that is started from a copy of a node's folder, and the check that it never
+//! joins the cluster.
 
 use raft::ids::Time;
 use shard::metrics::report::CoreReport;
@@ -10,7 +11,7 @@ use crate::transport;
 use crate::verdict::Broken;
 use crate::world::World;
 
-/// No process of a node has an incarnation this high.
+/// The first incarnation number of copies. No regular process of a node reaches it.
 const INCARNATIONS: u64 = 1 << 40;
 
 /// The second process of a node. It runs on the machine of a client, and takes a turn at each step.
@@ -45,7 +46,7 @@ impl World {
             ..*source
         };
         let (chronicle, incarnation) = (Chronicle::default(), INCARNATIONS + self.struck);
-        // A copy of a running node need not open.
+        // A copy that was taken from a running node may fail to open, which is not a bug.
         if node.start(&self.plan, &self.network, &chronicle, incarnation, self.now) != Ok(true) {
             return false;
         }

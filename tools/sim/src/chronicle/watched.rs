@@ -1,4 +1,5 @@
-//! A replica's machine that reports all it applies to the chronicle, and may have a planted flaw.
+//! A wrapper around a state machine that reports every entry to the applied log, and can have a
+//! planted bug.
 
 use std::sync::Arc;
 
@@ -13,25 +14,25 @@ use crate::build::{Build, Met, NEWER};
 use crate::machine::{Machine, Model, Workload};
 use crate::verdict::Scope;
 
-/// How a machine goes wrong; planted by the exam.
+/// A bug in the state machine that the exam can plant.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Flaw {
-    /// Not at all.
+    /// The state machine has no bug.
     #[default]
     None,
-    /// Applies one entry in so many twice.
+    /// The state machine applies every n-th entry twice.
     Twice(u64),
-    /// Skips one entry in so many.
+    /// The state machine skips every n-th entry.
     Skips(u64),
-    /// Takes the time of one entry in so many from its own clock.
+    /// The state machine applies every n-th entry with a time that differs between nodes.
     OwnClock(u64),
-    /// Answers one read in so many from an empty ledger.
+    /// The state machine answers about one read in n from an empty ledger.
     EmptyReads(u64),
-    /// Keeps this many bytes of every entry for ever.
+    /// The state machine leaks this many bytes with every entry.
     Keeps(usize),
 }
 
-/// A replica's machine under observation.
+/// A replica's state machine, wrapped so that the checkers see everything it applies.
 pub struct Watched {
     machine: Machine,
     model: Model,
@@ -41,12 +42,12 @@ pub struct Watched {
     node: usize,
     last: u64,
     flaw: Flaw,
-    /// What a flawed machine keeps.
+    /// The memory that `Flaw::Keeps` has leaked.
     kept: Vec<u8>,
 }
 
 impl Watched {
-    /// An empty machine of a group at a node.
+    /// Creates an empty state machine for a group on a node.
     #[must_use]
     pub fn new(
         (model, build): (Model, Build),
@@ -68,27 +69,27 @@ impl Watched {
         }
     }
 
-    /// The same, still empty, with chapters of as many rows as the runs of this seed have.
+    /// Replaces the empty state machine by one with the chapter size that this seed uses.
     #[must_use]
     pub(crate) fn for_seed(mut self, seed: u64) -> Self {
         self.machine = Machine::for_seed(self.model, self.scope.group, seed);
         self
     }
 
-    /// Bytes of its state in memory.
+    /// Returns the size of the state in memory, in bytes.
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.machine.bytes() + self.kept.len()
     }
 
-    /// What is observed.
+    /// Returns the wrapped state machine.
     #[must_use]
     pub fn machine(&self) -> &Machine {
         &self.machine
     }
 }
 
-// A wrapper that relied on a default method would hide the production machine's.
+// Every method is forwarded, because a default method would hide the production implementation.
 #[deny(clippy::missing_trait_methods)]
 impl StateMachine for Watched {
     raft::former_methods!();
@@ -113,7 +114,8 @@ impl StateMachine for Watched {
     }
 
     fn assign_group(&mut self, group: u64, groups: u64) {
-        // The judges of the other workloads apply the history again, with the lanes of `Machine::new`.
+        // Only the production stack assigns lanes here. The checkers of the other workloads replay
+        // the log with the lanes of `Machine::new`.
         let has_stack = self.model.has_sessions && self.model.workload == Workload::Chains;
         if let Some(kept) = self.machine.kept_mut().filter(|_| has_stack) {
             kept.assign_group(group, groups);
