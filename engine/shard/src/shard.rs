@@ -1,8 +1,9 @@
-//! A core's shard: all its groups behind its I/O interfaces, turned one pass at a time.
+//! The shard, which runs all groups of one core in an event loop whose passes are called turns.
 //!
-//! - A turn never blocks and never waits; what it cannot finish it leaves for the next turn.
-//! - Every group that a turn touches is in a list; untouched groups cost nothing.
-//! - The same turn runs in production, in the simulator and in the benchmarks: only the I/O interfaces differ.
+//! - A turn never blocks. Work that it cannot finish is left for the next turn.
+//! - A turn visits only the groups that are queued for work, so idle groups cost nothing.
+//! - The same code runs in production, in the simulator and in the benchmarks. Only the I/O
+//!   interfaces differ.
 
 mod admin;
 pub(crate) mod admission;
@@ -62,32 +63,35 @@ use crate::turn::decide;
 use crate::turn::persist::{Persisted, UNASKED};
 use crate::turn::reply::Status;
 
-/// What a driver does after a turn.
+/// The action that the driver must take after a turn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NextTurn {
-    /// Turn again at once: there is work left.
+    /// Work is left, so the driver must run another turn immediately.
     Again,
-    /// Nothing to do until an interface has news, or until this instant.
+    /// The driver may wait for the next I/O event, but no longer than the deadline, if there is
+    /// one.
     Wait(Option<Time>),
-    /// The log failed for good, so nothing more may be acknowledged, or a chapter can no longer be read
-    /// ([`Shard::has_lost_file`]). Stop the node.
+    /// The driver must stop the node. Either the log has failed permanently, so that nothing more
+    /// may be acknowledged, or a chapter can no longer be read ([`Shard::has_lost_file`]).
     Stop,
 }
 
 #[doc(hidden)]
 pub use self::NextTurn as Next;
 
-/// One per core.
+/// Everything that one core owns: its groups, its log and files, and its connections to peers and
+/// clients.
 pub struct Shard<D: Device, T, M> {
     pub(crate) setup: Setup,
     pub(crate) io: Io<D, T>,
     pub(crate) groups: Groups<M>,
     pub(crate) cluster: Cluster,
-    /// What the nodes remember of each other's logs.
+    /// The log positions that the nodes remember for each other, with which a node detects that its
+    /// disk was lost or rolled back.
     pub(crate) peer_positions: PeerPositions,
     pub(crate) comparisons: Comparisons,
     pub(crate) admission: Admission,
-    /// The node is to stop.
+    /// The progress of a graceful shutdown, once that has begun.
     pub(crate) leaving: Option<Leaving>,
     pub(crate) members: Members,
     pub(crate) turn: Turn,
@@ -98,7 +102,8 @@ pub struct Shard<D: Device, T, M> {
 }
 
 impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
-    /// Splits the shard: what its services may touch, and they themselves.
+    /// Splits the shard into the context that background services may use and the services
+    /// themselves, so that both can be borrowed at once.
     pub(crate) fn lend(
         &mut self,
     ) -> (
@@ -123,7 +128,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         )
     }
 
-    /// Runs one pass: receive, decide, persist, replicate, apply, reply.
+    /// Runs one pass of the event loop, with the stages receive, decide, persist, replicate, apply
+    /// and reply.
     pub fn turn(&mut self, clock: &impl Clock) -> NextTurn {
         let next = self.pass(clock);
         let seen = (
@@ -135,7 +141,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         next
     }
 
-    /// Whether the last turn took requests, wrote, or had writes completed. Then more events are likely soon.
+    /// Returns whether the last turn received requests, appended to the log or completed writes.
+    /// More events are then likely to follow soon.
     #[must_use]
     pub const fn has_stirred(&self) -> bool {
         self.turn.activity.is_new
@@ -145,7 +152,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         let now = clock.now();
         let clock = &self.cluster.time.clock(clock, now);
         self.metrics.counts.turns += 1;
-        // A core without anything to write would otherwise never notice the log's failure.
+        // Check for failure here, because a core with nothing to write would otherwise never notice
+        // it.
         let progress = self.io.wal.poll(now.0);
         let has_failed = progress.failed.is_some() && !is_planted(Mutant::FailureUnnoticed);
         self.turn.activity.has_news = has_failed || progress.completed > 0;
@@ -153,7 +161,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         let mut events = std::mem::take(&mut self.turn.events);
         self.io.transport.poll(&mut events);
         let busy = !events.is_empty();
-        // What was read just now arrived after the turn began: a stage would be timed twice otherwise.
+        // The events arrived after the turn began, so read the clock again. Otherwise two stages
+        // would both count that interval.
         let (began, now) = (now, if busy { clock.now() } else { now });
         for event in events.drain(..) {
             self.event(event, now, clock);
@@ -173,12 +182,13 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         self.turn.pulse(&mut self.groups, clock);
         self.persist(now);
         self.replicate(now);
-        // Requests of peers are served before this core's own work and maintenance.
+        // Send the messages to peers now, so that the peers work while this core applies entries.
         self.io.transport.flush();
         let left = self.apply(clock);
         self.meet_demands(now);
         if self.io.archive.has_lost() {
-            // Messages that depend on bytes that the disk could not read must not leave.
+            // Replies must not be sent, because they may depend on bytes that the disk could not
+            // read.
             return NextTurn::Stop;
         }
         self.turn.replies.send(&mut self.io.transport);
@@ -210,7 +220,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         NextTurn::Wait(Some(later.map_or(wake, |later| later.min(wake))))
     }
 
-    /// Nothing is left to do until the next request, timer or heartbeat: a turn that received only heartbeats ends here.
+    /// Returns whether nothing is left to do until the next request, timer or heartbeat. A turn
+    /// that received only heartbeats can then end early.
     fn rests(&self) -> bool {
         self.turn.activity.was_done
             && self.turn.write_queue.is_idle()
@@ -222,14 +233,15 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             && self.has_no_maintenance()
     }
 
-    /// Waits for what is due next, unless it is due by now.
+    /// Ends an idle turn early by returning the time to wait until. Returns `None` if a deadline
+    /// has already passed.
     fn rest(&mut self, began: Time, now: Time, busy: bool, clock: &impl Clock) -> Option<NextTurn> {
         let wake = self.next_deadline(clock);
         if wake <= now {
             return None;
         }
         if self.io.wal.scrubs() {
-            // The log continues its reads at its own pace.
+            // The log's background scrub must continue while the core is idle.
             self.io.wal.submit(now.0);
         }
         if busy {
@@ -239,14 +251,14 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         Some(NextTurn::Wait(Some(wake)))
     }
 
-    /// Starts fetching the states that the groups' cores requested.
+    /// Starts fetching the snapshots that the groups' Raft instances have requested.
     fn take_installs(&mut self, now: Time) {
         for (slot, install) in self.turn.installs.drain(..) {
             self.snapshots.fetches.want(slot, install, now);
         }
     }
 
-    /// More of the log is durable: informs the groups.
+    /// Informs the groups about their log writes that have become durable.
     fn durable(&mut self, now: Time) {
         let watermark = self.io.wal.durable();
         while let Some(written) = self.turn.write_queue.durable(watermark) {
@@ -262,7 +274,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             if written.seq != UNASKED {
                 replica.raft.persisted(written.seq, now);
             }
-            // Before it is reported as durable.
+            // The mark must be updated before an acknowledgement of the write is sent.
             replica.mark(written.slot, &mut self.io.wal);
             decide::carry(replica, written.slot, &mut self.turn, now);
         }
@@ -279,8 +291,11 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         });
     }
 
-    /// Groups with requests propose them; nothing is proposed while the log has no room, so that what
-    /// waits grows into one larger write, and it is refused where none is in sight.
+    /// Proposes the waiting writes of each group, and starts the confirmation of waiting reads.
+    ///
+    /// Nothing is proposed while the log cannot take more, so the waiting requests accumulate into
+    /// one larger write (group commit). They are refused if the log is full and no free space is
+    /// expected.
     fn decide(&mut self, clock: &impl Clock) {
         if self.turn.asking.is_empty() {
             return;
@@ -295,7 +310,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         for (at, &slot) in asking.iter().enumerate() {
             self.look_ahead(&asking[at + 1..]);
             let replica = &mut self.groups.replicas[slot as usize];
-            // Followers need no log space: they redirect the client to the leader.
+            // Only a leader refuses requests for a full log. A follower redirects the client to the
+            // leader.
             let leads = replica.raft.role() == Role::Leader;
             if is_full && leads {
                 self.turn.waiting.forget(&replica.waiting);
@@ -306,7 +322,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             }
             let is_crowded = snapshot_bytes > 0 && replica.is_crowded(snapshot_bytes);
             if is_crowded && leads && !expects_space {
-                // No chapter is being made, so the clients get an error instead of waiting.
+                // No chapter is making progress that would free memory, so the clients get an error
+                // instead of waiting.
                 self.turn.waiting.forget(&replica.waiting);
                 decide::refuse(replica, &mut self.turn.replies, Status::Busy);
             }
@@ -323,7 +340,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         }
     }
 
-    /// Prefetches the memory of the groups that come next into the cache.
+    /// Prefetches the Raft state of the next groups in the queue into the processor's cache.
     fn look_ahead(&self, following: &[u32]) {
         let replica = |at: usize| {
             following
@@ -350,7 +367,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         self.io.wal.submit(now.0);
     }
 
-    /// Applies what is committed, within the turn's budget. Returns true when more is left.
+    /// Applies committed entries within the turn's budget. Returns true if more are left.
     fn apply(&mut self, clock: &impl Clock) -> bool {
         if self.turn.ready.is_empty() {
             return false;
@@ -393,7 +410,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             apply::trim(replica, self.setup.window_bytes);
             decide::carry(replica, slot, &mut self.turn, clock.now());
         }
-        // Groups that the budget did not reach come first next time, or a busy one would starve them.
+        // The groups that the budget did not reach go first in the next turn, so that a busy group
+        // cannot starve them.
         self.turn.ready.rotate_left(served);
         left
     }

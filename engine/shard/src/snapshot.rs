@@ -1,4 +1,4 @@
-//! Snapshots and chapters of groups: writes and verifies them, sends them to peers and fetches them.
+//! Writes and verifies the snapshots and chapters of groups, and transfers them between nodes.
 
 pub(crate) mod chapter_scrub;
 pub(crate) mod fetch;
@@ -15,18 +15,18 @@ use crate::snapshot::fetch::Fetches;
 use crate::snapshot::maintenance::Maintenance;
 use crate::snapshot::serve::Serves;
 
-/// One per shard.
+/// The state of one shard's work on snapshots and chapters.
 pub(crate) struct Snapshots {
     pub(crate) maintenance: Maintenance,
     pub(crate) fetches: Fetches,
     pub(crate) serves: Serves,
     pub(crate) chapter_scrub: ChapterScrub,
-    /// Until then files of interrupted installations are kept.
+    /// The time until which the unused files of an interrupted snapshot installation are kept.
     pub(crate) strays_until: Option<Time>,
 }
 
 impl Snapshots {
-    /// Whether nothing is in progress.
+    /// Returns whether no snapshot or chapter is being written, fetched, served or scrubbed.
     pub(crate) fn is_idle(&self) -> bool {
         self.maintenance.is_idle()
             && self.fetches.is_empty()

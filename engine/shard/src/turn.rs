@@ -1,4 +1,4 @@
-//! The six stages of a turn, and the deadlines that start one.
+//! The six stages of a turn, which is one pass of the event loop, and the timers that trigger one.
 
 pub mod apply;
 pub mod decide;
@@ -28,50 +28,57 @@ use crate::turn::receive::Waiting;
 use crate::turn::reply::Replies;
 use crate::turn::timers::Timers;
 
-/// What the stages of a turn hand to each other, and to the next turn. One per shard; groups are named by their slots.
+/// The queues through which the stages of a turn pass work to each other and to the next turn. Each
+/// shard has one, and groups are identified by their slots.
 pub struct Turn {
-    /// What must become durable.
+    /// The entries and hard states that wait to become durable.
     pub(crate) write_queue: WriteQueue,
-    /// What must be sent.
+    /// The Raft messages that wait to be sent, each with its receiver and the group's slot.
     pub(crate) outbound: Vec<(NodeId, u32, Message)>,
-    /// Answers to clients.
+    /// The replies that wait to be sent to clients.
     pub(crate) replies: Replies,
     pub(crate) timers: Timers,
     pub(crate) pulses: Pulses,
-    /// Of groups that are read without their leader.
+    /// The state of quorum reads and reads with bounded staleness, for each group that has such
+    /// reads.
     pub(crate) fresh_reads: BTreeMap<u32, FreshReads>,
-    /// Reused for every drain of a group's core.
+    /// A scratch buffer that is reused whenever the effects of a Raft instance are drained.
     pub(crate) effects: Effects,
-    /// Entries in progress: the ones just proposed, or just received.
+    /// The entries that were just proposed or received, which are held here until Raft has accepted
+    /// them.
     pub(crate) stash: VecDeque<Entry>,
-    /// Requests that wait to be proposed.
+    /// The number and the bytes of the requests that wait to be proposed.
     pub(crate) waiting: Waiting,
-    /// Groups with requests to propose or reads to confirm, in order of arrival.
+    /// The groups with requests to propose or reads to confirm, in order of arrival.
     pub(crate) asking: Vec<u32>,
-    /// Groups with something to apply or to read, in order of commitment.
+    /// The groups with entries to apply or confirmed reads to answer, in the order in which they
+    /// became ready.
     pub(crate) ready: Vec<u32>,
-    /// Groups whose core has new input since the last call, each once.
+    /// The groups whose Raft instance has received input since the last `Shard::take_touched`, each
+    /// listed once.
     pub(crate) touched: Vec<u32>,
-    /// States that groups' cores request.
+    /// The snapshots that the groups' Raft instances have requested from peers.
     pub(crate) installs: Vec<(u32, Install)>,
-    /// Events for the operator.
+    /// The notices that wait to be reported to the operator.
     pub(crate) notices: Notices,
     pub(crate) events: Vec<Event>,
     pub(crate) scratch: Vec<u8>,
-    /// For a payload that is unpacked.
+    /// A scratch buffer into which a packed payload is unpacked.
     pub(crate) unpacked: Vec<u8>,
-    /// How often the transport had found no receive buffer by the last heartbeat.
+    /// The transport's count of reads without a free receive buffer, as of the last heartbeat.
     pub(crate) starved: u64,
-    /// When the next heartbeat is due.
+    /// The time at which the next heartbeat is due.
     pub(crate) next_heartbeat: Time,
     pub(crate) storage: Persisted,
     pub(crate) activity: Activity,
-    /// Entries of the log may have become unneeded: check it although it has not grown.
+    /// True if the log must be checked for truncation although it has not grown, because entries
+    /// may have become unneeded.
     pub(crate) look_at_log: bool,
 }
 
 impl Turn {
-    /// The state before the first turn of this many groups, with these events waiting.
+    /// Creates the state before the first turn of a shard with `groups` groups. The first turn
+    /// handles `events`.
     pub(crate) fn new(
         groups: usize,
         write_queue: WriteQueue,
@@ -110,16 +117,17 @@ impl Turn {
     }
 }
 
-/// What the last turns had to do.
+/// A summary of the work in the last turns, which decides whether the shard is idle.
 #[derive(Debug, Default)]
 pub(crate) struct Activity {
-    /// Requests taken, records written and records durable at the end of the last turn, and whether they had grown.
+    /// The number of requests and the log's appended and durable positions at the end of the last
+    /// turn. `is_new` is true if that turn changed any of them.
     pub(crate) seen: (u64, Lsn, Lsn),
     pub(crate) is_new: bool,
-    /// More than heartbeats arrived in this turn.
+    /// True if anything other than heartbeats arrived in this turn.
     pub(crate) has_news: bool,
-    /// The last turn left no work behind, neither for the log nor for the peers.
+    /// True if the last turn left no work behind for the log or for the peers.
     pub(crate) was_done: bool,
-    /// When background work last had a turn in which no request waited, or had nothing to do.
+    /// The last time at which a turn was idle or no background work was pending.
     pub(crate) unhurried_at: Time,
 }

@@ -1,7 +1,8 @@
-//! Admin operations on a group, done by its leader: transfer leadership, change members or quorums.
+//! Administrative operations on a group's leader, which transfer leadership or change members or
+//! quorums.
 //!
-//! - Between two turns; what follows from it leaves with the next one.
-//! - The core judges every request: what is not safe is refused, and nothing has changed.
+//! - They are called between two turns, and the resulting messages are sent in the next turn.
+//! - Raft validates every request. An unsafe request is refused and changes nothing.
 
 use net::transport::Transport;
 use raft::ids::{GroupId, Index, NodeId, Time};
@@ -15,19 +16,19 @@ use crate::shard::Shard;
 use crate::turn::decide;
 
 impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
-    /// Hands the group's leadership to another node.
+    /// Starts a transfer of the group's leadership to another node.
     ///
     /// # Errors
-    /// If this replica does not lead, or the other cannot.
+    /// If this replica is not the leader, or the other node cannot become the leader.
     pub fn transfer(&mut self, group: GroupId, to: NodeId, now: Time) -> Result<(), TransferError> {
         self.command(group, now, |raft| raft.transfer(to, now))
             .unwrap_or(Err(TransferError::NotLeader { leader: None }))
     }
 
-    /// Changes the group's members. The index of the configuration's entry.
+    /// Proposes a change of the group's members, and returns the index of the configuration entry.
     ///
     /// # Errors
-    /// If this replica does not lead, a change is in progress, or there is no such change.
+    /// If this replica is not the leader, another change is in progress, or the change is invalid.
     pub fn change_membership(
         &mut self,
         group: GroupId,
@@ -38,19 +39,20 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             .unwrap_or(Err(unknown()))
     }
 
-    /// Leaves a joint configuration that was to be left by hand.
+    /// Leaves a joint configuration (joint consensus) that does not end automatically.
     ///
     /// # Errors
-    /// As for [`Shard::change_membership`].
+    /// The same as for [`Shard::change_membership`].
     pub fn leave_joint(&mut self, group: GroupId, now: Time) -> Result<Index, ReconfigureError> {
         self.command(group, now, Raft::leave_joint)
             .unwrap_or(Err(unknown()))
     }
 
-    /// Changes the group's quorum sizes, in one step that meets the old ones.
+    /// Changes the group's quorum sizes in a single step. The new quorums must intersect the old
+    /// ones.
     ///
     /// # Errors
-    /// As for [`Shard::change_membership`].
+    /// The same as for [`Shard::change_membership`].
     pub fn change_quorum(
         &mut self,
         group: GroupId,
@@ -61,7 +63,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             .unwrap_or(Err(unknown()))
     }
 
-    /// Calls a method of the group's core and handles its effects; `None` if this core does not have the group.
+    /// Calls a method of the group's Raft instance and carries out its effects. Returns `None` if
+    /// this core does not have the group.
     pub(super) fn command<R>(
         &mut self,
         group: GroupId,
@@ -76,7 +79,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     }
 }
 
-/// A group that is not here is not led here.
+/// Returns the error for a group that this core does not have, which is reported as "not the
+/// leader".
 fn unknown() -> ReconfigureError {
     ReconfigureError::Propose(ProposeError::NotLeader { leader: None })
 }

@@ -1,10 +1,12 @@
-//! Keeps a copy of a node's folder that is started for a trial out of the running cluster.
+//! Keeps a node that was started from a copy of a data folder, for example as a test, out of the
+//! running cluster.
 //!
-//! - Peers refuse a second process with the number of a node that they still hear.
+//! - Peers refuse a second process with the id of a node that is still sending to them.
 //! - A possible copy that does not listen at its address in the layout dials that address. If the
-//!   original answers there, the copy stays out until it ends.
-//! - A possible copy passes on no requests and names no addresses of other nodes until it has seen
-//!   a leader, because its clients would otherwise reach the real ledger through it.
+//!   original answers there, the copy stays out until it exits.
+//! - A possible copy is *withheld* until it has seen a leader. It forwards no requests and reveals
+//!   no addresses of other nodes, because its clients would otherwise reach the real ledger through
+//!   it.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -21,31 +23,33 @@ use crate::metrics::incident::Incident;
 use crate::mutants::{Mutant, is_planted};
 use crate::shard::Shard;
 
-/// A refusal is reported for this long. A refused process tries again about once a second.
+/// The time for which a refused connection is reported as a trouble, in nanoseconds. A refused
+/// process retries about once a second.
 const REFUSAL_NS: u64 = 5_000_000_000;
 
-/// The attempts of a process that were refused because its node number is in use.
+/// The connection attempts of a process that were refused because its node id is already in use.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Refusals {
     pub(crate) first_at: Time,
     last_at: Time,
-    /// The other end of the latest attempt, if it came from there.
+    /// The IP address from which the latest attempt came, if it was an incoming connection.
     pub(crate) from: Option<IpAddr>,
 }
 
-/// One per shard.
+/// One shard's state for detecting duplicate and copied nodes.
 #[derive(Debug, Default)]
 pub(crate) struct Admission {
-    /// The node must not lead clients to the other nodes.
+    /// True while this node may be a copy, and must not direct clients to the other nodes.
     pub(crate) is_withheld: bool,
-    /// The second processes that this core has refused, by node.
+    /// The duplicate processes that this core has refused, by node id.
     pub(crate) refused: BTreeMap<NodeId, Refusals>,
-    /// The attempts of this process that others have refused.
+    /// The connection attempts of this process that other nodes have refused as those of a
+    /// duplicate.
     pub(crate) was_refused: Option<Refusals>,
 }
 
 impl Admission {
-    /// Records a refusal of a second process, by this end or of this end.
+    /// Records a connection that either side refused because of a duplicate node id.
     pub(crate) fn connection_ended(&mut self, ended: &Ended, now: Time) {
         let (End::Refused(refusal) | End::Told(refusal)) = ended.why else {
             return;
@@ -67,13 +71,15 @@ impl Admission {
 }
 
 impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
-    /// Tells a core that does not listen at its address in the layout which address that is. Call
-    /// it before the first turn.
+    /// Informs a core that it does not listen at `address`, which is its address in the layout.
+    /// Call it before the first turn.
     ///
-    /// If the folder is a copy and the address `is_fixed`, the core dials no peer until the address
-    /// has led back to it. An address that was found by name may be out of date, so it is not fixed.
+    /// If the data folder is a copy and `is_fixed` is true, the core dials no peer until it has
+    /// verified that the address leads back to itself. An address that was resolved from a host
+    /// name may be out of date, so it does not count as fixed.
     pub fn listens_apart_from(&mut self, address: SocketAddr, is_fixed: bool) {
-        // A cloned disk or machine looks like one that has lost its power.
+        // A cloned disk or machine cannot be distinguished from one that lost power, so both count
+        // as possible copies.
         let trust = self.peer_positions.trust();
         let may_be_copy = matches!(trust, Trust::Copied | Trust::Likely) && self.has_peers();
         if may_be_copy && !is_planted(Mutant::CopyJoinsUnchecked) {
@@ -87,25 +93,27 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     }
 
     /// Returns whether the node may be a copy that does not belong to the cluster. It must then not
-    /// pass on the requests of clients.
+    /// forward client requests.
     #[must_use]
     pub const fn is_withheld(&self) -> bool {
         self.admission.is_withheld
     }
 
-    /// Begins to protect the places of connected peers, and withholds a copy.
+    /// Starts refusing duplicates of connected peers, and withholds this node if its data folder is
+    /// a copy.
     pub(crate) fn begin_admission(&mut self) {
         self.keep_incumbents();
         self.withhold(self.peer_positions.trust() == Trust::Copied && self.has_peers());
     }
 
-    /// Lets a connected peer keep its place for as long as it counts as alive.
+    /// Makes the transport refuse a second process with a peer's id for as long as the connected
+    /// one counts as alive.
     pub(super) fn keep_incumbents(&mut self) {
         let change = PeerChange::KeepIncumbents(self.setup.election_timeout);
         self.io.transport.change_peers(change);
     }
 
-    /// Admits the node once it knows a leader, and forgets old refusals.
+    /// Stops withholding the node once it knows a leader, and forgets old refusals.
     pub(super) fn check_admission(&mut self, now: Time) {
         let is_recent = |refusals: &Refusals| now.since(refusals.last_at) < REFUSAL_NS;
         let admission = &mut self.admission;
@@ -124,7 +132,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     }
 
     fn withhold(&mut self, is_withheld: bool) {
-        // A core without groups never sees a leader, so it leaves the decision to the others.
+        // A core without groups never sees a leader, so it leaves the decision to the other cores.
         if is_withheld != self.is_withheld() && !self.groups.replicas.is_empty() {
             self.admission.is_withheld = is_withheld;
             self.metrics.report(match is_withheld {

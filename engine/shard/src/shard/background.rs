@@ -1,4 +1,5 @@
-//! Background work of a turn, in order: completed files, requests of peers, snapshots and chapters, sealing.
+//! Schedules the background work of a turn, such as truncation, serving and fetching files,
+//! snapshots, chapters and sealing.
 
 use net::transport::Transport;
 use raft::ids::Time;
@@ -12,8 +13,8 @@ use crate::shard::Shard;
 use crate::snapshot::chapter_scrub;
 
 impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
-    /// Does background work within its time slice. `began` is the start of the turn, `is_busy` whether requests wait for
-    /// its end.
+    /// Does background work within this turn's time budget. `began` is the start of the turn, and
+    /// `is_busy` says whether client work waits for the turn to end.
     pub(crate) fn maintenance(
         &mut self,
         began: Time,
@@ -54,7 +55,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         served.and(fetched).and(made).and(sealed).and(remembered)
     }
 
-    /// Whether nothing is in progress, and the log is as it was when it was last looked at.
+    /// Returns whether no background work is in progress and the log needs no check for truncation.
     pub(crate) fn has_no_maintenance(&self) -> bool {
         self.snapshots.is_idle()
             && self.io.removing == 0
@@ -66,11 +67,14 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         self.turn.look_at_log || self.io.wal.segments().0 != self.log_space.seen_segments
     }
 
-    /// What this turn may spend: next to nothing while a burst of requests lasts, a share of what it took under lasting load, and
-    /// more when memory or the log is short of space. Also tells the archive how urgent its files are.
+    /// Returns this turn's budget for background work, and informs the archive whether its files
+    /// are urgent.
+    ///
+    /// The budget is minimal during a short burst of requests, and is a share of the turn's
+    /// duration under sustained load. It is larger when memory or the log is short of space.
     fn slice(&mut self, began: Time, is_busy: bool, now: Time) -> Slice {
         let spent = now.since(began);
-        // When the limit of bytes that wait for chapters is near, chapters get more time.
+        // Chapters get more time as the state that waits for them approaches its memory limit.
         let snapshot_bytes = self.turn.write_queue.snapshot_bytes;
         let slot = self.snapshots.maintenance.first_in_progress();
         let replica = slot.map(|slot| &self.groups.replicas[slot as usize]);
@@ -98,7 +102,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         }
     }
 
-    /// Files that were finished, or not, since the last turn.
+    /// Polls the archive, and passes each finished or failed file operation to the service that
+    /// started it.
     fn ended(&mut self, now: Time) {
         let (mut context, snapshots, history, _) = self.lend();
         let context = &mut context;
@@ -126,7 +131,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                     }
                 }
                 Completion::Removed(_, result) => {
-                    // What could not be removed is removed at the next start.
+                    // A file that could not be deleted is deleted at the next start.
                     context.io.removing -= 1;
                     context.metrics.maintenance.archive_failures += u64::from(result.is_err());
                 }
@@ -139,7 +144,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         context.io.completions = completions;
     }
 
-    /// Now and then, with a heartbeat.
+    /// Runs the periodic housekeeping of the background services. It is called at every heartbeat.
     pub(crate) fn tidy_up(&mut self, now: Time) {
         if self.setup.retention.snapshot_bytes > 0 {
             self.turn.look_at_log = true;

@@ -1,4 +1,4 @@
-//! Calls for the driver between two turns.
+//! The methods with which the driver configures and inspects a shard between two turns.
 
 use crate::group::entry::HEAD_BYTES;
 use crate::group::fault::Fault;
@@ -19,12 +19,13 @@ use wal::record::RECORD_HEADER_BYTES;
 use wal::{Device, Stats};
 
 impl<D: Device, T, M: StateMachine> Shard<D, T, M> {
-    /// Adds the status of what runs beside this core to its own, as `beside`.
+    /// Sets the callback whose result appears as the field `beside` in this core's status.
     pub fn set_status_extension(&mut self, status_extension: StatusExtension) {
         self.metrics.status_extension = Some(status_extension);
     }
 
-    /// Sets the address of core 0 of each node, in the order of the layout, for clients that know only one node.
+    /// Sets the address of core 0 of each node, in the order of the layout, for clients that know
+    /// only one node.
     pub fn set_addresses(&mut self, addresses: Vec<SocketAddr>) {
         for (node, address) in self.setup.nodes.iter().zip(&addresses) {
             self.cluster
@@ -41,19 +42,21 @@ impl<D: Device, T, M: StateMachine> Shard<D, T, M> {
             .map(|slot| &self.groups.replicas[*slot as usize])
     }
 
-    /// Keeps truncated entries from here on, in sealed segments. Call it before the first turn; existing segments are
-    /// opened.
+    /// Makes the shard keep truncated entries in sealed segments, and opens the existing segments.
+    /// Call it before the first turn.
     ///
-    /// This carries on without the segments that cannot be opened. Prefer [`Shard::open_history`].
+    /// This method ignores segments that cannot be opened. Prefer [`Shard::open_history`].
     pub fn keep_history(&mut self, history: History) {
         let _ = self.open_history(history);
     }
 
-    /// Does the same as [`Shard::keep_history`], and reports a shortage.
+    /// Does the same as [`Shard::keep_history`], but fails if the process lacks a resource to open
+    /// the segments.
     ///
     /// # Errors
-    /// When the segments cannot be listed, or one cannot be opened for a shortage. The shard must
-    /// not run then, because it would write over segments that it does not know.
+    /// If the segments cannot be listed, or one cannot be opened for lack of a resource such as
+    /// file descriptors. The shard must not run then, because it would overwrite segments that it
+    /// does not know.
     pub fn open_history(&mut self, history: History) -> Result<(), ArchiveError> {
         let (archive, faults) = (&mut *self.io.archive, &mut self.metrics.faults);
         self.history
@@ -62,54 +65,59 @@ impl<D: Device, T, M: StateMachine> Shard<D, T, M> {
         shortage.map_or(Ok(()), |lack| Err(ArchiveError::Io(lack.errno())))
     }
 
-    /// What is sealed here goes into this store when this node leads its group.
+    /// Sets the client of the object store to which this node uploads the sealed segments of the
+    /// groups that it leads.
     pub fn set_store_client(&mut self, store_client: Box<dyn StoreClient>) {
         self.history.set_store_client(store_client);
     }
 
-    /// Sealed segments cannot leave, so the log cannot be truncated, and little space is left.
+    /// Returns whether writes must be refused because sealed segments cannot be uploaded and the
+    /// log is almost full.
     pub(crate) fn is_cut_off(&self) -> bool {
         self.history.is_cut_off(&self.io, &self.setup)
     }
 
-    /// A full log is about to get space, from this node's files or from the store.
+    /// Returns whether a full log is likely to get free space soon, because local files or uploads
+    /// are making progress.
     pub(crate) fn expects_space(&self, now: Time) -> bool {
         self.history.expects_space(&self.metrics.space, now)
     }
 
-    /// Whether a chapter that is read in place has failed. When the shard is opened again, it reports the chapter, and its
-    /// groups recover from their peers.
+    /// Returns whether a chapter that is read in place has become unreadable. When the shard is
+    /// opened again, it reports the chapter, and the affected groups recover from their peers.
     pub fn has_lost_file(&mut self) -> bool {
         self.io.archive.has_lost()
     }
 
-    /// The group's leader, as far as this replica knows.
+    /// Returns the group's leader, as far as this node knows.
     #[must_use]
     pub fn leader_of(&self, group: GroupId) -> Option<NodeId> {
         self.replica(group)?.raft.leader()
     }
 
-    /// The group's state machine.
+    /// Returns the group's state machine, if this core has the group.
     #[must_use]
     pub fn machine_of(&self, group: GroupId) -> Option<&M> {
         Some(&self.replica(group)?.machine)
     }
 
-    /// The group's applied index and state hash.
+    /// Returns the group's applied index and the digest of its state.
     #[must_use]
     pub fn digest_of(&self, group: GroupId) -> Option<(Index, u128)> {
         let replica = self.replica(group)?;
         Some((replica.applied, replica.machine.digest()))
     }
 
-    /// All groups of the core, in the order of their ids; for checkers.
+    /// Returns the replicas of all groups of the core, sorted by group id. It is meant for
+    /// invariant checks in tests.
     #[must_use]
     pub fn replicas(&self) -> &[Replica<M>] {
         &self.groups.replicas
     }
 
-    /// Moves to `touched` the places among [`Shard::replicas`] of those with new input since the last call; all others are
-    /// unchanged. For checkers that run after every turn.
+    /// Appends to `touched` the indexes in [`Shard::replicas`] of the replicas that received input
+    /// since the last call. All others are unchanged, so invariant checks that run after every turn
+    /// can skip them.
     pub fn take_touched(&mut self, touched: &mut Vec<u32>) {
         for slot in &self.turn.touched {
             self.groups.replicas[*slot as usize].is_touched = false;
@@ -117,7 +125,7 @@ impl<D: Device, T, M: StateMachine> Shard<D, T, M> {
         touched.append(&mut self.turn.touched);
     }
 
-    /// Plants this fault into every group of the core.
+    /// Plants a deliberate bug in the Raft instance of every group of the core.
     #[cfg(feature = "mutants")]
     pub fn plant(&mut self, mutant: raft::mutants::Mutant) {
         self.groups
@@ -126,50 +134,51 @@ impl<D: Device, T, M: StateMachine> Shard<D, T, M> {
             .for_each(|replica| replica.raft.plant(mutant));
     }
 
-    /// What happened since the start.
+    /// Returns the counters of turns, requests and messages since the start.
     #[must_use]
     pub fn counts(&self) -> Counts {
         self.metrics.counts
     }
 
-    /// What became of requests since the start.
+    /// Returns the counters of answered and refused requests since the start.
     #[must_use]
     pub fn reply_counts(&self) -> ReplyCounts {
         self.turn.replies.counts
     }
 
-    /// Counts of files made, removed and fetched since the start.
+    /// Returns the counters of snapshots, chapters, truncations and repairs since the start.
     #[must_use]
     pub fn maintenance_counts(&self) -> MaintenanceCounts {
         self.metrics.maintenance
     }
 
-    /// Counts of segments sealed, stored and removed since the start.
+    /// Returns the counters of segments that were sealed, uploaded and deleted since the start.
     #[must_use]
     pub fn seal_counts(&self) -> SealCounts {
         self.history.sealing.counts
     }
 
-    /// What was read of histories since the start.
+    /// Returns the counters of history reads since the start.
     #[must_use]
     pub fn history_counts(&self) -> HistoryCounts {
         self.history.reads.counts
     }
 
-    /// The sealed segments of a group.
+    /// Returns the sealed segments of a group.
     #[must_use]
     pub fn sealed_of(&self, group: GroupId) -> Option<&SealedSegments> {
         Some(&self.replica(group)?.files.sealed)
     }
 
-    /// The first and the last entry of the group that the log holds.
+    /// Returns the first and the last index of the group's entries in the log.
     #[must_use]
     pub fn log_of(&self, group: GroupId) -> Option<(Index, Index)> {
         let (first, count) = self.io.wal.entries(group.0)?;
         Some((Index(first), Index(first + count - 1)))
     }
 
-    /// The place of an entry's payload on the disk: file, offset, bytes. For tests that damage it.
+    /// Returns the location of an entry's payload on the disk, as the file number, the offset and
+    /// the length. It is meant for tests that corrupt the payload.
     #[must_use]
     pub fn place_of(&self, group: GroupId, index: Index) -> Option<(u32, u64, u64)> {
         let head = (RECORD_HEADER_BYTES + HEAD_BYTES) as u64;
@@ -177,31 +186,33 @@ impl<D: Device, T, M: StateMachine> Shard<D, T, M> {
         (bytes > head).then(|| (slot, offset + head, bytes - head))
     }
 
-    /// Files that were found wrong when the shard was opened, and chapters that were corrupted since and were not put right.
+    /// Returns the files that were found damaged when the shard was opened, and the chapters that
+    /// became corrupt later and are not repaired yet.
     #[must_use]
     pub fn faults(&self) -> &[Fault] {
         &self.metrics.faults
     }
 
-    /// Groups whose state is fetched from peers, and states kept for peers that fetch them.
+    /// Returns the number of groups that are fetching a snapshot, and the number of snapshots that
+    /// are kept for fetching peers.
     #[must_use]
     pub fn transfers_open(&self) -> (usize, usize) {
         (self.snapshots.fetches.len(), self.snapshots.serves.pins())
     }
 
-    /// Things found wrong with the log, at the start and since.
+    /// Returns the number of findings of damage in the log, at startup and since.
     #[must_use]
     pub const fn damage_found(&self) -> u64 {
         self.metrics.condition.damaged
     }
 
-    /// Bytes of segments that the log uses.
+    /// Returns the total size in bytes of the segments that the log uses.
     #[must_use]
     pub fn log_bytes(&self) -> u64 {
         self.io.wal.segments().0 as u64 * self.io.wal.segment_bytes()
     }
 
-    /// The log's counters.
+    /// Returns the log's counters.
     #[must_use]
     pub fn log_stats(&self) -> Stats {
         self.io.wal.stats()
@@ -219,7 +230,7 @@ impl<D: Device, T, M: StateMachine> Shard<D, T, M> {
         }
     }
 
-    /// The network interface, for the driver.
+    /// Returns the network transport, for use by the driver.
     pub fn transport(&mut self) -> &mut T {
         &mut self.io.transport
     }

@@ -1,14 +1,16 @@
-//! Replicas compare their logs when Raft's own rules cannot tell which log the group continues from.
+//! Replicas compare their logs when Raft's own rules cannot decide from which log the group
+//! continues.
 //!
 //! | occasion | result |
 //! |---|---|
-//! | an operator accepts a loss (`acceptance`) | the most up-to-date log that can be reached wins |
-//! | the members are copies (`peer_positions`) | a copy votes only for the most up-to-date log |
-//! | a leader of a later era appears | the replica follows, or stays out if it has diverged |
+//! | an operator accepts a loss of data | the most up-to-date log that can be reached wins |
+//! | the members' data folders are copies | a copy votes only for the most up-to-date log |
+//! | a leader appears that was elected after an accepted loss (in a later *era*) | the replica follows it, or stays out if its log has diverged |
 //!
-//! - A replica with an open comparison sends its [`Standing`] to its peers with every heartbeat,
-//!   and they answer with theirs. Nothing of a comparison is stored.
-//! - Before a replica gives up anything that it has stored, the driver sets a copy aside.
+//! - A replica with an open comparison sends a summary of its log, its [`Standing`], to its peers
+//!   with every heartbeat, and they reply with theirs. A comparison is never persisted.
+//! - Before a replica discards anything that it has stored, the driver saves a copy of the core's
+//!   data.
 
 mod acceptance;
 
@@ -32,48 +34,52 @@ use crate::peers::{Peer, inquiry};
 use crate::shard::Shard;
 use crate::turn::decide;
 
-/// Programs of this level and later ones answer questions about standings.
+/// The format level from which a version answers requests to compare logs.
 const LEVEL_OF_COMPARISONS: u8 = 5;
-/// The number of comparisons that one heartbeat continues.
+/// The maximum number of comparisons that one heartbeat advances.
 const SHARE: usize = 4096;
-/// The pause after a failed attempt to set a copy aside.
+/// The pause after a failed attempt to save a copy of the core's data, in nanoseconds.
 const SET_ASIDE_PAUSE_NS: u64 = 10_000_000_000;
 
-/// Makes a durable copy of the core's log and files, or returns the reason why it cannot. The core
-/// waits for it.
+/// A callback that makes a durable copy of the core's log and files, or returns the reason why it
+/// cannot. The core blocks until it returns.
 pub type SetAside = Box<dyn FnMut() -> Result<(), String> + Send>;
 
-/// Returns whether the peer's program can compare logs.
+/// Returns whether the peer's version can compare logs.
 pub(super) const fn can_compare(peer: &Peer) -> bool {
     peer.level >= LEVEL_OF_COMPARISONS
 }
 
-/// The comparison of one replica.
+/// The state of one replica's comparison of its log with those of its peers.
 #[derive(Debug, Default)]
 struct Comparison {
     answers: BTreeMap<NodeId, Standing>,
     acceptance: Option<Acceptance>,
-    /// The replica is a copy, and no member remembers more of its log than it has.
+    /// True if the replica's data folder is a copy, and no member remembers a longer log of this
+    /// node than the copy has.
     is_copy: bool,
-    /// The leader of a later era, and its term. Its entries are dropped until it has answered.
+    /// A leader that was elected after an accepted loss, and its term. Its entries are dropped
+    /// until it has sent the summary of its log.
     new_leader: Option<(NodeId, Term)>,
-    /// Since when the replica is known to have committed entries that the group gave up.
+    /// The time since which the replica is known to have committed entries that the group
+    /// discarded.
     diverged_at: Option<Time>,
 }
 
-/// One per shard.
+/// The log comparisons of one shard.
 #[derive(Default)]
 pub(crate) struct Comparisons {
     /// The open comparisons by slot.
     open: BTreeMap<u32, Comparison>,
     /// The slot with which the next heartbeat begins.
     cursor: u32,
-    /// The id of all questions, since an answer may take longer than a heartbeat.
+    /// The id that all comparison requests share, because a reply may take longer than the interval
+    /// between requests.
     question: Option<u64>,
     set_aside: Option<SetAside>,
-    /// The last entry of each replica at the time of the last copy.
+    /// The last entry of each replica at the time when the core's data was last copied.
     copied: Vec<EntryId>,
-    /// The time and the reason of the last failure to make a copy.
+    /// The time and the reason of the last failure to copy the core's data.
     pub(crate) failure: Option<(Time, String)>,
 }
 
@@ -83,7 +89,7 @@ impl Comparisons {
         self.open.entry(slot).or_default().acceptance = Some(Acceptance::ordered(now));
     }
 
-    /// Begins the comparison that confirms a copied replica.
+    /// Begins the comparison that a replica from a copied data folder needs before it may vote.
     pub(super) fn confirm_copy(&mut self, slot: u32) {
         self.open.entry(slot).or_default().is_copy = true;
     }
@@ -107,8 +113,8 @@ impl Comparisons {
 }
 
 impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
-    /// Sets the function that keeps a copy of everything that an accepted loss discards. Without
-    /// one, no copy is kept.
+    /// Sets the callback that saves a copy of everything that an accepted loss discards. Without a
+    /// callback, no copy is saved.
     pub fn set_aside_with(&mut self, set_aside: SetAside) {
         self.comparisons.set_aside = Some(set_aside);
     }
@@ -154,12 +160,13 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         };
         let peers = self.cluster.peers.iter().filter(|peer| can_compare(peer));
         for connection in peers.filter_map(|peer| peer.connection) {
-            // A question that cannot be sent is repeated with the next heartbeat.
+            // A request that cannot be sent is repeated with the next heartbeat.
             let _ = self.io.transport.send(connection, question.clone());
         }
     }
 
-    /// Answers a peer's standings with this core's. Returns false if the question is malformed.
+    /// Replies to a peer's log summaries with this core's summaries for the same groups. Returns
+    /// false if the request is malformed.
     pub(super) fn tell_standings(
         &mut self,
         node: NodeId,
@@ -191,13 +198,14 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         }
         if let Some(connection) = connection {
             let answer = inquiry::answer(head, self.setup.node, Some((0, answer)));
-            // If the answer cannot be sent, the peer asks again.
+            // If the reply cannot be sent, the peer repeats its request.
             let _ = self.io.transport.send(connection, answer);
         }
         true
     }
 
-    /// Takes a peer's standings. Returns false if the frame answers another question.
+    /// Records a peer's reply with its log summaries. Returns false if the frame is the reply to
+    /// another request.
     pub(super) fn standings_came(&mut self, head: &PartHead, bulk: &[u8]) -> bool {
         if self.comparisons.question != Some(head.id) {
             return false;
@@ -249,8 +257,9 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         }
     }
 
-    /// Confirms a copied replica once all members have answered. The positions that peers remember
-    /// are a moment old, so a member may still have entries that the copy once acknowledged.
+    /// Lets a replica from a copied data folder vote once all members have sent their log
+    /// summaries. The log positions that peers remember are slightly out of date, so a member may
+    /// still have entries that this node acknowledged after the copy was made.
     fn continue_confirmation(&mut self, slot: u32, comparison: &mut Comparison, now: Time) {
         let raft = &mut self.groups.replicas[slot as usize].raft;
         comparison.is_copy &= raft.is_unconfirmed();
@@ -273,8 +282,9 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         raft.confirm_copy(term, floor, now);
     }
 
-    /// Returns whether a replica may handle a message whose term is of a later era than its log.
-    /// Otherwise the replica begins to compare its log with the sender's.
+    /// Returns whether a replica may handle a message whose term shows that a loss was accepted
+    /// after the replica's last entry. If not, the replica begins to compare its log with the
+    /// sender's.
     #[cold]
     pub(super) fn may_follow(&mut self, from: NodeId, slot: u32, message: &Message) -> bool {
         let replica = &self.groups.replicas[slot as usize];
@@ -300,7 +310,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         false
     }
 
-    /// Lets a replica follow the leader of a later era if that leader has all its committed entries.
+    /// Lets a replica follow a leader that was elected after an accepted loss, if that leader has
+    /// all of the replica's committed entries.
     fn continue_with_new_leader(&mut self, slot: u32, comparison: &mut Comparison, now: Time) {
         let Some((leader, term)) = comparison.new_leader else {
             return;
@@ -340,8 +351,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             || (self.metrics.faults.iter()).any(|fault| fault.name.group == group)
     }
 
-    /// Returns true once a copy of everything that the replica stores has been set aside. One copy
-    /// serves all replicas of the core whose logs have not changed since.
+    /// Saves a copy of the core's data before a replica discards part of it, and returns whether
+    /// that succeeded. One copy serves all replicas of the core whose logs have not changed since.
     fn set_aside(&mut self, slot: u32, now: Time) -> bool {
         let (comparisons, replicas) = (&mut self.comparisons, &self.groups.replicas);
         let last = replicas[slot as usize].raft.last_id();

@@ -15,11 +15,13 @@ use crate::shard::Shard;
 
 /// The number of replicas that one heartbeat checks for stalls.
 const STALL_CHECKS_MAX: usize = 256;
-/// A stall is reported after this time, or after three election timeouts if those take longer.
+/// The minimum time without progress after which a stall is reported, in nanoseconds. Three
+/// election timeouts are used if they take longer.
 const STALL_NS_MIN: u64 = 3_000_000_000;
 
 impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
-    /// Reports changes since the last heartbeat.
+    /// Checks the log's space, the disk, the object store and the peers, and reports the changes
+    /// since the last heartbeat as notices.
     pub(crate) fn look_at_condition(&mut self, is_full: bool, now: Time) {
         let room = match (self.is_cut_off(), is_full) {
             (true, _) => SpaceLeft::HeldUp,
@@ -33,7 +35,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             ) = (room, now);
             match room {
                 SpaceLeft::Enough => self.turn.notices.tell(Notice::LogHasRoom),
-                // The notice would blame the disk. The trouble of the shortage is logged instead.
+                // The process lacks a resource, which is reported as its own trouble. The notice
+                // would wrongly blame the disk.
                 SpaceLeft::Full if self.shortage().is_some() => {}
                 SpaceLeft::Full => self.turn.notices.tell(Notice::LogFull),
                 SpaceLeft::HeldUp => self.turn.notices.tell(Notice::StoreHoldsUp),
@@ -65,7 +68,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         }
     }
 
-    /// Checks the next share of the replicas for stalls.
+    /// Checks the next batch of replicas for stalls.
     fn check_stalls(&mut self, now: Time) {
         let (replicas, condition) = (&mut self.groups.replicas, &mut self.metrics.condition);
         let from = condition.stall_cursor;
@@ -93,7 +96,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     }
 }
 
-/// Grows with every successful action of the store.
+/// Returns a number that grows with every successful operation of the object store.
 const fn achieved(counts: &StoreCounts) -> u64 {
     let bytes = counts.uploaded_bytes + counts.downloaded_bytes;
     bytes + counts.chores + counts.swept_objects

@@ -1,6 +1,8 @@
-//! Requests with a demand ([`net::demand`]): reads without the leader, and writes that wait for more copies.
+//! Handles requests with a consistency option ([`net::demand`]): reads that bypass the leader, and
+//! writes that wait for more copies.
 //!
-//! - A read that no quorum confirms, as among older programs, is passed to the leader: that meets every demand.
+//! A read that no quorum confirms, for example because the peers run older versions, falls back to
+//! a linearizable read through the leader. That satisfies every option.
 
 use bytes::Bytes;
 use net::demand::{Demand, Freshness};
@@ -21,7 +23,8 @@ use crate::turn::receive::{self, Received};
 use crate::turn::{apply, decide, held_replies};
 
 impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
-    /// Takes a request with a demand. False if it has none, or no group of the cluster.
+    /// Handles a request whose group field encodes a consistency option. Returns false if it
+    /// encodes none, or names no group of the cluster.
     pub(crate) fn demanded(
         &mut self,
         connection: ConnectionId,
@@ -43,7 +46,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         match demand {
             Demand::Fresh(_) => head.consistency = Consistency::Linearizable,
             Demand::Durable(durability) => {
-                // What cannot be answered now is better not carried out.
+                // Refuse a write whose demanded copies cannot be made now, rather than execute it
+                // without a reply.
                 let raft = &replica.raft;
                 let live = raft
                     .peers()
@@ -72,7 +76,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         true
     }
 
-    /// Takes over the read that was just received.
+    /// Answers the read that was just received if a recent confirmation is fresh enough, and
+    /// otherwise queues it for a quorum read.
     fn read_fresh(&mut self, slot: u32, freshness: Freshness, now: Time) {
         let replica = &mut self.groups.replicas[slot as usize];
         let read = replica.waiting_reads.pop().expect("it was just received");
@@ -91,7 +96,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         }
     }
 
-    /// Answers what has waited for its demand, and begins rounds. Call it after entries were applied.
+    /// Answers the reads and writes whose consistency option is now satisfied, and starts the
+    /// quorum reads that are due. Call it after entries were applied.
     pub(crate) fn meet_demands(&mut self, now: Time) {
         let patience = self.setup.patience();
         if !self.turn.replies.held.is_empty() {
@@ -123,7 +129,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         self.turn.fresh_reads = all;
     }
 
-    /// Asks the other voters where their logs end; returns how many were asked.
+    /// Requests the last log index from the other live voters of a group. Returns the number of
+    /// requests that were sent.
     fn ask_voters(&mut self, slot: u32, id: u64) -> usize {
         let replica = &self.groups.replicas[slot as usize];
         let peers = self.cluster.peers.iter();
@@ -137,7 +144,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         asked
     }
 
-    /// Tells a peer where a group's log ends here, and its members.
+    /// Replies to a peer's quorum read with the group's last log index and membership on this node.
     pub(crate) fn tell_log_end(&mut self, connection: ConnectionId, head: &FetchHead) {
         let answer = self
             .replica(GroupId(head.number))
@@ -147,14 +154,15 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             answer.membership.encode(&mut members);
             (answer.last.0, members)
         });
-        // If it cannot be sent, the round goes on without it.
+        // If the reply cannot be sent, the peer's quorum read continues without it.
         let _ = self
             .io
             .transport
             .send(connection, inquiry::answer(head, self.setup.node, told));
     }
 
-    /// Takes a voter's answer. False if no round has asked for it.
+    /// Records a voter's reply to a quorum read. Returns false if no quorum read has the reply's
+    /// id.
     pub(crate) fn log_end_came(&mut self, head: &PartHead, bulk: &Bytes) -> bool {
         let answer = || {
             let membership = Membership::decode(bulk).ok();

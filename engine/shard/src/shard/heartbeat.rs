@@ -1,4 +1,4 @@
-//! The passing of time: deadlines of groups, and what a core does at every heartbeat.
+//! The timed work of a shard: the groups' Raft timers, and the tasks that run at every heartbeat.
 
 use net::transport::Transport;
 use raft::ids::Time;
@@ -14,11 +14,13 @@ use crate::shard::Shard;
 use crate::turn::persist::Persisted;
 use crate::turn::{apply, decide};
 
-/// A peer that is silent for longer than so many heartbeats has lost its link for that time.
+/// The number of heartbeat intervals without a message after which the link to a peer counts as
+/// failed.
 const SILENT_HEARTBEATS: u64 = 4;
 
 impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
-    /// The time of the next due event: a group's deadline, the heartbeat, or a machine's proposal.
+    /// Returns the time of the next timed event, which is a Raft timer, the heartbeat, or a
+    /// proposal that a state machine has scheduled.
     pub(super) fn next_deadline(&mut self, clock: &impl Clock) -> Time {
         let wake = self
             .turn
@@ -32,7 +34,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             .map_or(wake, |pulse| pulse.min(wake))
     }
 
-    /// Deadlines of groups, and the heartbeat of the node.
+    /// Fires the Raft timers that have expired, and runs the heartbeat's tasks if it is due.
     pub(crate) fn time_passed(&mut self, now: Time, clock: &AgreedClock<'_, impl Clock>) {
         while let Some(slot) = self.turn.timers.expired(now) {
             self.tick(slot, now);
@@ -54,12 +56,14 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         decide::carry(replica, slot, &mut self.turn, now);
     }
 
-    /// Measures the health of this core and its links at a heartbeat that came so late.
+    /// Measures the health of this core and its links at a heartbeat that came `late` nanoseconds
+    /// after it was due.
     fn examine(&mut self, late: u64, now: Time) {
         let interval = self.setup.heartbeat_interval;
         let mut unsteady = 0;
         for peer in self.cluster.peers.iter_mut() {
-            // If this core is late itself, it may not have read what arrived.
+            // Allow for this core's own delay, because it may not have read what has already
+            // arrived.
             let silent = SILENT_HEARTBEATS * interval + late;
             let is_silent = peer.heard.is_some_and(|heard| now.since(heard) > silent);
             if is_silent {
@@ -73,8 +77,11 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             .heartbeat(late, is_writing, unsteady, now);
     }
 
-    /// Sends a heartbeat to every peer, and checks which peers are alive. Groups are informed only of changes. An idle log
-    /// gets an end marker, so that corruption in its last records is not mistaken for an incomplete write.
+    /// Runs the periodic tasks, sends heartbeats to the peers, and checks which peers are alive.
+    /// The groups are informed only when that changes.
+    ///
+    /// An idle log also gets an end marker, so that corruption in its last records is not mistaken
+    /// for a torn write.
     fn heartbeat(&mut self, now: Time) {
         self.io.wal.write_end_marker();
         self.free_receive_buffers();
@@ -116,8 +123,11 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         }
     }
 
-    /// An entry in a window holds the whole buffer that it came in, which may be many times its size. If that leaves none
-    /// free, no newer entry could arrive to push it out.
+    /// Evicts applied and durable entries from memory if the transport has run out of receive
+    /// buffers.
+    ///
+    /// An entry in a window pins the entire buffer in which it arrived, which may be many times its
+    /// size. With no buffer free, no newer entry could arrive to evict it.
     fn free_receive_buffers(&mut self) {
         let starved = self.io.transport.counters().starved;
         if std::mem::replace(&mut self.turn.starved, starved) < starved {
@@ -127,7 +137,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         }
     }
 
-    /// Hands over what others should lead.
+    /// Starts leadership transfers for the groups that another node should lead.
     fn rebalance(&mut self, is_full: bool, now: Time) {
         let fitness = self.metrics.health.measured();
         let others = self.cluster.peers.iter().count();

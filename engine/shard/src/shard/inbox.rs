@@ -1,4 +1,5 @@
-//! What arrives at a shard, and where it goes: frames of clients and peers, and connections that come and go.
+//! Dispatches the network events of a shard: frames from clients and peers, and connections that
+//! open or close.
 
 use net::envelope::{Envelope, GroupMessage};
 use net::fetch::{FetchHead, PartHead, PartStatus};
@@ -28,7 +29,8 @@ use crate::turn::reply::Status;
 
 impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     pub(crate) fn event(&mut self, event: Event, now: Time, clock: &AgreedClock<'_, impl Clock>) {
-        // An envelope may be no more than a heartbeat, and a reply that left is only counted.
+        // Envelopes and sent replies alone do not need a full turn. An envelope may be only a
+        // heartbeat, and a sent reply is only measured.
         self.turn.activity.has_news |= match &event {
             Event::Received(_, frame) => frame.kind != Kind::ENVELOPE,
             Event::Opened(..) | Event::Closed(_) => true,
@@ -81,7 +83,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         }
     }
 
-    /// The other end sent an invalid frame: its later ones cannot be trusted either.
+    /// Closes a connection that sent an invalid frame, because its later frames cannot be trusted
+    /// either.
     fn malformed(&mut self, connection: ConnectionId) {
         self.metrics.counts.malformed += 1;
         self.turn.activity.has_news = true;
@@ -153,7 +156,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         }
     }
 
-    /// Handles a question of a peer. False if the frame is none.
+    /// Handles a peer's `FETCH` request. Returns false if the frame is malformed or did not come
+    /// from a peer.
     fn question(
         &mut self,
         connection: ConnectionId,
@@ -178,7 +182,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         true
     }
 
-    /// Passes a peer's answer to the service that asked. False if the frame is none.
+    /// Passes a peer's reply to the service that sent the request. Returns false if the frame is
+    /// malformed.
     fn answer(&mut self, frame: &Frame, now: Time) -> bool {
         let Ok(head) = PartHead::decode(&frame.head) else {
             return false;
@@ -257,8 +262,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         Ok(())
     }
 
-    /// Gives a group a message, whose entries are in the stash. A follower that is out of memory drops entries, and its
-    /// leader sends them again.
+    /// Passes a message, whose entries are in `turn.stash`, to a group's Raft instance. A follower
+    /// that is short of memory drops an append with entries, and its leader sends them again.
     pub(super) fn step(&mut self, from: NodeId, slot: u32, message: &Message, now: Time) {
         let last_term = self.groups.replicas[slot as usize].raft.last_id().term;
         let must_compare =
@@ -276,7 +281,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         decide::carry(replica, slot, &mut self.turn, now);
     }
 
-    /// Whatever was under way on an earlier connection is lost: every group starts over with that node.
+    /// Handles a new connection to a peer. Messages on an earlier connection may be lost, so every
+    /// group restarts its replication with that node.
     fn peer_opened(&mut self, connection: ConnectionId, node: NodeId, incarnation: u64, now: Time) {
         self.add_peer(node);
         let Some(peer) = self.cluster.peers.get_mut(node) else {
@@ -290,7 +296,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         peer.opened(connection, incarnation);
         peer.quiet_since = now;
         self.turn.notices.tell(Notice::PeerConnected(node));
-        // Even after a short break it gets no leadership back at once.
+        // Restart the peer's uptime, so that it gets no leadership back immediately even after a
+        // short break.
         (peer.alive, peer.alive_since) = (true, now);
         self.cluster.liveness.heard(node, incarnation, now);
         self.snapshots.fetches.peer_reset(node, now);

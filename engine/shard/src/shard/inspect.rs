@@ -1,7 +1,8 @@
-//! What an operator may see of a shard: its groups, peers, log and histograms, as JSON and HDR.
+//! Answers an operator's inspection requests with a shard's status as JSON, or with its latency
+//! histograms.
 //!
 //! - An inspection changes nothing.
-//! - Groups are listed in pages, so that an answer is bounded.
+//! - Groups are listed in pages, so that the size of a reply is bounded.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -35,55 +36,56 @@ mod renamed;
 mod stored;
 pub(super) mod troubles;
 
-/// Groups in one page of a status.
+/// The maximum number of groups in one page of a status.
 const PAGE: usize = 2048;
 
-/// A core's state in one answer.
+/// The JSON document that describes a core's state.
 #[derive(Debug, Serialize)]
 struct Status {
     schema_version: u32,
-    /// Of the program.
+    /// The version of the running binary.
     version: &'static str,
-    /// The time on the node when it answers, nanoseconds since the Unix epoch.
+    /// The node's wall-clock time at the reply, in nanoseconds since the Unix epoch.
     wall_ns: u64,
-    /// Time since the start.
+    /// The time since the core started, in nanoseconds.
     running_ns: u64,
     node: u32,
     core: u16,
     cores: u16,
     groups_total: u64,
-    /// How a record becomes durable before it is acknowledged.
+    /// The method by which a record is made durable before it is acknowledged.
     durability: &'static str,
     storage: &'static str,
     waiting_requests: usize,
     counters: Counters,
     network: Network,
-    /// What this node did with its object store; absent without one.
+    /// The node's object store counters and errors. They are absent if no store is configured.
     #[serde(skip_serializing_if = "Option::is_none")]
     store: Option<stored::Store>,
-    /// What this core has of sealed segments, and what its groups' logs call stored.
+    /// The totals of this core's sealed segments and of the entries that are confirmed to be in the
+    /// object store.
     sealed: stored::Sealed,
     peers: Vec<PeerStatus>,
-    /// What is wrong at the moment, the first things only, and how many there are.
+    /// The current problems, up to `TROUBLES_MAX` of them. `troubles_total` counts all of them.
     troubles: Vec<Trouble>,
     troubles_total: u64,
-    /// What was found wrong with the log, the first things only.
+    /// The first findings of damage in the log.
     log_damage: Vec<DamageStatus>,
-    /// Snapshots, chapters and manifests that were found wrong at the start.
+    /// The snapshots, chapters, manifests and sealed segments that were found damaged.
     file_damage: Vec<String>,
-    /// Groups whose state is being fetched from a peer.
+    /// The number of groups that are fetching a snapshot from a peer.
     fetching: usize,
-    /// States kept for peers that fetch them.
+    /// The number of snapshots that are kept for fetching peers.
     pinned: usize,
     groups: Vec<GroupStatus>,
-    /// Where the next page begins; absent on the last one.
+    /// The group with which the next page begins. It is null on the last page.
     next: Option<u64>,
-    /// What runs beside the core, in its own words.
+    /// The status that components outside the core report about themselves.
     #[serde(skip_serializing_if = "Option::is_none")]
     beside: Option<serde_json::Value>,
 }
 
-/// Everything that is counted since the start.
+/// All counters of the core since it started.
 #[derive(Debug, Serialize)]
 struct Counters {
     #[serde(flatten)]
@@ -98,21 +100,21 @@ struct Counters {
     sealing: SealCounts,
     #[serde(flatten)]
     histories: HistoryCounts,
-    /// Durable writes of the log that were begun, each with a flush of its own.
+    /// The number of durable log writes that were submitted, each with its own flush.
     fsyncs_issued: u64,
-    /// Those of them that are done.
+    /// The number of durable log writes that have completed.
     fsyncs: u64,
     log_bytes: u64,
     log_records: u64,
     log_record_bytes: u64,
     log_busy: u64,
-    /// Things found wrong with the log, at the start and since.
+    /// The number of findings of damage in the log, at startup and since.
     log_damaged: u64,
     log_segments_free: u64,
     log_segments_used: u64,
 }
 
-/// What happened at the network interface since the start; what never happened is not named.
+/// The network counters since the start. The maps omit causes that never occurred.
 #[derive(Debug, Serialize)]
 struct Network {
     accepted: u64,
@@ -120,19 +122,22 @@ struct Network {
     peers_opened: u64,
     clients_opened: u64,
     closed: u64,
-    /// Connections that this core refused or ended, by cause.
+    /// The numbers of connections that this core refused or closed, by cause.
     refused: BTreeMap<&'static str, u64>,
-    /// Connections that others refused or ended with a word, by cause.
+    /// The numbers of connections that the other side refused or closed with a stated reason, by
+    /// that reason.
     refused_by_others: BTreeMap<&'static str, u64>,
-    /// Streams that ended because what came was no frame, by what was wrong.
+    /// The numbers of connections that were closed because of an invalid frame, by the kind of
+    /// error.
     damaged: BTreeMap<&'static str, u64>,
     frames_received: u64,
     frames_queued: u64,
     bytes_received: u64,
     bytes_written: u64,
-    /// Frames not taken because a connection's queue was full.
+    /// The number of frames that were not accepted for sending because a connection's queue was
+    /// full.
     busy: u64,
-    /// Reads put off because all receive buffers were in use.
+    /// The number of socket reads that were postponed because all receive buffers were in use.
     starved: u64,
 }
 
@@ -162,7 +167,8 @@ struct PeerStatus {
     node: u32,
     connected: bool,
     alive: bool,
-    /// Nanoseconds for which its connection has been gone; absent if there never was one.
+    /// The time since the connection to the peer was closed, in nanoseconds. It is absent if the
+    /// peer is connected or never was.
     #[serde(skip_serializing_if = "Option::is_none")]
     disconnected_ns: Option<u64>,
 }
@@ -173,7 +179,7 @@ struct GroupStatus {
     role: &'static str,
     term: u64,
     leader: u32,
-    /// Nanoseconds for which no leader has been known.
+    /// The time for which no leader has been known, in nanoseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     leaderless_ns: Option<u64>,
     last: u64,
@@ -182,28 +188,30 @@ struct GroupStatus {
     commit: u64,
     applied: u64,
     digest: String,
-    /// The index of the last snapshot; 0 without one.
+    /// The index of the latest snapshot, or 0 if there is none.
     snapshot: u64,
-    /// The same by its former name.
+    /// The value of `snapshot` under its former name.
     image: u64,
-    /// The first entry of the log.
+    /// The index of the first entry in the log.
     log_first: u64,
-    /// Bytes of the group's records in the log.
+    /// The bytes of the group's records in the log.
     log_bytes: u64,
-    /// Chapters beside the log.
+    /// The number of the group's chapters.
     chapters: usize,
-    /// What this replica has lost and not got back: none, entries or votes.
+    /// The kind of data that this replica has lost and not yet recovered: `none`, `entries` or
+    /// `votes`.
     damage: &'static str,
-    /// It does not vote before its peers have confirmed that its log is complete.
+    /// True while the replica does not vote because its peers have not yet confirmed that its log
+    /// is complete.
     unconfirmed: bool,
     /// The level of formats and operations that the group uses.
     level: u8,
     voters: Vec<u32>,
-    /// Voters that it takes to elect a leader and to commit.
+    /// The number of voters that are needed both to elect a leader and to commit.
     needs: usize,
 }
 
-/// One thing found wrong with the log.
+/// One finding of damage in the log, as the status shows it.
 #[derive(Debug, Serialize)]
 struct DamageStatus {
     kind: String,
@@ -229,7 +237,7 @@ impl From<&Damage> for DamageStatus {
     }
 }
 
-/// Answers an inspection.
+/// Answers an inspection request for the status, the histograms, the layout or the digests.
 pub(crate) fn answer<D: Device, T: Transport, M: StateMachine>(
     shard: &mut Shard<D, T, M>,
     connection: ConnectionId,
@@ -319,7 +327,8 @@ fn status<D: Device, T: Transport, M: StateMachine>(
             .cluster
             .peers
             .iter()
-            // A core without groups needs no peers, and does not learn who they are.
+            // Omit the unconnected peers of a core without groups, which needs no peers and does
+            // not learn of membership changes.
             .filter(|peer| peer.connection.is_some() || !shard.groups.replicas.is_empty())
             .map(|peer| PeerStatus {
                 node: peer.node.0,
@@ -425,7 +434,7 @@ struct Layout {
     schema_version: u32,
     node: u32,
     nodes: Vec<u32>,
-    /// Where core 0 of each of them listens.
+    /// The address of each node's core 0, in the order of `nodes`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     addresses: Vec<String>,
     core: u16,
@@ -433,7 +442,7 @@ struct Layout {
     groups_total: u64,
 }
 
-/// The cluster's layout and addresses, for clients that know only one node.
+/// Returns the cluster's layout and addresses as JSON, for clients that know only one node.
 pub(crate) fn layout(setup: &Setup, addresses: &[SocketAddr]) -> Vec<u8> {
     let layout = Layout {
         schema_version: 1,
@@ -454,7 +463,8 @@ struct Digest {
     digest: String,
 }
 
-/// One group's state hash, or the first page of them.
+/// Returns the digest of one group as JSON, or the first page of all digests if `group` is
+/// `u64::MAX`.
 fn digests<D: Device, T, M: StateMachine>(shard: &Shard<D, T, M>, group: u64) -> Vec<u8> {
     let asked = |replica: &&Replica<M>| group == u64::MAX || replica.group.0 == group;
     let digests: Vec<Digest> = shard
@@ -481,7 +491,7 @@ fn role_name(role: Role) -> &'static str {
     }
 }
 
-/// Every stage: `name_len u16, name, len u32, HdrHistogram V2`.
+/// Encodes the histograms of all stages, each as `name_len u16, name, len u32, HdrHistogram V2`.
 fn histograms<D: Device, T, M>(shard: &Shard<D, T, M>) -> Vec<u8> {
     let mut out = Vec::new();
     let mut serializer = V2Serializer::new();

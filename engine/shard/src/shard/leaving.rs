@@ -1,8 +1,12 @@
-//! A stopping core first transfers its leaderships: its clients wait for some round trips, not for an election timeout.
+//! Graceful shutdown, in which a core transfers its leaderships before it stops.
 //!
-//! - After two election timeouts, or if no node can take over, it stops anyway.
-//! - Its peers learn at once that it is stopping, so nodes that stop at the same time transfer nothing to each other.
-//! - After that it stays for a moment to redirect its clients to the new leaders.
+//! Clients then wait for a few round trips instead of an election timeout.
+//!
+//! - The core stops anyway after two election timeouts, or if no node can take over.
+//! - Its peers learn immediately that it is stopping, so nodes that stop at the same time transfer
+//!   nothing to each other.
+//! - After the transfers, the core keeps running for a moment to redirect its clients to the new
+//!   leaders.
 
 use net::transport::Transport;
 use raft::effects::Role;
@@ -14,25 +18,27 @@ use crate::peers::balance::successor;
 use crate::shard::Shard;
 use crate::turn::decide;
 
-/// Between two looks whether leaderships were taken over.
+/// The interval at which a stopping core checks whether its leaderships were taken over, in
+/// nanoseconds.
 const LOOK_NS: u64 = 5_000_000;
-/// How long it names the new leaders.
+/// The time for which a stopping core keeps redirecting clients to the new leaders, in nanoseconds.
 const STAY_NS: u64 = 100_000_000;
 
-/// How far it is. One per shard.
+/// The progress of one shard's graceful shutdown.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Leaving {
-    /// It stops then in any case.
+    /// The time at which the core stops in any case.
     until: Time,
-    /// Leaderships were transferred, so clients must be redirected.
+    /// True if leaderships were transferred, so that clients must be redirected.
     has_handed_over: bool,
-    /// It has no leadership left that another node could take.
+    /// True once the core has no leadership left that another node could take.
     is_done: bool,
 }
 
 impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
-    /// The node is to stop. To be called before every turn from then on: `None` when the core may end, else when to take
-    /// the next turn at the latest.
+    /// Begins or continues a graceful shutdown. Once the node is to stop, call it before every
+    /// turn. Returns `None` when the core may exit, and otherwise the latest time for the next
+    /// turn.
     pub fn leave(&mut self, now: Time) -> Option<Time> {
         let mut leaving = match self.leaving {
             Some(leaving) => leaving,
@@ -69,7 +75,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         }
     }
 
-    /// Returns whether a transfer was requested, and whether a leadership is left that another node could take.
+    /// Requests a transfer for each group that this core leads. Returns whether a transfer was
+    /// begun, and whether a leadership is left that another node could take.
     fn hand_over(&mut self, now: Time) -> (bool, bool) {
         let (mut offered, mut is_waiting) = (false, false);
         for slot in 0..self.groups.replicas.len() as u32 {

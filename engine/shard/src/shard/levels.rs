@@ -1,12 +1,15 @@
-//! Levels: which formats and operations the groups may use.
+//! Decides each group's format level, which determines the formats and operations that the group
+//! may use.
 //!
-//! - A group rises by an order (`orders.rs`). Without one it rises only once, at its founding, to
-//!   the level of the oldest program that formatted a node. So a new cluster has everything, and an
-//!   old one can go back to its program until it is ordered.
-//! - A new disk in an old cluster is formatted by a newer program too. Therefore the rise needs a
-//!   founder: a node that still has the disk with which the cluster began.
-//! - Entries carry the level, so all replicas change at the same one. It never falls.
-//! - Once a group of this core has a level, nodes whose programs do not know it are refused.
+//! - A group's level is raised by an upgrade command. Without one it rises only once, when the
+//!   cluster is founded, to the level of the oldest version that formatted a node. So a new cluster
+//!   has all features, and an old cluster can be downgraded until the operator upgrades it.
+//! - A replacement disk in an old cluster is formatted by a newer version too. The automatic rise
+//!   therefore needs a *founder*, which is a node that still has the disk with which the cluster
+//!   began.
+//! - Entries carry the level, so all replicas switch at the same entry. The level never decreases.
+//! - Once a group of this core has reached a level, nodes whose versions do not support it are
+//!   refused.
 
 use bytes::Bytes;
 use net::transport::{PeerChange, Transport};
@@ -22,16 +25,20 @@ use crate::mutants::{Mutant, is_planted};
 use crate::shard::Shard;
 use crate::turn::decide;
 
-/// Among the flags of a position: all that programs of level 1 say, and hear. They allow it unasked.
+/// The flag in a position report that says that the sender reads packed entries. It is the only
+/// sign of a level that versions of level 1 send and understand, and it allows level 1 without an
+/// upgrade command.
 const READS_PACKED: u8 = 4;
 
 impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
-    /// Groups rise no higher than this without an order. Call it before the first turn.
+    /// Sets the highest format level that groups may reach without an upgrade command. Call it
+    /// before the first turn.
     pub fn hold_level(&mut self, level: u8) {
         self.members.level_unasked = level.min(LEVEL);
     }
 
-    /// What this node says of levels in the flags of its position.
+    /// Returns the flags with which a position report announces this node's highest level, the
+    /// level that it allows without an upgrade command, and whether it is a founder.
     pub(super) fn own_levels(&self) -> u64 {
         let (allowed, is_founder) = (self.members.level_unasked, self.members.is_founder);
         u32::from_le_bytes([READS_PACKED, LEVEL, allowed, is_founder.into()]).into()
@@ -50,7 +57,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         }
     }
 
-    /// Sets the level of each group's next entries.
+    /// Sets the level of each group's next entries, and makes the transport refuse peers that do
+    /// not support it.
     pub(super) fn look_at_levels(&mut self) {
         let is_founder = self.has_founding_disk();
         self.members.is_founder = is_founder;
@@ -83,13 +91,15 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         !self.note_youth() && self.groups.replicas.iter().all(is_certain)
     }
 
-    /// Proposes an empty entry in each idle group whose state machine is below its level.
+    /// Proposes an empty entry in each idle group whose state machine has not reached the group's
+    /// level yet.
     ///
-    /// A machine learns the level from an entry, and refuses the operations of that level until
-    /// then. Without this entry a client could not write the first one.
+    /// A state machine learns the level from an entry, and refuses the operations of that level
+    /// until then. Without the empty entry, a client could never send the first such operation.
     pub(super) fn announce_levels(&mut self, now: Time) {
         for (slot, replica) in (0..).zip(&mut self.groups.replicas) {
-            // Programs of level 1 look for a level in commands only.
+            // Level 1 needs no announcement, because versions of that level read the level only
+            // from commands.
             let is_due = replica.writes > replica.level.max(1)
                 && replica.raft.role() == Role::Leader
                 && replica.applied == replica.raft.last_index()

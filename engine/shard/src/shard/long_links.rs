@@ -1,5 +1,5 @@
-//! Finds long links to peers: compresses what is sent over them, and exchanges round trips for the choice of leaders
-//! and relays.
+//! Detects high-latency links to peers, compresses their traffic, and exchanges round-trip times
+//! for choosing leaders and relays.
 
 use net::fetch::{FetchHead, PartHead, PartStatus};
 use net::transport::{ConnectionId, Transport};
@@ -12,11 +12,12 @@ use crate::peers::inquiry;
 use crate::peers::question::DISTANCES;
 use crate::shard::Shard;
 
-/// Programs of this level read the labels of relayed packets.
+/// The format level from which a version understands relayed packets.
 const RELAY_LEVEL: u8 = 2;
 
 impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
-    /// Call it at every heartbeat.
+    /// Updates the compression and the relays from the measured round-trip times, and periodically
+    /// requests the peers' measurements. Call it at every heartbeat.
     pub(crate) fn measure_links(&mut self, now: Time) {
         for peer in self.cluster.peers.iter() {
             if let Some((connection, trip)) = peer.connection.zip(peer.round_trip()) {
@@ -41,7 +42,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         distances.question = Some(id);
         for connection in self.cluster.peers.iter().filter_map(|peer| peer.connection) {
             let question = inquiry::ask(DISTANCES, id, distances.has_long_link().into());
-            // If it cannot be sent, the next one is.
+            // A request that cannot be sent is made up for by the next periodic one.
             let _ = self.io.transport.send(connection, question);
         }
     }
@@ -58,14 +59,15 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             self.cluster.balance.distances.asked_at = Some(now);
         }
         let told = Some((0, distances::encode(&self.trips())));
-        // If it cannot be sent, the peer asks again.
+        // If the reply cannot be sent, the peer repeats its request.
         let _ = self
             .io
             .transport
             .send(connection, inquiry::answer(head, self.setup.node, told));
     }
 
-    /// Takes a peer's round trips. False if this answers another question.
+    /// Records a peer's reply with its round-trip times. Returns false if the frame is the reply to
+    /// another request.
     pub(crate) fn distances_came(&mut self, head: &PartHead, bulk: &[u8]) -> bool {
         let known = &mut self.cluster.balance.distances;
         let is_asked = known.question == Some(head.id);

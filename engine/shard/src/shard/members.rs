@@ -1,8 +1,12 @@
-//! The peers of a core follow the configurations of its groups: newcomers are dialled, removed nodes refused.
+//! Keeps a core's peers in line with the configurations of its groups, by dialling joining nodes
+//! and refusing removed ones.
 //!
-//! - Nothing is stored: after a start the configurations say it all again.
-//! - Until a group has a target, the peers are the nodes of the layout, and strangers while they are connected.
-//! - A removed node stays a peer until it has had time to learn of its removal, and while it may have history to give.
+//! - The list of peers is not persisted. After a restart it is derived from the configurations
+//!   again.
+//! - Until a group has a target configuration, the peers are the nodes of the layout, and any
+//!   unlisted nodes while they are connected.
+//! - A removed node stays a peer until it has had time to learn of its removal, and while this node
+//!   may still need history from it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -23,30 +27,32 @@ use crate::setup::Setup;
 use crate::shard::Shard;
 use crate::turn::decide;
 
-/// Peers of a core at most.
+/// The maximum number of peers of one core.
 const PEERS_MAX: usize = 256;
-/// A core with more groups looks at them only every [`PAUSE_NS`] while nothing changes.
+/// The number of groups above which a core checks their configurations only every [`PAUSE_NS`],
+/// unless a change is in progress.
 const GROUPS_FEW: usize = 64;
 const PAUSE_NS: u64 = 1_000_000_000;
 
-/// One per shard.
+/// One shard's state for following membership changes and format levels.
 #[derive(Debug)]
 pub(crate) struct Members {
     /// The nodes that the shard was opened with.
     pub(super) listed: Vec<NodeId>,
-    /// The layout of the founders, for nodes that join.
+    /// The layout with which the cluster was founded, which is passed on to joining nodes.
     pub(super) founding: String,
-    /// Nodes that are dialled because a configuration names them, and where.
+    /// The nodes that are dialled because a configuration names them, with their addresses.
     met: BTreeMap<NodeId, SocketAddr>,
-    /// Peers that no group needs, and since when.
+    /// The peers that no group needs, each with the time since which that has been so.
     needless: BTreeMap<NodeId, Time>,
     pub(super) level_unasked: u8,
     pub(super) level_required: u8,
-    /// This node still has the disk with which the cluster began.
+    /// True if this node still has the disk with which the cluster was founded.
     pub(super) is_founder: bool,
-    /// The election timeout as it was configured.
+    /// The configured election timeout in nanoseconds, before it is adapted to the round-trip
+    /// times.
     timeout: u64,
-    /// When a group last went back to a larger commit quorum.
+    /// The time at which a group last returned to a larger commit quorum.
     pub(super) unsteady_at: Time,
     pub(super) look_at: Time,
 }
@@ -68,7 +74,7 @@ impl Members {
     }
 }
 
-/// The committed target of these groups with the highest number.
+/// Returns the newest target configuration that any of these groups has committed.
 pub(super) fn newest_target<M>(replicas: &[Replica<M>]) -> Option<&Target> {
     let targets = replicas
         .iter()
@@ -76,7 +82,7 @@ pub(super) fn newest_target<M>(replicas: &[Replica<M>]) -> Option<&Target> {
     targets.max_by_key(|target| target.number)
 }
 
-/// The configurations whose nodes these groups may need.
+/// Returns the configurations whose nodes these groups may need as peers.
 fn configurations<M>(replicas: &[Replica<M>]) -> impl Iterator<Item = &Membership> {
     replicas.iter().flat_map(|replica| {
         let behind_loss = replica.behind_loss.as_deref();
@@ -86,7 +92,7 @@ fn configurations<M>(replicas: &[Replica<M>]) -> impl Iterator<Item = &Membershi
     })
 }
 
-/// Whether all of these groups have removed the node for good.
+/// Returns whether all of these groups have removed the node permanently.
 fn is_removed<M>(replicas: &[Replica<M>], node: NodeId) -> bool {
     let has_removed = |replica: &Replica<M>| {
         let membership = replica.committed_membership();
@@ -99,18 +105,19 @@ fn is_removed<M>(replicas: &[Replica<M>], node: NodeId) -> bool {
 }
 
 impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
-    /// Sets the layout of the founders, which is passed on to nodes that join.
+    /// Sets the layout with which the cluster was founded, which is passed on to joining nodes.
     pub fn set_founding(&mut self, layout: String) {
         self.members.founding = layout;
     }
 
-    /// Sets host and port of a node's core 0, whatever the layout and the groups say.
+    /// Sets the host and port of a node's core 0, overriding the layout and the groups'
+    /// configurations.
     pub fn pin_address(&mut self, node: NodeId, place: &str) {
         self.cluster.directory.set(node, place, true);
         self.list_addresses();
     }
 
-    /// A node's name was looked up: its core 0 is at this address.
+    /// Records that a node's host name was resolved, and that its core 0 is at `address`.
     pub fn name_found(&mut self, node: NodeId, address: SocketAddr) {
         if self.cluster.directory.found(node, address)
             && let Some(address) = self.cluster.directory.address(node, self.setup.core)
@@ -120,7 +127,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         }
     }
 
-    /// The nodes with their hosts and ports, if they have changed since the last call.
+    /// Returns the nodes with their hosts and ports, if they have changed since the last call.
     pub fn take_nodes(&mut self) -> Option<Vec<(NodeId, String)>> {
         let directory = &mut self.cluster.directory;
         std::mem::take(&mut directory.has_news).then(|| {
@@ -131,13 +138,15 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         })
     }
 
-    /// Whether this core keeps history, and has yet to fetch some from its peers.
+    /// Returns whether this core has gaps in its history that it has yet to backfill from its
+    /// peers.
     pub(super) fn lacks_history(&mut self) -> bool {
         let (context, _, history, _) = self.lend();
         (0..context.groups.replicas.len() as u32).any(|slot| history.gap(&context, slot).is_some())
     }
 
-    /// Call it at every heartbeat.
+    /// Updates the format levels, the election timeout and the peers, and advances membership
+    /// changes. Call it at every heartbeat.
     pub(super) fn tend_members(&mut self, now: Time) {
         if now < self.members.look_at {
             return;
@@ -155,7 +164,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         }
     }
 
-    /// Makes the node a peer, if it is none and there is room.
+    /// Makes the node a peer, unless it already is one or the limit of peers is reached.
     pub(super) fn add_peer(&mut self, node: NodeId) {
         if self.setup.nodes.contains(&node) || self.setup.nodes.len() > PEERS_MAX {
             return;
@@ -194,7 +203,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     fn follow_configurations(&mut self, now: Time) {
         let (own, needed) = (self.setup.node, self.needed_nodes());
         let is_out = is_removed(&self.groups.replicas, own);
-        // A node that replays old configurations, from before its time, dials nobody for them.
+        // A node that is replaying configurations from before it joined does not dial their
+        // members.
         if needed.contains(&own) && !is_out {
             for &node in needed.iter().filter(|node| **node != own) {
                 self.meet(node);
@@ -213,7 +223,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         self.list_addresses();
     }
 
-    /// The members and the wanted voters of all groups; takes their addresses from the targets on the way.
+    /// Returns the members and the target voters of all groups. Also copies their addresses from
+    /// the target configurations into the directory.
     fn needed_nodes(&mut self) -> BTreeSet<NodeId> {
         let mut all: Vec<&Membership> = configurations(&self.groups.replicas).collect();
         all.dedup();
@@ -250,7 +261,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         let (connection, is_alive) = (peer.connection, peer.alive);
         let since = *self.members.needless.entry(node).or_insert(now);
         let has_learned = now.since(since) >= self.setup.election_timeout;
-        // A stranger may be a leader whose entries, or on a long link even its first heartbeat, have not arrived yet.
+        // Keep a connected node for now. An unknown one may be a leader whose entries, or even
+        // whose first heartbeat, have not arrived yet.
         if connection.is_some()
             && (!has_learned || is_alive && (!is_removed || self.lacks_history()))
         {
@@ -270,7 +282,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         self.cluster.directory.has_news = true;
         self.setup.nodes.retain(|known| *known != node);
         self.setup.founders = self.setup.founders.min(self.setup.nodes.len());
-        // Nobody will report its silence to those that follow it.
+        // The node is no longer monitored, so the replicas that follow it must be informed here
+        // that it is gone.
         for (slot, replica) in (0..).zip(&mut self.groups.replicas) {
             if replica.raft.leader() == Some(node) {
                 replica.raft.peer_reset(node, now);
@@ -279,7 +292,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         }
     }
 
-    /// Leaders are spread over the nodes that the target lets lead, in its order.
+    /// Recomputes the order of preference for leadership, so that leaders are spread over the nodes
+    /// that the target configuration allows to lead.
     fn rank_nodes(&mut self) {
         let Some(target) = newest_target(&self.groups.replicas) else {
             return;
@@ -299,7 +313,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         }
     }
 
-    /// Keeps the addresses that clients are told in the order of the nodes.
+    /// Rebuilds the list of addresses that is sent to clients, in the order of `setup.nodes`.
     fn list_addresses(&mut self) {
         let unknown = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
         let address = |node: &NodeId| self.cluster.directory.address(*node, 0).unwrap_or(unknown);

@@ -1,8 +1,8 @@
-//! Bytes that a core holds in memory for others, by what they are held for.
+//! Accounts for the memory that a core uses for entries, requests and messages.
 //!
-//! - Counted where they are held, not by the allocator: what a holder costs besides its bytes is not in it, nor are the
-//!   state machines, which count themselves, and what the I/O interfaces keep (receive buffers, blocks of the log).
-//! - Each of them has a bound in `limits`.
+//! - The queues count their own bytes, so the allocator's overhead is not included. Neither are the
+//!   state machines, which account for themselves, or the buffers of the network and the log.
+//! - Each category has a bound in `limits`.
 
 use net::transport::Transport;
 use raft::state_machine::StateMachine;
@@ -10,21 +10,22 @@ use wal::Device;
 
 use crate::shard::Shard;
 
-/// Of one core.
+/// The bytes that one core holds in memory, by purpose.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Memory {
-    /// Entries of all groups, from the proposal until they are applied, durable, and not needed by a follower.
+    /// The bytes of the groups' newest entries, which are held until they are applied, durable, and
+    /// no longer kept for followers.
     pub windows: usize,
-    /// Bodies of requests that wait to be proposed or confirmed.
+    /// The bytes of the requests that wait to be proposed or confirmed.
     pub waiting: usize,
-    /// Entries of the past that peers sent and that wait for others before them.
+    /// The bytes of backfilled entries that have arrived from peers and wait for earlier ones.
     pub backfilled: usize,
-    /// Envelopes that wait because a peer's connection is full.
+    /// The bytes of the envelopes that wait because a peer's connection is congested.
     pub outboxes: usize,
 }
 
 impl Memory {
-    /// All of it.
+    /// Returns the sum of all categories in bytes.
     #[must_use]
     pub const fn total(self) -> usize {
         self.windows + self.waiting + self.backfilled + self.outboxes
@@ -32,7 +33,7 @@ impl Memory {
 }
 
 impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
-    /// What this core holds in memory.
+    /// Returns the bytes that this core holds in memory, by purpose.
     #[must_use]
     pub fn memory(&self) -> Memory {
         let replicas = self.groups.replicas.iter();

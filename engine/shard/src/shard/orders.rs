@@ -1,14 +1,16 @@
-//! Requests about the cluster itself: who its nodes are, and what its groups are to become.
+//! Handles requests about the cluster itself, which list its nodes or order a change of its
+//! membership.
 //!
-//! They are requests to the group [`CORE`], and are answered at once, as JSON.
+//! These requests are addressed to the pseudo-group [`CORE`], and are answered immediately with
+//! JSON. An *order* gives the groups a numbered target configuration.
 //!
-//! | operation | body | answer |
+//! | operation | body | reply |
 //! |---|---|---|
 //! | [`NODES`] | none | [`Nodes`] |
 //! | [`ORDER`] | none, or a u64 and a target for the groups below that number | [`Progress`] |
 //!
-//! - An order reaches only the groups that are led here, and may be lost with their leader: it is repeated until
-//!   [`Progress`] shows it.
+//! An order reaches only the groups that this core leads, and may be lost if their leader changes.
+//! So the client repeats it until [`Progress`] shows that it has taken effect.
 
 use std::net::SocketAddr;
 
@@ -30,83 +32,88 @@ use crate::shard::Shard;
 use crate::shard::members::newest_target;
 use crate::turn::reply::Position;
 
-/// In place of a group, which never has so high a number: the core itself.
+/// The group number that addresses the core itself. No real group has such a high number.
 pub const CORE: u64 = 0xFF_FFFF;
-/// The operation that asks for the nodes.
+/// The operation that returns the nodes of the cluster.
 pub const NODES: u8 = 246;
-/// The operation that gives an order, and asks how far it is.
+/// The operation that sets a target configuration and returns the progress towards it. With an
+/// empty body it only returns the progress.
 pub const ORDER: u8 = 247;
 
 /// The nodes of a cluster, as one core knows them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Nodes {
-    /// The number of the newest target; 0 while the layout holds.
+    /// The number of the newest target configuration, or 0 while the initial layout applies.
     pub order: u64,
-    /// The voters of that target in its order, then the others.
+    /// The voters of that target configuration in its order, followed by the other members.
     pub nodes: Vec<Node>,
-    /// How many of them are voters of the target.
+    /// The number of nodes at the front of `nodes` that are voters of the target configuration.
     pub wanted: usize,
 }
 
-/// One of them.
+/// A node of the cluster and its address.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Node {
-    /// Its id.
+    /// The id of the node.
     pub id: u32,
-    /// Host and port of its core 0, as people wrote them; empty if unknown.
+    /// The host and port of the node's core 0 as they were configured, or an empty string if they
+    /// are unknown.
     pub place: String,
-    /// Where that is.
+    /// The socket address to which `place` resolves, if it is known.
     pub address: Option<SocketAddr>,
 }
 
-/// How far the groups of one core are, as its replicas know it.
+/// The progress of one core's groups towards their target configuration, as this node's replicas
+/// know it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Progress {
-    /// The nodes.
+    /// The nodes of the cluster.
     pub nodes: Nodes,
-    /// The encoding of the newest committed target; empty without one.
+    /// The newest committed target configuration in encoded form. It is empty if there is none.
     pub target: Vec<u8>,
-    /// The layout of the founders.
+    /// The layout with which the cluster was founded.
     pub founding: String,
-    /// Nodes whose numbers are spent.
+    /// The ids of the removed nodes, which cannot be used again.
     pub removed: Vec<u32>,
-    /// The highest level that the program knows.
+    /// The highest format level that this node's version supports.
     pub program_level: u8,
-    /// The lowest level of the groups.
+    /// The lowest format level of the core's groups.
     pub level: u8,
-    /// Groups of the core.
+    /// The number of groups on this core.
     pub groups: u64,
-    /// Those that have reached the target.
+    /// The number of groups that have reached the target configuration.
     pub reached: u64,
-    /// Those in which this node votes and has lost nothing.
+    /// The number of groups in which this node is an undamaged voter.
     pub votes: u64,
-    /// Those that it leads.
+    /// The number of groups that this node leads.
     pub leads: u64,
-    /// The voters of the first group.
+    /// The voters of the core's first group.
     pub voters: Vec<u32>,
-    /// Its election and commit size.
+    /// The sizes of the election quorum and the commit quorum of the core's first group.
     pub quorum: (usize, usize),
-    /// Nodes for which groups wait that are led here, and the entries that each lacks.
+    /// The nodes that must catch up before the groups that this core leads can take their next
+    /// step, each with the number of entries that it lacks.
     pub waits_for: Vec<(u32, u64)>,
-    /// The core is still fetching history.
+    /// True while the core is still backfilling history from its peers.
     pub lacks_history: bool,
-    /// Why the order was refused.
+    /// The reason why the target configuration was refused, if it was.
     pub refused: Option<String>,
 }
 
-/// Why an order is not taken.
+/// The reason why a target configuration is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum OrderError {
-    /// No group can have it, or this one cannot.
+    /// The target configuration is invalid, either in general or for this group.
     #[error(transparent)]
     Target(#[from] TargetError),
-    /// The level has no targets, or this program does not know it.
+    /// The target's format level is too low for membership changes, or too high for this version.
     #[error("level {0} is not between {LEVEL_OF_MEMBERS} and {LEVEL}")]
     Level(u8),
 }
 
-/// The body of an [`ORDER`] for the groups below this number.
+/// Encodes the body of an [`ORDER`] request that applies `target` to the groups whose numbers are
+/// less than `below`.
 #[must_use]
 pub fn order_body(below: u64, target: &Target) -> Vec<u8> {
     let mut body = below.to_le_bytes().to_vec();
@@ -115,11 +122,11 @@ pub fn order_body(below: u64, target: &Target) -> Vec<u8> {
 }
 
 impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
-    /// Gives a group a target. Does nothing unless it is led here, has no other change in progress, and enough of its
-    /// voters know the level.
+    /// Proposes a target configuration for a group. Does nothing unless this node leads the group,
+    /// no other change is in progress, and a quorum of the voters supports the target's level.
     ///
     /// # Errors
-    /// If it would not help to order it again.
+    /// If the target is invalid, so that repeating the call would not help.
     pub fn order(&mut self, group: GroupId, target: &Target, now: Time) -> Result<(), OrderError> {
         if !(LEVEL_OF_MEMBERS..=LEVEL).contains(&target.level) {
             return Err(OrderError::Level(target.level));
@@ -144,7 +151,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         Ok(())
     }
 
-    /// Answers a request about the cluster; false if it is none.
+    /// Answers a `NODES` or `ORDER` request. Returns false for any other request.
     pub(super) fn asked_for_members(
         &mut self,
         connection: ConnectionId,
@@ -153,7 +160,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         now: Time,
     ) -> bool {
         let answer = match (head.group, head.operation) {
-            // Both answers have the addresses of the other nodes.
+            // A node that may be a copy must not reveal the other nodes' addresses, which both
+            // replies contain.
             (CORE, NODES | ORDER) if self.is_withheld() => {
                 let replies = &mut self.turn.replies;
                 replies.refuse(connection, head, Status::Unavailable, None);

@@ -1,20 +1,28 @@
-//! Other nodes remember how far this node's log was. So a node with a new disk, or an earlier state, notices it before it
-//! votes.
+//! Detects that a node's disk was replaced or rolled back, by having its peers remember how far its
+//! log reached.
+//!
+//! A node that has forgotten votes or acknowledgements would break Raft's safety. So after a start
+//! it checks whether its log is complete:
 //!
 //! ```text
-//! started -> is the log complete? -> the marks on the disk prove it: yes
-//!                                 -> peers are asked how far they saw it: none saw more: yes
-//!                                                                         one did:       no
+//! the marks beside the log prove it      -> complete
+//! otherwise, the peers are asked:
+//!     no peer remembers a longer log     -> complete
+//!     some peer remembers a longer log   -> incomplete
 //! ```
 //!
-//! - Until that is known, the replicas here store entries, but neither vote nor count. If the log is incomplete, every
-//!   replica of the core recovers as one that may have forgotten votes (`raft::recovery`).
-//! - As many peers must answer as it takes to elect a leader, which is impossible without them anyway.
-//! - A peer whose own disk is younger than the cluster cannot tell a new log from the successor of a lost one, and abstains.
-//!   If too few are left, the log counts as incomplete.
-//! - A copied log and its marks may be old even if they match: if the peers with original logs form the
-//!   quorums, the copy recovers from them. Otherwise all members must agree and compare their logs.
-//! - Nodes send each other their log positions a few times a second, and record them in the marks beside the log.
+//! - Until the result is known, the replicas on this core store entries, but neither vote nor count
+//!   in quorums. If the log is incomplete, every replica of the core recovers as one that may have
+//!   forgotten its votes.
+//! - An election quorum must reply. Without that many nodes, no leader could be elected anyway.
+//! - A peer whose own disk is newer than the cluster cannot distinguish a first log from the
+//!   replacement of a lost one, so it abstains. If too few peers remain, the log counts as
+//!   incomplete.
+//! - A copied log and its marks may be outdated even if they match each other. If the peers with
+//!   original logs form the quorums, the copy recovers from them. Otherwise all members must reply
+//!   and compare their logs.
+//! - Nodes send each other their log positions a few times a second, and record them in the marks
+//!   beside the log.
 
 mod found_log;
 mod settling;
@@ -36,34 +44,38 @@ use crate::shard::Shard;
 use crate::shard::comparison::can_compare;
 use crate::turn::decide;
 
-/// How often a node sends its log position, in nanoseconds.
+/// The interval at which a node sends its log position to its peers, in nanoseconds.
 const TOLD_EVERY_NS: u64 = 250_000_000;
 
-/// In the group's place: the sender's log was copied, and it is not known yet whether it is an old one.
+/// The flag, sent in the `group` field, that says that the sender's log is a copy which may be
+/// outdated.
 const IS_COPY: u64 = 1;
-/// The sender knows that its log is complete.
+/// The flag in a position report that says that the sender knows its log to be complete.
 const IS_SURE: u64 = 2;
-/// In an answer: the sender's disk is younger than the cluster.
+/// The flag in a reply that says that the sender's disk is newer than the cluster.
 const IS_YOUNG: u64 = 2;
 
-/// A node of the cluster, in the order of its layout; those that came later follow.
+/// The state of the exchange of log positions with one node. The nodes are kept in the order of the
+/// layout, followed by those that joined later.
 #[derive(Clone, Copy, Debug)]
 struct PeerPosition {
     node: NodeId,
-    /// The log position that it reported. This node has one only if its disk is younger than the cluster.
+    /// The log position that the node last reported. This node's own record has a position only if
+    /// its disk is newer than the cluster.
     said: Option<PeerMark>,
-    /// It answered what it saw of this log: no more than there is, or the votes are lost.
+    /// True once the peer has replied with the position that it remembers of this node's log.
     has_answered: bool,
-    /// Its answer said that its own log is no copy in doubt.
+    /// True if the peer's reply said that its own log is not a possibly outdated copy.
     is_original: bool,
-    /// Its answer proves nothing.
+    /// True if the peer's reply proves nothing, because the peer's disk is newer than the cluster.
     abstains: bool,
-    /// Its last report said that it does not know yet whether its own log is complete.
+    /// True if the peer's last report said that it does not know yet whether its own log is
+    /// complete.
     doubts: bool,
-    /// The number of requests sent to it: an answer may take longer than the interval between requests, and all of them
-    /// look the same.
+    /// The id that all requests to this peer share, or 0 before the first one. They share it
+    /// because a reply may take longer than the interval between requests.
     asked: u64,
-    /// The position of this log that was last sent to it.
+    /// The position of this node's log that was last sent to the peer.
     told: u64,
 }
 
@@ -82,20 +94,23 @@ impl PeerPosition {
     }
 }
 
-/// One per shard.
+/// One shard's record of its peers' log positions, and of whether its own log is known to be
+/// complete.
 pub(crate) struct PeerPositions {
     trust: Trust,
     found: FoundLog,
     peers: Vec<PeerPosition>,
-    /// Every replica of a joined group is known to be complete, and the marks record it.
+    /// True once the replicas of all groups that this node has joined are known to be complete, and
+    /// the marks were updated to record that.
     is_adopted: bool,
-    /// The marks recorded it when peers were last informed, too.
+    /// True from one reporting interval after `is_adopted` on, when the updated marks are durable.
     is_sure: bool,
     next_at: Time,
 }
 
 impl PeerPositions {
-    /// For the nodes of the cluster, with the positions that they reported before.
+    /// Creates the record for the nodes of the cluster. `said` has the positions that they reported
+    /// before the restart.
     pub(crate) fn new(
         trust: Trust,
         found: FoundLog,
@@ -125,7 +140,8 @@ impl PeerPositions {
         }
     }
 
-    /// Gives a node a place if it has none: that of one for which `is_gone` is true, or a new one.
+    /// Adds a record for a node that has none. It reuses the record of a node for which `is_gone`
+    /// returns true, if there is one.
     pub(crate) fn add(&mut self, node: NodeId, is_gone: impl Fn(NodeId) -> bool) {
         if self.at(node).is_some() {
             return;
@@ -136,7 +152,8 @@ impl PeerPositions {
         }
     }
 
-    /// The log's own marks do not prove that it is all that was promised.
+    /// Returns whether the marks beside the log fail to prove that the log contains everything that
+    /// this node acknowledged.
     pub(crate) fn doubts(&self) -> bool {
         self.trust != Trust::Proven && !is_planted(Mutant::NobodyAsked)
     }
@@ -145,7 +162,8 @@ impl PeerPositions {
         self.trust
     }
 
-    /// After a power loss this peer might count as a lost disk.
+    /// Returns whether the peer has not yet recorded that its log is complete. A power failure
+    /// could then make it count as having lost its disk.
     pub(super) fn is_unsettled(&self, node: NodeId) -> bool {
         self.peers.iter().any(|one| one.node == node && one.doubts)
     }
@@ -169,7 +187,8 @@ impl PeerPositions {
         membership.is_election_quorum(is_original) && membership.is_commit_quorum(is_original)
     }
 
-    /// Whether it is better to recover from this leader than to wait for more answers.
+    /// Returns whether a replica should stop waiting for replies and recover from this leader,
+    /// because the leader has replied and some peer abstains.
     fn gives_up(&self, leader: NodeId) -> bool {
         let all = || self.peers.iter();
         all().any(|one| one.abstains) && all().any(|one| one.node == leader && one.has_answered)
@@ -177,7 +196,8 @@ impl PeerPositions {
 }
 
 impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
-    /// A peer reports its log position, and asks what this node remembers of it.
+    /// Records the log position that a peer reports, and replies with the position that this node
+    /// remembered for that peer before.
     pub(crate) fn peer_told_position(&mut self, connection: ConnectionId, head: &FetchHead) {
         let Some(node) = self
             .cluster
@@ -213,11 +233,12 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             total: before.map_or(0, |before| before.birth),
             status: before.map_or(PartStatus::Missing, |_| PartStatus::Ok),
         };
-        // If it cannot be sent now, the peer asks again.
+        // If the reply cannot be sent, the peer repeats its request.
         let _ = (self.io.transport).send(connection, Outgoing::bare(Kind::PART, &answer.encode()));
     }
 
-    /// Whether this node's disk is younger than the cluster: it lost its votes before it was ever sure. The marks keep that.
+    /// Returns whether this node's disk is newer than the cluster, and records that in the marks.
+    /// That is the case if the node lost its votes before its log was ever known to be complete.
     pub(super) fn note_youth(&mut self) -> bool {
         let (node, found) = (self.setup.node, self.peer_positions.found);
         let mut replicas = self.groups.replicas.iter();
@@ -236,7 +257,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         own.said.is_some()
     }
 
-    /// Nodes that the layout lacks may have other places in the marks than before the start.
+    /// Rewrites the marks of the peers that are not in the layout, because their indexes in the
+    /// marks may have changed with the restart.
     pub(crate) fn mark_later_peers(&mut self) {
         let peers = self.peer_positions.peers.iter().enumerate();
         for (place, peer) in peers.skip(self.setup.nodes.len()) {
@@ -246,7 +268,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         }
     }
 
-    /// Handles a peer's answer about this log; false if it answers another question.
+    /// Handles a peer's reply with the position that it remembers of this node's log. Returns false
+    /// if the frame is the reply to another request.
     pub(crate) fn position_answered(&mut self, head: &PartHead, now: Time) -> bool {
         let peer_positions = &mut self.peer_positions;
         let found = peer_positions.found;
@@ -262,7 +285,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         peer.has_answered = true;
         peer.is_original = head.group & IS_COPY == 0;
         peer.abstains = head.group & IS_YOUNG > 0 && !found.was_settled;
-        // An older program cannot compare logs, so a copy cannot find out whether it has more.
+        // An older version cannot compare logs, so a copy cannot find out whether that peer has
+        // more entries.
         let is_older = (self.cluster.peers.get(peer.node)).is_some_and(|one| !can_compare(one));
         if saw_more || peer_positions.trust == Trust::Copied && peer.is_original && is_older {
             self.lose_votes_everywhere(now);
@@ -270,12 +294,14 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             self.confirm_replicas(now);
         }
         self.note_youth();
-        // A founder learns here that it is one, in time for the first entries of its groups.
+        // A founding node learns here that it has its original disk, in time to set the level of
+        // its groups' first entries.
         self.look_at_levels();
         true
     }
 
-    /// The disk is not the one that this node's votes are on: all replicas count as damaged.
+    /// Marks all unconfirmed replicas as having lost their votes, because the disk was replaced or
+    /// rolled back.
     fn lose_votes_everywhere(&mut self, now: Time) {
         for slot in 0..self.groups.replicas.len() as u32 {
             let replica = &mut self.groups.replicas[slot as usize];
@@ -286,7 +312,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         }
     }
 
-    /// Confirms as complete the replicas for which enough voters have answered.
+    /// Decides for each unconfirmed replica whether it is complete or must recover from its peers,
+    /// once enough members have replied.
     pub(crate) fn confirm_replicas(&mut self, now: Time) {
         let is_copy = self.peer_positions.trust == Trust::Copied;
         for slot in 0..self.groups.replicas.len() as u32 {
@@ -313,14 +340,16 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         }
     }
 
-    /// Regularly sends this log's position to the peers, and questions to those that have not answered yet.
+    /// Periodically sends this log's position to the peers. Each report also requests the position
+    /// that the peer remembers.
     pub(crate) fn exchange_positions(&mut self, now: Time) {
         if now < self.peer_positions.next_at {
             return;
         }
         self.peer_positions.next_at = now.plus(TOLD_EVERY_NS);
         if !self.peer_positions.is_sure {
-            // Peers are informed once it is durable.
+            // Wait one interval before claiming a complete log, so that the marks that record it
+            // are durable.
             self.peer_positions.is_sure = self.peer_positions.is_adopted;
             self.peer_positions.is_adopted = self.settle_replicas(now);
             if self.peer_positions.is_adopted {
@@ -336,7 +365,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         }
     }
 
-    /// Whether this node knows that its log is complete, and would still know it after a power failure.
+    /// Returns whether this node knows that its log is complete, and would still know it after a
+    /// power failure.
     #[must_use]
     pub fn remembers_all(&self) -> bool {
         self.peer_positions.is_sure
@@ -362,7 +392,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         let id = peer.asked;
         let (is_sure, found) = (self.peer_positions.is_sure, self.peer_positions.found);
         let is_copy = self.peer_positions.trust == Trust::Copied && !is_sure;
-        // A node that is not sure yet sends the position that it found.
+        // A node that is not sure of its log yet reports the position that it found at startup.
         let upto = match is_sure {
             true => self.io.wal.durable().0,
             false => found.upto,

@@ -1,9 +1,12 @@
-//! One copy per site: entries cross a long link once, and the node that gets them passes them on to its neighbours.
+//! Relays entries so that they cross a high-latency link only once per site, where one node
+//! forwards them to the others.
 //!
-//! - Only the stream of new entries is relayed. Probes and answers go directly, so a leader counts nodes, never relays, and
-//!   what a relay loses is sent again like any lost append.
+//! - Only the stream of new entries is relayed. Probes and replies travel directly, so a leader
+//!   counts each node's own acknowledgement. An append that a relay loses is sent again like any
+//!   lost append.
 //! - A site gets a relay only while the group can commit without that site.
-//! - A relayed append makes nobody a follower: it may arrive after its leader has resigned.
+//! - A relayed append never makes a node follow its sender, because it may arrive after that leader
+//!   has stepped down.
 
 use net::envelope::GroupMessage;
 use net::transport::Transport;
@@ -20,7 +23,8 @@ use crate::shard::Shard;
 use crate::turn::replicate::{pack_message, push_packet};
 
 impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
-    /// Takes the appends that go through relays out of `outbound`, and packs equal ones once.
+    /// Removes the appends that go through relays from `outbound`, and sends identical ones to
+    /// their relay as a single packet.
     pub(super) fn pack_relayed(&mut self, outbound: &mut Vec<(NodeId, u32, Message)>, now: Time) {
         if self.cluster.balance.distances.relays.is_empty() {
             return;
@@ -45,7 +49,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         }
     }
 
-    /// The relay of a message, and its first entry; `None` if it goes directly.
+    /// Returns the relay for a message and the index of the message's first entry, or `None` if the
+    /// message must be sent directly.
     fn relay_for(&self, to: NodeId, slot: u32, message: &Message) -> Option<(NodeId, Index)> {
         let relays = &self.cluster.balance.distances.relays;
         let (relay, replica) = (relays.get(&to)?, &self.groups.replicas[slot as usize]);
@@ -65,7 +70,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         is_relayed.then_some((*relay, first))
     }
 
-    /// Handles a packet with a label: passes it on if it came from its leader, and takes it if it is for this node.
+    /// Handles a relayed packet. Forwards it to its receivers if it came directly from the leader,
+    /// and processes it if this node is a receiver.
     pub(super) fn relayed(
         &mut self,
         (from, slot): (NodeId, u32),

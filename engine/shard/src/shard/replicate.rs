@@ -1,4 +1,5 @@
-//! Sends the groups' messages, and reads entries back from the log that a follower lacks and that are no longer in memory.
+//! Sends the groups' Raft messages, and reads entries from the log for followers that need ones
+//! which are no longer in memory.
 
 use net::transport::Transport;
 use raft::effects::Role;
@@ -16,7 +17,8 @@ use crate::turn::replicate::{Packed, entry_of, fits, pack_append, pack_message};
 use crate::turn::{apply, decide};
 
 impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
-    /// Sends the groups' messages, and those whose entries were read back from the log.
+    /// Dispatches the finished log reads to the services that started them, and sends the groups'
+    /// messages.
     pub(crate) fn replicate(&mut self, now: Time) {
         let mut read = false;
         while let Some((token, records)) = self.io.wal.next_read() {
@@ -89,7 +91,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         }
     }
 
-    /// Requests the entries of a message from the log.
+    /// Starts a log read for the entries of an append, or returns the message to Raft if no read
+    /// can be started.
     fn catch_up(&mut self, to: NodeId, slot: u32, message: Message, now: Time) {
         let group = self.groups.replicas[slot as usize].group;
         let entries = match &message.body {
@@ -115,7 +118,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         }
     }
 
-    /// Reads are free again: the groups whose messages were returned may try again.
+    /// Notifies the groups whose appends were returned to Raft that they may retry, as far as log
+    /// reads are available.
     pub(crate) fn ask_again(&mut self, now: Time) {
         for (to, slot) in self.cluster.catch_up.may_ask_again() {
             let replica = &mut self.groups.replicas[slot as usize];
@@ -124,7 +128,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         }
     }
 
-    /// Informs the core that a message was not sent.
+    /// Informs Raft that an append was not sent because its entries could not be read.
     fn give_back(&mut self, to: NodeId, slot: u32, message: &Message, now: Time) {
         let Body::Append(append) = &message.body else {
             return;
@@ -135,7 +139,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         decide::carry(replica, slot, &mut self.turn, now);
     }
 
-    /// The log gave entries back: send as many of the message's as there are, in order.
+    /// Sends the part of a waiting append whose entries were read from the log. Queues its
+    /// remainder, followed by the appends that waited for it.
     fn caught_up(&mut self, waiting: &Waiting, behind: Behind, records: &[OwnedRecord], now: Time) {
         let Body::Append(append) = &waiting.message.body else {
             return;
@@ -156,7 +161,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         let replica = &self.groups.replicas[waiting.slot as usize];
         let (group, term) = (replica.group, waiting.message.term);
         if replica.raft.role() != Role::Leader || replica.raft.term() != term {
-            // A peer that has learned that this leader is deposed must not receive its messages.
+            // This node no longer leads in the message's term, and a peer that knows this must not
+            // receive the message.
             return;
         }
         let last = entries.last().map(|entry| EntryId {

@@ -1,6 +1,7 @@
-//! What a driver does for operators between two turns: renews the core's report, and takes changed settings.
+//! Refreshes a core's report and applies changed settings, both of which the driver does between
+//! two turns.
 //!
-//! - A report changes nothing in the shard, and takes the same time however many groups there are.
+//! A report changes nothing in the shard, and its cost is bounded however many groups there are.
 
 use net::transport::Transport;
 use raft::config::Damage;
@@ -17,17 +18,18 @@ use crate::setup::RetentionOptions;
 use crate::shard::Shard;
 use crate::shard::inspect::troubles::troubles;
 
-/// Groups that one report renews.
+/// The maximum number of groups that one refresh of the report covers.
 const SHARE: usize = 256;
 
 impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
-    /// When the next heartbeat is due. It changes with each one, so a driver notices them without reading a clock.
+    /// Returns the time at which the next heartbeat is due. It changes with each heartbeat, so a
+    /// driver can notice heartbeats without reading a clock.
     #[must_use]
     pub const fn next_heartbeat(&self) -> Time {
         self.turn.next_heartbeat
     }
 
-    /// Renews the report that this shard filled before, or fills an empty one.
+    /// Refreshes a report that this shard has filled before, or fills an empty one.
     pub fn report(&self, report: &mut CoreReport, now: Time, wall: u64) {
         let (replies, network) = (self.turn.replies.counts, self.io.transport.counters());
         let log_limit = self.io.wal.segments().1 as u64 * self.io.wal.segment_bytes();
@@ -43,7 +45,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         report.connections =
             (network.peers_opened + network.clients_opened).saturating_sub(network.closed);
         report.connections_refused = network.refused.iter().sum::<u64>() + network.insecure;
-        // A shortage has a trouble of its own, which names it.
+        // A lack of resources is reported as its own trouble, so it does not count as failing
+        // files.
         let shortage = self.snapshots.maintenance.shortages.lasting;
         report.files_fail = self.metrics.space.has_failed && shortage.is_none();
         report.fetching = self.snapshots.fetches.len() as u64;
@@ -70,7 +73,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         self.report_share(report, now, wall);
     }
 
-    /// Renews the next groups, their troubles, and those of the core.
+    /// Refreshes the reports and troubles of the next batch of groups, and the troubles of the core
+    /// itself.
     fn report_share(&self, report: &mut CoreReport, now: Time, wall: u64) {
         let replicas = &self.groups.replicas;
         let from = if report.cursor < replicas.len() {
@@ -88,7 +92,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         let share = &replicas[from..report.cursor];
         for (replica, row) in share.iter().zip(&mut report.groups[from..]) {
             let mut new = self.report_group(replica, row, now);
-            // A replica that fetches a state may not have been told how far its leader is.
+            // A replica that is fetching a snapshot may not know its leader's commit index, so it
+            // cannot count as caught up yet.
             new.has_caught_up &= row.has_caught_up || report.fetching == 0;
             report.leader_changes += u64::from(row.term != 0 && row.term != new.term);
             *row = new;
@@ -132,7 +137,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                 *place = Some(table);
             }
         });
-        // Under load the commit index is always ahead, so the one of the last report is the goal.
+        // Under load the commit index is always ahead of the applied index, so compare with the
+        // commit index of the previous report.
         let is_current = before.leader.is_some() && replica.applied.0 >= before.commit;
         GroupReport {
             group: replica.group.0,
@@ -150,7 +156,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         }
     }
 
-    /// Changes what is kept and how fast it is fetched. Snapshots stay on or off: chapters and history depend on that.
+    /// Changes the retention options and the transfer rates of a running shard. Snapshots cannot be
+    /// turned on or off this way, because chapters and the history depend on them.
     pub fn set_retention(&mut self, mut retention: RetentionOptions, now: Time) {
         let before = self.setup.retention.snapshot_bytes;
         if before == 0 || retention.snapshot_bytes == 0 {

@@ -1,7 +1,8 @@
-//! The leaders of a core work off the targets of their groups, a step at each heartbeat.
+//! Reconciles each group that this core leads with its target configuration, one step per
+//! heartbeat.
 //!
-//! - Consensus says which step is next, and judges it again when it is taken.
-//! - Only a share of the core's groups takes a step at once.
+//! - Raft chooses the next step, and validates it again when it is taken.
+//! - Only a fraction of the core's groups takes a step at the same heartbeat.
 
 use net::transport::Transport;
 use raft::ids::{NodeId, Term, Time};
@@ -15,16 +16,21 @@ use crate::peers::Peer;
 use crate::shard::Shard;
 use crate::turn::decide;
 
-/// One in this many of a core's groups takes a step at once, and a few in any case.
+/// One in this many of a core's groups may take a step at one heartbeat, but at least `STEPS_MIN`
+/// groups may.
 const SHARE: usize = 100;
 const STEPS_MIN: usize = 4;
-/// How long all voters must have been well before a commit quorum shrinks by itself.
+/// The time for which all voters must have been healthy before a commit quorum shrinks
+/// automatically, in nanoseconds.
 const STEADY_NS: u64 = 60_000_000_000;
-/// How long a newcomer may need to record that its log is complete. It never does while another group is halted.
+/// The longest time for which a leader waits for a joining node to record that its log is complete,
+/// in nanoseconds. The limit is needed because the node never does so while another of its groups
+/// is halted.
 const SETTLING_NS: u64 = 3_000_000_000;
 
 impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
-    /// Takes the steps that are due; returns whether a group that is led here has not reached its target.
+    /// Takes the reconciliation steps that are due. Returns whether a group that this core leads
+    /// has not reached its target configuration.
     pub(super) fn steer(&mut self, now: Time) -> bool {
         let mut left = STEPS_MIN.max(self.groups.replicas.len() / SHARE);
         let mut is_changing = false;
@@ -33,7 +39,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             is_changing |= step != Step::Nothing;
             let replica = &mut self.groups.replicas[slot as usize];
             let raft = &mut replica.raft;
-            // A step that is refused comes up again at the next heartbeat.
+            // A step that Raft refuses is tried again at the next heartbeat.
             let is_taken = match step {
                 Step::Nothing | Step::Pending | Step::WaitFor(_) => continue,
                 _ if is_planted(Mutant::TargetLeftBehind) && raft.term() > Term(1) => continue,
@@ -76,7 +82,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                 && self.peer_positions.is_unsettled(node)
                 && peers.get(node).is_some_and(is_recent)
         };
-        // Commits would wait for such a node once those that keep up are removed.
+        // A lagging node is unfit, because commits would wait for it once the faster voters are
+        // removed.
         let is_late = |node| {
             !raft.membership().is_at_target()
                 && lag_ns(replica, node).is_some_and(|lag| lag > self.setup.election_timeout / 4)
@@ -93,7 +100,9 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     }
 }
 
-/// How much older the first command that a follower lacks is than the last committed one, if both are in memory.
+/// Returns how far a follower lags in nanoseconds, as the difference between the timestamps of the
+/// last committed entry and of the first entry that the follower lacks. Returns `None` unless both
+/// are in memory and have timestamps.
 fn lag_ns<M>(replica: &Replica<M>, node: NodeId) -> Option<u64> {
     let peer = replica.raft.peers().find(|peer| peer.node == node)?;
     let time = |index| Some(replica.window.get(index)?.head.time.get()).filter(|time| *time > 0);

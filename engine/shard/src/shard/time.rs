@@ -1,8 +1,9 @@
 //! Compares this node's wall clock with those of the other nodes.
 //!
-//! - A node whose clock differs from the majority's writes the majority's time into entries, reports the problem, and hands
-//!   over its leaderships.
-//! - If clocks were once ahead, groups that were idle then follow those that were written to: the cluster has one time.
+//! - A node whose clock differs from the majority's writes the majority's time into entries,
+//!   reports the problem, and hands over its leaderships.
+//! - If the clocks were once ahead, only the groups that were written to then have future
+//!   timestamps. The other groups adopt that time, so that the cluster has one time.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -19,17 +20,19 @@ use crate::mutants::{Mutant, is_planted};
 use crate::peers::question::CLOCK;
 use crate::shard::Shard;
 
-/// How far a group may be ahead of the clock before the others follow it. A ledger's requests bridge that much themselves.
+/// The nanoseconds by which a group's time may be ahead of the wall clock before the other groups
+/// adopt it. The ledger's requests compensate for a smaller difference themselves.
 const APART_NS: u64 = 1_000_000_000;
 
 impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
-    /// Give all cores of a node the same `newest`: it is how they learn the latest time in each other's groups.
+    /// Sets the variable through which the cores of a node share the latest timestamp of any group.
+    /// Pass the same `newest` to all of them.
     pub fn share_time(&mut self, newest: Arc<AtomicU64>) {
         self.cluster.time.newest = newest;
     }
 
-    /// Call it at every heartbeat: compares this node's wall clock with the others', and requests their readings now and
-    /// then.
+    /// Compares this node's wall clock with the others', and periodically requests new readings
+    /// from them. Call it at every heartbeat.
     pub(crate) fn compare_clocks(&mut self, now: Time, wall: u64) {
         if is_planted(Mutant::OwnClockBelieved) {
             return;
@@ -60,8 +63,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         }
     }
 
-    /// The difference of this node's clock to the majority's, in nanoseconds, positive if it is ahead; `None` if they
-    /// agree.
+    /// Returns the nanoseconds by which this node's clock is ahead of the majority's, which is
+    /// negative if it is behind. Returns `None` if the clocks agree.
     #[must_use]
     pub fn clock_error(&self) -> Option<i64> {
         self.cluster.time.away().map(|(_, by)| by)
@@ -75,7 +78,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         };
         let head = FetchHead {
             id: self.cluster.peer_fetch.next_id(),
-            // None: older programs answer that there is no such file.
+            // The request names no valid group, so an older version replies that it has no such
+            // file.
             group: u64::MAX,
             number: 0,
             offset: 0,
@@ -88,7 +92,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         }
     }
 
-    /// Answers a peer with the reading of this node's own wall clock, and the latest time in any group.
+    /// Replies to a peer with the reading of this node's own wall clock, and with the latest
+    /// timestamp of any group.
     pub(crate) fn tell_clock(&mut self, connection: ConnectionId, head: &FetchHead, wall: u64) {
         let answer = PartHead {
             id: head.id,
@@ -97,7 +102,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             total: wall,
             status: PartStatus::Ok,
         };
-        // If it cannot be sent now, the peer asks again.
+        // If the reply cannot be sent, the peer repeats its request.
         let _ = (self.io.transport).send(connection, Outgoing::bare(Kind::PART, &answer.encode()));
     }
 }

@@ -1,7 +1,10 @@
-//! Lists the groups of a core with unfinished transactions, which a process outside of the core has to end.
+//! Lists the groups of a core that have unfinished transactions, so that a resolver outside the
+//! core can finish them.
 //!
-//! A request with the operation [`UNFINISHED`], to any group of the core, without a body. The answer has two u64 for each group: its
-//! number, and its present time. That is the time of its timestamps, which this node's clock need not show.
+//! The request has the operation [`UNFINISHED`] and no body, and may be addressed to any group of
+//! the core. The reply has two u64 values for each listed group, which are its number and its
+//! current time. That time is the one of the group's timestamps, and may differ from this node's
+//! clock.
 
 use net::request::RequestHead;
 use net::transport::{ConnectionId, Transport};
@@ -13,7 +16,7 @@ use crate::group::replica::Stamps;
 use crate::shard::Shard;
 use crate::turn::reply::Position;
 
-/// The operation.
+/// The operation that lists a core's groups with unfinished transactions.
 pub const UNFINISHED: u8 = 254;
 
 impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {

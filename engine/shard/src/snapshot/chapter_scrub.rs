@@ -1,16 +1,21 @@
-//! The chapter scrub: verifies the chapters of a running node again and replaces a corrupt one by a copy from a peer.
+//! The chapter scrub, which rereads the chapters of a running node and replaces a corrupt one by a
+//! copy from a peer.
 //!
 //! ```text
-//! read, hashed, differs from the manifest -> reported -> fetched, durable under its name -> the state machine reads it there
+//! chapter read -> hash differs from the manifest -> reported -> copy fetched and durable
+//!     -> state machine switches to the copy
 //! ```
 //!
-//! - Chapters are read in place as long as their group exists, and are verified when they are made or opened. This finds
-//!   later corruption. It runs at the scrubber's rate, piece by piece, on the archive thread, and not at all if that is
-//!   off.
-//! - A chapter has the same bytes on every replica: a copy from any peer is accepted if length and hash are right.
-//! - The group keeps running. A chapter that no peer has stays reported, and is requested again in the next pass.
-//! - One chapter is read, and one is fetched, at a time. A new process begins with the one that was read the longest ago,
-//!   so that frequent restarts skip none.
+//! - Chapters are verified when they are written or opened, but are then read in place for as long
+//!   as their group exists. The scrub finds corruption that appears later.
+//! - It reads piece by piece on the archive's thread, at the rate of the log's scrub. It does not
+//!   run if that is turned off.
+//! - A chapter has the same bytes on every replica, so a copy from any peer is accepted if its
+//!   length and hash match.
+//! - The group keeps running. A corrupt chapter that no peer can supply stays reported, and is
+//!   requested again in the next pass.
+//! - One chapter is read and one is fetched at a time. After a restart the scrub begins with the
+//!   chapter that was verified longest ago, so frequent restarts skip none.
 
 use std::sync::Arc;
 
@@ -31,10 +36,10 @@ use crate::peers::question::kind_number;
 use crate::snapshot::Snapshots;
 use crate::snapshot::fetch::inward::{Inward, Piece};
 
-/// The token of our reads of the archive; those for peers count from 0.
+/// The token of the scrub's reads from the archive. The tokens of reads for peers count up from 0.
 pub(crate) const TOKEN: u64 = 1 << 59;
 
-/// A chapter that is fetched.
+/// The fetch of a replacement for a corrupt chapter.
 struct Refetch {
     slot: u32,
     inward: Inward,
@@ -43,7 +48,7 @@ struct Refetch {
     tries: u32,
 }
 
-/// One per shard.
+/// The progress of one shard's chapter scrub.
 pub(crate) struct ChapterScrub {
     bucket: Option<Bucket>,
     slot: u32,
@@ -57,7 +62,8 @@ pub(crate) struct ChapterScrub {
 }
 
 impl ChapterScrub {
-    /// At this many bytes per second; 0: never. Begins with this chapter.
+    /// Creates a scrub that reads `bytes_per_second` and begins with the given chapter. A rate of 0
+    /// turns it off.
     pub(crate) fn new(bytes_per_second: u64, (slot, chapter): (u32, usize), now: Time) -> Self {
         Self {
             bucket: (bytes_per_second > 0).then(|| Bucket::new(bytes_per_second, now)),
@@ -71,12 +77,12 @@ impl ChapterScrub {
         }
     }
 
-    /// Nothing is on its way.
+    /// Returns whether no read and no fetch is in progress.
     pub(crate) const fn is_idle(&self) -> bool {
         !self.is_asked && self.refetch.is_none()
     }
 
-    /// Goes to a chapter and begins with its first byte.
+    /// Moves the scrub to the first byte of a chapter.
     fn turn_to(&mut self, slot: u32, chapter: usize) {
         (self.slot, self.chapter) = (slot, chapter);
         (self.file, self.offset) = (None, 0);
@@ -124,7 +130,8 @@ impl Snapshots {
         self.chapter_scrub.is_asked = context.io.archive.read(now.0, name, offset, bytes, TOKEN);
     }
 
-    /// The chapter that is being read, or the next one of all groups; `None` when there is none.
+    /// Returns the chapter that is being scrubbed, moving on to the next group if necessary.
+    /// Returns `None` if no group has a chapter to scrub.
     fn next_chapter<I: Interfaces>(&mut self, context: &mut Context<'_, I>) -> Option<FileId> {
         for _ in 0..=context.groups.replicas.len() + 1 {
             let chapter_scrub = &mut self.chapter_scrub;
@@ -141,7 +148,7 @@ impl Snapshots {
                 continue;
             };
             if chapter_scrub.file.is_some_and(|before| before != file) {
-                // Another state was installed meanwhile.
+                // An installed snapshot has replaced the chapter meanwhile, so begin it again.
                 chapter_scrub.turn_to(chapter_scrub.slot, chapter_scrub.chapter);
             }
             chapter_scrub.file = Some(file);
@@ -150,7 +157,8 @@ impl Snapshots {
         None
     }
 
-    /// A piece was read, or could not be.
+    /// Handles the result of reading one piece of a chapter, and verifies the chapter's hash after
+    /// the last piece.
     pub(crate) fn have_scrubbed<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -180,7 +188,8 @@ impl Snapshots {
             Err(error) => {
                 let name = self.chapter_name(context, slot, chapter);
                 if self.maintenance.shortages.note(name, error, false, now) {
-                    // The chapter may be intact. The next pass reads it again.
+                    // The process lacked a resource, so the chapter may be intact. The next pass
+                    // reads it again.
                     return self.chapter_scrub.turn_to(slot, chapter + 1);
                 }
                 false
@@ -197,7 +206,8 @@ impl Snapshots {
         }
     }
 
-    /// A chapter is not what it was: it is named, and fetched if nothing else is.
+    /// Reports a corrupt chapter, and starts fetching a replacement unless another one is already
+    /// being fetched.
     fn chapter_corrupted<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -267,7 +277,7 @@ impl Snapshots {
         if refetch.inward.take() {
             refetch.inward.write(&mut *context.io.archive, now);
         } else {
-            // The peer's is corrupt, too.
+            // The peer's copy is corrupt too, so try the next peer.
             context.metrics.maintenance.corrupt_files += 1;
             refetch.tries += 1;
             self.begin_refetch_anew(context, &mut refetch, now);
@@ -288,7 +298,8 @@ impl Snapshots {
         refetch.progress_at = now;
     }
 
-    /// Handles a piece of a chapter from a peer; false if none was requested under this number.
+    /// Handles a piece of a replacement chapter from a peer. Returns false if the scrub has no
+    /// request with the reply's id.
     pub(crate) fn chapter_part_came<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -312,7 +323,8 @@ impl Snapshots {
         true
     }
 
-    /// A file is durable; true when it is the chapter that was fetched here.
+    /// Handles a file that has become durable. If it is the fetched replacement chapter, passes it
+    /// to the state machine and returns true.
     pub(crate) fn refetched<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -334,7 +346,8 @@ impl Snapshots {
         true
     }
 
-    /// A file could not be written; true when it is the chapter that was fetched here: it is tried again.
+    /// Handles a file that could not be written. If it is the replacement chapter, fetches it again
+    /// and returns true.
     pub(crate) fn refetch_failed<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,

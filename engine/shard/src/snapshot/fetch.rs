@@ -1,17 +1,23 @@
-//! Fetching: a replica whose log ends before its leader's begins gets the leader's state, file by file.
+//! Fetches a snapshot and its chapters from a peer, for a replica that needs entries which its
+//! leader has truncated.
 //!
 //! ```text
-//! manifest fetched -> files that differ fetched, each durable -> manifest durable -> machine restored
-//!     -> base durable in the log -> consensus informed
+//! manifest fetched -> missing files fetched and durable -> manifest durable
+//!     -> state machine restored -> new base durable in the log -> Raft informed
 //! ```
 //!
-//! - Only missing files are transferred: length and hash identify those that are here, whatever their source.
-//! - A file gets its name when its hash is right. After a crash, complete chapters are found again.
-//! - Pieces are requested within a window and a rate; a lost connection or a new leader costs only the pieces in flight.
-//! - Any peer can serve them: snapshots of one group at one index have the same bytes everywhere, and so do chapters.
-//! - While the machine is being restored it answers nothing; until then it serves as before.
-//! - A replica that started with damaged chapters fetches the files of its own manifest. That
-//!   needs no leader, and changes neither its log nor its consensus.
+//! - Only missing files are transferred. A local file with the right length and hash is reused,
+//!   wherever it came from.
+//! - A file gets its final name only when its hash is verified. After a crash, the complete
+//!   chapters are found again.
+//! - Pieces are requested within a window and a rate limit. A lost connection or a new leader costs
+//!   only the pieces in flight.
+//! - Any peer can serve the files, because a group's chapters and its snapshot at a given index
+//!   have the same bytes on every node.
+//! - The replica keeps serving from its old state until the restore begins, and serves nothing
+//!   during the restore.
+//! - A replica that started with damaged chapters fetches the files of its own manifest. That needs
+//!   no leader, and changes neither its log nor its Raft state.
 
 mod files;
 mod install;
@@ -35,27 +41,27 @@ use crate::setup::Setup;
 use crate::snapshot::Snapshots;
 use crate::turn::decide;
 
-/// How far a fetch is.
+/// The stage of a snapshot fetch.
 enum FetchStage {
-    /// Fetching the manifest.
+    /// The manifest is being fetched.
     Manifest {
         number: u64,
         asked: Option<u64>,
         bytes: Vec<u8>,
     },
-    /// Files are fetched.
+    /// The missing chapters and the snapshot are being fetched.
     Files(Box<Gathering>),
-    /// The manifest is being written here.
+    /// The manifest is being written to the local disk.
     Writing(Box<Gathering>),
-    /// The machine takes the snapshot; this many bytes of it are in.
+    /// The state machine is being restored, and has consumed this many bytes of the snapshot.
     Restoring(Box<Gathering>, usize),
-    /// The base is on its way into the log.
+    /// The hard state that names the snapshot as the log's base is being written.
     Recording(Box<Gathering>),
-    /// The base is durable; the core is informed next.
+    /// That hard state is durable, and Raft is informed next.
     Recorded(Box<Gathering>),
 }
 
-/// A state that is put together.
+/// The manifest of a snapshot that is being fetched, and the progress of its files.
 struct Gathering {
     manifest: Manifest,
     bytes: Vec<u8>,
@@ -66,7 +72,7 @@ struct Gathering {
 }
 
 impl Gathering {
-    /// Begins with the files of this state that are not on the disk.
+    /// Begins a fetch of the manifest's files that are not on the local disk.
     fn new(manifest: Manifest, (bytes, digest): (Vec<u8>, u128), files: &GroupFiles) -> Box<Self> {
         Box::new(Self {
             missing: files.missing(&manifest).collect(),
@@ -86,44 +92,45 @@ impl Gathering {
     }
 }
 
-/// One group's fetch.
+/// The snapshot fetch of one group.
 struct Fetch {
     slot: u32,
     from: NodeId,
-    /// The state that the core requested.
+    /// The last entry of the snapshot that Raft requested.
     want: EntryId,
     wanted_at: Time,
     stage: FetchStage,
-    /// When something last came.
+    /// The time at which the fetch last made progress.
     progress_at: Time,
     tries: u32,
     /// The end of the pause after a failure that would otherwise repeat at once.
     resume_at: Time,
 }
 
-/// All fetches of a shard.
+/// All snapshot fetches of a shard.
 #[derive(Default)]
 pub(crate) struct Fetches {
     list: Vec<Fetch>,
 }
 
 impl Fetches {
-    /// Nothing is fetched.
+    /// Returns whether no snapshot is being fetched.
     pub(crate) fn is_empty(&self) -> bool {
         self.list.is_empty()
     }
 
-    /// Groups whose state is being fetched.
+    /// Returns the number of groups that are fetching a snapshot or waiting to do so.
     pub(crate) fn len(&self) -> usize {
         self.list.len()
     }
 
-    /// The group's state is fetched.
+    /// Returns whether the group in this slot is fetching a snapshot or waiting to do so.
     pub(crate) fn has(&self, slot: u32) -> bool {
         self.list.iter().any(|fetch| fetch.slot == slot)
     }
 
-    /// The core requests a state: begins a fetch, or updates the one in progress.
+    /// Begins a fetch for the snapshot that Raft requests, or updates the group's fetch in
+    /// progress.
     pub(crate) fn want(&mut self, slot: u32, install: Install, now: Time) {
         let Some(fetch) = self.list.iter_mut().find(|fetch| fetch.slot == slot) else {
             let fetch = Fetch::new(slot, install.from, install.last, now);
@@ -155,7 +162,8 @@ impl Fetches {
         self.list.push(fetch);
     }
 
-    /// The connection to a peer was reopened: its earlier requests are lost.
+    /// Repeats the outstanding requests to a peer whose connection was reopened, because they are
+    /// lost.
     pub(crate) fn peer_reset(&mut self, node: NodeId, now: Time) {
         for fetch in self.list.iter_mut().filter(|fetch| fetch.from == node) {
             fetch.turn_to(node, now);
@@ -191,7 +199,7 @@ impl Fetch {
         self.resume_at = now.plus(limits::MAINTENANCE_RETRY_NS);
     }
 
-    /// Continues with this peer; pieces in flight are requested again.
+    /// Continues the fetch from this peer, and requests the pieces in flight again.
     fn turn_to(&mut self, node: NodeId, now: Time) {
         self.from = node;
         self.progress_at = now;
@@ -207,7 +215,7 @@ impl Fetch {
         }
     }
 
-    /// What is on its way comes from the network, not from this node's disk.
+    /// Returns whether the fetch waits for the peer, and not for this node's disk.
     fn waits_for_peer(&self) -> bool {
         match &self.stage {
             FetchStage::Manifest { .. } => true,
@@ -220,12 +228,12 @@ impl Fetch {
     }
 }
 
-/// What a fetch comes to in one step.
+/// The outcome of one step of a fetch.
 enum FetchStep {
     Goes(Wants),
-    /// Not with this peer, or not now: try anew after a while.
+    /// The attempt failed, and is repeated with the next peer.
     Fails,
-    /// The group does not need it any more.
+    /// The fetch is over, because it has finished or the group no longer needs it.
     Ends,
 }
 
@@ -270,7 +278,8 @@ impl Snapshots {
                     let next = context.other_peer(fetch.from);
                     fetch.turn_to(next, now());
                     if fetch.tries >= limits::FETCH_TRIES_MAX {
-                        // A replica without a state cannot give up, but lets other groups go first.
+                        // A replica without a valid state cannot give up, but it lets the other
+                        // groups fetch first.
                         fetch.tries = 0;
                         fetch.pause(now());
                         self.fetches.list.push(list.remove(at));
@@ -280,7 +289,7 @@ impl Snapshots {
             }
             at += 1;
         }
-        // Fetches requested meanwhile come last.
+        // The fetches that were set aside above go to the end of the queue.
         list.append(&mut self.fetches.list);
         self.fetches.list = list;
         wants
@@ -351,7 +360,8 @@ impl Snapshots {
         }
     }
 
-    /// Whether the log, which is about to be truncated, has unsealed entries that other nodes may not have.
+    /// Returns whether the log has unsealed entries that the fetched snapshot would replace. Other
+    /// nodes may not have them, so they are sealed first.
     fn holds_unsealed<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -362,7 +372,8 @@ impl Snapshots {
         let Some((first, count)) = context.io.wal.entries(replica.group.0) else {
             return false;
         };
-        // Those around a hole are applied, and then sealed, once gap repair has filled it.
+        // The entries around a hole can be applied and sealed only after gap repair has filled the
+        // hole.
         let is_hole = |(missing, _): (Index, Index)| (first..first + count).contains(&missing.0);
         if history.sealing.history.is_some() && replica.missing_entries().is_some_and(is_hole) {
             return true;

@@ -1,14 +1,15 @@
-//! Maintenance: writes chapters and snapshots in the background, so that the log need not keep what they cover.
+//! Writes chapters and snapshots in the background, so that the log can be truncated.
 //!
 //! ```text
-//! snapshot durable -> manifest durable -> base durable in the log -> entries sealed if the history is kept
-//!     -> log truncated -> older files removed
+//! snapshot durable -> manifest durable -> base durable in the log
+//!     -> entries sealed if the history is kept -> log truncated -> older files removed
 //! ```
 //!
-//! - A crash between any two of these leaves the older state or the newer one, never neither.
-//! - One file at a time, in pieces; a turn spends a bounded share of itself on it, and nothing when nothing is due. Chapters that a
-//!   machine hands over are made by the archive's thread meanwhile, during a long snapshot too.
-//! - What the disk refuses is made anew from its first piece, after a pause.
+//! - A crash between any two of these steps leaves either the older or the newer state intact.
+//! - The core writes one file at a time, in pieces, and spends a bounded share of each turn on it.
+//! - Chapters that a state machine hands over are written by the archive's thread in parallel, even
+//!   during a long snapshot.
+//! - A file that could not be written is started again from its first piece after a pause.
 
 mod in_progress;
 mod states;
@@ -31,7 +32,7 @@ use crate::metrics::Metrics;
 pub use crate::metrics::counts::MaintenanceCounts;
 use crate::snapshot::shortages::Shortages;
 
-/// What the file that is being written holds.
+/// The kind and the metadata of a file that is being written.
 enum Content {
     Chapter(u64),
     Snapshot {
@@ -47,41 +48,43 @@ enum Content {
     },
 }
 
-/// A file that is being written.
+/// A chapter, snapshot or manifest that is being written.
 pub(crate) struct InProgress {
     slot: u32,
     name: Name,
     what: Content,
     hasher: Xxh3,
     length: u64,
-    /// A piece that the archive had no room for, and whether it is the last.
+    /// A piece that the archive could not accept yet, and whether it is the file's last piece.
     refused: Option<(Vec<u8>, bool)>,
     has_begun: bool,
-    /// Every piece was handed over.
+    /// True once the archive has accepted all pieces.
     is_whole: bool,
-    /// Chapters before it are still being made.
+    /// True for a chapter whose predecessors are still being written.
     is_ahead: bool,
-    /// Where it is made by the archive's thread: what that found to be in it.
+    /// For a chapter that the archive's thread writes, the cell in which that thread stores the
+    /// file's length and hash.
     made: Option<Arc<OnceLock<FileId>>>,
 }
 
-/// One per shard.
+/// One shard's queues of snapshots and chapters, and the files that are being written.
 #[derive(Default)]
 pub(crate) struct Maintenance {
     making: Option<InProgress>,
-    /// Chapters that the archive makes, in their order.
+    /// The chapters that the archive's thread is writing, in order.
     handed: VecDeque<InProgress>,
     pub(crate) snapshots: VecDeque<u32>,
     chapters: VecDeque<u32>,
-    /// Durable states whose bases are being written to the log.
+    /// The durable snapshots, by slot, whose hard state record is still being written to the log.
     recording: Vec<(u32, Manifest)>,
-    /// After the disk refused something nothing is begun before.
+    /// The time before which no new file is begun, after a write has failed.
     retry_at: Time,
     pub(crate) shortages: Shortages,
 }
 
 impl Maintenance {
-    /// A group's log has grown enough.
+    /// Queues a group for a snapshot, unless it is already queued or its state machine has no
+    /// snapshots.
     pub(crate) fn want_snapshot<M>(&mut self, slot: u32, replica: &mut Replica<M>) {
         if !replica.files.is_plain && !replica.files.wants_snapshot {
             replica.files.wants_snapshot = true;
@@ -89,7 +92,7 @@ impl Maintenance {
         }
     }
 
-    /// A group may have a chapter due.
+    /// Queues a group that may have a chapter to write.
     pub(crate) fn want_chapter<M>(&mut self, slot: u32, replica: &mut Replica<M>) {
         if !replica.files.wants_chapter {
             replica.files.wants_chapter = true;
@@ -101,13 +104,14 @@ impl Maintenance {
         self.making.is_none() && self.handed.is_empty() && !self.has_more()
     }
 
-    /// The slot of the group whose file is next to be finished.
+    /// Returns the slot of the group whose file will be finished next.
     pub(crate) fn first_in_progress(&self) -> Option<u32> {
         let making = self.making.as_ref().or(self.handed.front());
         making.map(|making| making.slot)
     }
 
-    /// Whether the snapshot in progress keeps others waiting, or its group is half way to the next one.
+    /// Returns whether the snapshot in progress is urgent, because other snapshots wait for it or
+    /// its group is halfway to needing the next one.
     pub(crate) fn is_late<M>(&self, replicas: &[Replica<M>], snapshot_bytes: u64) -> bool {
         self.making.as_ref().is_some_and(|making| {
             let grown = replicas[making.slot as usize].files.log_bytes;
@@ -121,7 +125,7 @@ impl Maintenance {
         files.any(|making| making.name == name)
     }
 
-    /// Something waits to be begun.
+    /// Returns whether a queued snapshot or chapter can be begun.
     fn has_more(&self) -> bool {
         !self.snapshots.is_empty() || self.may_hand_over() && !self.chapters.is_empty()
     }
@@ -130,7 +134,7 @@ impl Maintenance {
         self.handed.len() < limits::CHAPTERS_HANDED_MAX
     }
 
-    /// Discards files in progress for this group.
+    /// Discards the group's files that are being written.
     pub(crate) fn stop<M: StateMachine>(
         &mut self,
         slot: u32,
@@ -147,7 +151,8 @@ impl Maintenance {
         self.take_back(slot, replica, archive, now);
     }
 
-    /// Discards a group's chapters in progress: each continues the one before.
+    /// Discards all chapters of a group that the archive's thread is writing, because each depends
+    /// on the one before.
     fn take_back<M: StateMachine>(
         &mut self,
         slot: u32,
@@ -165,7 +170,8 @@ impl Maintenance {
         });
     }
 
-    /// A state is durable; its base goes into the log, and it is taken over when that is durable too.
+    /// Remembers a durable snapshot until the hard state that names it is durable too. Only then
+    /// does it replace the previous snapshot.
     pub(crate) fn record(&mut self, slot: u32, manifest: Manifest) {
         self.recording.push((slot, manifest));
     }
@@ -190,8 +196,9 @@ impl Maintenance {
         }
     }
 
-    /// The file in progress with this name. If it is reported complete but its maker has not finished it, the report is
-    /// about an earlier, discarded one.
+    /// Removes and returns the file in progress with this name. `is_whole` says that the archive
+    /// reported it as complete. That report is ignored if the archive's thread has not finished the
+    /// file, because it then concerns an earlier, discarded attempt.
     pub(crate) fn take_made(&mut self, name: Name, is_whole: bool) -> Option<InProgress> {
         let is_told =
             |making: &InProgress| making.made.as_ref().is_none_or(|made| made.get().is_some());
@@ -202,7 +209,8 @@ impl Maintenance {
         self.making.take_if(|making| has_it(making))
     }
 
-    /// Writing a file failed: its purpose is taken up again later.
+    /// Handles a file that could not be written, by queueing its chapter or snapshot again after a
+    /// pause.
     fn fail<M: StateMachine>(
         &mut self,
         making: InProgress,
@@ -223,7 +231,7 @@ impl Maintenance {
         }
     }
 
-    /// Has the archive's thread make a chapter.
+    /// Hands a chapter over to the archive's thread, which produces and writes it.
     fn hand_over<M>(
         &mut self,
         mut making: InProgress,
@@ -239,13 +247,15 @@ impl Maintenance {
         self.handed.push_back(making);
     }
 
-    /// The chapter of a group behind those that were handed over.
+    /// Returns the group's next chapter to write, which follows those that were handed to the
+    /// archive's thread.
     fn next_chapter<M: StateMachine>(&self, slot: u32, replica: &Replica<M>) -> Option<InProgress> {
         let handed = self.handed.iter().filter(|making| making.slot == slot);
         begin_chapter(slot, replica, handed.count() as u64)
     }
 
-    /// While a snapshot is written, takes a step towards a chapter; false if none is due.
+    /// Takes one step towards handing over a chapter while a snapshot is being written. Returns
+    /// false if no chapter can be handed over.
     fn overtake<M: StateMachine>(
         &mut self,
         replicas: &mut [Replica<M>],
@@ -269,7 +279,7 @@ impl Maintenance {
                 Handover::Never => continue,
                 Handover::Later => {}
                 Handover::Ready(work) => {
-                    // Groups take turns.
+                    // The group moves to the end of the queue, so that all groups get their turn.
                     self.chapters.remove(at);
                     replica.files.wants_chapter = false;
                     self.hand_over(making, work, replica, archive, now);
@@ -280,7 +290,8 @@ impl Maintenance {
         false
     }
 
-    /// Hands pieces over until the slice is used up or the archive has no room.
+    /// Produces pieces of the queued files and passes them to the archive, until the budget is used
+    /// up or the archive is busy.
     pub(crate) fn make<M: StateMachine>(
         &mut self,
         replicas: &mut [Replica<M>],
@@ -289,7 +300,7 @@ impl Maintenance {
         slice: &mut Slice,
         now: &dyn Fn() -> Time,
     ) -> Wants {
-        // Half of the time at most, so that the snapshot ends under any load.
+        // Chapters get at most half of the budget, so that the snapshot finishes under any load.
         let began = now();
         let half = began.plus(slice.until.since(began) / 2);
         while self.overtake(replicas, archive, began) && now() < half {}

@@ -1,14 +1,18 @@
-//! Loads a group's newest valid state into its state machine before the first turn.
+//! Loads a group's newest valid snapshot into its state machine at startup.
 //!
-//! - A manifest's checksum and a snapshot's hash must be right. A chapter must have its full length; the state machine
-//!   verifies the rest. Chapters that were not written to since their last verification are read later, by the scrub
-//!   (`chapter_scrub.rs`).
-//! - Damaged files are reported, and the next older state is tried. Without one the state machine is empty.
-//! - A state that only lacks chapters is handed to the caller, which can fetch them from peers.
-//! - A file that cannot be opened for a shortage is not damaged. It stops the start.
-//! - Only the manifests and snapshots that precede the loaded state are removed. All other files
-//!   stay, because they may be the last copies.
-//! - Files of an unsupported version are kept: opening the shard decides whether the group can do without them.
+//! - The manifest's checksum and the snapshot's hash must match. A chapter must have its full
+//!   length, and the state machine verifies its content. Chapters that were not modified since
+//!   their last verification are left to the background scrub.
+//! - A damaged file is reported, and the next older snapshot is tried. If none is left, the state
+//!   machine stays empty.
+//! - A snapshot that only lacks chapters is returned to the caller, which can fetch them from
+//!   peers.
+//! - A file that cannot be opened because the process lacks a resource is not damaged. It stops the
+//!   start.
+//! - Only the manifests and snapshots that are older than the loaded one are deleted. All other
+//!   files stay, because they may be the last copies.
+//! - Files of an unsupported version are kept. The caller decides whether the group can do without
+//!   them.
 
 use std::sync::Arc;
 
@@ -21,21 +25,23 @@ use crate::group::manifest::{FileId, Manifest, ManifestError};
 use crate::limits;
 use crate::mutants::{Mutant, is_planted};
 
-/// The states that a start found for one group.
+/// The result of loading one group's files at startup.
 pub(crate) struct Restored<M> {
     pub(crate) machine: M,
     pub(crate) group_files: GroupFiles,
-    /// The newest state that another program wrote, in a version that this one does not read: its index.
+    /// The index and the error of the newest snapshot whose format version this binary cannot read.
     pub(crate) unread: Option<(u64, Fault)>,
-    /// A state that is newer than the machine's, with a valid snapshot and some damaged chapters.
+    /// The manifest of a snapshot that is newer than the loaded one and is valid itself, but has
+    /// damaged chapters.
     pub(crate) incomplete: Option<Manifest>,
 }
 
-/// Loads the newest valid state of a group into a state machine. `files` are the group's, `faults`
-/// gets the damaged ones, and `has_read` is called with the number of bytes read.
+/// Loads the newest valid snapshot of a group into a new state machine. `files` lists the group's
+/// files. Damaged ones are added to `faults`, and `has_read` is called with the numbers of bytes
+/// read.
 ///
 /// # Errors
-/// The file that could not be opened for a shortage.
+/// If a file cannot be opened because the process lacks a resource.
 pub(crate) fn restore<M: StateMachine>(
     archive: &mut dyn Archive,
     files: &[Name],
@@ -93,8 +99,8 @@ impl<M> Restored<M> {
         report(fault, faults)
     }
 
-    /// Reports all damaged chapters of the incomplete state, and forgets that state if fetching
-    /// them would not complete it.
+    /// Reports all damaged chapters of the incomplete snapshot, and forgets that snapshot if
+    /// fetching them would not complete it.
     fn report_missing(&mut self, faults: &mut Vec<Fault>) -> Result<(), Fault> {
         let Some(state) = &self.incomplete else {
             return Ok(());
@@ -114,7 +120,8 @@ impl<M> Restored<M> {
     }
 }
 
-/// Adds a damaged file to `faults`, once. A shortage is returned as an error.
+/// Adds a damaged file to `faults` unless it is already listed. A lack of resources is returned as
+/// an error instead.
 fn report(fault: Fault, faults: &mut Vec<Fault>) -> Result<(), Fault> {
     if fault.why.shortage().is_some() && !is_planted(Mutant::StartRemovesSnapshot) {
         return Err(fault);
@@ -138,7 +145,7 @@ fn read_manifest(archive: &mut dyn Archive, name: Name) -> Result<Manifest, Faul
     Ok(manifest)
 }
 
-/// Puts a state into a machine.
+/// Verifies the snapshot of this manifest, and loads it and its chapters into the state machine.
 pub(crate) fn restore_one<M: StateMachine>(
     archive: &mut dyn Archive,
     manifest: &Manifest,
@@ -174,7 +181,7 @@ fn check_length(name: Name, contents: &Contents, file: FileId) -> Result<(), Fau
     (found == expected).then_some(()).ok_or(Fault { name, why })
 }
 
-/// Lends a chapter to a machine that is restored.
+/// Opens a chapter and attaches it to a state machine that is being restored.
 pub(crate) fn lend<M: StateMachine>(
     archive: &mut dyn Archive,
     (name, file): (Name, FileId),
@@ -199,7 +206,8 @@ pub(crate) fn lend<M: StateMachine>(
     attached.map_err(|error| fault(error.into()))
 }
 
-/// After all pieces: checks that the result is the manifest's state.
+/// Finishes a restore, and checks that the state machine has the digest and the chapters that the
+/// manifest lists.
 pub(crate) fn end_restore<M: StateMachine>(
     machine: &mut M,
     manifest: &Manifest,
@@ -213,7 +221,8 @@ pub(crate) fn end_restore<M: StateMachine>(
     }
 }
 
-/// Removes a file that the loaded state replaces, and lists any other unused one as a stray.
+/// Deletes a snapshot or manifest that is older than the loaded one, and lists any other unused
+/// file in `strays`.
 fn sort_out(archive: &mut dyn Archive, name: Name, files: &mut GroupFiles) -> Result<(), Fault> {
     let loaded = files
         .manifest
@@ -231,7 +240,8 @@ fn sort_out(archive: &mut dyn Archive, name: Name, files: &mut GroupFiles) -> Re
         _ => {
             let contents = archive.open_now(name);
             let file = contents.map(|contents| FileId::of(contents.as_ref().as_ref()));
-            // No manifest names the default, so an unreadable file is never used.
+            // An unreadable file gets the default length and hash, which match no manifest, so it
+            // is never reused.
             files.strays.insert(name, file.unwrap_or_default());
             file.map(drop)
         }

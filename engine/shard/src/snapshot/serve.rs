@@ -1,9 +1,11 @@
-//! Serving: sends parts of this node's files to peers that lag, a little at a time, with the lowest priority.
+//! Serves pieces of this node's snapshots and chapters to lagging peers, at a limited rate and with
+//! the lowest priority.
 //!
-//! - Requests wait in one bounded queue; beyond it the answer is "busy".
-//! - Files are read by the archive's side thread; a part is sent only to a peer without a waiting envelope.
-//! - The state that a peer fetches is pinned: its files, and the log after it while there is space, stay for a while after
-//!   the last request. The number of pins is limited.
+//! - Requests wait in one bounded queue, and are answered with "busy" when it is full.
+//! - Files are read on a thread of the archive. A piece is sent only when no envelope waits for
+//!   that peer.
+//! - A snapshot that a peer is fetching is *pinned*. Its files stay for a while after the last
+//!   request, and so does the log after it while there is space. The number of pins is limited.
 
 use std::collections::VecDeque;
 
@@ -24,10 +26,10 @@ use crate::limits;
 use crate::peers::question::{ENTRY, LEADING_TO, NEWEST, OLD_ENTRY, kind_of};
 use crate::snapshot::Snapshots;
 
-/// Tokens of our reads of the log have this bit.
+/// The bit that marks the token of a log read as belonging to a peer's request.
 pub(crate) const READ_BIT: u64 = 1 << 60;
 
-/// What a read of the log came to.
+/// The result of a log read.
 type LogRead = Result<Vec<OwnedRecord>, ReadError>;
 
 #[derive(Clone, Copy)]
@@ -35,13 +37,14 @@ pub(crate) struct Ask {
     connection: ConnectionId,
     node: NodeId,
     pub(crate) head: FetchHead,
-    /// Bytes of the whole file, once known.
+    /// The length of the entire file in bytes, once it is known.
     total: u64,
-    /// An entry is sent only if it has this term.
+    /// The term that the requested entry must have in order to be sent, if there is such a
+    /// condition.
     pub(crate) term: Option<u64>,
 }
 
-/// A state that a peer fetches.
+/// A snapshot that is kept because a peer is fetching it.
 #[derive(Clone, Copy)]
 struct Pin {
     node: NodeId,
@@ -50,7 +53,7 @@ struct Pin {
     until: Time,
 }
 
-/// The requests of peers for files; one per shard.
+/// The requests of peers for files and entries that one shard is serving.
 pub(crate) struct Serves {
     waiting: VecDeque<Ask>,
     pub(crate) reading: FxHashMap<u64, Ask>,
@@ -72,25 +75,26 @@ impl Serves {
         }
     }
 
-    /// Whether no request waits.
+    /// Returns whether no request of a peer is in progress.
     pub(crate) fn is_empty(&self) -> bool {
         self.waiting.is_empty() && self.reading.is_empty() && self.ready.is_empty()
     }
 
-    /// A peer fetches the group's state at this index.
+    /// Returns whether a peer is fetching the group's snapshot at this index.
     pub(crate) fn is_pinned(&self, slot: u32, index: u64) -> bool {
         self.pins
             .iter()
             .any(|pin| (pin.slot, pin.index) == (slot, index))
     }
 
-    /// Peers that fetch a state of the group need the log behind it: the lowest of their indexes.
+    /// Returns the lowest index of the group's snapshots that peers are fetching, or `u64::MAX` if
+    /// there is none. Those peers will need the log after that index.
     pub(crate) fn wanted_from(&self, slot: u32) -> u64 {
         let wanted = self.pins.iter().filter(|pin| pin.slot == slot);
         wanted.map(|pin| pin.index).min().unwrap_or(u64::MAX)
     }
 
-    /// States that are pinned.
+    /// Returns the number of snapshots that are pinned for peers.
     pub(crate) fn pins(&self) -> usize {
         self.pins.len()
     }
@@ -123,14 +127,15 @@ impl Serves {
         }
     }
 
-    /// Drops expired pins; returns whether there were any.
+    /// Drops the expired pins, and returns whether there were any.
     pub(crate) fn unpin(&mut self, now: Time) -> bool {
         let before = self.pins.len();
         self.pins.retain(|pin| pin.until > now);
         self.pins.len() < before
     }
 
-    /// Handles a result of the log if a request of a peer waits for it; otherwise returns it.
+    /// Handles the result of a log read if it belongs to a peer's request, and otherwise returns it
+    /// to the caller.
     pub(crate) fn have_read_log(&mut self, token: u64, read: LogRead) -> Option<(u64, LogRead)> {
         if token & READ_BIT == 0 {
             return Some((token, read));
@@ -144,7 +149,8 @@ impl Serves {
         None
     }
 
-    /// An entry goes out alone.
+    /// Queues the reply with a single entry, or with `Missing` if the entry does not have the
+    /// required term.
     pub(crate) fn answer_entry(&mut self, mut ask: Ask, term: u64, head: &[u8], payload: Bytes) {
         if ask.term.is_some_and(|wanted| wanted != term) {
             return self.answer(ask, PartStatus::Missing, Bytes::new());
@@ -154,7 +160,7 @@ impl Serves {
         self.answer_in_parts(ask, PartStatus::Ok, vec![head.into(), payload]);
     }
 
-    /// A file was read for a peer, or could not be.
+    /// Queues the reply to a peer after the archive has read the requested piece or has failed to.
     pub(crate) fn have_read(&mut self, token: u64, result: Result<Bytes, ArchiveError>) {
         let Some(ask) = self.reading.remove(&token) else {
             return;
@@ -191,17 +197,18 @@ impl Serves {
     }
 }
 
-/// What a question comes to.
+/// The result of looking up the file that a peer requests.
 enum FileLookup {
-    /// The newest manifest of this index; these are its bytes.
+    /// The index and the bytes of the newest manifest.
     Manifest(u64, Vec<u8>),
-    /// A file of this many bytes.
+    /// A snapshot or a chapter on the disk, with its length and hash.
     File(Name, FileId),
     Nothing,
 }
 
 impl Snapshots {
-    /// A peer requests part of a file.
+    /// Queues a peer's request for an entry or for part of a file, or answers "busy" if the queue
+    /// is full.
     pub(crate) fn asked_for(&mut self, connection: ConnectionId, node: NodeId, head: FetchHead) {
         let ask = Ask {
             connection,
@@ -219,7 +226,7 @@ impl Snapshots {
         }
     }
 
-    /// Answers requests of peers, as far as the rate and the connections allow.
+    /// Answers requests of peers, as far as the rate limit and the connections allow.
     pub(crate) fn serve<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -266,7 +273,8 @@ impl Snapshots {
         Wants::Wait(later)
     }
 
-    /// Starts reading the requested part, or answers at once. False if the archive has no room for the read.
+    /// Starts reading the requested part, or answers immediately. Returns false if the archive or
+    /// the log is too busy for the read.
     fn begin_to_answer<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -346,7 +354,7 @@ impl Snapshots {
             kind,
             number,
         };
-        // Chapters are there long before the first manifest.
+        // Chapters can be served without a manifest, since they exist long before the first one.
         match (kind_of(head.kind), &files.manifest) {
             (Some(FileKind::Manifest), Some(manifest))
                 if [NEWEST, manifest.last.index.0].contains(&head.number) =>
@@ -354,8 +362,8 @@ impl Snapshots {
                 FileLookup::Manifest(manifest.last.index.0, manifest.encode().0)
             }
             (Some(FileKind::Chapter), _) => {
-                // Strays are served too: a replica that cannot load its state may have the last
-                // copy of a chapter. The receiver checks the hash.
+                // Unused chapters are served too, because a replica that cannot load its snapshot
+                // may have the last copy of one. The receiver checks the hash.
                 let name = name(FileKind::Chapter, head.number);
                 let expected = (files.manifest.as_ref())
                     .and_then(|own| own.chapters.get(usize::try_from(head.number).ok()?));
@@ -379,7 +387,8 @@ impl Snapshots {
     }
 }
 
-/// The requested part of `total` bytes, shorter at the end; `None` behind the end.
+/// Returns the byte range of `wanted` bytes at `offset` in a file of `total` bytes, shortened at
+/// the end of the file. Returns `None` if `offset` is beyond the end.
 fn part_of(total: u64, offset: u64, wanted: u64) -> Option<std::ops::Range<usize>> {
     let left = total.checked_sub(offset)?;
     let from = usize::try_from(offset).ok()?;

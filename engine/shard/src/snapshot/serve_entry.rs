@@ -1,4 +1,4 @@
-//! Serving entries: one at a time, for peers that lost it or never had it.
+//! Serves single log entries to peers that lost them or never had them.
 
 use bytes::Bytes;
 use net::fetch::{FetchHead, PartStatus};
@@ -11,7 +11,8 @@ use crate::snapshot::Snapshots;
 use crate::snapshot::serve::{Ask, READ_BIT};
 
 impl Snapshots {
-    /// Answers a request for an entry from memory, the log, or sealed segments. False if the log has no room for the read.
+    /// Answers a request for an entry from memory, the log or a sealed segment. Returns false if
+    /// the log is too busy for the read.
     pub(crate) fn begin_to_answer_entry<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -39,7 +40,8 @@ impl Snapshots {
             }
             Err(ReadError::Busy) => return false,
             Err(_) => {
-                // A replica that lost its snapshot is not to apply the whole history.
+                // Gap repair gets no sealed entries, so that a replica that lost its snapshot does
+                // not replay the entire history.
                 let slot = slot.filter(|_| ask.term.is_none());
                 let sealed = slot.map(|slot| &context.groups.replicas[slot as usize].files.sealed);
                 match sealed.and_then(|sealed| sealed.entry(index).ok().flatten()) {
@@ -55,8 +57,9 @@ impl Snapshots {
         true
     }
 
-    /// Answers a peer's request for an old entry if it is applied here and not in the object store. False if the log has
-    /// no room for the read.
+    /// Answers a peer's backfill request with the entry, if it is applied on this node and is not
+    /// in the object store. Otherwise the reply names the next index to try. Returns false if the
+    /// log is too busy for the read.
     pub(crate) fn begin_to_answer_old_entry<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -83,7 +86,9 @@ impl Snapshots {
         true
     }
 
-    /// The term of the entry that led to the end that a peer's log had; `None` if it is the one in this replica's log.
+    /// Returns the term that the requested entry must have in order to precede the former end of a
+    /// peer's log. Returns `None` if the entry in this replica's log is already known to precede
+    /// it.
     pub(crate) fn term_leading_to<I: Interfaces>(
         context: &Context<'_, I>,
         slot: u32,
@@ -100,7 +105,8 @@ impl Snapshots {
         if raft.term_at(index).is_some_and(leads_there) {
             return None;
         }
-        // One of the end's term leads there wherever it lies: behind a loss, or before a snapshot.
+        // An earlier entry of the same term as the end always precedes it, even if it is stored
+        // after a loss or before a snapshot.
         Some(
             replica
                 .shown_terms

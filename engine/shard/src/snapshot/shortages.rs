@@ -1,33 +1,36 @@
-//! Remembers the latest file that a running core could not use because the process lacks a resource.
+//! Remembers the latest file that a running core could not use because the process lacks a
+//! resource, such as file descriptors.
 //!
-//! The core keeps running and tries the file again. The status names the cause meanwhile.
+//! Such a lack is called a *shortage*. The core keeps running and retries the file, and the status
+//! names the cause meanwhile.
 
 use raft::ids::Time;
 use wal::Shortage;
 use wal::archive::{ArchiveError, Name};
 
-/// The time after which a shortage counts as over if it has not recurred.
+/// The time after which a lack of resources counts as over if it has not recurred, in nanoseconds.
 const RECURS_WITHIN_NS: u64 = 5_000_000_000;
 
-/// A shortage that has not ended yet.
+/// A lack of resources that has not ended yet.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Lasting {
     pub(crate) shortage: Shortage,
     pub(crate) name: Name,
-    /// A file could not be written or loaded. Otherwise only the scrub or a peer was affected.
+    /// True if a file could not be written or loaded, and false if only the scrub or a peer was
+    /// affected.
     pub(crate) holds_up: bool,
     pub(crate) since: Time,
     last_at: Time,
 }
 
-/// One per shard.
+/// The current lack of resources of one shard, if there is one.
 #[derive(Debug, Default)]
 pub(crate) struct Shortages {
     pub(crate) lasting: Option<Lasting>,
 }
 
 impl Shortages {
-    /// Records the error of a file if it is a shortage, and returns whether it is one.
+    /// Records the error of a file if its cause is a lack of resources, and returns whether it is.
     pub(crate) fn note(
         &mut self,
         name: Name,
@@ -50,7 +53,7 @@ impl Shortages {
         true
     }
 
-    /// Forgets a shortage that has not recurred.
+    /// Forgets a lack of resources that has not recurred recently.
     pub(crate) fn expire(&mut self, now: Time) {
         self.lasting
             .take_if(|lasting| now.since(lasting.last_at) > RECURS_WITHIN_NS);

@@ -1,7 +1,10 @@
-//! Apply: committed entries change the state, in order, once; reads that waited for them are answered.
+//! The apply stage, which applies committed entries to the state machine and answers the reads that
+//! waited for them.
 //!
-//! - One turn applies a bounded number of bytes and entries; the rest waits for the next turn.
-//! - The outcome of an entry goes to the client that proposed it here, if it still waits.
+//! - Each entry is applied exactly once and in order.
+//! - One turn applies a bounded number of bytes and entries, and the rest waits for the next turn.
+//! - The result of an entry is sent to its client if the request was proposed on this node and
+//!   still waits.
 
 use net::demand::Demand;
 use raft::ids::{GroupId, Index, Time};
@@ -15,12 +18,14 @@ use crate::limits;
 use crate::mutants::{Mutant, is_planted};
 use crate::turn::reply::{Held, Position, Replies};
 
-/// The shortest entry takes as long to apply as so many bytes.
+/// The minimum bytes that an entry counts for when the backlog is estimated, which accounts for the
+/// fixed cost of applying it.
 const ENTRY_BYTES_MIN: usize = 1024;
-/// What a turn applies beyond its budget, so that small requests do not wait for the full batches of other groups.
+/// The bytes of small entries that a turn may apply beyond its budget, so that small requests do
+/// not wait for the full batches of other groups.
 const SPARE_BYTES: usize = 16 * 1024;
 
-/// What one turn may still apply.
+/// The number of entries and bytes that one turn may still apply.
 #[derive(Debug)]
 pub struct Budget {
     entries: usize,
@@ -29,12 +34,14 @@ pub struct Budget {
 }
 
 impl Budget {
-    /// Only small entries may still be applied, if any.
+    /// Returns whether the regular budget is used up, so that at most some small entries may still
+    /// be applied.
     pub(crate) const fn is_spent(&self) -> bool {
         self.entries == 0 || self.bytes == 0
     }
 
-    /// Charges for an entry; false if it has to wait.
+    /// Charges an entry of this size to the budget. Returns false if the entry has to wait for the
+    /// next turn.
     const fn take(&mut self, bytes: usize) -> bool {
         if !self.is_spent() {
             self.bytes = self.bytes.saturating_sub(bytes);
@@ -58,8 +65,8 @@ impl Default for Budget {
     }
 }
 
-/// Applies what is committed in `replica`, as far as the budget and the window reach.
-/// Returns true when more is left.
+/// Applies the replica's committed entries, as far as the budget allows and they are in memory.
+/// Returns true if more entries are left to apply.
 pub fn apply<M: StateMachine>(
     replica: &mut Replica<M>,
     replies: &mut Replies,
@@ -127,8 +134,11 @@ pub fn apply<M: StateMachine>(
     replica.applied < replica.commit && replica.window.get(replica.applied.next()).is_some()
 }
 
-/// Whether much is committed and not applied. Such a follower holds its answers back: entries are stored many times faster than
-/// they are applied, so it would fill its memory, and be given a vote or the lead seconds before it can serve.
+/// Returns whether a replica has a large backlog of committed entries to apply. Such a follower
+/// delays its replies to the leader (backpressure).
+///
+/// Entries are stored many times faster than they are applied. Without the delay, the follower
+/// would fill its memory, and could become a voter or the leader seconds before it can serve.
 pub(crate) fn lags<M>(replica: &Replica<M>) -> bool {
     let indexes = replica.applied.0 + 1..=replica.commit.0;
     let mut entries = indexes.map_while(|index| replica.window.get(Index(index)));
@@ -140,7 +150,7 @@ pub(crate) fn lags<M>(replica: &Replica<M>) -> bool {
         })
 }
 
-/// Answers a write, unless it demands more copies.
+/// Queues the reply to a write, or holds it back if the client demanded more copies of the entry.
 #[inline]
 fn answer(replies: &mut Replies, asked: Asked, position: Position, body: Vec<u8>) {
     match Demand::decode(asked.head.group) {
@@ -155,7 +165,8 @@ fn answer(replies: &mut Replies, asked: Asked, position: Position, body: Vec<u8>
     }
 }
 
-/// Informs a state machine if an entry has a higher level than all before.
+/// Raises a state machine's format level if `level` is above `told`, which tracks the highest level
+/// passed to it so far.
 pub fn raise<M: StateMachine>(machine: &mut M, told: &mut u8, level: u8) {
     if level > *told {
         *told = level;
@@ -177,7 +188,7 @@ fn answer_reads<M: StateMachine>(replica: &mut Replica<M>, replies: &mut Replies
     }
 }
 
-/// Answers one read from the state as it is.
+/// Answers one read from the replica's current state.
 pub fn read<M: StateMachine>(
     replica: &Replica<M>,
     replies: &mut Replies,
@@ -200,7 +211,8 @@ pub fn read<M: StateMachine>(
     replies.answer(request.connection, &request.head, position, body, stamps);
 }
 
-/// Frees what the window holds of applied and durable entries, beyond `keep_bytes`.
+/// Evicts applied and durable entries from the replica's window until at most `keep_bytes` remain.
+/// Returns the number of bytes freed.
 pub fn trim<M>(replica: &mut Replica<M>, keep_bytes: usize) -> usize {
     if is_planted(Mutant::NothingTrimmed) {
         return 0;

@@ -1,8 +1,10 @@
-//! Decide: passes events to the consensus core, and its effects to the write queue, the peers, the state machine and the
-//! timers.
+//! The decide stage, which passes requests to Raft and routes its effects to the write queue, the
+//! peers, the state machine and the timers.
 //!
-//! - Effects are drained after every single mutation, so the entries of an effect are exactly those of the call before.
-//! - Nothing here waits: the core itself withholds messages that depend on durability.
+//! - The effects are drained after every call that changes Raft's state, so the entries of an
+//!   effect are exactly those of the preceding call.
+//! - Nothing in this stage waits for the disk, because Raft itself withholds the messages that
+//!   depend on durability.
 
 use std::collections::VecDeque;
 
@@ -21,7 +23,7 @@ use crate::turn::Turn;
 use crate::turn::persist::WriteQueue;
 use crate::turn::reply::{Replies, Status};
 
-/// Proposes what waits in `replica`, as many as its group takes.
+/// Proposes as many of the replica's waiting requests as Raft accepts, and refuses the others.
 pub fn propose<M>(replica: &mut Replica<M>, slot: u32, turn: &mut Turn, now: Time, wall: u64) {
     let bytes = replica
         .waiting
@@ -50,7 +52,8 @@ pub fn propose<M>(replica: &mut Replica<M>, slot: u32, turn: &mut Turn, now: Tim
     carry(replica, slot, turn, now);
 }
 
-/// Proposes a receipt of the object store. False when this replica does not lead, or its group has no room.
+/// Proposes a receipt for an upload to the object store. Returns false if this replica is not the
+/// leader, or its group cannot take more entries.
 pub fn propose_receipt<M>(
     replica: &mut Replica<M>,
     slot: u32,
@@ -72,7 +75,8 @@ pub fn propose_receipt<M>(
     true
 }
 
-/// The group has room for some of the requests only: the rest is answered "busy".
+/// Proposes the waiting requests one at a time, when Raft cannot take all of them. The rest is
+/// answered with "busy".
 fn propose_one_by_one<M>(
     replica: &mut Replica<M>,
     slot: u32,
@@ -135,7 +139,8 @@ fn proposed<M>(
     }
 }
 
-/// Proposes what the group's state machine has due; no client waits for it. If it is not accepted now, it stays due.
+/// Proposes the operation that the group's state machine has scheduled, such as an expiry. No
+/// client waits for it. If Raft does not accept it now, it stays due.
 pub fn propose_due<M: StateMachine>(
     replica: &mut Replica<M>,
     slot: u32,
@@ -157,7 +162,7 @@ pub fn propose_due<M: StateMachine>(
     carry(replica, slot, turn, now);
 }
 
-/// Has the group confirm that this replica leads, once for all waiting reads.
+/// Requests one read index from Raft for all linearizable reads that wait in the replica.
 pub fn confirm_reads<M>(replica: &mut Replica<M>, slot: u32, turn: &mut Turn, now: Time) {
     let requests = std::mem::take(&mut replica.waiting_reads);
     match replica.raft.read(now) {
@@ -179,7 +184,7 @@ fn refuse_reads<M>(
     }
 }
 
-/// Why a proposal was not taken, in the client's words.
+/// Converts the reason why Raft rejected a proposal into the status for the client.
 fn status(error: ProposeError) -> Status {
     match error {
         ProposeError::Busy => Status::Busy,
@@ -187,7 +192,7 @@ fn status(error: ProposeError) -> Status {
     }
 }
 
-/// Refuses everything that waits to be proposed.
+/// Refuses all of the replica's requests that wait to be proposed.
 pub fn refuse<M>(replica: &mut Replica<M>, replies: &mut Replies, status: Status) {
     let leader = replica.raft.leader();
     for request in replica.waiting.drain(..) {
@@ -195,7 +200,8 @@ pub fn refuse<M>(replica: &mut Replica<M>, replies: &mut Replies, status: Status
     }
 }
 
-/// Takes all effects of the core and carries them out.
+/// Drains the effects of the replica's Raft instance and queues the work that they call for. Call
+/// it after every change of Raft's state.
 pub fn carry<M>(replica: &mut Replica<M>, slot: u32, turn: &mut Turn, now: Time) {
     replica.touch(slot, &mut turn.touched);
     turn.effects.clear();
@@ -250,7 +256,8 @@ pub fn carry<M>(replica: &mut Replica<M>, slot: u32, turn: &mut Turn, now: Time)
     turn.timers.set(slot, turn.effects.wake);
 }
 
-/// Has the log record losses before anything is appended in their place, and clear them afterwards.
+/// Reports a change of the replica's damage, and queues a hard state that records it. A loss is
+/// thus recorded before new entries replace the lost ones, and is cleared after them.
 fn mark_damage<M>(
     replica: &mut Replica<M>,
     slot: u32,
@@ -273,7 +280,8 @@ fn mark_damage<M>(
     }
 }
 
-/// Moves the entries of an append from the hand into the window.
+/// Moves the entries that Raft has appended from `stash` into the window, after removing any that
+/// they supersede.
 fn take_entries<M>(replica: &mut Replica<M>, stash: &mut VecDeque<Entry>, append: &Append) {
     if append.first <= replica.window.last() {
         replica.window.cut(append.first);
@@ -296,7 +304,7 @@ fn take_entries<M>(replica: &mut Replica<M>, stash: &mut VecDeque<Entry>, append
     }
 }
 
-/// An entry made by the core itself.
+/// Builds an entry that Raft created itself, which is an empty entry or a configuration.
 fn made_entry<M>(replica: &Replica<M>, index: Index, made: &Made) -> Entry {
     let (kind, payload) = match made {
         Made::Empty => (EntryKind::Empty, Bytes::new()),
@@ -308,7 +316,8 @@ fn made_entry<M>(replica: &Replica<M>, index: Index, made: &Made) -> Entry {
     };
     let target = replica.raft.membership().target();
     let level = target.map_or(0, |target| target.level).max(replica.writes);
-    // Programs of level 1 look for a level in commands only.
+    // Level 1 is not written here, because versions of that level read the level only from
+    // commands.
     let level = if level > 1 { level } else { 0 };
     Entry {
         index,
@@ -319,7 +328,8 @@ fn made_entry<M>(replica: &Replica<M>, index: Index, made: &Made) -> Entry {
     }
 }
 
-/// Reports a change of the leader; a campaign alone is not reported.
+/// Reports a change of the leader as a notice. An election that has produced no leader yet is not
+/// reported.
 fn tell_leader<M>(replica: &mut Replica<M>, change: &RoleChange, notices: &mut Notices, now: Time) {
     let (group, term) = (replica.group, change.term);
     let leader = change.leader.map(|leader| (term, leader));
@@ -339,7 +349,8 @@ fn tell_leader<M>(replica: &mut Replica<M>, change: &RoleChange, notices: &mut N
     }
 }
 
-/// A replica that no longer leads in the term of its requests cannot know their outcome.
+/// Refuses the unanswered writes of a replica that no longer leads in their term. Those that were
+/// already proposed get "unavailable", because their outcome is unknown.
 fn change_role<M>(replica: &mut Replica<M>, change: RoleChange, replies: &mut Replies) {
     if change.role == Role::Leader && change.term == replica.asked_term {
         return;

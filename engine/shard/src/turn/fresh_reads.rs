@@ -1,11 +1,15 @@
-//! Reads that a replica answers without its leader, because a quorum has confirmed how fresh its state is.
+//! Quorum reads and reads with bounded staleness, which any replica answers without its leader.
 //!
-//! A *round* asks the voters where their logs end. Once a read quorum has answered and this replica has applied that far,
-//! its state has every write that was answered before the round began.
+//! In a *round*, the replica requests the last log index from the voters. Once a read quorum has
+//! replied and the replica has applied its log up to the highest of those indexes, its state
+//! includes every write that was acknowledged before the round began.
 //!
-//! - A quorum read waits for a round that began after it arrived; a read of bounded staleness takes one that is young enough.
-//! - Only this node's monotonic clock is used. One that stands still understates an age; quorum reads use none.
-//! - While reads of bounded staleness keep coming, rounds run ahead of them. Otherwise nothing is sent.
+//! - A quorum read waits for a round that began after the read arrived. A read with bounded
+//!   staleness can use any round that is recent enough.
+//! - The age of a round is measured with this node's monotonic clock, so a clock that stands still
+//!   understates it. Quorum reads do not depend on a clock.
+//! - While reads with bounded staleness keep arriving, rounds are started in advance. Otherwise
+//!   nothing is sent.
 
 use std::collections::VecDeque;
 
@@ -15,45 +19,48 @@ use raft::quorum_read::{QuorumRead, ReadAnswer};
 use crate::group::replica::{Replica, Request};
 use crate::mutants::{Mutant, is_planted};
 
-/// Rounds of one group in progress; further reads wait for one to end.
+/// The maximum number of one group's rounds in progress. Further reads wait until one ends.
 const ROUNDS_MAX: usize = 64;
-/// Reads that share a round.
+/// The maximum number of reads that share one round.
 const READS_MAX: usize = 1024;
-/// How long after the last read rounds run ahead.
+/// The time after the last read with bounded staleness for which rounds are still started in
+/// advance, in nanoseconds.
 const AHEAD_NS: u64 = 10_000_000_000;
-/// Least time between two rounds that nobody waits for.
+/// The minimum interval between two rounds that are started in advance, in nanoseconds.
 const PAUSE_NS: u64 = 10_000_000;
-/// The clock may be slow by one part in this many.
+/// The allowance for clock drift: the monotonic clock may be slow by one part in this many.
 const DRIFT: u64 = 100;
 
 #[derive(Debug)]
 struct Round {
     id: u64,
     began: Time,
-    /// Voters that were asked and have not answered.
+    /// The number of voters that were sent a request and have not replied.
     open: usize,
     quorum: QuorumRead,
     answered: Vec<NodeId>,
-    /// How far to apply, once enough have answered.
+    /// The index up to which the replica must apply its log, once a read quorum has replied.
     index: Option<Index>,
     reads: Vec<Request>,
 }
 
-/// One per replica that is read in this way.
+/// The rounds and the waiting reads of one replica that serves reads without its leader.
 #[derive(Debug, Default)]
 pub(crate) struct FreshReads {
-    /// Reads for the next round.
+    /// The reads that wait for the next round to begin.
     waiting: Vec<Request>,
     rounds: VecDeque<Round>,
     last_began: Time,
-    /// The beginning and the index of the newest round that has succeeded.
+    /// The start time and the confirmed index of the newest round that has succeeded.
     confirmed: Option<(Time, Index)>,
-    /// The least age that was demanded lately, and when.
+    /// The strictest staleness bound that a recent read demanded, in nanoseconds, and the time of
+    /// that read.
     demanded: Option<(u64, Time)>,
 }
 
 impl FreshReads {
-    /// Whether a read that tolerates this age, in nanoseconds, can be answered now.
+    /// Returns whether a read that tolerates a staleness of `age` nanoseconds can be answered now.
+    /// Also records the bound, so that rounds are started in advance.
     pub(crate) fn is_within<M>(&mut self, replica: &Replica<M>, age: u64, now: Time) -> bool {
         if age >= PAUSE_NS && self.demanded.is_none_or(|(least, _)| age <= least) {
             self.demanded = Some((age, now));
@@ -68,12 +75,12 @@ impl FreshReads {
         self.waiting.len() < READS_MAX
     }
 
-    /// A read waits for the next round.
+    /// Queues a read for the next round.
     pub(crate) fn push(&mut self, read: Request) {
         self.waiting.push(read);
     }
 
-    /// Whether to begin a round.
+    /// Returns whether a new round should begin.
     pub(crate) fn is_due(&self, now: Time) -> bool {
         let pause = self
             .demanded
@@ -82,7 +89,8 @@ impl FreshReads {
         (is_ahead || !self.waiting.is_empty()) && self.rounds.len() < ROUNDS_MAX
     }
 
-    /// This many voters are asked under this id.
+    /// Begins a round for the waiting reads, in which `open` voters were sent a request with this
+    /// id.
     pub(crate) fn begin(&mut self, id: u64, open: usize, now: Time) {
         self.last_began = now;
         self.rounds.push_back(Round {
@@ -96,7 +104,8 @@ impl FreshReads {
         });
     }
 
-    /// Takes a voter's answer; `None` if it cannot give one. False if no round has this id.
+    /// Records a voter's reply. `answer` returns `None` if the voter could not give its last index.
+    /// Returns false if no round has this id.
     pub(crate) fn answered(
         &mut self,
         id: u64,
@@ -106,7 +115,7 @@ impl FreshReads {
             return false;
         };
         round.open = round.open.saturating_sub(1);
-        // Later answers could only raise the index.
+        // Ignore replies once a quorum has answered, because they could only raise the index.
         if round.index.is_none()
             && let Some(answer) = answer()
         {
@@ -116,8 +125,8 @@ impl FreshReads {
         true
     }
 
-    /// Ends rounds, at the latest after `patience` nanoseconds. Returns the reads to answer now, and those that have to
-    /// ask the leader.
+    /// Ends the rounds that have succeeded, have failed, or are older than `patience` nanoseconds.
+    /// Returns the reads that can be answered now, and those that must fall back to the leader.
     pub(crate) fn settle<M>(
         &mut self,
         replica: &Replica<M>,
@@ -130,7 +139,8 @@ impl FreshReads {
             let is_applied =
                 |index: &Index| replica.applied >= *index || is_planted(Mutant::QuorumReadTooEarly);
             let applied = round.index.filter(is_applied);
-            // The entries that came meanwhile may have changed the voters.
+            // Check the quorum again, because the entries that were applied meanwhile may have
+            // changed the voters.
             let members = replica.raft.membership();
             if let Some(index) = applied
                 && replica.is_sound()
@@ -150,7 +160,8 @@ impl FreshReads {
         (ready, failed)
     }
 
-    /// Nothing waits, and nobody has read for a while.
+    /// Returns whether no read or round is in progress, and no read with bounded staleness has
+    /// arrived recently.
     pub(crate) fn is_idle(&self) -> bool {
         self.waiting.is_empty() && self.rounds.is_empty() && self.demanded.is_none()
     }

@@ -1,7 +1,8 @@
-//! Replies to writes that wait for more copies than their commit needs.
+//! Holds back the replies to writes whose clients demanded more copies than a commit needs.
 //!
-//! - Only the reply waits: the entry is applied, and others see it.
-//! - If the copies do not come in time, the outcome is unknown to the client, which repeats its request.
+//! - Only the reply waits. The entry is applied as usual, and other clients can see its effect.
+//! - If the copies are not made in time, the client learns that the outcome is unknown, and repeats
+//!   its request.
 
 use raft::effects::Role;
 use raft::ids::Time;
@@ -11,11 +12,12 @@ use crate::group::replica::Asked;
 use crate::mutants::{Mutant, is_planted};
 use crate::turn::reply::{Replies, Status};
 
-/// Replies that one core holds, and their bytes.
+/// The maximum number of replies that one core holds back. `HELD_BYTES_MAX` limits their bytes.
 const HELD_MAX: usize = 4096;
 const HELD_BYTES_MAX: usize = 64 << 20;
 
-/// Sends the replies whose entries have their copies, and gives up those that have waited for `patience` nanoseconds.
+/// Sends the held replies whose entries have enough copies. Answers "unavailable" for those that
+/// have waited `patience` nanoseconds, exceed the limits, or whose group this node no longer leads.
 pub(crate) fn release<M>(replies: &mut Replies, groups: &Groups<M>, patience: u64, now: Time) {
     let mut bytes = 0;
     for held in std::mem::take(&mut replies.held) {

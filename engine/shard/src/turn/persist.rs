@@ -1,10 +1,14 @@
-//! Persist: entries and hard states of all groups of a core are written to one log, and each group is informed when they
-//! are durable.
+//! The persist stage, which writes the entries and hard states of all groups of a core to one log
+//! (group commit).
+//!
+//! Each write that a group requests is a *job*, and the group is informed when its job is durable.
 //!
 //! - Jobs enter the log in the order in which the groups requested them.
-//! - If the log's blocks are full, the job waits at the front; nothing overtakes it.
-//! - A job whose entries were partly superseded before they reached the log writes only the valid ones.
-//! - Records that allow truncation come first, into reserved space, because they relieve a full log.
+//! - If the log's write buffers are full, the first job waits, and no later job overtakes it.
+//! - If some entries of a job were superseded before they reached the log, only the remaining ones
+//!   are written.
+//! - Hard states that allow truncation are written first, into reserved space, because they free a
+//!   full log.
 
 use std::collections::VecDeque;
 
@@ -18,67 +22,72 @@ use crate::group::hard_state::HARD_STATE_BYTES_MAX;
 use crate::group::replica::Replica;
 use crate::mutants::{Mutant, is_planted};
 
-/// For a write that no core requested.
+/// The sequence number of a write that the shard makes on its own, and that is not reported to
+/// Raft.
 pub const UNASKED: PersistSeq = PersistSeq(0);
 
-/// What waits to enter the log, and what waits to be durable. One per shard.
+/// One shard's writes that wait to be appended to the log or to become durable.
 #[derive(Debug, Default)]
 pub struct WriteQueue {
     jobs: VecDeque<Job>,
     written: VecDeque<Written>,
-    /// Groups whose hard state is written again because more than term and vote changed.
+    /// The groups whose hard state must be rewritten for another reason than a new term or vote,
+    /// such as a new snapshot.
     notes: VecDeque<u32>,
-    /// Those of them that are in the log.
+    /// The rewritten hard states that are not durable yet, each as its log position, the group's
+    /// slot and the index of its base snapshot.
     noted: VecDeque<(Lsn, u32, Index)>,
     scratch: Vec<u8>,
-    /// Groups whose log has grown enough for a snapshot.
+    /// The groups whose log has grown enough for a snapshot.
     pub(crate) grown: Vec<u32>,
-    /// Bytes of a group's log after which a snapshot is taken; 0: never.
+    /// The bytes by which a group's log grows between two snapshots, or 0 if snapshots are off.
     pub(crate) snapshot_bytes: u64,
 }
 
-/// One group's request to make something durable.
+/// One group's request to make a hard state or entries durable.
 #[derive(Debug)]
 struct Job {
     slot: u32,
     persist: Persist,
-    /// Next index to append; meaningless without `persist.append`.
+    /// The index of the next entry to append. It has no meaning if the job has no entries.
     next: Index,
-    /// The newest record of the job in the log.
+    /// The log position of the last record that the job has appended.
     lsn: Lsn,
 }
 
-/// One group's request, handed to the log.
+/// A group's write that was appended to the log and is reported to the group once it is durable.
 #[derive(Clone, Copy, Debug)]
 pub struct Written {
-    /// The group.
+    /// The slot of the group.
     pub slot: u32,
-    /// Its request.
+    /// The sequence number that Raft gave the write.
     pub seq: PersistSeq,
-    /// The last entry in it.
+    /// The index of the last entry in the write, or 0 if it has no entries.
     pub last: Index,
-    /// How often the group's log had been cut when it was handed over.
+    /// The value of `Replica::cuts` when the write was appended, which reveals whether entries were
+    /// superseded since.
     pub cuts: u64,
-    /// When it was handed over.
+    /// The time at which the write was appended to the log.
     pub at: Time,
     lsn: Lsn,
 }
 
-/// What the log answered.
+/// The outcome of passing the queued writes to the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Persisted {
-    /// Everything is in the log's hands.
+    /// The log has accepted all writes.
     All,
-    /// The log's blocks are full: the rest waits.
+    /// The log's write buffers are full, so the remaining writes wait.
     Waiting,
-    /// The disk is full: the rest waits for space.
+    /// The log or the disk is full, so the remaining writes wait for free space.
     Full,
-    /// The log failed for good; the node must stop.
+    /// The log has failed permanently, and the node must stop.
     Failed,
 }
 
 impl WriteQueue {
-    /// An empty one; `snapshot_bytes` of a group's log are reported as grown, 0 turns that off.
+    /// Creates an empty queue that schedules a snapshot whenever a group's log has grown by
+    /// `snapshot_bytes`. The value 0 turns that off.
     #[must_use]
     pub fn new(snapshot_bytes: u64) -> Self {
         Self {
@@ -87,7 +96,7 @@ impl WriteQueue {
         }
     }
 
-    /// Queues a group's request.
+    /// Queues a write that a group's Raft instance has requested.
     pub fn push(&mut self, slot: u32, persist: Persist) {
         if let Some(append) = &persist.append {
             self.clip(slot, append.first);
@@ -104,14 +113,16 @@ impl WriteQueue {
         });
     }
 
-    /// Writes the group's hard state again, soon: its base or its damage changed.
+    /// Schedules a rewrite of the group's hard state ahead of all other writes, because its base
+    /// snapshot changed or the last record may be corrupt.
     pub fn note(&mut self, slot: u32) {
         if !self.notes.contains(&slot) {
             self.notes.push_back(slot);
         }
     }
 
-    /// Takes one group whose rewritten hard state is durable, with the index of its base.
+    /// Returns the next group whose rewritten hard state is durable up to `watermark`, with the
+    /// index of its base snapshot.
     pub fn noted(&mut self, watermark: Lsn) -> Option<(u32, Index)> {
         if self.noted.front()?.0 > watermark {
             return None;
@@ -119,7 +130,8 @@ impl WriteQueue {
         self.noted.pop_front().map(|(_, slot, base)| (slot, base))
     }
 
-    /// Queues a rewrite of a group's hard state, after a change of its damage.
+    /// Queues a rewrite of a group's hard state in order with its other writes, after its damage
+    /// has changed.
     pub fn mark(&mut self, slot: u32, hard_state: HardState) {
         self.push(
             slot,
@@ -131,7 +143,8 @@ impl WriteQueue {
         );
     }
 
-    /// Entries of `slot` from `first` on are superseded: jobs that have not written them never will.
+    /// Removes the group's superseded entries, from the index `first` on, from the writes that are
+    /// still queued.
     pub fn clip(&mut self, slot: u32, first: Index) {
         for job in self.jobs.iter_mut().filter(|job| job.slot == slot) {
             if let Some(append) = &mut job.persist.append
@@ -142,7 +155,8 @@ impl WriteQueue {
         }
     }
 
-    /// The group's entries in the log, up to `last`, are durable, and nothing on its way changes them.
+    /// Returns whether the group's entries in the log up to `last` are durable, and no pending
+    /// write changes them.
     #[must_use]
     pub fn has_settled(&self, slot: u32, last: Index) -> bool {
         let goes_on = |job: &Job| job.persist.append.is_none() || job.next > last;
@@ -150,13 +164,13 @@ impl WriteQueue {
         jobs.all(goes_on) && self.written.iter().all(|written| written.slot != slot)
     }
 
-    /// Nothing waits to enter the log.
+    /// Returns whether no queued job waits to be appended to the log.
     #[must_use]
     pub fn is_clear(&self) -> bool {
         self.jobs.is_empty()
     }
 
-    /// Nothing waits for the log or for the disk.
+    /// Returns whether no write waits to be appended or to become durable.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         self.jobs.is_empty()
@@ -165,7 +179,7 @@ impl WriteQueue {
             && self.noted.is_empty()
     }
 
-    /// Hands queued requests to the log until it has no room.
+    /// Appends the queued writes to the log until it accepts no more.
     pub fn write<D: Device, M>(
         &mut self,
         wal: &mut Wal<D>,
@@ -235,7 +249,7 @@ impl WriteQueue {
         Ok(())
     }
 
-    /// Takes one request that is durable.
+    /// Removes and returns the oldest write if the log is durable up to its position.
     pub fn durable(&mut self, watermark: Lsn) -> Option<Written> {
         let is_durable = self.written.front()?.lsn <= watermark;
         if !is_durable && !is_planted(Mutant::PersistedBeforeDurable) {
@@ -246,7 +260,8 @@ impl WriteQueue {
 }
 
 impl Job {
-    /// Writes what is left of the job; on an error, what was written stays written.
+    /// Appends the job's remaining records to the log. After an error, the next call continues
+    /// where this one stopped.
     fn write<D: Device, M>(
         &mut self,
         wal: &mut Wal<D>,
@@ -267,7 +282,8 @@ impl Job {
             );
             let written = wal.append(&hard_state_record(replica, scratch));
             if written.is_err() {
-                // A hard state written meanwhile must not contain a vote whose own write still waits.
+                // Restore the old value, so that a hard state which is rewritten meanwhile does not
+                // contain a vote whose own write still waits.
                 replica.recorded = before;
             }
             self.lsn = written?;
@@ -282,7 +298,8 @@ impl Job {
                 .get(self.next)
                 .expect("an entry stays in the window until it is in the log");
             self.lsn = wal.append(&record_of(replica.group, entry))?;
-            // A restart applies what clients sent, however small it is on the disk.
+            // Count the unpacked size, because that determines how long a restart takes to replay
+            // the entry.
             let bytes = crate::group::entry::HEAD_BYTES + entry.plain_bytes();
             replica.files.log_bytes += bytes as u64;
             self.next = self.next.next();
@@ -294,7 +311,7 @@ impl Job {
     }
 }
 
-/// An entry as the log takes it.
+/// Converts an entry into a record for the log.
 pub(crate) fn record_of(group: GroupId, entry: &Entry) -> Record<'_> {
     record(
         group,
@@ -307,7 +324,8 @@ pub(crate) fn record_of(group: GroupId, entry: &Entry) -> Record<'_> {
     )
 }
 
-/// An encoded hard state as the log takes it. Index and term name the lost end: older programs ignore them.
+/// Wraps an encoded hard state in a record for the log. After a loss, the record's index and term
+/// name the log's former end, which older versions ignore.
 fn hard_state_record<'a, M>(replica: &Replica<M>, head: &'a [u8]) -> Record<'a> {
     let (index, term) = match replica.raft.lost_end() {
         Some(end) if !is_planted(Mutant::LostEndUnwritten) => (end.index, end.term),
@@ -353,7 +371,8 @@ mod tests {
     use crate::group::hard_state::HardStateRecord;
     use crate::group::window::Window;
 
-    /// A replica that has just received entry 1 from a leader that calls it committed; its log is empty.
+    /// Returns a replica that has just received entry 1 from a leader that reports it as committed.
+    /// The entry is not in its log yet.
     fn told_of_one_commitment() -> Replica<()> {
         let membership =
             Membership::of_voters(&[NodeId(1), NodeId(2), NodeId(3)]).expect("three voters");

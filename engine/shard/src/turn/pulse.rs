@@ -1,7 +1,10 @@
-//! Lets time advance in idle groups: proposes what their state machines have due when its time comes.
+//! Proposes the operations that state machines schedule for a certain time, such as expiries, so
+//! that they happen in idle groups too.
 //!
-//! - Every replica knows when its state machine has something due; only the leader proposes, and repeats it after a while.
-//! - A group without anything due has no entry. Times are those of the wall clock, as in entries, and only suggestions.
+//! - Every replica knows when its state machine has an operation due. Only the leader proposes it,
+//!   and repeats the proposal if it is not applied in time.
+//! - A group with nothing scheduled costs nothing.
+//! - The deadlines are wall-clock times, like the timestamps of entries, and are only hints.
 
 use std::collections::BTreeSet;
 
@@ -16,10 +19,10 @@ use crate::turn::Turn;
 use crate::turn::decide;
 use crate::turn::persist::Persisted;
 
-/// Until the next look at a moment that has nearly come.
+/// The minimum delay before a deadline that has nearly come is checked again, in nanoseconds.
 const LOOK_AGAIN_NS: u64 = 1_000_000;
 
-/// When groups have something due. One per shard; groups are named by their slot.
+/// The wall-clock deadlines at which the state machines of one shard have operations due, by slot.
 #[derive(Debug)]
 pub(crate) struct Pulses {
     at: Vec<Option<u64>>,
@@ -27,7 +30,7 @@ pub(crate) struct Pulses {
 }
 
 impl Pulses {
-    /// For this many groups, all of which are to be looked at first.
+    /// Creates the deadlines for `slots` groups, all of which are checked in the first turn.
     pub(crate) fn new(slots: usize) -> Self {
         let slots = u32::try_from(slots).expect("slots have 32 bits");
         Self {
@@ -36,7 +39,7 @@ impl Pulses {
         }
     }
 
-    /// The slot's only moment; none takes it away.
+    /// Replaces the slot's deadline, or removes it if `at` is `None`.
     pub(crate) fn set(&mut self, slot: u32, at: Option<u64>) {
         let known = &mut self.at[slot as usize];
         if *known == at {
@@ -49,7 +52,7 @@ impl Pulses {
         self.order.extend(at.map(|at| (at, slot)));
     }
 
-    /// A slot whose time has come.
+    /// Removes and returns a slot whose deadline has passed.
     fn next(&mut self, wall: u64) -> Option<u32> {
         let (at, slot) = *self.order.first()?;
         if at > wall {
@@ -61,7 +64,7 @@ impl Pulses {
 }
 
 impl Turn {
-    /// Proposes what is due in groups that this replica leads.
+    /// Proposes the scheduled operations that are due in the groups that this node leads.
     pub(crate) fn pulse<M: StateMachine>(&mut self, groups: &mut Groups<M>, clock: &impl Clock) {
         if self.pulses.order.is_empty() {
             return;
@@ -74,8 +77,8 @@ impl Turn {
             };
             let time = replica.entry_time(now, wall);
             if at > time {
-                // Where the group is ahead of the clock, its time passes more slowly, so the wall time of the moment is
-                // estimated anew each time.
+                // A group's time passes more slowly while it is ahead of the wall clock, so
+                // estimate the deadline again.
                 let on_wall = replica.on_wall(at, now, wall);
                 self.pulses
                     .set(slot, Some(on_wall.max(wall + LOOK_AGAIN_NS)));
@@ -85,12 +88,13 @@ impl Turn {
             if replica.raft.role() == Role::Leader && may_propose {
                 decide::propose_due(replica, slot, operation, self, now, time);
             }
-            // Applying it sets the next time; if it was lost, the leader at that time repeats it.
+            // Applying the entry sets the next deadline. If the entry is lost, the leader at this
+            // later time proposes it again.
             self.pulses.set(slot, Some(wall + PULSE_AGAIN_NS));
         }
     }
 
-    /// When the next group has something due.
+    /// Returns the monotonic time at which the next scheduled operation is due.
     pub(crate) fn next_pulse(&self, clock: &impl Clock) -> Option<Time> {
         let (at, _) = self.pulses.order.first()?;
         Some(clock.now().plus(at.saturating_sub(clock.wall())))

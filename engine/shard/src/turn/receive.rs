@@ -1,8 +1,11 @@
-//! Receive: turns frames into validated requests; refuses at once what cannot be accepted.
+//! The receive stage, which turns frames into validated requests and immediately refuses those that
+//! cannot be accepted.
 //!
-//! - Bytes are examined in place; only small bodies are copied, so that they do not pin large buffers.
-//! - An invalid request costs no entry: its body is checked before it is proposed.
-//! - Every queue is counted and bounded; beyond the limit the answer is "busy".
+//! - A request is validated in its receive buffer. Only small bodies are copied, so that they do
+//!   not pin large buffers.
+//! - An invalid request costs no log entry, because its body is checked before it is proposed.
+//! - The queue of waiting writes is bounded, and further requests are answered with "busy"
+//!   (backpressure).
 
 use std::collections::VecDeque;
 
@@ -20,20 +23,20 @@ use crate::mutants::{Mutant, is_planted};
 use crate::turn::apply;
 use crate::turn::reply::{Replies, Status};
 
-/// What waits to be proposed on this core.
+/// The totals of the write requests that wait to be proposed on this core.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Waiting {
-    /// Requests.
+    /// The number of waiting requests.
     pub requests: usize,
-    /// Their bytes.
+    /// The bytes of the waiting requests' bodies.
     pub bytes: usize,
-    /// Chapters are made: if a machine's memory is full, its requests wait for a chapter, as they wait for space in the
-    /// log.
+    /// True if this core writes chapters. Requests to a state machine whose memory is full then
+    /// wait for a chapter, instead of being refused.
     pub for_chapters: bool,
 }
 
 impl Waiting {
-    /// These requests do not wait any more.
+    /// Subtracts these requests from the totals, because they no longer wait.
     pub fn forget(&mut self, requests: &VecDeque<Request>) {
         self.requests -= requests.len();
         self.bytes -= requests
@@ -43,24 +46,24 @@ impl Waiting {
     }
 }
 
-/// What became of a request.
+/// The outcome of receiving a request.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Received {
-    /// Answered or refused.
+    /// The request was answered or refused.
     Done,
-    /// Waits in its replica to be proposed.
+    /// The request is a write that waits in its replica to be proposed.
     Waits,
-    /// Must be confirmed by the group before it is answered.
+    /// The request is a linearizable read that needs a read index before it is answered.
     Confirm,
 }
 
-/// Reads a request's head; `None` when it is no head.
+/// Parses the head of a request. Returns `None` if it is malformed.
 #[must_use]
 pub fn parse(frame: &Frame) -> Option<RequestHead> {
     RequestHead::decode(&frame.head).ok()
 }
 
-/// Takes one request for `replica`.
+/// Validates one request for `replica`, and then answers, refuses or queues it.
 pub fn receive<M: StateMachine>(
     replica: &mut Replica<M>,
     replies: &mut Replies,
@@ -130,7 +133,8 @@ pub fn receive<M: StateMachine>(
     Received::Waits
 }
 
-/// Asks the state machine, and notes a full table for the status.
+/// Lets the state machine validate a request, and records a refusal for a full table so that the
+/// status can report it.
 fn admit<M: StateMachine>(
     replica: &mut Replica<M>,
     head: &RequestHead,
@@ -148,7 +152,7 @@ fn admit<M: StateMachine>(
     admitted
 }
 
-/// The request as it is to enter the log.
+/// Packs the request's payload if that makes it sufficiently smaller.
 fn packed(mut request: Request) -> Request {
     if let Some(packed) = packing::pack(&request.payload, request.payload_crc) {
         request.payload_crc = crc32fast::hash(&packed);
@@ -158,9 +162,11 @@ fn packed(mut request: Request) -> Request {
     request
 }
 
-/// Returns the status of a refusal. The operations that a machine knows depend on its state, and
-/// clients take "unknown operation" as final. So only a leader that has applied everything before
-/// its term may say it, unless the client has asked for this very replica.
+/// Converts a state machine's refusal into the status for the client.
+///
+/// The operations that a state machine knows depend on its state, and clients treat "unknown
+/// operation" as final. So only a leader that has applied all entries of earlier terms may return
+/// that status, unless the client explicitly addressed this replica.
 fn refused<M>(replica: &Replica<M>, head: &RequestHead, refusal: Refusal) -> Status {
     let raft = &replica.raft;
     let needs_leader =

@@ -1,8 +1,11 @@
-//! Replicate: sends all groups' messages to a peer in one envelope, without copying the client's bytes.
+//! The replicate stage, which sends all groups' messages for a peer in one envelope, without
+//! copying the clients' payloads.
 //!
-//! - Messages of one group to one peer leave in order, except those that wait for entries from the log or go through a relay.
+//! - The messages of one group to one peer are sent in order, except those that wait for entries
+//!   from the log or go through a relay.
 //! - A message whose entries were superseded meanwhile is stale and is not sent.
-//! - Nothing is sent to a disconnected peer: its next connection restarts replication of every group.
+//! - Nothing is sent to a disconnected peer. Its next connection restarts the replication of every
+//!   group.
 
 use bytes::Bytes;
 use raft::ids::{EntryId, GroupId, Time};
@@ -15,15 +18,16 @@ use crate::limits;
 use crate::peers::Peer;
 use crate::peers::packet;
 
-/// What became of a message.
+/// The outcome of adding a message to an envelope.
 pub(crate) enum Packed {
-    /// It is in the envelope, or not worth sending.
+    /// The message was added, or was dropped because it is stale.
     Done,
-    /// Its entries left memory.
+    /// The message's entries are no longer in memory and must be read from the log.
     NotInMemory,
 }
 
-/// Whether the entries are those that the message names, from its first on.
+/// Returns whether `entries` is a non-empty prefix of the entries that the append names, with
+/// matching indexes and terms.
 pub(crate) fn fits(append: &Append, entries: &[Entry]) -> bool {
     let ids = append
         .runs
@@ -47,8 +51,8 @@ pub(crate) fn entry_of(record: &OwnedRecord) -> Option<Entry> {
     })
 }
 
-/// Puts a message into the peer's envelope, with the bytes of its entries from the window; `label` is empty unless the
-/// peer relays it.
+/// Adds a message to the peer's envelope, with the payloads of its entries from the window. `label`
+/// is empty unless the peer is to relay the message.
 pub(crate) fn pack_message<M>(
     peer: &mut Peer,
     replica: &Replica<M>,
@@ -107,7 +111,8 @@ pub(crate) fn pack_message<M>(
     Packed::Done
 }
 
-/// Puts one message and its entries into the peer's envelope, or into a new one when that is full.
+/// Encodes one message and adds it with its entries to the peer's envelope, or to a new envelope if
+/// that is full.
 pub(crate) fn pack_append(
     peer: &mut Peer,
     group: GroupId,
@@ -124,7 +129,8 @@ pub(crate) fn pack_append(
     peer.packet = packet;
 }
 
-/// The same for a message that is already encoded.
+/// Adds an already encoded packet with its entries to the peer's envelope, or to a new envelope if
+/// that is full.
 pub(crate) fn push_packet(
     peer: &mut Peer,
     group: GroupId,

@@ -1,7 +1,7 @@
-//! Reply: sends results to the clients, and records the times of each request.
+//! The reply stage, which sends results to the clients and records the latency of each request.
 //!
-//! - A client that does not read its replies is disconnected when its queue is full.
-//! - A request counts against its connection until its reply is handed to the transport.
+//! - A client that does not read its replies is disconnected when its send queue is full.
+//! - A request counts against its connection's limit until its reply is handed to the transport.
 
 use bytes::Bytes;
 use net::demand::Durability;
@@ -15,23 +15,23 @@ use rustc_hash::FxHashMap;
 use crate::group::replica::{Asked, Stamps};
 use crate::metrics::stopwatch::{Stage, Stopwatch};
 
-/// Replies in progress; one per shard.
+/// One shard's replies that have not been sent yet.
 #[derive(Debug, Default)]
 pub struct Replies {
     queue: Vec<(ConnectionId, Outgoing)>,
     pub(crate) held: Vec<Held>,
-    /// Requests unanswered, by connection.
+    /// The number of unanswered requests on each connection.
     pub open: FxHashMap<ConnectionId, u32>,
-    /// Times of requests whose reply is in the transport and not yet in the kernel.
+    /// The timestamps of the requests whose reply the transport has not yet handed to the kernel.
     leaving: Vec<Option<(ConnectionId, Stamps)>>,
     leaving_free: Vec<u32>,
-    /// Core of the shard, for the head of a reply.
+    /// The number of this core, which every reply names in its head.
     core: u16,
-    /// Replies sent, by being well or refused.
+    /// The counters of answered and refused requests.
     pub counts: ReplyCounts,
 }
 
-/// A reply that waits for more copies of its entry.
+/// A reply that is held back until its entry has as many copies as the client demanded.
 #[derive(Debug)]
 pub(crate) struct Held {
     pub(crate) group: GroupId,
@@ -41,23 +41,23 @@ pub(crate) struct Held {
     pub(crate) body: Vec<u8>,
 }
 
-/// How many replies of which kind.
+/// Counters of a core's replies, by outcome.
 #[derive(Clone, Copy, Debug, Default, serde::Serialize)]
 pub struct ReplyCounts {
-    /// Answered.
+    /// The number of requests that were answered successfully.
     pub answered: u64,
-    /// Refused because a queue was full.
+    /// The number of requests that were refused as busy.
     pub busy: u64,
-    /// Refused for another reason.
+    /// The number of requests that were refused for another reason.
     pub refused: u64,
-    /// Connections closed because the client did not read.
+    /// The number of connections that were closed because the client did not read its replies.
     pub deaf: u64,
 }
 
-/// Where in a group's history an answer was taken.
+/// The point in a group's log at which a reply was produced.
 #[derive(Clone, Copy, Debug)]
 pub struct Position {
-    /// Index of the entry, or applied index of a read.
+    /// The index of the entry for a write, or the applied index for a read.
     pub index: Index,
     /// The replica's term.
     pub term: Term,
@@ -66,7 +66,7 @@ pub struct Position {
 }
 
 impl Replies {
-    /// Nothing is in progress.
+    /// Creates an empty reply queue for the core with this number.
     #[must_use]
     pub fn of_core(core: u16) -> Self {
         Self {
@@ -75,7 +75,7 @@ impl Replies {
         }
     }
 
-    /// Answers a request.
+    /// Queues a successful reply to a request.
     pub fn answer(
         &mut self,
         connection: ConnectionId,
@@ -108,7 +108,7 @@ impl Replies {
         self.queue.push((connection, outgoing));
     }
 
-    /// Refuses a request; names the leader if it is known.
+    /// Queues the refusal of a request, which names the leader if it is known.
     pub fn refuse(
         &mut self,
         connection: ConnectionId,
@@ -144,7 +144,7 @@ impl Replies {
         ));
     }
 
-    /// Queues a frame that is no reply to a request.
+    /// Queues a frame that is not the reply to a request, such as a status report.
     pub fn other(&mut self, connection: ConnectionId, outgoing: Outgoing) {
         self.queue.push((connection, outgoing));
     }
@@ -178,7 +178,7 @@ impl Replies {
         Some(stamps)
     }
 
-    /// A connection has closed: drops its replies.
+    /// Forgets the unanswered requests and the timestamps of a connection that was closed.
     pub fn closed(&mut self, connection: ConnectionId) {
         self.open.remove(&connection);
         for (slot, way) in self.leaving.iter_mut().enumerate() {
@@ -189,13 +189,14 @@ impl Replies {
         }
     }
 
-    /// Nothing waits to be handed to the transport.
+    /// Returns whether no reply waits to be handed to the transport.
     #[must_use]
     pub fn is_clear(&self) -> bool {
         self.queue.is_empty()
     }
 
-    /// Hands the queue to the transport.
+    /// Hands all queued replies to the transport, and closes the connections whose send queue is
+    /// full.
     pub fn send<T: Transport>(&mut self, transport: &mut T) {
         let mut queue = std::mem::take(&mut self.queue);
         for (connection, outgoing) in queue.drain(..) {
@@ -218,7 +219,8 @@ impl Replies {
         self.queue = queue;
     }
 
-    /// The last byte of the reply with this token was handed to the kernel.
+    /// Records the latencies of a request after the last byte of its reply was handed to the
+    /// kernel.
     pub fn left(&mut self, token: u64, at: Time, watch: &mut Stopwatch) {
         let Some(stamps) = self.untrack(token) else {
             return;

@@ -1,14 +1,15 @@
-//! The groups' deadlines: a heap, in which outdated ones are skipped when they come to the top.
+//! The Raft timers of a shard's groups, kept in a heap with lazy deletion.
 //!
-//! - An idle group has no entry: ten thousand idle groups cost nothing.
-//! - The newest deadline of a group is the one in `wanted`; others in the heap are ignored.
+//! - An idle group has no timer, so ten thousand idle groups cost nothing.
+//! - A group's current deadline is the one in `wanted`. Its other deadlines in the heap are
+//!   outdated, and are skipped when they reach the top.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
 use raft::ids::Time;
 
-/// One per shard; groups are named by their slot.
+/// The Raft timers of one shard, by slot.
 #[derive(Debug, Default)]
 pub struct Timers {
     heap: BinaryHeap<Reverse<(Time, u32)>>,
@@ -16,7 +17,7 @@ pub struct Timers {
 }
 
 impl Timers {
-    /// For `slots` groups without deadlines.
+    /// Creates the timers for `slots` groups, none of which has a deadline.
     #[must_use]
     pub fn new(slots: usize) -> Self {
         Self {
@@ -25,7 +26,7 @@ impl Timers {
         }
     }
 
-    /// Sets the slot's only deadline; `None` takes it away.
+    /// Replaces the slot's deadline, or removes it if `at` is `None`.
     pub fn set(&mut self, slot: u32, at: Option<Time>) {
         let wanted = &mut self.wanted[slot as usize];
         if *wanted == at {
@@ -37,7 +38,7 @@ impl Timers {
         }
     }
 
-    /// The earliest deadline.
+    /// Returns the earliest deadline of any group.
     pub fn earliest(&mut self) -> Option<Time> {
         while let Some(Reverse((at, slot))) = self.heap.peek() {
             if self.wanted[*slot as usize] == Some(*at) {
@@ -48,7 +49,7 @@ impl Timers {
         None
     }
 
-    /// Takes one slot whose deadline has passed.
+    /// Removes and returns one slot whose deadline has passed.
     pub fn expired(&mut self, now: Time) -> Option<u32> {
         let at = self.earliest()?;
         if at > now {

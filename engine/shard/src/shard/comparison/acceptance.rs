@@ -1,10 +1,13 @@
-//! Continues a halted group from the most up-to-date log, after an operator has accepted its loss.
+//! Continues a halted group from the most up-to-date log, after an operator has accepted its loss
+//! of data.
 //!
-//! - The order on one node is enough. The other nodes join while that node keeps asking them.
-//! - Nothing happens while the group can still work or repair itself, or while a connected peer
-//!   has not answered.
-//! - Each replica takes the best log that it or any peer has heard of as its floor, and votes only
-//!   for a log that reaches it. So no replica wins against a reachable one that has more.
+//! - The operator has to accept the loss on only one node. The other nodes take part for as long as
+//!   that node keeps sending them requests.
+//! - Nothing happens while the group can still work or repair itself, or while a connected peer has
+//!   not replied.
+//! - Each replica takes the most up-to-date log end that it or any peer knows as its *floor*, and
+//!   votes only for a log that reaches the floor. So no replica is elected over a reachable one
+//!   that has more entries.
 
 use std::collections::BTreeMap;
 
@@ -22,27 +25,29 @@ use crate::mutants::{Mutant, is_planted};
 use crate::peers::standing::{self, Standing};
 use crate::shard::Shard;
 
-/// The part that one replica has in an accepted loss.
+/// One replica's progress in accepting a loss of data.
 #[derive(Debug)]
 pub(super) struct Acceptance {
-    /// The processes whose orders this replica has joined. It is empty if the order was given here.
+    /// The peers, each with its incarnation, on which an operator accepted the loss. The list is
+    /// empty if the loss was accepted on this node.
     orders: Vec<(NodeId, u64)>,
-    /// The time at which one of them last asked.
+    /// The time of the last request from one of the peers in `orders`.
     asked_at: Time,
-    /// The best log end heard of. It never falls, so a survivor that crashes is waited for.
+    /// The most up-to-date log end that is known of any replica. It never decreases, so the group
+    /// waits for that replica if it crashes.
     floor: EntryId,
-    /// The replica's own log end at the last check.
+    /// The last entry of this replica's log at the last check.
     last: EntryId,
     /// The time since which the group has been halted and no log has grown.
     steady_since: Time,
-    /// The floor with which the replica has accepted the loss.
+    /// The value of `floor` at which the replica accepted the loss, once it has done so.
     accepted: Option<EntryId>,
-    /// See [`standing::IS_HALTED`].
+    /// True if the replica reaches a quorum but the group cannot work. See [`standing::IS_HALTED`].
     pub(super) is_halted: bool,
 }
 
 impl Acceptance {
-    /// Begins with the order of this node's operator.
+    /// Begins the acceptance of a loss at the command of this node's operator.
     pub(super) fn ordered(now: Time) -> Self {
         Self {
             orders: Vec::new(),
@@ -55,8 +60,9 @@ impl Acceptance {
         }
     }
 
-    /// Joins the order that a peer's process was started with. A new order forgets the floor, so
-    /// that an operator can give up a survivor that does not come back.
+    /// Joins the acceptance that a peer's process was started with. An acceptance from a new
+    /// process resets the floor, so that an operator can give up on a most up-to-date replica that
+    /// does not come back.
     pub(super) fn join(own: &mut Option<Self>, process: (NodeId, u64), best: EntryId, now: Time) {
         let is_new = |own: &Self| !own.is_ordered() && !own.orders.contains(&process);
         if own.as_ref().is_none_or(is_new) {
@@ -88,7 +94,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         now: Time,
         wall: u64,
     ) {
-        // Peers reconnect, and gap repairs begin, within this time.
+        // This delay gives peers time to reconnect and gap repairs time to begin.
         let settle_ns = 2 * self.setup.patience();
         let own = self.standing(slot, Some(comparison));
         let raft = &self.groups.replicas[slot as usize].raft;
@@ -126,7 +132,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         }
         let have_all_answered =
             (self.cluster.peers.iter()).all(|peer| !peer.is_up() || all.contains_key(&peer.node));
-        // Only a node's own operator can give up everything while a member does not answer.
+        // While a member is unreachable, only this node's own operator can accept the loss of all
+        // entries.
         let may_accept = acceptance.is_ordered()
             || floor.index > Index(0)
             || (membership.members().iter()).all(|member| all.contains_key(&member.node));
@@ -140,7 +147,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         }
     }
 
-    /// Continues from the survivor's log. Returns false if no copy could be set aside first.
+    /// Accepts the loss, so that the group continues from the log of the node `survivor`. Returns
+    /// false if the data to be discarded could not be copied first.
     fn accept_loss(
         &mut self,
         slot: u32,
@@ -155,7 +163,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         let replica = &mut self.groups.replicas[slot as usize];
         let last = replica.raft.last_id();
         let highest = (all.values()).fold(floor.term, |term, one| term.max(one.term));
-        // The first replica to get here begins the era, and the others join it.
+        // The first replica that accepts the loss begins a new era of terms, and the others join
+        // that era.
         let term = match era::is_later(highest, floor.term) {
             true => highest,
             false => era::begin_after(highest, wall),
@@ -165,10 +174,12 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             false => floor,
         };
         replica.raft.accept_loss(term, floor, now);
-        // The next start would miss a snapshot that the log does not reach.
+        // Forget a base snapshot that lies beyond the log's end, or the next start would report it
+        // as lost.
         replica.base.take_if(|base| base.last.index > last.index);
         if replica.raft.damage() == Damage::Entries {
-            // The best log may be that of a member that cannot lead.
+            // The most up-to-date log may belong to a member that cannot lead, so fetch its
+            // entries.
             self.log_space.gap_repairs.redirect(slot, floor);
         }
         self.metrics.report(Incident::LossAccepted {
@@ -180,7 +191,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     }
 }
 
-/// Returns the node whose log ends at the floor, if that node finds the group halted.
+/// Returns the node that has the most up-to-date log, which ends at `floor`, provided that this
+/// node reports the group as halted.
 fn survivor(all: &BTreeMap<NodeId, Standing>, floor: EntryId) -> Option<NodeId> {
     let has_best_log = |one: &Standing| {
         one.last == floor || one.has(standing::IS_LEADER) && one.last.term >= floor.term

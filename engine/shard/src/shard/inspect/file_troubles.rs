@@ -1,4 +1,5 @@
-//! The troubles of a core that lacks a resource to open files, or a chapter to load a state.
+//! The troubles of a core that cannot open files for lack of a resource, or cannot load a snapshot
+//! for lack of a chapter.
 
 use raft::ids::Time;
 use wal::{Device, Shortage};
@@ -20,7 +21,8 @@ impl<D: Device, T, M> Shard<D, T, M> {
         (self.io.wal.shortage()).or(of_archive.map(|lasting| lasting.shortage))
     }
 
-    /// Adds these troubles to those of the core, and corrects the cause of a full log.
+    /// Adds the troubles with files to `found`, and corrects the cause of a full log if that is a
+    /// lack of resources.
     pub(super) fn add_file_troubles(
         &self,
         found: &mut Vec<Trouble>,

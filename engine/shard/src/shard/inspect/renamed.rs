@@ -1,10 +1,11 @@
-//! Counters under their present names, beside the former ones that programs may read.
+//! The current names of renamed counters, which the status shows next to the former names that
+//! existing tools may read.
 
 use serde::Serialize;
 
 use crate::metrics::counts::MaintenanceCounts;
 
-/// The same numbers as in [`MaintenanceCounts`].
+/// Counters of [`MaintenanceCounts`] under their current names.
 #[derive(Debug, Serialize)]
 pub(super) struct Renamed {
     snapshots: u64,

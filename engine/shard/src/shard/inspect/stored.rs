@@ -7,36 +7,38 @@ use wal::Device;
 use crate::history::offload::StoreCounts;
 use crate::shard::Shard;
 
-/// What a node did with its object store since it started; the same for all of its cores.
+/// A node's object store counters and errors since it started. All of its cores report the same
+/// values.
 #[derive(Debug, Serialize)]
 pub(super) struct Store {
     #[serde(flatten)]
     counts: StoreCounts,
-    /// The last error of the store, and when it happened, in seconds since the Unix epoch.
+    /// The store's last error. `last_error_at` is its time, in seconds since the Unix epoch.
     #[serde(skip_serializing_if = "Option::is_none")]
     last_error: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     last_error_at: Option<u64>,
-    /// The second since the Unix epoch from which on the store has refused files, and its last answer. Absent while it
-    /// accepts them.
+    /// The time since which the store has refused files, in seconds since the Unix epoch. `refusal`
+    /// is its last response. Both are absent while it accepts files.
     #[serde(skip_serializing_if = "Option::is_none")]
     refusing_since: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     refusal: Option<String>,
 }
 
-/// The sealed segments of a core's groups.
+/// The totals of the sealed segments of a core's groups.
 #[derive(Debug, Serialize)]
 pub(super) struct Sealed {
     files: u64,
     bytes: u64,
-    /// Bytes of files with entries that the groups' logs do not confirm as stored: they have no other copy on this node.
+    /// The bytes of the sealed segments with entries that are not yet confirmed to be in the object
+    /// store.
     local_only_bytes: u64,
-    /// Entries that the groups' logs call stored.
+    /// The number of entries that the groups' logs confirm to be in the object store.
     stored_entries: u64,
 }
 
-/// Nothing without an object store.
+/// Returns the status of the object store, or `None` if no store is configured.
 pub(super) fn store<D: Device, T, M: StateMachine>(shard: &Shard<D, T, M>) -> Option<Store> {
     let store_client = shard.history.offloading.store()?;
     let (at, error) = store_client.trouble().unzip();

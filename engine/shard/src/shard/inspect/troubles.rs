@@ -1,4 +1,4 @@
-//! The current problems of a core: since when, and what to do.
+//! Lists the current problems of a core, each with the time at which it began and its remedy.
 
 use net::transport::{OwnAddress, Transport};
 use raft::config::Damage;
@@ -34,7 +34,8 @@ const NAME_ADDRESS: &str = "if the node has moved, give it and the other nodes i
 const MAKE_ROOM_ASIDE: &str = "free disk space, or make set-aside in the data folder a link to a folder on another disk; the node tries again";
 const UPGRADE_PEER: &str = "start that node with this version of the program, or stop it";
 
-/// Those of the core and of these replicas, as many as fit a page, and how many there are.
+/// Returns the troubles of the core and of these replicas, as many as fit on a page, and their
+/// total number.
 pub(crate) fn troubles<D: Device, T: Transport, M: StateMachine>(
     shard: &Shard<D, T, M>,
     replicas: &[Replica<M>],
@@ -118,7 +119,8 @@ const fn failure(
     }
 }
 
-/// Lists the troubles that follow from an operator's repairs: second processes and accepted losses.
+/// Lists the troubles that follow from an operator's repairs, such as duplicate processes, copied
+/// folders and accepted losses.
 fn of_repairs<D: Device, T: Transport, M: StateMachine>(
     shard: &Shard<D, T, M>,
     since: &impl Fn(Time) -> Option<u64>,
@@ -181,7 +183,7 @@ fn of_progress<D: Device, T: Transport, M: StateMachine>(
         );
         return Some(failure("loss_waits", text, None, UPGRADE_PEER));
     }
-    // A full log is reported with its own cause.
+    // A full log also stalls writes, but is reported as a separate trouble.
     let has_room = shard.metrics.condition.room == SpaceLeft::Enough;
     (replica.raft.role() == Role::Leader && has_room).then(|| {
         let text = format!("group {group}: this node leads, but writes do not succeed");

@@ -2,20 +2,22 @@
 
 use std::cmp::Ordering;
 
-/// A log as it was found.
+/// The identity and the length of this node's log as it was found at startup.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct FoundLog {
-    /// When it was made.
+    /// The time at which the log was created, which distinguishes it from this node's earlier logs.
     pub(crate) birth: u64,
-    /// The last record in it.
+    /// The log sequence number of the last record in the log.
     pub(crate) upto: u64,
-    /// This node was sure at some time that its log is complete, whatever logs it had before.
+    /// True if this log was known to be complete at some time, so that the node's earlier logs do
+    /// not matter.
     pub(crate) was_settled: bool,
 }
 
 impl FoundLog {
-    /// Whether the log lacks what this peer remembers. A peer with an old state of its own may remember an earlier log of
-    /// this node.
+    /// Returns whether the log lacks records that a peer remembers, given the creation time and the
+    /// position that the peer has stored. A peer whose own state is outdated may remember an
+    /// earlier log of this node.
     pub(super) fn lacks(&self, birth: u64, upto: u64) -> bool {
         match birth.cmp(&self.birth) {
             Ordering::Less => !self.was_settled,

@@ -1,7 +1,9 @@
-//! Decides when a log counts as complete from now on.
+//! Decides when a node's log counts as complete, so that later starts need no confirmation from
+//! peers.
 //!
-//! No leader repairs the replica of a group that this node has not joined. That replica records its doubt as lost votes,
-//! so that the others are not in doubt again at every start.
+//! No leader repairs the replica of a group that this node has not joined. Such a replica records
+//! its uncertainty as lost votes, so that it does not put the other replicas in doubt again at
+//! every start.
 
 use net::transport::Transport;
 use raft::config::Damage;
@@ -22,7 +24,8 @@ fn is_member(raft: &Raft) -> bool {
 }
 
 impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
-    /// Returns whether no replica needs the peers' memory of this log any more.
+    /// Returns whether every replica is known to be complete or has recorded its loss, so that none
+    /// needs the peers' confirmation any more.
     pub(super) fn settle_replicas(&mut self, now: Time) -> bool {
         let replicas = &mut self.groups.replicas;
         let has_joined = (replicas.iter()).any(|one| is_member(&one.raft) && is_sure(&one.raft));

@@ -1,4 +1,5 @@
-//! Requests the files of a state from a peer and writes them here.
+//! Requests the manifest and the files of a snapshot from a peer, and writes them to the local
+//! disk.
 
 use super::inward::{Inward, Piece};
 use super::{Fetch, FetchStage, FetchStep, Gathering};
@@ -43,7 +44,7 @@ impl Snapshots {
         }
     }
 
-    /// A peer sent part of a file, if it is one that is fetched.
+    /// Passes a piece of a file from a peer to the fetch that requested it, if there is one.
     pub(crate) fn part_came<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -60,7 +61,7 @@ impl Snapshots {
         self.fetches.list = list;
     }
 
-    /// Passes a part to this fetch; false if it belongs to another one.
+    /// Passes a piece of a file to this fetch. Returns false if the fetch did not request it.
     fn take_part<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -81,7 +82,8 @@ impl Snapshots {
                     && head.total <= limits::MANIFEST_BYTES_MAX as u64 + 16
                     && (*number == NEWEST || *number == head.number);
                 if head.status != PartStatus::Ok || !fits || bulk.is_empty() {
-                    // Requested again after the timeout, from the next peer.
+                    // Wait for the timeout, after which the manifest is requested from the next
+                    // peer.
                     fetch.stage = FetchStage::fresh();
                     if let FetchStage::Manifest { asked, .. } = &mut fetch.stage {
                         *asked = Some(0);
@@ -112,9 +114,11 @@ impl Snapshots {
                         fetch.tries = 0;
                     }
                     PartStatus::Busy => {}
-                    // A newer state has the same chapter. The next peer is asked after the timeout.
+                    // A newer snapshot would need the same chapter, so keep this manifest. The next
+                    // peer is tried after the timeout.
                     _ if inward.name.kind == FileKind::Chapter => {}
-                    // The peer has a newer state by now: request its newest manifest.
+                    // The peer has replaced this snapshot by a newer one, so request its newest
+                    // manifest.
                     _ => {
                         context.io.archive.abandon(now.0, inward.name);
                         fetch.stage = FetchStage::fresh();
@@ -126,7 +130,7 @@ impl Snapshots {
         }
     }
 
-    /// The list is here: what of it is not?
+    /// Parses a completely fetched manifest, and determines which of its files must be fetched.
     fn have_manifest<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -166,7 +170,8 @@ impl Snapshots {
             return FetchStep::Ends;
         }
         if last.index < fetch.want.index {
-            // The log that follows it is already truncated. It may be older than the state here: this peer lags, too.
+            // This peer's snapshot is older than the requested one, and the leader's log no longer
+            // continues from it.
             if let Some(inward) = gathering.inward.take() {
                 context.io.archive.abandon(now.0, inward.name);
             }
@@ -205,7 +210,7 @@ impl Snapshots {
             context.io.archive.abandon(now.0, inward.name);
             gathering.inward = None;
             if self.is_void(context, slot) {
-                // This fetch never gives up, and every peer's copy may be damaged.
+                // Pause, because this fetch never gives up and every peer's copy may be damaged.
                 fetch.pause(now);
             }
             return FetchStep::Fails;
@@ -272,7 +277,7 @@ impl Snapshots {
         FetchStep::Goes(Wants::Wait(None))
     }
 
-    /// A file that was fetched is durable.
+    /// Advances the group's fetch after one of its files has become durable.
     pub(crate) fn fetched<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -331,7 +336,7 @@ impl Snapshots {
         }
     }
 
-    /// A file could not be written: it is fetched again.
+    /// Handles a fetched file that could not be written, by fetching it again after a pause.
     pub(crate) fn fetch_failed<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,

@@ -1,4 +1,4 @@
-//! Installs a fetched state in the state machine, the log and the group's consensus.
+//! Installs a fetched snapshot in the state machine, in the log and in Raft.
 
 use super::{Fetch, FetchStage, FetchStep, Gathering};
 use crate::context::{Context, Interfaces, Slice, Wants};
@@ -16,7 +16,8 @@ use raft::ids::{Index, Time};
 use raft::state_machine::StateMachine;
 
 impl Snapshots {
-    /// Everything is durable here: the machine takes the state, unless the log has overtaken it.
+    /// Begins to restore the state machine once all files are durable, unless the replica has
+    /// meanwhile applied its log as far as the snapshot.
     pub(super) fn begin_restore<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -77,7 +78,7 @@ impl Snapshots {
         };
         if gathering.is_own(replica) {
             self.resume(context, fetch.slot, gathering.manifest, now());
-            // The leader may have offered a newer state in the meantime.
+            // The leader may have offered a newer snapshot in the meantime.
             let applied = context.groups.replicas[fetch.slot as usize].applied;
             return match fetch.want.index > applied {
                 true => FetchStep::Goes(Wants::Again),
@@ -94,7 +95,8 @@ impl Snapshots {
         FetchStep::Goes(Wants::Wait(None))
     }
 
-    /// Restores the state again later, after fetching the chapter if it is damaged.
+    /// Handles a chapter that could not be attached during a restore. The restore is repeated
+    /// later, after the chapter was fetched again if it is damaged.
     fn chapter_not_lent<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -118,7 +120,8 @@ impl Snapshots {
         FetchStep::Fails
     }
 
-    /// The state machine refused the state: every file whose source is in doubt is fetched again.
+    /// Handles a snapshot that the state machine rejected. Any of its files may be the cause, so
+    /// all of them are fetched again.
     fn not_restored<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -143,7 +146,8 @@ impl Snapshots {
         FetchStep::Fails
     }
 
-    /// A hard state with this base is durable.
+    /// Advances the group's fetch after a hard state with the index `base` as the log's base has
+    /// become durable.
     pub(crate) fn install_recorded(&mut self, slot: u32, base: Index, _now: Time) {
         for fetch in self.fetches.list.iter_mut().filter(|one| one.slot == slot) {
             let stage = std::mem::replace(&mut fetch.stage, FetchStage::fresh());
@@ -156,7 +160,8 @@ impl Snapshots {
         }
     }
 
-    /// State and base are durable and the state machine has the state: informs the core, and lets the log begin behind it.
+    /// Finishes an installation once the state machine is restored and the new base is durable.
+    /// Informs Raft, and truncates the log up to the snapshot.
     pub(super) fn finish_install<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -170,7 +175,8 @@ impl Snapshots {
         };
         let last = gathering.manifest.last;
         if replica.raft.role() == Role::Leader && replica.raft.commit() < last.index {
-            // It already has this state since its election, and will know so after its first own entry.
+            // A leader's log already contains the snapshot's entries. Wait until its first own
+            // entry has committed them.
             return FetchStep::Goes(Wants::Wait(None));
         }
         let manifest = gathering.manifest.clone();
@@ -178,7 +184,8 @@ impl Snapshots {
         let before = replica.raft.last_index();
         let was_taken = replica.raft.state_installed(last, membership, now);
         if was_taken && replica.raft.last_index() == last.index {
-            // No entry of the log continues the state, and the old ones need not lead to it.
+            // The log has no entry after the snapshot, and its older entries may conflict with it,
+            // so discard all of them.
             replica.window = Window::starting_at(last.index.next());
             replica.cuts += 1;
             replica.durable = last.index;
@@ -201,7 +208,7 @@ impl Snapshots {
         FetchStep::Ends
     }
 
-    /// Lets a replica apply entries again, after its machine has taken this state.
+    /// Lets a replica apply entries again after its state machine was restored from this manifest.
     fn resume<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use wal::archive::{Archive, Name, Place};
 use xxhash_rust::xxh3::Xxh3;
 
-/// A requested piece.
+/// A piece of a file that was requested from a peer, and its bytes once they have arrived.
 #[derive(Debug)]
 pub(crate) struct Piece {
     pub(crate) id: u64,
@@ -15,20 +15,21 @@ pub(crate) struct Piece {
     pub(crate) got: Option<Bytes>,
 }
 
-/// An incoming file: pieces are requested in order, and passed to the archive in order.
+/// A file that is being received. Its pieces are requested in order and are passed to the archive
+/// in order.
 pub(crate) struct Inward {
     pub(crate) name: Name,
     pub(crate) file: FileId,
     pub(crate) asked: VecDeque<Piece>,
-    /// Bytes that were requested, or are no longer needed.
+    /// The offset up to which the file has been requested or received.
     pub(crate) asked_upto: u64,
-    /// Bytes that are here.
+    /// The number of bytes that have been received in order.
     pub(super) here: u64,
     hasher: Xxh3,
-    /// Pieces that the archive had no room for.
+    /// The received pieces that the archive has not accepted yet.
     pub(super) held: VecDeque<Vec<u8>>,
     has_begun: bool,
-    /// Every piece is in the archive's hands.
+    /// True once the archive has accepted all pieces.
     pub(crate) is_whole: bool,
 }
 
@@ -47,7 +48,8 @@ impl Inward {
         }
     }
 
-    /// Takes pieces that came, in order; false when the file that they make up is not the one that was meant.
+    /// Hashes and queues the pieces that have arrived in order. Returns false if the file is
+    /// complete and its hash is wrong.
     pub(crate) fn take(&mut self) -> bool {
         while let Some(piece) = self.asked.pop_front_if(|piece| piece.got.is_some()) {
             let got = piece.got.expect("just seen");
@@ -58,7 +60,8 @@ impl Inward {
         self.here < self.file.length || self.hasher.digest128() == self.file.hash
     }
 
-    /// Hands what is held to the archive, as far as it has room. The last piece only goes when the hash is right.
+    /// Passes the queued pieces to the archive until that is busy. Call it only after `take` has
+    /// returned true, so that a file with a wrong hash is never completed.
     pub(crate) fn write(&mut self, archive: &mut dyn Archive, now: Time) {
         if self.file.length == 0 && !self.has_begun {
             self.held.push_back(Vec::new());

@@ -1,4 +1,4 @@
-//! A snapshot or chapter that is being written: its start and its pieces.
+//! Begins a snapshot or a chapter, and produces its pieces.
 
 use super::{Content, InProgress};
 use crate::group::manifest::{FileId, Manifest, chapter_name, snapshot_name};
@@ -51,7 +51,7 @@ impl InProgress {
         (piece, is_last)
     }
 
-    /// Offers the archive a piece; those of a snapshot can wait.
+    /// Offers a piece to the archive. Pieces of a snapshot are written at low priority.
     pub(super) fn write(
         &self,
         archive: &mut dyn Archive,
@@ -80,7 +80,8 @@ fn file_id(length: u64, hasher: &Xxh3) -> FileId {
     }
 }
 
-/// Writes a chapter's file on the archive's thread, and reports its length and hash.
+/// Returns the closure that produces a chapter on the archive's thread. It stores the file's length
+/// and hash in `made`.
 pub(super) fn maker(mut work: Box<dyn ChapterWork>, made: Arc<OnceLock<FileId>>) -> Maker {
     let (mut hasher, mut length) = (Xxh3::new(), 0);
     Box::new(move |piece| {
@@ -98,7 +99,8 @@ pub(super) fn maker(mut work: Box<dyn ChapterWork>, made: Arc<OnceLock<FileId>>)
     })
 }
 
-/// The chapter behind the due one and those after it that were `handed` over.
+/// Begins the group's next chapter, skipping the `handed` chapters that the archive's thread is
+/// already writing. Returns `None` if no chapter is due or the replica cannot write one.
 pub(super) fn begin_chapter<M: StateMachine>(
     slot: u32,
     replica: &Replica<M>,
@@ -120,7 +122,8 @@ pub(super) fn begin_chapter<M: StateMachine>(
     Some(making)
 }
 
-/// A snapshot of the state as it is, unless there is one of this index: `recorded` is durable, and not yet taken over.
+/// Begins a snapshot at the applied index, unless one already exists there or the replica cannot
+/// take one. `recorded` is a durable snapshot whose hard state is still being written.
 pub(super) fn begin_snapshot<M: StateMachine>(
     slot: u32,
     replica: &mut Replica<M>,

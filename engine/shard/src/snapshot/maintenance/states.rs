@@ -1,4 +1,4 @@
-//! Replaces the durable state of a group by a newer one.
+//! Handles finished snapshots and chapters, and replaces a group's durable state by the newer one.
 
 use super::{Content, InProgress};
 use crate::context::{Context, Interfaces};
@@ -13,7 +13,7 @@ use std::sync::Arc;
 use wal::archive::{Contents, FileKind, Name};
 
 impl Snapshots {
-    /// A file in the making could not be written.
+    /// Handles a snapshot, chapter or manifest that could not be written.
     pub(crate) fn not_made<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -28,7 +28,8 @@ impl Snapshots {
         maintenance.fail(making, replica, context.metrics, now);
     }
 
-    /// The file in the making is durable.
+    /// Takes the next step after a file has become durable. A chapter is attached to the state
+    /// machine, a snapshot gets its manifest, and a manifest is recorded in the log.
     pub(crate) fn made<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -40,7 +41,7 @@ impl Snapshots {
         let (slot, file) = (making.slot, making.file());
         let replica = &mut context.groups.replicas[slot as usize];
         if !matches!(making.what, Content::Chapter(_)) {
-            // The new file has replaced a stray of the same index, if there was one.
+            // The new file has overwritten an unused file of the same name, if there was one.
             replica.files.strays.remove(&making.name);
         }
         match making.what {
@@ -99,7 +100,8 @@ impl Snapshots {
         let replica = &mut context.groups.replicas[slot as usize];
         let lent = Arc::new(Lent(contents));
         if replica.machine.attach_chapter(number, lent).is_err() {
-            // The state machine rejected its own bytes: the disk returned others.
+            // The state machine rejected its own chapter, so the disk must have returned different
+            // bytes.
             context.metrics.maintenance.archive_failures += 1;
             context.metrics.space.failed();
             self.maintenance.retry_at = now.plus(limits::MAINTENANCE_RETRY_NS);
@@ -108,7 +110,8 @@ impl Snapshots {
         } else {
             replica.files.strays.remove(&name);
             replica.files.chapters.push(file);
-            // New transfers are read, and the indexes of some chapters together; older ones seldom.
+            // Evict older chapters from the page cache, since they are seldom read. Keep those that
+            // the state machine will read again to build an index.
             replica
                 .warm
                 .extend(number.checked_sub(limits::CHAPTERS_WARM));
@@ -129,7 +132,8 @@ impl Snapshots {
         }
     }
 
-    /// A group's base is durable in the log: the state may now replace the entries up to there.
+    /// Handles a hard state with a new base that has become durable. The snapshot may now replace
+    /// the entries up to `base`.
     pub(crate) fn base_recorded<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -149,7 +153,8 @@ impl Snapshots {
         self.install_recorded(slot, base, now);
     }
 
-    /// The group's state is this one; older files go, unless a peer still fetches them.
+    /// Makes this manifest the group's current state. Deletes the older files, unless a peer is
+    /// still fetching them.
     pub(crate) fn settle<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -168,7 +173,7 @@ impl Snapshots {
         if let Some(older) = older.filter(|older| older.last.index != kept) {
             files.retired.push((older.last.index.0, older.image));
         }
-        // Its files are needed to put together the state that is being fetched.
+        // A fetch in progress may reuse the unused files, so they are kept in that case.
         if !self.fetches.has(slot) {
             self.remove_strays(context, slot, now);
         }
@@ -176,7 +181,8 @@ impl Snapshots {
         context.turn.look_at_log = true;
     }
 
-    /// Removes expired pins and strays.
+    /// Deletes the old snapshots that peers no longer fetch, and the unused files that were found
+    /// at startup once their time has expired.
     pub(crate) fn tidy_up<I: Interfaces>(&mut self, context: &mut Context<'_, I>, now: Time) {
         self.maintenance.shortages.expire(now);
         if self.serves.unpin(now) {
@@ -191,18 +197,19 @@ impl Snapshots {
         for slot in 0..context.groups.replicas.len() as u32 {
             let replica = &context.groups.replicas[slot as usize];
             if self.fetches.has(slot) || !replica.is_sound() {
-                // The installation that needs them ends with their removal, or their use.
+                // The snapshot installation that this replica needs will either reuse or delete the
+                // files.
                 continue;
             }
             self.remove_strays(context, slot, now);
         }
     }
 
-    /// Removes the strays that the group's state and log replace.
+    /// Deletes the unused files that the group's state and log have made obsolete.
     ///
-    /// A newer state that could not be loaded stays, with its chapters, until the replica has
-    /// applied as much. A stray that is being made again stays too, because the new file may have
-    /// the name by the time that it is removed.
+    /// A newer snapshot that could not be loaded is kept, with its chapters, until the replica has
+    /// applied that far. A file that is being written again is kept too, because the deletion might
+    /// hit the new file of the same name.
     fn remove_strays<I: Interfaces>(&self, context: &mut Context<'_, I>, slot: u32, now: Time) {
         let replica = &mut context.groups.replicas[slot as usize];
         let (applied, strays) = (replica.applied.0, &mut replica.files.strays);
@@ -215,7 +222,7 @@ impl Snapshots {
         }
     }
 
-    /// Removes the group's older states that no peer fetches.
+    /// Deletes the group's older snapshots and manifests that no peer is fetching.
     pub(crate) fn retire<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
