@@ -1,8 +1,9 @@
 //! Drivers: one thread per core that waits for I/O and timers, then runs a turn of its shard.
 //!
-//! - A driver has no policy: it handles sockets, timers and threads, and the shard handles frames and records. The same
-//!   shard runs under every driver and in the simulator.
-//! - Waiting costs no CPU, and no event is lost: whatever arrives after a turn began causes another turn.
+//! - A driver has no policy: it handles sockets, timers and threads, and the shard handles frames
+//!   and records. The same shard runs under every driver and in the simulator.
+//! - Waiting costs no CPU, and no event is lost: whatever arrives after a turn began causes another
+//!   turn.
 //! - A core that is stopping may run some more turns, to transfer leadership ([`Turn::leave`]).
 //! - A core without work busy-polls for a moment, then sleeps ([`CoreConfig::awake_ns`]).
 
@@ -42,29 +43,32 @@ const KEEPALIVE: Duration = Duration::from_secs(30);
 /// Connections that may wait to be accepted.
 const BACKLOG: i32 = 1024;
 
-/// What a driver drives.
+/// The work that a driver runs on a core, normally a shard.
 pub trait Turn {
-    /// One pass: takes what the I/O interfaces have, does it, and returns what follows. Never blocks.
+    /// Runs one pass of the event loop: handles the input that has arrived, and returns when the
+    /// next turn is needed. Never blocks.
     fn turn(&mut self, clock: SystemClock) -> NextTurn;
 
-    /// Whether the last turn had new requests or finished writes. Then more events are likely soon.
+    /// Returns whether the last turn handled new requests or completed writes, in which case more
+    /// events are likely to follow soon.
     fn has_stirred(&self) -> bool {
         false
     }
 
-    /// Whether it stopped because a file that it reads in place cannot be read any more. Then it may be started again.
+    /// Returns whether the shard stopped because one of its archive files became unreadable. A
+    /// restart can repair that.
     fn has_lost_file(&mut self) -> bool {
         false
     }
 
-    /// Prepares the node's end; called before every turn from then on. `None` when the core may end, else the latest time
-    /// of the next turn.
+    /// Prepares a graceful shutdown. The driver calls this before every turn once it has been asked
+    /// to stop. Returns `None` when the core may end, and otherwise the deadline for the next turn.
     fn leave(&mut self, _clock: SystemClock) -> Option<Time> {
         None
     }
 }
 
-/// The error of a core whose turn returned that it must stop.
+/// Returns the error for a core whose turn has returned `NextTurn::Stop`.
 fn stopped(turn: &mut impl Turn, core: u16) -> EngineError {
     const EIO: i32 = 5;
     if turn.has_lost_file() {
@@ -74,18 +78,19 @@ fn stopped(turn: &mut impl Turn, core: u16) -> EngineError {
     EngineError::LogFailed { core }
 }
 
-/// Whether a core continues, and when it has to check that again.
+/// The progress of a core's shutdown.
 enum Course {
-    /// It was not told to stop.
+    /// The core has not been asked to stop.
     Stays,
-    /// It ends soon: the next turn is due then at the latest.
+    /// The core is shutting down, and needs its next turn by this time.
     Leaves(Time),
-    /// It ends here.
+    /// The core has finished shutting down.
     Ends,
 }
 
 impl Course {
-    /// Call it before every turn.
+    /// Checks the stop flag and, if it is set, advances the shard's shutdown. Call this before
+    /// every turn.
     fn of(shard: &mut impl Turn, stop: &AtomicBool) -> Self {
         if !stop.load(Ordering::Acquire) {
             return Self::Stays;
@@ -93,7 +98,7 @@ impl Course {
         shard.leave(SystemClock).map_or(Self::Ends, Self::Leaves)
     }
 
-    /// The latest time of the next turn, if the shard needs it at `wanted`.
+    /// Returns the earlier of `wanted` and the deadline of the shutdown.
     fn at_latest(&self, wanted: Option<Time>) -> Option<Time> {
         match *self {
             Self::Leaves(at) => Some(wanted.map_or(at, |wanted| wanted.min(at))),
@@ -105,29 +110,30 @@ impl Course {
 /// The I/O interfaces that a driver opens for a core's shard.
 #[derive(Debug)]
 pub struct CoreIo<T> {
-    /// The core.
+    /// The core's number.
     pub core: u16,
-    /// Its network.
+    /// The core's network connections.
     pub transport: T,
-    /// Wakes it: for the disk.
+    /// The handle with which the disk wakes the core when I/O completes.
     pub wake: Wake,
 }
 
 /// Creates the shard of a core, on that core's thread.
 pub trait Build: Send + 'static {
-    /// Called once. May take its time: recovery happens here, and nothing is accepted before it returns.
+    /// Builds the shard. This is called once and may take long, because it runs recovery. No
+    /// connection is accepted before it returns.
     ///
     /// # Errors
-    /// Why the core cannot run; the node does not start.
+    /// Fails if the core cannot run. The node then does not start.
     fn build<T: Transport + 'static>(self, io: CoreIo<T>) -> Result<impl Turn, EngineError>;
 
-    /// Whether the core may leave the CPU that it is pinned to if other threads need it as well; false for a CPU that an
-    /// operator named.
+    /// Whether the core may leave the CPU that it is pinned to if other threads need it as well;
+    /// false for a CPU that an operator named.
     fn may_leave_cpu(&self) -> bool {
         false
     }
 
-    /// How connections are secured; not at all without it.
+    /// Returns the TLS configuration for the core's connections, or `None` for plain TCP.
     fn reception(&self) -> Option<Reception> {
         None
     }
@@ -136,19 +142,20 @@ pub trait Build: Send + 'static {
 /// Configuration of one core: its number, its CPU, and where it listens.
 #[derive(Clone, Debug)]
 pub struct CoreConfig {
-    /// The core.
+    /// The core's number.
     pub core: u16,
-    /// The CPU it is pinned to.
+    /// The CPU to which the core is pinned, if any.
     pub cpu: Option<usize>,
-    /// Its listening address and its peers.
+    /// The core's listening address and its peers.
     pub network: TransportConfig,
-    /// How long it busy-polls after the last event before it sleeps.
+    /// The time in nanoseconds that the core busy-polls after the last event before it sleeps.
     pub awake_ns: u64,
     /// The channel to this node's gateway, if it has one.
     pub hatch: Option<GatewayChannel>,
 }
 
-/// Listens on an address without sharing the port, so that a second process there gets an error and no connections.
+/// Listens on an address without `SO_REUSEPORT`, so that a second process on the same port gets an
+/// error and cannot take connections.
 pub(crate) fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     let (socket, address) = socket_for(address)?;
     // A restart may listen while connections of the former process linger.
@@ -160,7 +167,8 @@ pub(crate) fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     Ok(socket.into())
 }
 
-/// A socket for an address. `[::]` means all addresses of the machine, those of IPv4 too, also where IPv6 is off.
+/// Creates a socket for an address. `[::]` means all IPv6 and IPv4 addresses, and falls back to
+/// `0.0.0.0` if IPv6 is disabled.
 fn socket_for(address: SocketAddr) -> io::Result<(Socket, SocketAddr)> {
     let open = |address| {
         Socket::new(
@@ -185,12 +193,15 @@ fn socket_for(address: SocketAddr) -> io::Result<(Socket, SocketAddr)> {
     }
 }
 
-/// The kernel sizes the buffers itself: they grow with the bandwidth and delay of the connection, within `tcp_rmem`,
-/// `tcp_wmem` and `tcp_mem`. A buffer with a set size never grows, and is cut to `rmem_max` or `wmem_max`, which is too
-/// little for long distances.
+/// Sets the options that every connection needs.
+///
+/// Buffer sizes are deliberately left to the kernel, which grows them with the connection's
+/// bandwidth-delay product within `tcp_rmem`, `tcp_wmem` and `tcp_mem`. A buffer with an explicit
+/// size never grows, and is capped at `rmem_max` or `wmem_max`, which is too little for long
+/// distances.
 fn socket_options(socket: &Socket) -> io::Result<()> {
     socket.set_tcp_nodelay(true)?;
-    // A remote that vanished is found out.
+    // TCP keepalive detects a remote end that has vanished.
     socket.set_tcp_keepalive(
         &TcpKeepalive::new()
             .with_time(KEEPALIVE)

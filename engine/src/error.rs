@@ -16,71 +16,72 @@ use crate::region::RegionError;
 /// Why a node could not be formatted, started, or kept running.
 #[derive(Debug, thiserror::Error)]
 pub enum EngineError {
-    /// The layout or the options are refused.
+    /// The layout or the options are invalid.
     #[error("the configuration is refused: {0}")]
     Config(#[from] ConfigError),
-    /// The object store's address names no place.
+    /// The object store's address cannot be parsed.
     #[error("--cold: {source}")]
     ColdAddress {
         /// The address. The message leaves it out, because it may hold a secret.
         address: String,
-        /// Why not.
+        /// The reason why the address is invalid.
         source: cold::location::LocationError,
     },
     /// The file of the object store's keys cannot be used.
     #[error("the keys in {path}: {source}")]
     ColdKeys {
-        /// The file.
+        /// The path of the key file.
         path: PathBuf,
-        /// Why not.
+        /// The reason why the keys cannot be used.
         source: cold::key::KeyError,
     },
     /// The object store cannot be opened.
     #[error("--cold {address}: {source}")]
     ColdStore {
-        /// The address.
+        /// The object store's address.
         address: String,
-        /// Why not.
+        /// The reason why the store cannot be opened.
         source: cold::store::remote::OpenError,
     },
-    /// The node had TLS before, and is to start without.
+    /// The node was started with TLS before, and is now being started without it.
     #[error("{dir} belongs to a node that was started with --tls before, and now it is missing")]
     TlsForgotten {
         /// The node's data folder.
         dir: PathBuf,
     },
-    /// The certificate names another holder.
+    /// The node's certificate was issued to someone else.
     #[error("{path} is the certificate of {found}; this is node {node} of cluster {cluster}")]
     CertificateOfAnother {
-        /// The file.
+        /// The path of the certificate.
         path: PathBuf,
         /// The certificate's holder.
         found: String,
         /// The node's cluster.
         cluster: u64,
-        /// The node.
+        /// The node's id.
         node: u32,
     },
     /// The map of regions is invalid, or does not have this node.
     #[error("{path}: {source}")]
     Region {
-        /// The map.
+        /// The path of the map file.
         path: PathBuf,
-        /// What is wrong.
+        /// The reason why the map cannot be used.
         source: RegionError,
     },
-    /// The gateway for TigerBeetle clients would listen beyond the loopback, without the option that allows it.
+    /// The gateway for TigerBeetle clients would listen beyond the loopback, without the option
+    /// that allows it.
     #[error(
         "{address} is not on the loopback, and the protocol of TigerBeetle has no authentication"
     )]
     DoorElsewhere {
-        /// Where it was to be.
+        /// The requested listening address.
         address: SocketAddr,
     },
     /// The gateway for TigerBeetle clients cannot be opened, or has ended by itself.
     #[error("the gateway for TigerBeetle clients on {address} failed: {source}")]
     Door {
-        /// Where it is.
+        /// The gateway's listening address.
         address: SocketAddr,
         /// The cause.
         source: io::Error,
@@ -88,57 +89,57 @@ pub enum EngineError {
     /// `format` found a folder that is not empty.
     #[error("{dir} is not empty")]
     FolderNotEmpty {
-        /// The folder.
+        /// The path of the data folder.
         dir: PathBuf,
     },
     /// There is no data folder here: it was never formatted, or formatting was interrupted.
     #[error("{dir} holds no formatted node")]
     FolderNotFormatted {
-        /// The folder.
+        /// The path of the data folder.
         dir: PathBuf,
-        /// It holds remains of an interrupted `format`.
+        /// True if the folder contains the remains of an interrupted `format`.
         interrupted: bool,
     },
     /// Another process has the folder open.
     #[error("{dir} is in use by another process")]
     FolderInUse {
-        /// The folder.
+        /// The path of the data folder.
         dir: PathBuf,
-        /// The process that holds it, as it wrote itself down.
+        /// The process id that the lock file records, if any.
         pid: Option<u32>,
     },
-    /// The folder was written by a newer program.
+    /// The folder was written by a newer version of Quorate.
     #[error("{dir} has format {found}; this program reads up to {supported}")]
     FolderNewer {
-        /// The folder.
+        /// The path of the data folder.
         dir: PathBuf,
-        /// Its format version.
+        /// The folder's format version.
         found: u64,
-        /// The newest version this program reads.
+        /// The newest format version that this binary reads.
         supported: u64,
     },
     /// The folder's description does not have the checksum it was written with.
     #[error("{path} is damaged: checksum {found:08x}, expected {expected:08x}")]
     FolderDamaged {
-        /// The file.
+        /// The path of the description file.
         path: PathBuf,
-        /// CRC-32 of what is there.
+        /// The CRC-32 of the file's actual content.
         found: u32,
-        /// CRC-32 as written at its end.
+        /// The CRC-32 that the file's last line records.
         expected: u32,
     },
     /// The folder's description is not in the shape that `format` writes.
     #[error("{path} is not a description of a node")]
     FolderMalformed {
-        /// The file.
+        /// The path of the description file.
         path: PathBuf,
     },
     /// The folder belongs to another cluster.
     #[error("{dir} belongs to cluster {found}, not {asked}")]
     WrongCluster {
-        /// The folder.
+        /// The path of the data folder.
         dir: PathBuf,
-        /// Its cluster.
+        /// The cluster to which the folder belongs.
         found: u64,
         /// The requested cluster.
         asked: u64,
@@ -146,99 +147,101 @@ pub enum EngineError {
     /// The file with the addresses of nodes cannot be used.
     #[error("{path}: {source}")]
     Addresses {
-        /// The file.
+        /// The path of the address file.
         path: PathBuf,
-        /// What is wrong in it.
+        /// The error in the file.
         source: ConfigError,
     },
     /// A file operation failed.
     #[error("cannot {action} {path}: {source}")]
     File {
-        /// What was tried, as a verb: create, write, read, lock.
+        /// The failed operation as a verb, such as create, write, read or lock.
         action: &'static str,
         /// The file or folder.
         path: PathBuf,
-        /// The system's answer.
+        /// The operating system's error.
         source: io::Error,
     },
     /// A core could not listen.
     #[error("core {core} cannot listen on {address}: {source}")]
     Listen {
-        /// The core.
+        /// The core's number.
         core: u16,
-        /// Its address.
+        /// The core's listening address.
         address: SocketAddr,
-        /// The system's answer.
+        /// The operating system's error.
         source: io::Error,
     },
     /// The network of a core cannot work as configured.
     #[error("core {core}: {source}")]
     Network {
-        /// The core.
+        /// The core's number.
         core: u16,
-        /// What contradicts what.
+        /// The conflict in the network configuration.
         source: net::config::ConfigError,
     },
     /// The limit of locked memory is below what a ring executor needs.
     #[error("{limit} bytes of memory may be locked; core {core} needs {needed}")]
     LockedMemory {
-        /// The core.
+        /// The core's number.
         core: u16,
-        /// `RLIMIT_MEMLOCK`.
+        /// The current `RLIMIT_MEMLOCK`, in bytes.
         limit: u64,
-        /// What one executor needs.
+        /// The bytes of locked memory that one executor needs.
         needed: u64,
     },
-    /// The kernel, a filter or a sysctl refuses io_uring.
+    /// io_uring is unavailable, because the kernel lacks it or a seccomp filter or a sysctl forbids
+    /// it.
     #[error("core {core} cannot set up io_uring: {source}")]
     Ring {
-        /// The core.
+        /// The core's number.
         core: u16,
-        /// The system's answer.
+        /// The operating system's error.
         source: io::Error,
     },
     /// A core could not be pinned to its CPU.
     #[error("core {core} cannot be pinned to CPU {cpu}")]
     Pin {
-        /// The core.
+        /// The core's number.
         core: u16,
-        /// The CPU.
+        /// The CPU's number.
         cpu: usize,
     },
     /// The system refuses a thread, a socket pair or an epoll instance.
     #[error("core {core} cannot be started: {source}")]
     Start {
-        /// The core.
+        /// The core's number.
         core: u16,
-        /// The system's answer.
+        /// The operating system's error.
         source: io::Error,
     },
     /// The log of a core could not be made or opened.
     #[error("the log of core {core}: {source}")]
     Log {
-        /// The core.
+        /// The core's number.
         core: u16,
-        /// What the log found.
+        /// The write-ahead log's error.
         source: wal::WalError,
     },
-    /// The log of a core cannot be what this node wrote, or holds damage.
+    /// A core cannot recover, because its files are damaged or were not written by this node.
     #[error("core {core} cannot be opened: {source}")]
     Open {
-        /// The core.
+        /// The core's number.
         core: u16,
-        /// What was found.
+        /// The problem that recovery found.
         source: OpenError,
     },
-    /// A durable write of a core's log failed while it ran: nothing more may be promised.
+    /// A durable write to a core's log failed. The core stops, because it cannot guarantee
+    /// durability any more.
     #[error("a durable write of core {core}'s log failed")]
     LogFailed {
-        /// The core.
+        /// The core's number.
         core: u16,
     },
     /// A core panicked, which is a bug. The other cores were stopped.
     #[error("core {core} panicked: {report}")]
     Panicked {
-        /// The core.
+        /// The core's number.
         core: u16,
         /// The panic's message.
         report: String,
@@ -246,8 +249,9 @@ pub enum EngineError {
 }
 
 impl EngineError {
-    /// Whether the node ended because a file of its state has become unreadable. After a restart it reports the file and
-    /// fetches it from its peers. Valid only for errors that [`crate::node::Node::wait`] returned.
+    /// Returns whether the node ended because one of its state files became unreadable. After a
+    /// restart, the node reports the file and fetches it from its peers. Valid only for errors that
+    /// [`crate::node::Node::wait`] returned.
     #[must_use]
     pub fn is_repaired_by_restart(&self) -> bool {
         matches!(self, Self::File { action: "read", .. })
@@ -273,7 +277,8 @@ impl EngineError {
                 OpenError::Unreadable(ReadError::Device(error)) => error.shortage(),
                 _ => None,
             },
-            // The permission that a socket or a thread lacks is not that of a file.
+            // `Shortage::Rights` is about file permissions, so it does not apply to sockets and
+            // threads.
             Self::Start { source, .. }
             | Self::Listen { source, .. }
             | Self::Door { source, .. } => {
@@ -287,7 +292,7 @@ impl EngineError {
         }
     }
 
-    /// For `map_err` on a file operation.
+    /// Returns a function for `map_err` that wraps an I/O error in `EngineError::File`.
     pub(crate) fn file(
         action: &'static str,
         path: impl Into<PathBuf>,

@@ -1,4 +1,5 @@
-//! The data folder of one node: formatted once, locked while in use, checked before anything is read.
+//! The data folder of one node, which is formatted once, locked while in use, and validated before
+//! anything is read.
 //!
 //! ```text
 //! DIR/
@@ -8,10 +9,12 @@
 //!   core-001/ ..    one for each core
 //! ```
 //!
-//! - `quorate.toml` appears whole or not at all: written under another name, synced, renamed, folder synced. A folder
-//!   without it was never formatted completely and is never started.
-//! - Its first line is the format version, read before anything else; its last line is the CRC-32 of every byte before it.
-//! - At most one process has a folder open; the lock ends with its process.
+//! - `quorate.toml`, the folder's *description*, is written atomically: it is written under another
+//!   name, synced and renamed, and then the folder is synced. A folder without it was never
+//!   formatted completely and is never started.
+//! - The description's first line is the format version, which is read before anything else. Its
+//!   last line is the CRC-32 of all bytes before that line.
+//! - At most one process has a folder open. The lock is released when that process ends.
 
 use std::ffi::OsStr;
 use std::fs::{self, File, OpenOptions};
@@ -39,23 +42,23 @@ const NODE_LINE: &str = "# node ";
 const LEVEL_LINE: &str = "# level ";
 const FOUNDERS_LINE: &str = "# founders ";
 const CHECKSUM_LINE: &str = "# crc32 ";
-/// A description is some hundred bytes per node; more than this is not one.
+/// The size limit of a description file. A valid one has at most a few hundred bytes per node.
 const DESCRIPTION_BYTES_MAX: u64 = 64 << 10;
 
-/// What to format.
+/// The options for formatting a data folder.
 #[derive(Clone, Debug)]
 pub struct FormatOptions {
-    /// The cluster.
+    /// The cluster's layout.
     pub layout: Layout,
-    /// Which of its nodes lives here.
+    /// The id of the node that will use the folder.
     pub node: u32,
-    /// Bytes of log written with zeros for each core beforehand, in whole segments and at least two: a
-    /// log that grows while it is used is slower.
+    /// The bytes of log to preallocate with zeros for each core, in complete segments and at least
+    /// two. Preallocation helps because writes to a growing log are slower.
     pub prewrite_bytes: u64,
 }
 
 impl FormatOptions {
-    /// A node of this layout, with as much log written beforehand as is necessary.
+    /// Returns the options for `node` of this layout, with the minimum of preallocated log.
     #[must_use]
     pub fn new(layout: Layout, node: u32) -> Self {
         Self {
@@ -72,9 +75,11 @@ pub struct Folder {
     dir: PathBuf,
     node: NodeId,
     layout: Layout,
-    /// So many of the layout's nodes have founded the cluster: all, or all but this one.
+    /// The number of leading nodes of the layout that founded the cluster. It is one less than the
+    /// number of nodes if this node joined later.
     pub(crate) founders: usize,
-    /// The level of the program that formatted it; 0 if that did not say.
+    /// The format level of the version that formatted the folder, or 0 if that version did not
+    /// record it.
     pub(crate) level: u8,
     _lock: Lock,
 }
@@ -119,11 +124,12 @@ pub(crate) fn format_with<E: From<EngineError>>(
 }
 
 impl Folder {
-    /// Opens and locks the data folder at `dir`. Nothing in it changes but the name in `LOCK`.
+    /// Opens and locks the data folder at `dir`. Changes nothing in the folder except the process
+    /// id in `LOCK`.
     ///
     /// # Errors
-    /// `FolderNotFormatted`, `FolderInUse`, `FolderNewer`, `FolderDamaged`, `FolderMalformed`,
-    /// `WrongCluster` (when `cluster` is given), `Config`, `File`.
+    /// Returns `FolderNotFormatted`, `FolderInUse`, `FolderNewer`, `FolderDamaged`,
+    /// `FolderMalformed`, `WrongCluster` (when `cluster` is given), `Config` or `File`.
     pub fn open(dir: &Path, cluster: Option<u64>) -> Result<Self, EngineError> {
         let (node, layout, text, lock) = Self::read(dir, cluster, lock)?;
         Ok(Self {
@@ -138,10 +144,10 @@ impl Folder {
         })
     }
 
-    /// The layout of a folder whose node may be running.
+    /// Reads the layout of a folder without locking it, so its node may be running.
     ///
     /// # Errors
-    /// As `open`, but for `FolderInUse`.
+    /// Returns the errors of `open`, except `FolderInUse`.
     pub fn peek(dir: &Path, cluster: Option<u64>) -> Result<Layout, EngineError> {
         Ok(Self::read(dir, cluster, |_| Ok(()))?.1)
     }
@@ -179,44 +185,46 @@ impl Folder {
         Ok((node, layout, text, lock))
     }
 
-    /// Which node lives here.
+    /// Returns the id of the node that owns this folder.
     #[must_use]
     pub fn node(&self) -> NodeId {
         self.node
     }
 
-    /// The cluster as it was formatted.
+    /// Returns the cluster's layout at the time of formatting.
     #[must_use]
     pub fn layout(&self) -> &Layout {
         &self.layout
     }
 
-    /// The layout of the founders, by whose digest nodes know each other.
+    /// Returns the layout with only the founding nodes. Its digest is what nodes compare in the
+    /// handshake, so it must not change when nodes join.
     pub(crate) fn founding(&self) -> Layout {
         let mut layout = self.layout.clone();
         layout.nodes.truncate(self.founders);
         layout
     }
 
-    /// The identity of a core's log.
+    /// Returns the identity that a core's log must carry.
     #[must_use]
     pub fn log_identity(&self, core: u16) -> wal::Identity {
         crate::log::identity(&self.layout, self.node, core)
     }
 
-    /// Where a core keeps its log.
+    /// Returns the folder of a core's log.
     #[must_use]
     pub fn core_dir(&self, core: u16) -> PathBuf {
         core_dir(&self.dir, core)
     }
 
-    /// Where a core keeps its snapshots, chapters and sealed segments.
+    /// Returns the folder of a core's snapshots, chapters and sealed segments.
     #[must_use]
     pub fn archive_dir(&self, core: u16) -> PathBuf {
         self.core_dir(core).join(ARCHIVE)
     }
 
-    /// Gives the folder the format that programs without encryption refuse.
+    /// Raises the folder's format version to that of encrypted folders, so that versions without
+    /// encryption refuse to open it.
     pub(crate) fn mark_encrypted(&self) -> Result<(), EngineError> {
         if is_marked_encrypted(&self.dir) {
             return Ok(());
@@ -231,13 +239,13 @@ impl Folder {
     }
 }
 
-/// Whether the folder has the format of encrypted ones.
+/// Returns whether the folder has the format version of encrypted folders.
 pub(crate) fn is_marked_encrypted(dir: &Path) -> bool {
     let line = format!("{VERSION_LINE}{FORMAT_ENCRYPTED}\n");
     read_description(&dir.join(DESCRIPTION)).is_ok_and(|text| text.starts_with(&line))
 }
 
-/// The cluster and the node of a folder that may be in use.
+/// Returns the cluster number and the node id of a folder, without locking it.
 pub(crate) fn owner(dir: &Path) -> Result<(u64, u32), EngineError> {
     let path = dir.join(DESCRIPTION);
     let (node, layout) = undescribe(dir, &path, &read_description(&path)?)?;
@@ -248,8 +256,8 @@ fn core_dir(dir: &Path, core: u16) -> PathBuf {
     dir.join(format!("core-{core:03}"))
 }
 
-/// Files that file systems, desktops and storage devices create in each new mount: a folder that has only them counts as
-/// empty.
+/// Returns true for names that file systems, desktops and storage devices create on every new
+/// mount. A folder that contains only such files counts as empty.
 #[must_use]
 pub fn is_of_file_system(name: &OsStr) -> bool {
     const NAMES: [&str; 14] = [
@@ -269,7 +277,7 @@ pub fn is_of_file_system(name: &OsStr) -> bool {
         "$RECYCLE.BIN",
     ];
     let name = name.to_str().unwrap_or_default();
-    // Each user's own: .Trash-0 is root's.
+    // Trash folders carry a user id, as in `.Trash-0` for root.
     let is_trash =
         |user: &str| !user.is_empty() && user.bytes().all(|digit| digit.is_ascii_digit());
     NAMES.iter().any(|one| one.eq_ignore_ascii_case(name))
@@ -281,18 +289,20 @@ struct Lock(File);
 
 impl Drop for Lock {
     fn drop(&mut self) {
-        // Closing is not enough while a child process that is being started has a copy of the descriptor.
+        // Closing is not enough while a child process that is being started has a copy of the
+        // descriptor.
         let _ = flock(&self.0, FlockOperation::Unlock);
     }
 }
 
-/// Takes the lock and writes this process down as its holder.
+/// Takes the folder's lock and records this process's id in the lock file.
 fn lock(dir: &Path) -> Result<Lock, EngineError> {
     use io::ErrorKind::{PermissionDenied, ReadOnlyFilesystem};
     let path = dir.join(LOCK);
     let mut options = OpenOptions::new();
     let options = options.read(true).write(true).create(true).truncate(false);
-    // With read permission only, as for inspection, the lock has no process id in it. A node then fails at its log.
+    // A read-only folder can still be locked for inspection, without recording the process id. A
+    // node would fail later, when it opens its log.
     let opened = options.open(&path).or_else(|error| match error.kind() {
         PermissionDenied | ReadOnlyFilesystem => File::open(&path).map_err(|_| error),
         _ => Err(error),
@@ -313,15 +323,15 @@ fn lock(dir: &Path) -> Result<Lock, EngineError> {
         Err(errno) => return Err(EngineError::file("lock", &path)(io::Error::from(errno))),
     }
     let name = format!("{}\n", std::process::id());
-    // Optional as well: a disk that is full or read-only has no room for it. It overwrites the old one, whose space
-    // exists.
+    // Recording the id is best effort, because the disk may be full or read-only. The old id is
+    // overwritten in place, which needs no new space.
     let _ = file
         .write_all(name.as_bytes())
         .and_then(|()| file.set_len(name.len() as u64));
     Ok(Lock(file))
 }
 
-/// The number in the line of a description that begins so.
+/// Parses the rest of the first line of a description that begins with `start`.
 fn noted<T: std::str::FromStr>(text: &str, start: &str) -> Option<T> {
     text.lines()
         .find_map(|line| line.strip_prefix(start))?
@@ -382,14 +392,15 @@ fn read_description(path: &Path) -> Result<String, EngineError> {
     String::from_utf8(bytes).map_err(|_| malformed())
 }
 
-/// For fuzzing: reads any text as a description, also behind the right version and checksum.
+/// Parses arbitrary text as a description, both as it is and with a valid version line and checksum
+/// added. This is for fuzzing.
 #[doc(hidden)]
 pub fn check_description(text: &str) {
     let (path, sealed) = (Path::new(""), guarded(format!("{VERSION_LINE}1\n{text}")));
     let _ = [text, &sealed].map(|text| undescribe(path, path, text));
 }
 
-/// Checks the version first, then the checksum, then the content.
+/// Parses a description. Checks the version first, then the checksum, then the content.
 fn undescribe(dir: &Path, path: &Path, text: &str) -> Result<(NodeId, Layout), EngineError> {
     let malformed = || EngineError::FolderMalformed {
         path: path.to_owned(),

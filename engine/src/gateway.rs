@@ -1,15 +1,16 @@
-//! The gateway for TigerBeetle clients: one thread that speaks TigerBeetle's protocol with clients and Quorate's with the
-//! cores.
+//! The gateway: a thread that accepts TigerBeetle's protocol from clients and forwards their
+//! requests to the cores.
 //!
 //! ```text
 //!   clients --> client_connections --> coordinator --> upstreams --> cores, of this node and of others
 //!                 serve runs them; route splits and joins; limits has all limits
 //! ```
 //!
-//! - To the cores it is a client like any other.
-//! - It has no state that must survive: sessions belong to the groups ([`shard::sessions`]), so a client may use any
-//!   node's gateway, and nothing is lost when one ends.
-//! - The protocol has no authentication: addresses beyond the loopback need an option.
+//! - To the cores, the gateway is an ordinary client.
+//! - The gateway has no durable state. The groups store the sessions ([`shard::sessions`]), so a
+//!   client may use any node's gateway, and nothing is lost when a gateway stops.
+//! - TigerBeetle's protocol has no authentication, so listening beyond the loopback needs an
+//!   explicit option.
 
 pub mod client_connections;
 pub mod coordinator;
@@ -44,7 +45,8 @@ use crate::error::EngineError;
 use crate::gateway::counters::Counters;
 use crate::region::abroad::Abroad;
 
-/// The ledger with the sessions of its clients, as one group's machine: the same on every node, gateway or no gateway.
+/// Wraps a ledger in client sessions, which make retried requests execute exactly once. Every node
+/// must use the result as the group's state machine, whether or not it runs a gateway.
 #[must_use]
 pub fn with_sessions(
     group: raft::ids::GroupId,
@@ -53,10 +55,10 @@ pub fn with_sessions(
     Sessions::new(ledger, once::LEDGER_ONCE, group.0 == 0)
 }
 
-/// Where the gateway is, and what it may do.
+/// The options of the gateway.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Deserialize)]
 pub struct GatewayOptions {
-    /// Where it listens.
+    /// The address on which the gateway listens.
     pub address: SocketAddr,
     /// Allows addresses beyond the loopback. Anybody who can connect can then move money.
     #[serde(default)]
@@ -77,16 +79,17 @@ impl GatewayOptions {
     }
 }
 
-/// How the ways of a gateway are secured.
+/// The TLS configuration of a gateway's connections.
 #[derive(Clone, Debug)]
 pub(crate) struct GatewaySecurity {
-    /// From clients.
+    /// The configuration for connections from clients.
     pub(crate) clients: Reception,
-    /// How it connects to the cores of other nodes; without TLS to those that do not support it, where that is allowed.
+    /// The configuration for connections to the cores of other nodes. It may allow plain TCP to
+    /// nodes that do not support TLS.
     pub(crate) cores: Reception,
 }
 
-/// A gateway that is open. Dropping it closes it and waits for its thread.
+/// A running gateway. Dropping it stops the gateway and joins its thread.
 #[derive(Debug)]
 pub struct Gateway {
     flag: Arc<AtomicBool>,
@@ -97,10 +100,11 @@ pub struct Gateway {
 }
 
 impl Gateway {
-    /// Opens the gateway. If it ends by itself, which it never should, the node is stopped.
+    /// Starts the gateway. If its thread ever ends unexpectedly, `stopper` stops the node.
     ///
     /// # Errors
-    /// `DoorElsewhere` for an address beyond the loopback without the option that allows it, `Door`.
+    /// Returns `DoorElsewhere` for an address beyond the loopback without the option that allows
+    /// it, and `Door` if the gateway cannot listen or start.
     pub fn open(
         options: &GatewayOptions,
         layout: &Layout,
@@ -123,8 +127,8 @@ impl Gateway {
         )
     }
 
-    /// The same among nodes that are known by name and may move, with connections that are secured, or in one of several regions. Whether it may be at its
-    /// address was checked.
+    /// Starts the gateway like `open`, optionally with TLS, other regions, and lookups of host
+    /// names. The caller has already checked that the gateway may listen at its address.
     pub(crate) fn open_among(
         (options, security, abroad): (&GatewayOptions, Option<GatewaySecurity>, Option<Abroad>),
         (layout, lookup): (&Layout, Option<Lookup>),
@@ -146,7 +150,8 @@ impl Gateway {
         let place = place.expect("a folder's node is in its layout");
         for channel in channels {
             let waker = Arc::clone(&waker);
-            // An error means that the counter in the kernel is full: then the gateway wakes in any case.
+            // An error means that the counter in the kernel is full: then the gateway wakes in any
+            // case.
             channel.wakes_gateway(Wake::new(Arc::new(move || drop(waker.wake()))));
         }
         let listener = mio::net::TcpListener::from_std(listener);
@@ -181,22 +186,22 @@ impl Gateway {
         })
     }
 
-    /// Where it listens.
+    /// Returns the address on which the gateway listens.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// What it has done.
+    /// Returns the gateway's counters.
     #[must_use]
     pub fn counters(&self) -> &Counters {
         &self.counters
     }
 
-    /// Closes it.
+    /// Stops the gateway and joins its thread.
     ///
     /// # Errors
-    /// `Door`, if it had already ended with an error.
+    /// Returns `Door` if the thread had already ended with an error.
     pub fn close(mut self) -> Result<(), EngineError> {
         let address = self.address;
         self.end()

@@ -1,10 +1,10 @@
-//! Adaptive busy-polling: decides whether an idle thread polls once more or sleeps.
+//! Adaptive busy-polling, which decides whether an idle thread polls once more or sleeps.
 //!
-//! - A thread polls for a limited time after the last event, and never without events: an idle node costs nothing.
-//! - Only where it pays: if recent events came later than that, the thread sleeps at once, and leaves the processor to
-//!   others.
-//! - The thread yields before each further poll. If another thread then runs for long, it needs the processor more, and
-//!   this one sleeps.
+//! - A thread polls only for a limited time after the last event, so an idle node uses no CPU.
+//! - If most recent events arrived later than that, polling would be wasted, and the thread sleeps
+//!   at once.
+//! - The thread yields before each poll. If another thread then runs for long, the CPU is
+//!   contended, and the polling thread goes to sleep.
 
 use std::thread;
 
@@ -15,28 +15,29 @@ use crate::clock::SystemClock;
 /// If a yield takes longer than this, another thread used the processor.
 const CROWDED_NS: u64 = 50_000;
 
-/// The whole, for shares.
+/// The fixed-point representation of 100 %.
 const ALL: u32 = 1 << 10;
 
 /// A thread busy-polls while at least this share of its waits for events is short.
 const ENOUGH: u32 = ALL * 2 / 3;
 
-/// Each wait counts for this part of the share, the ones before it for the rest.
+/// The smoothing factor of the moving average: each new wait has the weight `1 / WEIGHT`.
 const WEIGHT: u32 = 8;
 
-/// How long one thread polls before it sleeps. One per core and gateway.
+/// The busy-polling state of one thread. Each core and the gateway have their own.
 #[derive(Debug)]
 pub(crate) struct BusyPoll {
     most: u64,
     until: Time,
-    /// The last news.
+    /// The time of the last event.
     last: Time,
-    /// The share of waits that were no longer than `most`; recent ones count more.
+    /// The exponential moving average of the share of waits that took at most `most` nanoseconds.
     short: u32,
 }
 
 impl BusyPoll {
-    /// Busy-polls for at most `most` nanoseconds after the last event; 0: never.
+    /// Creates a state that polls for at most `most` nanoseconds after each event. 0 disables
+    /// polling.
     pub(crate) fn new(most: u64) -> Self {
         Self {
             most,
@@ -61,7 +62,8 @@ impl BusyPoll {
         };
     }
 
-    /// Yields to other threads between two turns of a busy thread, because they may produce what it waits for.
+    /// Yields to other threads between two turns of a busy thread, because they may produce what it
+    /// waits for.
     pub(crate) fn give_way() {
         thread::yield_now();
     }
@@ -112,7 +114,8 @@ mod tests {
 
     #[test]
     fn after_news_it_looks_again_until_its_time_is_over() {
-        // On a busy machine other threads may run first; in the end the thread polls again.
+        // On a busy machine another thread may run during the yield, so repeat until one attempt
+        // polls.
         let mut busy_poll = BusyPoll::new(HOUR);
         let looks = std::iter::repeat_with(|| {
             busy_poll.stirred(SystemClock.now());

@@ -1,10 +1,11 @@
 //! Detects that a pinned core shares its CPU with other busy threads, and then unpins it.
 //!
-//! - Nodes in other containers may pin a core to the same processor, and are invisible here. But the kernel counts how
-//!   long a thread was ready to run and waited.
-//! - Checked once a second while there is work. Two busy cores on one processor wait half of the time each; occasional
-//!   other work causes short waits only.
-//! - An unpinned core stays unpinned: the scheduler places it. A core whose processor an operator named stays pinned.
+//! - Nodes in other containers may pin a core to the same processor, and are invisible here. But
+//!   the kernel counts how long a thread was ready to run and waited.
+//! - Checked once a second while there is work. Two busy cores on one processor wait half of the
+//!   time each; occasional other work causes short waits only.
+//! - An unpinned core stays unpinned: the scheduler places it. A core whose processor an operator
+//!   named stays pinned.
 #![expect(unsafe_code, reason = "the processors of a thread have no safe call")]
 
 use std::fs::File;
@@ -13,16 +14,16 @@ use std::os::unix::fs::FileExt;
 
 use raft::ids::Time;
 
-/// How often it is looked at, in nanoseconds.
+/// The interval between checks, in nanoseconds.
 const LOOK_NS: u64 = 1_000_000_000;
 /// A check later than this followed an idle period and is ignored.
 const REST_NS: u64 = 2 * LOOK_NS;
-/// The share of time spent waiting for the CPU that is too much.
+/// The CPU is contended if the thread waited for it for more than `1 / WAITED_PART` of the time.
 const WAITED_PART: u64 = 3;
-/// After this many such checks in succession the core is unpinned.
+/// The number of consecutive checks that must find contention before the core is unpinned.
 const LOOKS: u32 = 3;
 
-/// One per core.
+/// The contention detector of one core.
 #[derive(Debug)]
 pub(crate) struct Contention {
     pinned: Option<Pinned>,
@@ -31,7 +32,7 @@ pub(crate) struct Contention {
 struct Pinned {
     /// The CPUs that the thread was allowed to use before it was pinned.
     before: libc::cpu_set_t,
-    /// The kernel's statistics of the thread.
+    /// The thread's `schedstat` file in `/proc`.
     told: File,
     looked_at: Time,
     waited_ns: u64,
@@ -47,11 +48,12 @@ impl std::fmt::Debug for Pinned {
 }
 
 impl Contention {
-    /// For the calling thread, before it is pinned. `may_leave`: it may be unpinned again.
+    /// Creates the detector for the calling thread, which must not be pinned yet. If `may_leave` is
+    /// false, the detector does nothing.
     pub(crate) fn before_pinning(may_leave: bool) -> Self {
         let pinned = || {
-            // SAFETY: a set of bits, for which zeros are valid; the kernel writes at most the given number of bytes.
-            // Thread 0 is the calling one.
+            // SAFETY: a set of bits, for which zeros are valid; the kernel writes at most the given
+            // number of bytes. Thread 0 is the calling one.
             let before = unsafe {
                 let mut before: libc::cpu_set_t = zeroed();
                 let bytes = size_of::<libc::cpu_set_t>();
@@ -70,7 +72,8 @@ impl Contention {
         }
     }
 
-    /// Call it while there is work: now and then it checks whether other threads keep the CPU busy.
+    /// Checks at most once per second whether other threads keep the CPU busy, and unpins the
+    /// thread if they do. Call this while the core has work.
     pub(crate) fn look(&mut self, now: Time) {
         let Some(pinned) = &mut self.pinned else {
             return;
@@ -81,7 +84,8 @@ impl Contention {
         if !pinned.is_crowded(now) {
             return;
         }
-        // SAFETY: as above; the kernel reads the given number of bytes.
+        // SAFETY: thread 0 is the calling thread, and the kernel reads only the given number of
+        // bytes from a valid CPU set.
         let _ = unsafe {
             libc::sched_setaffinity(0, size_of::<libc::cpu_set_t>(), &raw const pinned.before)
         };
@@ -111,7 +115,8 @@ impl Pinned {
     }
 }
 
-/// How long the thread waited for a processor in its life: the second of three numbers.
+/// Parses a `schedstat` line. Its second number is the total time in nanoseconds that the thread
+/// has waited for a CPU.
 fn waited(told: &[u8]) -> Option<u64> {
     let told = std::str::from_utf8(told).ok()?;
     told.split_whitespace().nth(1)?.parse().ok()

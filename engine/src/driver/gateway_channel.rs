@@ -1,10 +1,12 @@
 //! An in-process channel between the gateway and a core of the same node.
 //!
-//! - The core sees one client's connection that opens once and never closes, and requests of a client.
-//! - Bytes are shared, never copied. Their checksum comes with them, so the log still detects corruption on the way.
-//! - Each direction keeps its order. A side marks itself asleep and checks its queue under one lock, so no wake-up is
-//!   lost.
-//! - The gateway limits it to the unanswered requests that an upstream may have.
+//! - To the core, the channel looks like a client connection that opens once and never closes.
+//! - Request bodies are shared, never copied. Their checksums travel with them, so the log still
+//!   detects corruption in memory.
+//! - Each direction preserves order. A receiver checks its queue and marks itself asleep under one
+//!   lock, so no wake-up is lost.
+//! - The queues need no limit of their own, because the gateway bounds its unanswered requests per
+//!   core.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -16,15 +18,17 @@ use raft::ids::Time;
 
 use crate::driver::wake::Wake;
 
-/// The connection's id at its core. Sockets' ids count up from 1 and never come here.
+/// The connection id under which the core sees the channel. Socket ids count up from 1 and never
+/// reach this value.
 pub(crate) const CONNECTION: ConnectionId = ConnectionId(u64::MAX);
 
-/// Bytes of questions that one look takes.
+/// The number of request bytes after which one poll stops taking requests from the channel.
 const LOOK_BYTES: usize = 8 << 20;
-/// Questions that one look takes.
+/// The maximum number of requests that one poll takes from the channel.
 const LOOK_QUESTIONS: usize = 1024;
 
-/// Both directions between one core and the gateway. One per core of a node with a gateway; cloning clones the handle.
+/// Both directions between one core and the gateway. One per core of a node with a gateway; cloning
+/// clones the handle.
 #[derive(Clone, Debug, Default)]
 pub struct GatewayChannel(Arc<Ends>);
 
@@ -35,7 +39,7 @@ struct Ends {
 }
 
 struct Direction<T> {
-    /// Something waits; read without the lock.
+    /// True if the queue is not empty. The receiver reads this flag without taking the lock.
     has_news: AtomicBool,
     inner: Mutex<Inner<T>>,
     wake: OnceLock<Wake>,
@@ -99,7 +103,8 @@ impl<T> Direction<T> {
             .store(!inner.waiting.is_empty(), Ordering::Release);
     }
 
-    /// Whether the queue is empty; if so, the next sender wakes this side.
+    /// Returns true if the queue is empty. In that case the receiver is marked asleep, and the next
+    /// sender wakes it.
     fn may_sleep(&self) -> bool {
         let mut inner = self.lock();
         inner.is_asleep = inner.waiting.is_empty();
@@ -109,23 +114,23 @@ impl<T> Direction<T> {
 
 /// The gateway's end.
 impl GatewayChannel {
-    /// What wakes the gateway when there are answers.
+    /// Registers the handle that wakes the gateway when answers arrive.
     pub(crate) fn wakes_gateway(&self, wake: Wake) {
         // Each gateway has channels of its own, so this is set once.
         let _ = self.0.answers.wake.set(wake);
     }
 
-    /// Hands questions to the core.
+    /// Queues requests for the core.
     pub(crate) fn ask(&self, questions: impl Iterator<Item = Frame>) {
         self.0.questions.put(questions);
     }
 
-    /// Takes the answers that are there.
+    /// Passes all queued answers to `to`.
     pub(crate) fn hear(&self, to: impl FnMut(Outgoing)) {
         self.0.answers.take(|_| true, to);
     }
 
-    /// May the gateway sleep? It is woken then.
+    /// Returns true if no answer is queued. The next answer then wakes the gateway.
     pub(crate) fn gateway_may_sleep(&self) -> bool {
         self.0.answers.may_sleep()
     }
@@ -136,14 +141,15 @@ impl GatewayChannel {
 pub(crate) struct CoreEnd {
     channel: GatewayChannel,
     is_open: bool,
-    /// Answers that leave at the next flush.
+    /// The answers to hand to the gateway at the next flush.
     answers: Vec<Outgoing>,
-    /// Tokens of answers that left, and when.
+    /// The tokens of flushed answers with their flush times, which the next poll reports as
+    /// `Event::Sent`.
     left: Vec<(u64, Time)>,
 }
 
 impl CoreEnd {
-    /// The core's side; `wake` wakes the core.
+    /// Creates the core's end of a channel. `wake` is used to wake the core when requests arrive.
     pub(crate) fn of(channel: GatewayChannel, wake: Wake) -> Self {
         let _ = channel.0.questions.wake.set(wake);
         Self {
@@ -154,7 +160,8 @@ impl CoreEnd {
         }
     }
 
-    /// The received messages, as events of the connection, up to a limit.
+    /// Appends a bounded number of queued requests to `events`, as events of the channel's
+    /// connection.
     pub(crate) fn poll(&mut self, events: &mut Vec<Event>) {
         if !self.is_open {
             self.is_open = true;
@@ -178,7 +185,7 @@ impl CoreEnd {
         self.answers.push(frame);
     }
 
-    /// Hands the answers over.
+    /// Hands the queued answers to the gateway.
     pub(crate) fn flush(&mut self, now: impl FnOnce() -> Time) {
         if self.answers.is_empty() {
             return;
@@ -190,7 +197,7 @@ impl CoreEnd {
         self.channel.0.answers.put(self.answers.drain(..));
     }
 
-    /// May the core sleep? It is woken then.
+    /// Returns true if no request is queued. The next request then wakes the core.
     pub(crate) fn may_sleep(&self) -> bool {
         self.channel.0.questions.may_sleep()
     }

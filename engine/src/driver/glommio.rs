@@ -1,4 +1,5 @@
-//! The io_uring driver: one pinned glommio executor per core, whose task runs the shard; rings wake it.
+//! The io_uring driver: one pinned glommio executor per core, whose task runs the shard; rings wake
+//! it.
 //!
 //! ```text
 //!   shard's task:  turn, turn, ..  nothing left --> poll the sockets --> timed wait
@@ -6,10 +7,11 @@
 //!   executor sleeps on its ring <-- wake fd <-- sockets ready, log's writes done, stop; notify; timer
 //! ```
 //!
-//! - The executor sleeps in one system call for everything: all other events write to the core's wake fd.
+//! - The executor sleeps in one system call for everything: all other events write to the core's
+//!   wake fd.
 //! - A running core polls its I/O interfaces itself, without interruptions.
-//! - No wake-up is lost: the notification is cleared before a turn polls its I/O, never after, and an fd poll reports what
-//!   was ready before it was armed.
+//! - No wake-up is lost: the notification is cleared before a turn polls its I/O, never after, and
+//!   an fd poll reports what was ready before it was armed.
 //! - When `run` returns every task has ended and every descriptor is closed.
 
 mod fd_poll;
@@ -44,18 +46,20 @@ use crate::driver::wake::Wake;
 use crate::driver::{Build, CoreConfig, CoreIo, Course, NextTurn, Turn, stopped};
 use crate::error::EngineError;
 
-/// Locked memory that glommio requires before it makes its rings.
+/// The bytes of lockable memory that glommio requires to create its rings.
 const LOCKED_BYTES_MIN: u64 = 512 << 10;
-/// Entries of each of the executor's rings: the wake fd and timers. This many completions in one round would make the
-/// executor interrupt itself, with the danger described at `PREEMPT_AFTER`.
+/// The size of each of the executor's rings, which serve only the wake fd and timers. A full ring
+/// of completions would make the executor preempt its task, which triggers the bug described at
+/// `PREEMPT_AFTER`.
 const RING_ENTRIES: usize = 256;
-/// The executor's timer that interrupts ready tasks: never. glommio 0.9 may sleep although tasks are ready, if an
-/// interruption comes after it has polled its rings and before the first task has run; with a short timer and a busy host
-/// that happens within seconds. Long-running tasks use `YieldGuard`.
+/// The executor's preemption interval, which is so long that preemption is effectively off. glommio
+/// 0.9 may sleep although tasks are ready, if a preemption arrives after it has polled its rings
+/// and before the first task has run. With a short interval on a busy host, that happens within
+/// seconds. Long-running tasks use `YieldGuard` to yield voluntarily.
 const PREEMPT_AFTER: Duration = Duration::from_secs(24 * 3600);
 /// A shard that always has work lets the executor poll its rings after this many nanoseconds.
 const LOOK_AFTER: u64 = 500_000;
-/// Wake-ups read in one call.
+/// The maximum number of wake-up bytes that one read takes from the wake fd.
 const WAKES_MAX: usize = 256;
 
 /// Runs a core until `stop` is set and it is woken.
@@ -105,20 +109,22 @@ pub(crate) fn run<B: Build>(
     })
 }
 
-/// All that ends a core's sleep.
+/// The state that a core needs to sleep until a notification, a socket or a timer wakes it.
 struct Sleep {
     notify: Rc<Notify>,
     yield_guard: Rc<YieldGuard>,
     rest: TimedWait,
     busy_poll: BusyPoll,
     contention: Contention,
-    // Dropped before the sockets it watches.
+    // This field is declared before `sockets`, so that it is dropped before the descriptor that it
+    // polls.
     fd_poll: FdPoll,
     sockets: Sockets,
 }
 
 impl Sleep {
-    /// Returns when notified, when a socket is ready, or at `until`; true if it slept.
+    /// Sleeps until a notification arrives, a socket is ready, or the time `until`. Returns false
+    /// without sleeping if the sockets already have work.
     async fn until(&mut self, until: Option<Time>) -> io::Result<bool> {
         let Some(due) = self.sockets.rest() else {
             return Ok(false);
@@ -197,7 +203,7 @@ fn executor(config: &CoreConfig) -> Result<LocalExecutor, EngineError> {
     let placement = cpu.map_or(Placement::Unbound, Placement::Fixed);
     let builder = LocalExecutorBuilder::new(placement)
         .name("quorate")
-        // No disk is read through glommio: it gets the least it accepts.
+        // glommio does no disk I/O here, so it gets the smallest possible I/O buffer.
         .io_memory(0)
         .ring_depth(RING_ENTRIES)
         .preempt_timer(PREEMPT_AFTER);
@@ -220,8 +226,8 @@ fn executor(config: &CoreConfig) -> Result<LocalExecutor, EngineError> {
     })
 }
 
-/// Raises the soft limit of locked memory to the hard one, so that the log's buffers may be registered as well, and the hard one
-/// where rings need that and the process may.
+/// Raises the soft limit of locked memory to the hard limit, so that the log can register its
+/// buffers. Also tries to raise the hard limit if it is too low for glommio's rings.
 fn ensure_locked_memory(core: u16) -> Result<(), EngineError> {
     let limit = getrlimit(Resource::Memlock);
     let enough = |limit: Option<u64>| limit.is_none_or(|bytes| bytes >= LOCKED_BYTES_MIN);

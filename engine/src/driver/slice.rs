@@ -1,10 +1,10 @@
-//! Sets a scheduler slice longer than that of the kernel's workers, so that they can preempt our threads.
+//! Requests a long scheduler slice, so that kernel workers can preempt the node's threads.
 //!
-//! - A kernel worker completes a durable write on the processor that takes the disk's interrupts, and wakes its client
-//!   there. Neither interrupts a thread in the middle of its slice, but waits for the next tick, 1 to 10 ms later, unless
-//!   its own slice is shorter (EEVDF, Linux 6.12). So our threads request longer slices: their share of the processor
-//!   stays the same.
-//! - Optional: kernels before 6.12 ignore it, and a refusal changes nothing.
+//! - A kernel worker completes a durable write on the CPU that handles the disk's interrupts. Under
+//!   the EEVDF scheduler (Linux 6.12), a woken thread preempts the running one only if its own
+//!   slice is shorter. Otherwise it waits for the next tick, 1 to 10 ms later. A longer slice for
+//!   the node's threads avoids this delay and does not change their share of the CPU.
+//! - The request is best effort: kernels before 6.12 ignore it, and a refusal changes nothing.
 #![expect(unsafe_code, reason = "attributes of a thread have no safe call")]
 
 use std::mem::{size_of, zeroed};
@@ -18,15 +18,15 @@ pub(crate) fn ask() {
         && now.sched_policy == libc::SCHED_OTHER.cast_unsigned()
     {
         now.sched_runtime = SLICE_NS;
-        // SAFETY: thread 0 is the calling one; the kernel reads as many bytes as the size field says, all of them
-        // initialised.
+        // SAFETY: thread 0 is the calling one; the kernel reads as many bytes as the size field
+        // says, all of them initialised.
         let _ = unsafe { libc::syscall(libc::SYS_sched_setattr, 0, &raw const now, 0) };
     }
 }
 
-/// How the calling thread is scheduled.
+/// Returns the scheduling attributes of the calling thread.
 fn attributes() -> Option<libc::sched_attr> {
-    // SAFETY: a structure of integers, for which zeros are values.
+    // SAFETY: the struct contains only integers, for which zero is a valid value.
     let mut found: libc::sched_attr = unsafe { zeroed() };
     let bytes = size_of::<libc::sched_attr>();
     // SAFETY: thread 0 is the calling one; the kernel writes at most the given number of bytes.

@@ -1,7 +1,7 @@
-//! The network of one core: its sockets, and its channel to the gateway if the node has one; shared by the shard and the
-//! driver.
+//! The network of one core: its sockets and, if the node has a gateway, the channel to it.
 //!
-//! - One thread, one borrow at a time: neither calls the other.
+//! The shard and the driver share this state through a `RefCell`. Borrows never overlap, because
+//! both run on one thread and neither holds a borrow while the other runs.
 
 use std::cell::RefCell;
 use std::io;
@@ -34,7 +34,7 @@ pub(super) struct Sockets {
 }
 
 impl Sockets {
-    /// Takes over the listener; the core config has the peers to dial.
+    /// Creates the transport from a bound listener. `config` lists the peers to dial.
     pub(super) fn open(
         listener: TcpListener,
         config: &CoreConfig,
@@ -61,25 +61,26 @@ impl Sockets {
         })
     }
 
-    /// From here on questions come through the channel as well; `wake` ends a sleep.
+    /// Attaches the channel from the gateway, if there is one. A request on the channel calls
+    /// `wake`.
     pub(super) fn open_channel(&mut self, config: &CoreConfig, wake: &Wake) {
         let core_end = |channel: &GatewayChannel| CoreEnd::of(channel.clone(), wake.clone());
         let core_end = config.hatch.as_ref().map(core_end);
         self.core_end = core_end.map(|core_end| Rc::new(RefCell::new(core_end)));
     }
 
-    /// True when the channel has nothing for a core that goes to sleep.
+    /// Returns true if no request from the gateway is queued. The next request then wakes the core.
     fn may_sleep(&self) -> bool {
         let core_end = self.core_end.as_ref();
         core_end.is_none_or(|core_end| core_end.borrow().may_sleep())
     }
 
-    /// Ends a wait from any thread.
+    /// Returns a handle that interrupts `wait` from any thread.
     pub(super) fn waker(&self) -> Arc<Waker> {
         self.tcp.borrow().waker()
     }
 
-    /// Sleeps until there is news, or so long.
+    /// Sleeps until an event arrives or the timeout passes.
     pub(super) fn wait(&self, timeout: Option<Duration>) -> io::Result<()> {
         let timeout = if self.may_sleep() {
             timeout
@@ -89,13 +90,14 @@ impl Sockets {
         self.tcp.borrow_mut().wait(timeout)
     }
 
-    /// The latest time of the next poll if the descriptor reports nothing; `None`: at once.
+    /// Returns the time by which the sockets must be polled again even without an event, or `None`
+    /// if they must be polled at once.
     pub(super) fn rest(&self) -> Option<Time> {
         let due = self.tcp.borrow_mut().rest().map(Time)?;
         self.may_sleep().then_some(due)
     }
 
-    /// Sends a goodbye to all, as far as the kernel takes it at once.
+    /// Sends a goodbye frame on every connection, as far as that is possible without blocking.
     pub(super) fn shut_down(&self) {
         let mut tcp = self.tcp.borrow_mut();
         tcp.shut_down();
@@ -103,7 +105,7 @@ impl Sockets {
     }
 }
 
-/// Readable when there is news.
+/// The descriptor is readable when a socket has an event.
 impl AsRawFd for Sockets {
     fn as_raw_fd(&self) -> RawFd {
         self.tcp.borrow().as_raw_fd()

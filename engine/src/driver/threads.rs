@@ -1,8 +1,9 @@
-//! The portable driver: one plain thread per core, which sleeps in epoll until a socket, the disk or a timer wakes it.
+//! The portable driver: one plain thread per core, which sleeps in epoll until a socket, the disk
+//! or a timer wakes it.
 //!
 //! - For machines where io_uring is forbidden or missing.
-//! - No wake-up is lost: the waker is a counter in the kernel, and it does not sleep while the transport has events that a
-//!   turn itself caused.
+//! - No wake-up is lost: the waker is a counter in the kernel, and it does not sleep while the
+//!   transport has events that a turn itself caused.
 
 use std::net::TcpListener;
 use std::sync::Arc;
@@ -17,7 +18,7 @@ use crate::driver::wake::Wake;
 use crate::driver::{Build, CoreConfig, CoreIo, Course, NextTurn, Turn, stopped};
 use crate::error::EngineError;
 
-/// Runs a core until `stop` is set and its wake pulled.
+/// Runs a core until `stop` is set and the core is woken.
 pub(crate) fn run<B: Build>(
     config: CoreConfig,
     listener: TcpListener,

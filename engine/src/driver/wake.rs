@@ -18,15 +18,16 @@ pub struct Wake {
 }
 
 impl Wake {
-    /// A core that is woken by a function.
+    /// Creates a handle that wakes the core by calling `pull`.
     pub fn new(pull: Arc<dyn Fn() + Send + Sync>) -> Self {
         Self { pull, socket: None }
     }
 
-    /// A core that sleeps on the other end of a socket pair, which is returned, non-blocking.
+    /// Creates a handle that wakes the core through a socket pair. Also returns the non-blocking
+    /// end on which the core sleeps.
     ///
     /// # Errors
-    /// When the process has no descriptors left.
+    /// Fails if the process has no file descriptors left.
     pub(crate) fn pair() -> io::Result<(Self, OwnedFd)> {
         let (ours, theirs) = UnixStream::pair()?;
         ours.set_nonblocking(true)?;
@@ -34,7 +35,8 @@ impl Wake {
         let socket = Arc::new(OwnedFd::from(ours));
         let end = Arc::clone(&socket);
         let pull = Arc::new(move || {
-            // A full socket holds bytes that its reader will wake for; a closed one has no reader to wake.
+            // Errors are harmless: a full socket already wakes its reader, and a closed one has no
+            // reader.
             let _ = send(&*end, &[1], SendFlags::DONTWAIT | SendFlags::NOSIGNAL);
         });
         Ok((
@@ -46,22 +48,23 @@ impl Wake {
         ))
     }
 
-    /// Wakes the core: a turn follows that began after this call.
+    /// Wakes the core. At least one turn begins after this call.
     pub fn wake(&self) {
         (self.pull)();
     }
 
-    /// The same as a function, for devices that complete on threads.
+    /// Returns a function that wakes the core, for devices that complete their I/O on other
+    /// threads.
     #[must_use]
     pub fn function(&self) -> Arc<dyn Fn() + Send + Sync> {
         Arc::clone(&self.pull)
     }
 
-    /// The same as a socket: each byte sent on it wakes the core. For a ring that completes in the kernel;
-    /// `None` under drivers that sleep on something else.
+    /// Returns a socket that wakes the core whenever a byte is sent on it, for an io_uring that
+    /// completes I/O in the kernel. Returns `None` if the driver does not sleep on a socket.
     ///
     /// # Errors
-    /// When the process has no descriptors left.
+    /// Fails if the process has no file descriptors left.
     pub fn socket(&self) -> io::Result<Option<OwnedFd>> {
         self.socket
             .as_ref()

@@ -1,10 +1,11 @@
-//! Client connections of the gateway: bytes in and out, each within the limits of one client.
+//! The gateway's client connections, with their reading, writing and per-client limits.
 //!
-//! - A client that sends an invalid message, stalls in the middle of one, or does not read, loses its connection; others
-//!   are not affected.
-//! - The number of connections is limited. Beyond the limit, the oldest connection without a valid message is closed for
-//!   the new one. If there is none, the origin with the most connections loses its longest idle one, unless the new one
-//!   comes from there: then the new one is closed.
+//! - A client loses its connection if it sends an invalid message, stalls in the middle of one, or
+//!   does not read its replies. Other clients are not affected.
+//! - The number of connections is limited. At the limit, a new connection replaces the oldest one
+//!   that has not sent a valid message yet. If there is none, the origin (source address) with the
+//!   most connections loses its longest idle one. If the new connection comes from that origin, the
+//!   new one is closed.
 
 mod refused;
 
@@ -40,27 +41,28 @@ struct ClientConnection {
     reader: Reader,
     unsent: Unsent,
     opened_at: Time,
-    /// When something last came.
+    /// The time at which bytes were last received.
     heard_at: Time,
-    /// When the message that is in progress began.
+    /// The time at which the partially received message began, if there is one.
     half_since: Option<Time>,
-    /// Since when the client takes nothing.
+    /// The time since which the socket has accepted no output, if it is blocked.
     stalled_since: Option<Time>,
     proven: bool,
     /// The kernel may have more to read.
     readable: bool,
 }
 
-/// All of them.
+/// The table of a gateway's client connections.
 #[derive(Debug)]
 pub struct ClientConnections {
     places: Vec<Option<ClientConnection>>,
     turn: u64,
     base: usize,
-    /// Memory of long requests, used again when their entries are.
+    /// The pool of receive buffers for large requests. A buffer is reused once its log entry has
+    /// been released.
     pool: Pool,
     counters: Arc<Counters>,
-    /// How connections are secured; not at all without it.
+    /// The TLS configuration for new connections, or `None` for plain TCP.
     reception: Option<Reception>,
     /// Connections that may be read without another event from the kernel.
     pub ready: VecDeque<ClientConnectionId>,
@@ -69,7 +71,7 @@ pub struct ClientConnections {
 }
 
 impl ClientConnections {
-    /// No connections; their tokens begin at `base`.
+    /// Creates an empty table whose poll tokens begin at `base`.
     #[must_use]
     pub fn new(base: usize, counters: Arc<Counters>) -> Self {
         Self {
@@ -84,28 +86,29 @@ impl ClientConnections {
         }
     }
 
-    /// Secures connections from here on.
+    /// Sets the TLS configuration for connections that are accepted later.
     pub(crate) fn secure(&mut self, reception: Reception) {
         self.reception = Some(reception);
     }
 
-    /// Whether there are no connections.
+    /// Returns true if there are no connections.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.places.iter().all(Option::is_none)
     }
 
-    /// The connection with this token.
+    /// Returns the connection that is registered under this poll token.
     #[must_use]
     pub fn by_token(&self, token: Token) -> Option<ClientConnectionId> {
         let place = token.0.checked_sub(self.base)?;
         Some(self.places.get(place)?.as_ref()?.id)
     }
 
-    /// A new connection from this address.
+    /// Adds an accepted connection from `address`. If the table is full, either another connection
+    /// or the new one is closed.
     ///
     /// # Errors
-    /// When the kernel refuses to watch it.
+    /// Fails if the socket cannot be configured or registered for polling.
     pub fn accept(
         &mut self,
         mut stream: TcpStream,
@@ -151,8 +154,9 @@ impl ClientConnections {
         Ok(())
     }
 
-    /// The place of the oldest connection without a valid message, or else of the longest idle one from the origin with
-    /// the most.
+    /// Closes a connection to free a slot, and returns the slot's index. Chooses the oldest
+    /// connection without a valid message, or else the longest idle one of the origin with the most
+    /// connections.
     fn crowd_out(&mut self, newcomer: Origin) -> Option<usize> {
         let strangers = self
             .places
@@ -211,7 +215,7 @@ impl ClientConnections {
         self.counters.connections.set(here as u64);
     }
 
-    /// The kernel reports the connection as readable or writable.
+    /// Handles the kernel's report that the connection is readable or writable.
     pub fn woken(&mut self, id: ClientConnectionId, readable: bool, writable: bool, now: Time) {
         if readable && let Some(connection) = self.get(id) {
             connection.readable = true;
@@ -224,7 +228,8 @@ impl ClientConnections {
         }
     }
 
-    /// Reads a connection's share of one turn; whole messages go to `take`, until it refuses more.
+    /// Reads from a connection, up to its quota for one turn, and appends the complete messages to
+    /// `frames`.
     pub fn read(&mut self, id: ClientConnectionId, now: Time, frames: &mut Vec<Frame>) {
         let Some(connection) = self.get(id) else {
             return;
@@ -298,7 +303,7 @@ impl ClientConnections {
         }
     }
 
-    /// Looks after those that are slow.
+    /// Closes the connections that have exceeded a timeout for sending or for reading.
     pub fn sweep(&mut self, now: Time) {
         let is_over = |since: Option<Time>, most| since.is_some_and(|at| now.since(at) > most);
         let slow: Vec<ClientConnectionId> = self
@@ -324,7 +329,8 @@ impl ClientConnections {
 }
 
 impl ClientConnection {
-    /// What came first is the beginning of our own protocol.
+    /// Returns true if the connection begins with the handshake of Quorate's native protocol, which
+    /// this port does not serve.
     fn is_misdirected(&self) -> bool {
         let begins = self.reader.peek();
         !self.proven && begins.starts_with(&MAGIC) && begins.get(6) == Some(&Kind::HELLO)

@@ -1,15 +1,18 @@
-//! The request coordinator: splits each client's request into sub-requests for groups and joins their answers into one
-//! reply.
+//! The request coordinator, which splits each client request into sub-requests for groups and joins
+//! their answers into one reply.
 //!
 //! ```text
-//!  request --> is the session known? --> where do unnamed ledgers lie? --> parts --> answers --> reply
-//!                 (a read, group 0)         (a read, all groups)
+//!  request --> check the session --> look up omitted ledgers --> sub-requests --> answers --> reply
+//!              (a read, group 0)     (a read, all groups)
 //! ```
 //!
-//! - Sans-IO: messages and answers in, effects out; `now` is an argument.
-//! - A sub-request is repeated until it is answered. That is safe: a group carries out a write once per session and number.
-//! - The first answer to a sub-request counts; later ones are ignored.
-//! - One per node.
+//! - The coordinator is sans-IO: it takes messages and answers, returns effects, and gets the time
+//!   as an argument.
+//! - A sub-request is retried until it is answered. Retries are safe, because a group executes a
+//!   write only once per session and request number.
+//! - The first answer to a sub-request counts, and later ones are ignored.
+//! - Nodes are identified by their `place`, which is their index in the layout.
+//! - Each gateway and each ledger client has one coordinator.
 
 mod client_request;
 mod closing;
@@ -53,29 +56,29 @@ use crate::gateway::shapes::shape_of;
 use crate::notices::Severity;
 use crate::region::abroad::Abroad;
 
-/// A client's connection, by its place and how often that was taken; and where it comes from.
+/// The id of a client connection: its slot in the gateway's table, a serial number, and its origin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ClientConnectionId {
-    /// The place.
+    /// The index of the connection's slot.
     pub place: u32,
-    /// Which connection in this place.
+    /// The serial number that distinguishes this connection from earlier ones in the same slot.
     pub turn: u64,
-    /// Where it comes from.
+    /// The client's source address, reduced to an origin.
     pub origin: Origin,
 }
 
 /// An action that the coordinator requests.
 #[derive(Debug)]
 pub enum Effect {
-    /// Send a request to a core of the node at this place of the layout.
+    /// Send a request to a core of a node.
     Ask {
-        /// The node's place.
+        /// The node's index in the layout.
         place: usize,
-        /// Its core.
+        /// The core's number.
         core: u16,
-        /// The request.
+        /// The request's header.
         head: RequestHead,
-        /// Its body.
+        /// The request's body.
         body: Bytes,
         /// The body's CRC-32.
         crc: u32,
@@ -89,51 +92,52 @@ pub enum Effect {
         /// The body.
         body: Bytes,
     },
-    /// End a client's connection: it does not keep to the protocol.
+    /// Close a client's connection because it violates the protocol.
     Close(ClientConnectionId),
 }
 
-/// What the gateway remembers of a client's session.
+/// The cached state of a client's session.
 #[derive(Clone, Copy, Debug)]
 struct Known {
     session: u32,
-    /// Where it was registered from, according to group 0.
+    /// The origin from which the session was registered, according to group 0.
     origin: Origin,
     release: Release,
     checked_at: Time,
-    /// The newest request seen here.
+    /// The number of the newest request that this coordinator has seen in the session.
     number: u32,
-    /// The level of group 0, if a node of this version or a later one has told it.
+    /// The format level of group 0, if the answering node reported it. Older versions do not.
     level: Option<u32>,
 }
 
-/// One per gateway, and one per ledger client.
+/// The request coordinator of a gateway or of a ledger client.
 #[derive(Debug)]
 pub struct Coordinator {
     layout: Layout,
-    /// The cluster's number in TigerBeetle's protocol: it may be longer than Quorate's.
+    /// The cluster number as TigerBeetle clients send it, which may be wider than Quorate's 64
+    /// bits.
     cluster: u128,
-    /// Of the gateway's node; none in a ledger client.
+    /// The index of the gateway's node in the layout, or `None` in a ledger client.
     place: Option<usize>,
     counters: Arc<Counters>,
     in_flight: FxHashMap<u64, ClientRequest>,
     sub_requests: FxHashMap<u64, SubRequest>,
-    /// Sub-requests to be sent again, by time.
+    /// The ids of sub-requests that wait to be sent, ordered by their due time.
     due: BTreeSet<(Time, u64)>,
-    /// By client: its request in flight.
+    /// Maps each client's id to the key of its current request in `in_flight`.
     under_way: FxHashMap<u128, u64>,
     per_connection: FxHashMap<ClientConnectionId, (usize, u32)>,
     allowances: Allowances,
     known: FxHashMap<u128, Known>,
     ways: Ways,
     presence: Presence,
-    /// Clients whose session ended before any part of their request was carried out.
+    /// The clients whose session ended before any part of their request was executed.
     untouched: Vec<u128>,
     /// Lines for the log, with the connections that they are about.
     notes: Vec<(ClientConnectionId, Note)>,
-    /// Other regions, if there are any.
+    /// The routing state for remote regions, if the cluster is one of several.
     abroad: Option<Abroad>,
-    /// The places of known leaders, by group.
+    /// Maps each group to the node index of its last known leader.
     leaders: FxHashMap<u64, usize>,
     roster: Roster,
     view: u32,
@@ -143,19 +147,21 @@ pub struct Coordinator {
     next: u64,
     looked_at: Option<Time>,
     is_looking: bool,
-    /// The wall clock, ns since the Unix epoch: the timestamp of answers without one.
+    /// The wall-clock time in nanoseconds since the Unix epoch. It is used for replies whose
+    /// answers carry no timestamp.
     wall: u64,
 }
 
 impl Coordinator {
-    /// The coordinator of the node at `place` of the layout.
+    /// Creates the coordinator for the gateway of the node at index `place` in the layout.
     #[must_use]
     pub fn new(layout: Layout, place: usize, counters: Arc<Counters>) -> Self {
         assert!(place < layout.nodes.len());
         Self::at(layout, Some(place), counters)
     }
 
-    /// A coordinator in the process of a ledger client: it sends to all nodes itself.
+    /// Creates a coordinator for a ledger client, which runs in the client's process and sends to
+    /// all nodes directly.
     #[must_use]
     pub fn of_client(layout: Layout, counters: Arc<Counters>) -> Self {
         Self::at(layout, None, counters)
@@ -198,9 +204,9 @@ impl Coordinator {
         self
     }
 
-    /// Allows chains to the other regions of a map, if the map has this cluster. The places after those
-    /// of the layout's nodes then mean the peering ports of the other regions, in the order of the map.
-    /// The caller calls [`Self::give_up`] as often as [`Self::sweep`].
+    /// Allows chains to the other regions of a map, if the map contains this cluster. Node indexes
+    /// beyond the layout's nodes then refer to the peering ports of the other regions, in the order
+    /// of the map. The caller must call [`Self::give_up`] as often as [`Self::sweep`].
     #[must_use]
     pub fn in_region(self, map: &Arc<Regions>) -> Self {
         let own = map
@@ -211,47 +217,50 @@ impl Coordinator {
         self.reaching(abroad)
     }
 
-    /// A line for the node's log; those of one kind are limited together.
+    /// Writes a warning to the node's log. Lines of the same `kind` share one rate limit.
     pub(crate) fn say(&self, kind: &'static str, text: String) {
         self.counters.say(Severity::Warning, kind, 0, text);
     }
 
-    /// What the wall clock says, ns since the Unix epoch.
+    /// Sets the wall-clock time, in nanoseconds since the Unix epoch.
     pub fn wall_is(&mut self, wall: u64) {
         self.wall = wall.max(1);
     }
 
-    /// Nodes that have joined or moved: the connections must know of them before effects are carried out.
+    /// Returns the nodes that have joined or moved since the last call. The caller must pass them
+    /// to its connections before it performs any effects.
     pub(crate) fn take_found(&mut self) -> Vec<Found> {
         std::mem::take(&mut self.roster.found)
     }
 
-    /// Asks for the cluster's nodes now and then. For callers that take what is found.
+    /// Periodically requests the cluster's list of nodes while requests are in flight. A caller
+    /// that uses this must also call `take_found`.
     pub(crate) fn follow_nodes(&mut self, now: Time, out: &mut Vec<Effect>) {
         if !self.is_idle() {
             out.extend(self.roster.question(now));
         }
     }
 
-    /// Are more requests welcome?
+    /// Returns whether the requests in flight are below their memory limit, so that more may be
+    /// read.
     #[must_use]
     pub fn has_room(&self) -> bool {
         self.bytes < limits::REQUEST_BYTES_MAX
     }
 
-    /// Does any client wait for an answer?
+    /// Returns true if no client request is in flight.
     #[must_use]
     pub(crate) fn is_idle(&self) -> bool {
         self.in_flight.is_empty()
     }
 
-    /// When `tick` has something to do.
+    /// Returns the time at which `tick` next has a sub-request to send.
     #[must_use]
     pub fn next_due(&self) -> Option<Time> {
         self.due.first().map(|(due, _)| *due)
     }
 
-    /// A client has sent a message.
+    /// Handles a message from a client.
     pub fn message(
         &mut self,
         connection: ClientConnectionId,
@@ -292,8 +301,8 @@ impl Coordinator {
         }
     }
 
-    /// Whether this client's session ended before any part of its last request was carried out. Then it may be sent again
-    /// in a new session.
+    /// Returns whether this client's session ended before any part of its last request was
+    /// executed, and clears that record. Such a request can safely be sent again in a new session.
     pub(crate) fn take_untouched(&mut self, client: u128) -> bool {
         let place = self.untouched.iter().position(|&known| known == client);
         place
@@ -301,7 +310,7 @@ impl Coordinator {
             .is_some()
     }
 
-    /// A client's connection has closed: its replies are dropped.
+    /// Handles a closed client connection by dropping its requests in flight.
     pub fn gone(&mut self, connection: ClientConnectionId) {
         self.per_connection.remove(&connection);
         self.presence.gone(connection);
@@ -317,7 +326,7 @@ impl Coordinator {
         }
     }
 
-    /// A client's request. The ledger client, which runs in the client's own process, uses only this.
+    /// Starts a client request. A ledger client calls this directly, without `message`.
     pub fn request(
         &mut self,
         connection: ClientConnectionId,
@@ -407,7 +416,8 @@ impl Coordinator {
         self.begin(id, now, out);
     }
 
-    /// Should the leader's gateway, to which the client has sent this request as well, answer it? See [`ways`].
+    /// Returns true if this gateway should ignore the request, because the client has also sent it
+    /// to the leader's gateway. See [`ways`].
     fn is_the_leaders(&mut self, envelope: &Envelope, request: &Request, now: Time) -> bool {
         let Some(place) = self.place else {
             return false;
@@ -418,8 +428,9 @@ impl Coordinator {
         if !self.leaders.get(&0).is_some_and(is_elsewhere) {
             return false;
         }
-        // With a newer view than ours, this node may be the leader without its gateway knowing it yet. Registering twice is
-        // harmless, and a registration says nothing about the gateways that the client uses.
+        // If the client's view differs from ours, this node may be the leader without its gateway
+        // knowing it yet. A registration is always served, because registering twice is harmless
+        // and shows nothing about the gateways that the client uses.
         if envelope.view != self.view || request.operation == REGISTER {
             self.ways.was_lost(request.client, request.number, now);
             return false;
@@ -431,7 +442,8 @@ impl Coordinator {
         true
     }
 
-    /// The reason for which this request ends its session, as far as no group must be asked.
+    /// Validates a request without contacting any group. Returns the reason for evicting its
+    /// session if it is invalid.
     fn objection(&self, envelope: &Envelope, request: &Request, body: &[u8]) -> Option<Reason> {
         if envelope.release < Release::OLDEST {
             return Some(Reason::ReleaseTooLow);

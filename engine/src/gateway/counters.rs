@@ -1,6 +1,7 @@
-//! What the gateway has done since it opened, for `status`.
+//! The gateway's counters and gauges, which `quorate status` shows.
 //!
-//! - Written by the gateway's thread alone, read by any: a number may be behind, never torn.
+//! Only the gateway's thread writes them, and any thread may read them. A value may be slightly
+//! stale, but is never torn.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -14,17 +15,17 @@ use crate::notices::{Notices, Severity};
 pub struct Count(AtomicU64);
 
 impl Count {
-    /// One more.
+    /// Adds `more` to the value.
     pub fn add(&self, more: u64) {
         self.0.fetch_add(more, Ordering::Relaxed);
     }
 
-    /// So many.
+    /// Sets the value.
     pub fn set(&self, value: u64) {
         self.0.store(value, Ordering::Relaxed);
     }
 
-    /// How many.
+    /// Returns the value.
     #[must_use]
     pub fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
@@ -33,7 +34,7 @@ impl Count {
 
 macro_rules! counters {
     ($($(#[$doc:meta])* $name:ident,)*) => {
-        /// Everything that is counted.
+        /// All counters and gauges of one gateway.
         #[derive(Debug, Default)]
         pub struct Counters {
             $($(#[$doc])* pub $name: Count,)*
@@ -42,7 +43,7 @@ macro_rules! counters {
         }
 
         impl Counters {
-            /// All of them, by name.
+            /// Returns all values as a JSON object, keyed by name.
             #[must_use]
             pub fn report(&self) -> Value {
                 json!({ $(stringify!($name): self.$name.get(),)* })
@@ -54,7 +55,7 @@ macro_rules! counters {
 impl Counters {
     /// Sends later messages to the node's log.
     pub(crate) fn tell_to(&self, notices: Notices) {
-        // Only the first one counts: a gateway belongs to one node.
+        // A gateway belongs to one node, so later calls are ignored.
         let _ = self.notices.set(notices);
     }
 
@@ -76,34 +77,35 @@ impl Counters {
 }
 
 counters! {
-    /// Connections there are.
+    /// The number of open connections.
     connections,
-    /// Connections there were.
+    /// The number of connections accepted so far.
     accepted,
-    /// Connections closed to make room for others.
+    /// The number of connections closed because the connection limit was reached.
     crowded_out,
-    /// Connections closed because of what they sent.
+    /// The number of connections closed for violating the protocol.
     malformed,
     /// Connections closed because they were slow to send or to read.
     slow,
-    /// Requests taken up.
+    /// The number of requests accepted.
     requests,
     /// Requests answered.
     replies,
-    /// Requests dropped: repeated while in progress, of the past, of a view not seen yet, or too many at once.
+    /// The number of requests dropped because they were duplicates of a request in flight, were
+    /// outdated, or exceeded a connection's limits.
     ignored,
-    /// Requests for sessions dropped: too many from one origin.
+    /// The number of registrations dropped by the rate limit of their origin.
     flooded,
     /// Requests left to the leader's gateway.
     left_to_leader,
-    /// Sessions ended.
+    /// The number of sessions evicted.
     evictions,
-    /// Parts of requests sent to a core.
+    /// The number of sub-requests sent to cores.
     parts,
-    /// Parts sent again.
+    /// The number of sub-requests retried.
     parts_again,
-    /// Requests being carried out.
+    /// The number of requests in flight.
     requests_open,
-    /// Bytes of them.
+    /// The total body size of the requests in flight, in bytes.
     request_bytes_open,
 }

@@ -1,7 +1,8 @@
-//! Every bound of the gateway, with the relations between them.
+//! All limits of the gateway, and the relations between them.
 //!
-//! - What a client may hold is bounded per client and in sum: a client that sends half of something, too much of it, or
-//!   reads nothing costs itself its connection, and the others nothing.
+//! The resources that clients may hold are bounded per client and in total. A client that stalls
+//! within a message, sends too much or does not read loses its own connection, and does not affect
+//! others.
 
 use net::tigerbeetle::operation::MESSAGE_BYTES_MAX;
 use shard::limits::{SESSIONS_MAX, WAITING_BYTES_MAX};
@@ -9,71 +10,81 @@ use shard::limits::{SESSIONS_MAX, WAITING_BYTES_MAX};
 const MILLISECOND: u64 = 1_000_000;
 const SECOND: u64 = 1000 * MILLISECOND;
 
-/// Connections at once. When all are taken, the oldest that has not yet sent one right message makes room; then the
-/// quietest of the origin that has the most.
+/// The maximum number of client connections. At the limit, a new connection replaces the oldest one
+/// without a valid message, or else the longest idle one of the origin with the most connections.
 pub const CLIENT_CONNECTIONS_MAX: usize = 256;
 /// Bytes read from one connection before the others get their turn.
 pub const READ_PER_TURN: usize = 2 * MESSAGE_BYTES_MAX;
-/// Bytes that wait to be read by one client; beyond, it is disconnected.
+/// The maximum bytes of replies that may be queued for one client before it is disconnected.
 pub const UNREAD_BYTES_MAX: usize = 8 * MESSAGE_BYTES_MAX;
-/// How long a connection may take to its first right message.
+/// The time within which a new connection must send its first valid message.
 pub const FIRST_MESSAGE_NS: u64 = 10 * SECOND;
 /// How long the rest of a message may take once it has begun.
 pub const HALF_MESSAGE_NS: u64 = 10 * SECOND;
-/// How long a client may take nothing of what waits for it.
+/// The time after which a client that reads none of its queued replies is disconnected.
 pub const STALL_NS: u64 = 30 * SECOND;
-/// Requests of one connection that may be unanswered: a session has one, a process may have many sessions.
+/// The maximum number of unanswered requests per connection. A session has at most one, but
+/// sessions may share a connection.
 pub const REQUESTS_PER_CONNECTION: usize = 64;
 /// Sessions that one connection may register.
 pub const REGISTERS_PER_CONNECTION: u32 = 64;
-/// Sessions that one origin may register at once; one more is allowed after each [`REGISTER_EVERY_NS`]. Twice what a group
-/// remembers: more would only evict earlier ones.
+/// The burst of sessions that one origin may register. One more is allowed after each
+/// [`REGISTER_EVERY_NS`]. The burst is twice the size of a group's session table, since more would
+/// only evict earlier sessions.
 pub const REGISTERS_PER_ORIGIN: u64 = 2 * SESSIONS_MAX as u64;
 /// Time after which an origin may register one session more.
 pub const REGISTER_EVERY_NS: u64 = 50 * MILLISECOND;
-/// Origins whose registrations are counted; with more at once, further ones get no session.
+/// The maximum number of origins that the registration rate limit tracks. While the table is full,
+/// further origins cannot register.
 pub const ORIGINS_MAX: usize = 4096;
-/// Bytes of requests that are being carried out; beyond, no connection is read.
+/// The maximum total bytes of requests in flight. Above it, the gateway stops reading from clients
+/// (backpressure).
 pub const REQUEST_BYTES_MAX: usize = 256 * MESSAGE_BYTES_MAX;
-/// Parts into which one request may be split. One that needs more is no body that is accepted.
+/// The maximum number of sub-requests into which one request may be split. A request that needs
+/// more is invalid.
 pub const PARTS_MAX: usize = 65_536;
-/// Parts of requests on their way to one core at once; the others wait for them.
+/// The maximum number of unanswered sub-requests per core. Further ones wait in the gateway.
 pub const IN_FLIGHT_PER_UPSTREAM: usize = 1024;
-/// Bytes of unanswered requests at a core of this node, but always one request; others wait here, where they are not
-/// refused as "busy".
+/// The maximum bytes of unanswered requests at a core of this node, though one request is always
+/// allowed. Further requests wait in the gateway, so that the core does not refuse them as busy.
 pub const CHANNEL_BYTES_MAX: usize = WAITING_BYTES_MAX / 2;
-/// Receive buffers kept for clients' long requests: those being carried out, and those whose entries a core keeps for a
-/// while. Beyond, a request gets memory of its own.
+/// The size of the buffer pool for large client requests, which covers those in flight and those
+/// that a core still holds as log entries. When the pool is exhausted, a request allocates its own
+/// buffer.
 pub const CLIENT_POOL_BYTES: usize = REQUEST_BYTES_MAX;
-/// Receive buffers of a connection to a core, held until the client has read.
+/// The size of the buffer pool for answers from cores. A buffer is held until the client has read
+/// its content.
 pub const UPSTREAM_POOL_BYTES: usize = 256 * MESSAGE_BYTES_MAX;
-/// Clients whose session is remembered here, to ask the group less often.
+/// The maximum number of sessions that the gateway caches, to avoid checking each request with
+/// group 0.
 pub const KNOWN_MAX: usize = 4096;
 /// How long a session counts as known without asking the group again.
 pub const KNOWN_NS: u64 = SECOND;
-/// How long a part waits for an answer before it is sent to another node.
+/// The time that a sub-request waits for an answer before it is sent to another node.
 pub const PATIENCE_NS: u64 = 2 * SECOND;
-/// The same while it waits for a handshake.
+/// The time that a sub-request waits for its connection's handshake before it is sent to another
+/// node.
 pub(crate) const WELCOME_NS: u64 = 200 * MILLISECOND;
-/// First pause before a part is repeated after a refusal; doubles with each.
+/// The initial pause before a refused sub-request is retried. The pause doubles with each retry.
 pub const PAUSE_NS_MIN: u64 = 2 * MILLISECOND;
-/// Longest such pause.
+/// The longest pause before a sub-request is retried.
 pub const PAUSE_NS_MAX: u64 = 100 * MILLISECOND;
 /// How often the gateway checks who leads, while clients are connected.
 pub const LOOK_NS: u64 = 50 * MILLISECOND;
-/// A request that comes to a follower for the second time after this is taken up there.
+/// A follower's gateway serves a request if it arrives again at least this long after its first
+/// copy.
 pub const SECOND_TIME_NS: u64 = 50 * MILLISECOND;
 /// How often the cores are asked for the cluster's nodes, while requests flow.
 pub(crate) const NODES_NS: u64 = SECOND;
-/// Nodes that are remembered, removed ones included.
+/// The maximum number of nodes that a coordinator remembers, including removed ones.
 pub(crate) const NODES_KNOWN_MAX: usize = 1024;
 /// Pause before a broken connection to a core is made again.
 pub const REDIAL_NS: u64 = 20 * MILLISECOND;
-/// How long another region may take to answer before it is connected again.
+/// The time without an answer after which the connection to a remote region is opened again.
 pub const SILENT_NS: u64 = 3 * SECOND;
 /// How long a closing gateway waits for answers of other nodes to its clients' requests.
 pub const DRAIN_NS: u64 = 250 * MILLISECOND;
-/// How often connections are looked after.
+/// The interval at which connections and sub-requests are checked for timeouts.
 pub const SWEEP_NS: u64 = 100 * MILLISECOND;
 
 const _: () = assert!(READ_PER_TURN >= MESSAGE_BYTES_MAX);

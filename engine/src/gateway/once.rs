@@ -1,4 +1,6 @@
-//! The ledger's operations that a session carries out once: the same ones, in lists of batches.
+//! The exactly-once variants of the ledger's write operations.
+//!
+//! Each variant takes a multi-batch body, and is executed once per session and request number.
 
 use ledger::account::Account;
 use ledger::credit_limit::CreditLimit;
@@ -14,17 +16,18 @@ pub const CREATE_ACCOUNTS_ONCE: u8 = 250;
 /// `create_transfers`, once per request number.
 pub const CREATE_TRANSFERS_ONCE: u8 = 251;
 
-/// The same two, where the session's origin is behind the batches.
+/// Like `CREATE_ACCOUNTS_ONCE`, with the session's origin appended to the body. Groups other than
+/// group 0 learn the origin this way.
 pub const CREATE_ACCOUNTS_TOLD: u8 = 252;
-/// See [`CREATE_ACCOUNTS_TOLD`].
+/// The counterpart of [`CREATE_ACCOUNTS_TOLD`] for transfers.
 pub const CREATE_TRANSFERS_TOLD: u8 = 253;
 
 /// `set_credit_limits`, once per request number.
 pub const SET_CREDIT_LIMITS_ONCE: u8 = 248;
-/// See [`CREATE_ACCOUNTS_TOLD`].
+/// The counterpart of [`CREATE_ACCOUNTS_TOLD`] for credit limits.
 pub const SET_CREDIT_LIMITS_TOLD: u8 = 249;
 
-/// The settings of the sessions around a ledger.
+/// The table of exactly-once operations with which a ledger's sessions are configured.
 pub const LEDGER_ONCE: &[Once] = &[
     Once {
         operation: CREATE_ACCOUNTS_ONCE,
@@ -49,7 +52,7 @@ pub const LEDGER_ONCE: &[Once] = &[
     },
 ];
 
-/// How a session carries out an operation of the ledger once.
+/// Returns the exactly-once variant of a ledger operation, if it has one.
 pub(crate) const fn once(inner: u8) -> Option<&'static Once> {
     let mut at = 0;
     while at < LEDGER_ONCE.len() {
@@ -61,7 +64,7 @@ pub(crate) const fn once(inner: u8) -> Option<&'static Once> {
     None
 }
 
-// Every operation that clients write by can be carried out once.
+// Check that every write that clients can call has an exactly-once variant with matching sizes.
 const _: () = {
     let mut at = 0;
     while at < OPERATIONS.len() {
@@ -77,7 +80,7 @@ const _: () = {
     }
 };
 
-// No number means two things.
+// Check that no operation number is used twice.
 const _: () = {
     let (mut taken, mut at) = ([false; 256], 0);
     taken[REGISTER as usize] = true;

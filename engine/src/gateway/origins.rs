@@ -1,7 +1,9 @@
-//! Origins of clients, and a limit on the sessions that one origin may register in a time.
+//! The origins of clients, and the rate limit on session registrations per origin.
 //!
-//! - An origin is an IPv4 address, or the network of an IPv6 one, since anybody can choose its lower 64 bits.
-//! - The number of remembered origins is limited; one is forgotten once its limit is back at the full value.
+//! - An origin is an IPv4 address or the /64 network of an IPv6 address, since a host can choose
+//!   the lower 64 bits freely.
+//! - The limit is a token bucket per origin. The number of buckets is bounded, and a bucket may be
+//!   forgotten once it is full again.
 
 use std::net::IpAddr;
 
@@ -12,10 +14,11 @@ use crate::gateway::limits::{
     ORIGINS_MAX, REGISTER_EVERY_NS, REGISTERS_PER_CONNECTION, REGISTERS_PER_ORIGIN,
 };
 
-/// An origin; 0 is a client's own process, which sends requests to the groups itself.
+/// A client's source address, reduced to 32 bits. 0 stands for a ledger client, which uses no
+/// gateway.
 pub type Origin = u32;
 
-/// Where a client with this address comes from; never 0.
+/// Returns the origin of a client with this address. The result is never 0.
 #[must_use]
 pub fn origin_of(address: IpAddr) -> Origin {
     let folded = match address.to_canonical() {
@@ -28,15 +31,15 @@ pub fn origin_of(address: IpAddr) -> Origin {
     folded.max(1)
 }
 
-/// Sessions that origins may still register. One per gateway.
+/// The registration rate limiter of one gateway.
 #[derive(Debug, Default)]
 pub struct Allowances {
-    /// When each origin's limit is back at the full value; every session postpones it.
+    /// The time at which each origin's token bucket is full again. Every registration postpones it.
     spent_until: FxHashMap<Origin, Time>,
 }
 
 impl Allowances {
-    /// Whether the origin may register one more session; if so, it is counted.
+    /// Returns whether the origin may register one more session, and counts the registration if so.
     pub fn take(&mut self, origin: Origin, now: Time) -> bool {
         if self.spent_until.len() >= ORIGINS_MAX {
             self.spent_until.retain(|_, until| *until > now);

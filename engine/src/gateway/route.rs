@@ -1,11 +1,11 @@
-//! Splits a request by group, and joins the answers.
+//! Splits a request by group, and joins the groups' answers.
 //!
-//! - `ledger` decides: a group keeps all ledgers whose number is the group's modulo the number of groups, except those of
-//!   other regions.
-//! - The order of events within a group is the order of the request; so is the order of the answers.
-//! - Chains of transfers over several groups are taken out by [`crossing`]. A chain of accounts over several is refused
-//!   event for event, before anything is sent.
-//! - Pure: the same request is always split in the same way, which makes a repetition harmless.
+//! - An event goes to group `ledger % groups`, unless its ledger belongs to a remote region.
+//! - Each group gets its events in the order of the request, and the joined results are in that
+//!   order too.
+//! - Chains of transfers that span groups are set aside as transactions by [`crossing`]. A chain of
+//!   accounts that spans groups is refused before anything is sent.
+//! - Splitting is deterministic, so a retry sends the same sub-requests and is harmless.
 
 pub(crate) mod credit;
 pub mod crossing;
@@ -28,35 +28,37 @@ use crate::gateway::route::crossing::Crossing;
 pub use crate::gateway::route::join::{Filter, has_id, has_moment, join_filter, join_lookup};
 pub(crate) use crate::gateway::route::ledgers::Ledgers;
 
-/// Status of the event at which a chain leaves its group although it may not: `linked_event_chain_open`, since no group
-/// can close it. Others of its chain answer `linked_event_failed`. Clients abort on unknown statuses, so it has to be one
-/// of the protocol's.
+/// The status of the event at which a chain illegally leaves its group: `linked_event_chain_open`,
+/// since no group can close the chain. The chain's other events get `linked_event_failed`. It has
+/// to be one of TigerBeetle's statuses, because its clients abort on unknown ones.
 pub const CHAIN_ACROSS_GROUPS: u32 = 2;
 /// Statuses from here on are Quorate's own, unknown to clients of the protocol.
 const OURS: u32 = 1000;
 const RESULT_BYTES: usize = size_of::<CreateResult>();
 
-/// The group that keeps a ledger.
+/// Returns the group that stores a ledger.
 #[must_use]
 pub fn group_of(ledger: u32, groups: u64) -> u64 {
     u64::from(ledger) % groups
 }
 
-/// What routing needs to know of an event.
+/// The fields of an event that routing needs.
 #[derive(Clone, Copy)]
 struct Seen {
     ledger: u32,
     linked: bool,
 }
 
-/// An event that is created.
+/// A record that a write request can contain: an account, a transfer or a change of a credit limit.
 trait Event: Sized + FromBytes + IntoBytes + Immutable + KnownLayout + Unaligned {
-    /// Status of a single event in a ledger of another region, because clients create and debit accounts only in their own.
+    /// The status of an event whose chain lies entirely in remote regions. Clients may create and
+    /// debit accounts only in the local region.
     const ABROAD: u32;
 
     fn seen(&self) -> Seen;
 
-    /// The chain of these events, each with its group, if it may lie in several; else why each of them is refused.
+    /// Pairs each event of a cross-group chain with its group. If the chain may not span groups,
+    /// returns the status with which each event is refused.
     fn crossing(_events: &[Self], groups: &[u64]) -> Result<Vec<(u64, Transfer)>, Vec<u32>> {
         let first_elsewhere = groups.iter().position(|group| *group != groups[0]);
         Err(crossing::refused(
@@ -93,14 +95,14 @@ impl Event for Transfer {
     }
 }
 
-/// A request to create, split over groups.
+/// A write request that has been split over groups.
 #[derive(Debug)]
 pub struct Spread {
-    /// For each group concerned: its part of the request, with as many batches.
+    /// The part of each group concerned. Every part has as many batches as the request.
     pub parts: Vec<Part>,
-    /// For each event, the part that answers it.
+    /// The source of each event's result, in the order of the request.
     places: Vec<Source>,
-    /// Events of each batch.
+    /// The number of events in each batch.
     counts: Vec<u16>,
     /// Chains over several groups.
     pub(crate) crossings: Vec<Crossing>,
@@ -109,23 +111,25 @@ pub struct Spread {
 /// A group's part of a request.
 #[derive(Debug)]
 pub struct Part {
-    /// The group.
+    /// The group that executes this part.
     pub group: u64,
-    /// The batches.
+    /// The group's events, encoded as a multi-batch body.
     pub body: Bytes,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Source {
-    /// The next result of this part.
+    /// The event's result is the next one in the answer to the part with this index.
     In(usize),
-    /// Refused here.
+    /// The event was refused with this status during routing.
     Refused(u32),
-    /// This event of this chain over several groups.
+    /// The event belongs to a cross-group chain. The fields are the chain's index and the event's
+    /// index in the chain.
     Crossing(usize, usize),
 }
 
-/// The pending transfers whose ledger must be looked up: events that resolve one without naming its ledger.
+/// Returns the ids of the pending transfers that must be looked up, because an event posts or voids
+/// them without naming the ledger.
 #[must_use]
 pub fn unknown_ledgers(batches: &Batches<'_>) -> Vec<u128> {
     let transfers = view::<Transfer>(batches.elements());
@@ -184,8 +188,8 @@ pub(crate) fn accounts_among(body: &Bytes, batches: &Batches<'_>, ledgers: Ledge
     spread::<Account>(body, batches, ledgers, &[], |account| account.seen().ledger)
 }
 
-/// Splits transfers over groups. `known` has the ledgers of pending transfers that were looked up; the group of ledger 0
-/// answers for those that were not found.
+/// Splits transfers over groups. `known` has the ledgers of pending transfers that were looked up;
+/// the group of ledger 0 answers for those that were not found.
 #[must_use]
 pub fn transfers(
     body: &Bytes,
@@ -196,7 +200,8 @@ pub fn transfers(
     transfers_among(body, batches, Ledgers::at_home(groups), &[], known)
 }
 
-/// The same among regions. The events at the indexes `nowhere` belong to one that the map lacks.
+/// Splits transfers over groups and regions. The events at the indexes in `nowhere` belong to a
+/// region that the map lacks.
 pub(crate) fn transfers_among(
     body: &Bytes,
     batches: &Batches<'_>,
@@ -292,7 +297,8 @@ fn spread<T: Event>(
     }
 }
 
-/// The chains of a batch: runs of linked events, each with the one after it.
+/// Returns the index ranges of a batch's chains. A chain is a run of linked events plus the event
+/// after it, so an unlinked event is a chain of one.
 fn chains<T: Event>(events: &[T]) -> impl Iterator<Item = Range<usize>> + '_ {
     let mut start = 0;
     std::iter::from_fn(move || {
@@ -304,7 +310,7 @@ fn chains<T: Event>(events: &[T]) -> impl Iterator<Item = Range<usize>> + '_ {
     })
 }
 
-/// Parts under way.
+/// Builds the groups' parts while a request is being split.
 #[derive(Default)]
 struct Spreading {
     groups: Vec<u64>,
@@ -347,7 +353,7 @@ impl Spread {
         self.join_all(answers, &[])
     }
 
-    /// The statuses of the events that no group is asked for.
+    /// Returns the statuses of the events that were refused during routing.
     pub(crate) fn refusals(&self) -> impl Iterator<Item = u32> {
         self.places.iter().filter_map(|place| match place {
             Source::Refused(status) => Some(*status),
@@ -355,7 +361,7 @@ impl Spread {
         })
     }
 
-    /// The same with what became of the chains over several groups.
+    /// Joins the parts' answers like `join`, and inserts the results of the cross-group chains.
     pub(crate) fn join_all(
         &self,
         answers: &[Bytes],
@@ -394,7 +400,8 @@ impl Spread {
     }
 }
 
-/// Whether a result has a status that clients of the protocol do not know: a table of the ledger is full.
+/// Returns true if a reply contains a status that TigerBeetle clients do not know, which means that
+/// a table of the ledger is full.
 #[must_use]
 pub fn is_full(body: &[u8]) -> bool {
     let Ok(results) = Batches::parse(body, RESULT_BYTES) else {

@@ -1,5 +1,5 @@
-//! The gateway's event loop: reads connections that are ready, carries out the coordinator's actions, and sleeps until the
-//! next event.
+//! The gateway's event loop: reads connections that are ready, carries out the coordinator's
+//! actions, and sleeps until the next event.
 //!
 //! - One thread, one poll, no lock. Without clients it sleeps until one connects.
 
@@ -29,11 +29,13 @@ use crate::region::abroad::Abroad;
 const LISTENER: Token = Token(usize::MAX);
 /// The token of the waker that stops the gateway.
 pub(crate) const WAKER: Token = Token(usize::MAX - 1);
-/// Tokens of clients begin here; those below are for upstreams, which become more when nodes join.
+/// The first poll token for client connections. Lower tokens belong to upstream connections, whose
+/// number grows when nodes join.
 const CLIENTS: usize = 1 << 24;
 const EVENTS: usize = 1024;
 const ACCEPTS_PER_TURN: usize = 64;
-/// Pause while the listener fails or no buffer is free: no event reports the end of either.
+/// The polling interval while the listener fails or no receive buffer is free. No event signals the
+/// end of either condition.
 const RETRY: Duration = Duration::from_millis(5);
 
 /// Everything the gateway's thread owns.
@@ -49,11 +51,12 @@ pub(crate) struct EventLoop {
     effects: Vec<Effect>,
     swept_at: Time,
     acceptable: bool,
-    /// The listener failed because open files or memory ran out; no event reports when that is over.
+    /// The listener failed because open files or memory ran out; no event reports when that is
+    /// over.
     accepts_later: bool,
     counters: Arc<Counters>,
     busy_poll: BusyPoll,
-    /// Where nodes are that are known by name, if there are any.
+    /// The handle for host name lookups, if any node is addressed by name.
     pub(crate) lookup: Option<Lookup>,
 }
 
@@ -90,13 +93,13 @@ impl EventLoop {
         })
     }
 
-    /// Secures the ways to clients and to other nodes.
+    /// Enables TLS for the connections from clients and to other nodes.
     pub(crate) fn secure(&mut self, security: GatewaySecurity) {
         self.upstreams.secure(security.cores);
         self.connections.secure(security.clients);
     }
 
-    /// Turns until `stop` is set and the waker pulled.
+    /// Runs the event loop until `stop` is set and the waker is called.
     pub(crate) fn run(mut self, stop: &AtomicBool) -> std::io::Result<()> {
         let mut events = Events::with_capacity(EVENTS);
         while !stop.load(Ordering::Acquire) {
@@ -124,8 +127,9 @@ impl EventLoop {
         Ok(())
     }
 
-    /// The node is stopping: its cores have ended, and other nodes lead. Requests in progress are sent there, and their
-    /// answers awaited for a short time; otherwise clients would wait for their own timers.
+    /// The node is stopping: its cores have ended, and other nodes lead. Requests in progress are
+    /// sent there, and their answers awaited for a short time; otherwise clients would wait for
+    /// their own timers.
     fn drain(&mut self, events: &mut Events) {
         let mut now = SystemClock.now();
         let deadline = now.plus(limits::DRAIN_NS);
@@ -157,7 +161,7 @@ impl EventLoop {
         }
     }
 
-    /// Takes what the cores of this node have answered.
+    /// Passes the answers of this node's cores to the coordinator.
     fn hear(&mut self, now: Time) {
         let mut answers = Vec::new();
         self.upstreams.hear(now, &mut answers);
@@ -252,7 +256,7 @@ impl EventLoop {
     }
 
     fn accept(&mut self, now: Time) {
-        // Stays set until the kernel has no more connections, because it reports each only once.
+        // `acceptable` stays set until `accept` would block, because the poll is edge-triggered.
         self.acceptable |= std::mem::take(&mut self.accepts_later);
         if !self.acceptable {
             return;

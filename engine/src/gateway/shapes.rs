@@ -1,9 +1,10 @@
-//! How the bodies of all operations are laid out that clients may ask for: the protocol's, and those of ours that have a call.
+//! The body layouts of the operations that clients may call, both TigerBeetle's and Quorate's own.
 
 use ledger::operations::{Body, OPERATIONS, Operation};
 use net::tigerbeetle::operation::Shape;
 
-/// The shape of an operation's bodies; `None` where clients have no such operation.
+/// Returns the layout of an operation's request and reply, or `None` if clients cannot call the
+/// operation.
 pub(crate) const fn shape_of(operation: u8) -> Option<Shape> {
     match Operation::find(operation) {
         Some(row) if row.has_calls => shape(row),
@@ -25,7 +26,7 @@ const fn shape(row: &Operation) -> Option<Shape> {
     })
 }
 
-// The ledger and the protocol are separate crates, but mean the same operations.
+// Check that the ledger crate and the protocol crate agree on the layout of every operation.
 const _: () = {
     let mut at = 0;
     while at < OPERATIONS.len() {

@@ -1,7 +1,9 @@
-//! Polls a descriptor while the executor sleeps, on a ring of its own, and writes to the core's wake fd when it is ready.
+//! Polls a descriptor while the executor sleeps, on a ring of its own, and writes to the core's
+//! wake fd when it is ready.
 //!
 //! - Armed before the core sleeps: a running core polls itself, without interruptions.
-//! - The poll is hard-linked to a write of one byte to the wake fd; what was ready before it was armed counts too.
+//! - The poll is hard-linked to a write of one byte to the wake fd; what was ready before it was
+//!   armed counts too.
 //! - It fires once, and is armed again before the next sleep.
 #![expect(unsafe_code, reason = "the ring is shared memory with the kernel")]
 
@@ -11,13 +13,13 @@ use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use io_uring::squeue::Flags;
 use io_uring::{IoUring, opcode, types};
 
-/// A poll and its byte.
+/// The size of the ring, which has to hold only one poll and its linked write.
 const RING_ENTRIES: u32 = 4;
 const POLL: u64 = 1;
 const WAKE: u64 = 2;
 static BYTE: u8 = 1;
 
-/// One descriptor under watch.
+/// Wakes the core when one descriptor becomes readable.
 pub(super) struct FdPoll {
     ring: IoUring,
     watched: RawFd,
@@ -26,9 +28,11 @@ pub(super) struct FdPoll {
 }
 
 impl FdPoll {
-    /// Polls `watched`, which must outlive this, for the thread that sleeps on the other end of `wake_fd`.
+    /// Creates a poll that writes to `wake_fd` when `watched` is readable. `watched` must outlive
+    /// the result.
     pub(super) fn over(watched: RawFd, wake_fd: OwnedFd) -> io::Result<Self> {
-        // Without interruptions where the kernel supports that (5.19): a running core needs none.
+        // Cooperative task running (Linux 5.19) keeps completions from interrupting a running core.
+        // Older kernels get a plain ring.
         let ring = IoUring::builder()
             .setup_coop_taskrun()
             .build(RING_ENTRIES)
@@ -41,7 +45,8 @@ impl FdPoll {
         })
     }
 
-    /// From here on the wake fd is written to as soon as the descriptor is readable, or at once if it is.
+    /// Arms the poll, so that the wake fd is written to as soon as the descriptor is readable, even
+    /// if it already is.
     pub(super) fn arm(&mut self) -> io::Result<()> {
         while let Some(entry) = self.ring.completion().next() {
             self.is_armed &= entry.user_data() != POLL;
@@ -58,8 +63,8 @@ impl FdPoll {
             .build()
             .user_data(WAKE);
         let mut queue = self.ring.submission();
-        // SAFETY: the byte is static, this object owns the wake fd, which lives as long as the ring, and the watched
-        // descriptor lives longer; a poll accesses no memory.
+        // SAFETY: the byte is static, this object owns the wake fd, which lives as long as the
+        // ring, and the watched descriptor lives longer; a poll accesses no memory.
         let pushed = unsafe { queue.push(&poll).and_then(|()| queue.push(&pull)) };
         pushed.expect("an unarmed ring is empty");
         drop(queue);

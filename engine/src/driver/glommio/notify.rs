@@ -1,13 +1,14 @@
 //! A notification from the tasks of a core to its shard's task.
 //!
-//! - A notification stays until it is taken: nothing that happens between a poll and a wait is lost.
+//! - A notification stays until it is taken: nothing that happens between a poll and a wait is
+//!   lost.
 //! - Two notifications before it is taken count as one.
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::task::{Context, Poll, Waker};
 
-/// A remembered signal with one listener. Used on one thread only.
+/// A single-threaded signal with one listener. It stays set until the listener takes it.
 #[derive(Debug, Default)]
 pub(super) struct Notify {
     rung: Cell<bool>,
@@ -24,12 +25,13 @@ impl Notify {
         }
     }
 
-    /// Takes the notification, if there is one.
+    /// Clears the notification, and returns whether it was set.
     pub(super) fn hear(&self) -> bool {
         self.rung.replace(false)
     }
 
-    /// Ready once notified, and clears the signal; otherwise remembers the task to wake.
+    /// Returns `Ready` and clears the signal if it is set. Otherwise registers the task to be
+    /// woken.
     pub(super) fn poll(&self, context: &Context<'_>) -> Poll<()> {
         if self.hear() {
             return Poll::Ready(());

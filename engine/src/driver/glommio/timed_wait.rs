@@ -1,7 +1,8 @@
-//! A wait that ends with a notification or at an instant, with at most one armed timer.
+//! A wait that ends at a notification or at a deadline, using at most one timer.
 //!
-//! - A timer that was armed for an earlier instant stays armed and is replaced when it fires: deadlines
-//!   that move ahead with every turn, as those of liveness do, cost no timer each.
+//! A timer that is armed for an earlier time stays armed, and is replaced only when it fires. A
+//! deadline that moves later with every turn, such as an election timeout, therefore does not cost
+//! a new timer per turn.
 
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
@@ -14,7 +15,7 @@ use raft::ids::Time;
 use crate::clock::SystemClock;
 use crate::driver::glommio::notify::Notify;
 
-/// Where the task of a core waits between turns.
+/// The timer state that a core's task keeps between waits.
 #[derive(Debug, Default)]
 pub(super) struct TimedWait {
     armed: Option<(Time, Timer)>,

@@ -1,6 +1,6 @@
 //! The reading end of the wake fd on which an executor sleeps.
 //!
-//! - glommio takes sockets only as raw descriptors: the end is given away here by its owner.
+//! glommio accepts sockets only as raw descriptors, so handing it the socket needs unsafe code.
 #![expect(unsafe_code, reason = "glommio takes descriptors only in raw form")]
 
 use std::future::poll_fn;
@@ -17,7 +17,7 @@ pub(super) fn adopt(socket: OwnedFd) -> UnixStream {
     unsafe { UnixStream::from_raw_fd(socket.into_raw_fd()) }
 }
 
-/// Reads what is there; 0 when the other end is closed.
+/// Waits for bytes and reads them. Returns 0 when the other end is closed.
 pub(super) async fn read(stream: &mut UnixStream, space: &mut [u8]) -> io::Result<usize> {
     poll_fn(|context| Pin::new(&mut *stream).poll_read(context, space)).await
 }

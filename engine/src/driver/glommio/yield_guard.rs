@@ -1,8 +1,9 @@
-//! Makes tasks that could run for ever yield until the executor has polled its rings once.
+//! Lets a task that is always ready yield until the executor has polled its rings once.
 //!
-//! - The executor polls its rings only when no task is ready. Its own remedy, a timer that interrupts, is off (see
-//!   `PREEMPT_AFTER`). So tasks that may stay ready for long request a round now and then.
-//! - All waiting tasks share one round, requested by one byte on the core's wake fd.
+//! - The executor polls its rings only when no task is ready, and its preemption timer is off (see
+//!   `PREEMPT_AFTER`). A task that stays ready for long must therefore wait for a poll
+//!   periodically.
+//! - All waiting tasks share one poll, which is triggered by one byte on the core's wake fd.
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
@@ -19,7 +20,8 @@ pub(super) struct YieldGuard {
 }
 
 impl YieldGuard {
-    /// Requests rounds through `wake_fd`; its reader calls `begin`.
+    /// Creates a guard that triggers polls by writing to `wake_fd`. The task that reads the wake fd
+    /// must call `begin`.
     pub(super) fn new(wake_fd: Wake) -> Self {
         Self {
             wake_fd,
@@ -45,7 +47,8 @@ impl YieldGuard {
         .await;
     }
 
-    /// The wake fd was read: the executor has polled its rings.
+    /// Resumes the waiting tasks. Call this after reading the wake fd, which proves that the
+    /// executor has polled its rings.
     pub(super) fn begin(&self) {
         self.round.set(self.round.get() + 1);
         self.waiting.borrow_mut().drain(..).for_each(Waker::wake);

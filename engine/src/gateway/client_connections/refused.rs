@@ -12,7 +12,8 @@ use super::ClientConnections;
 use crate::gateway::coordinator::ClientConnectionId;
 use crate::notices::Severity;
 
-/// Only a client's certificate may use this port, because it can move money.
+/// Returns a fault if the connection has a certificate that is not a client's. Only clients may use
+/// this port, because it can move money.
 pub(super) fn no_client(wire: &Wire<TcpStream>) -> Option<Fault> {
     match wire.holder()? {
         Holder::Client(_) => None,
@@ -21,7 +22,7 @@ pub(super) fn no_client(wire: &Wire<TcpStream>) -> Option<Fault> {
 }
 
 impl ClientConnections {
-    /// Logs why a client was refused. Lines of one `kind` are limited together.
+    /// Logs why a client was refused. Lines of the same `kind` share one rate limit.
     pub(crate) fn remark(&self, id: ClientConnectionId, kind: &'static str, what: &str) {
         let connection = self.places[id.place as usize].as_ref();
         let connection = connection.filter(|connection| connection.id == id);
@@ -33,7 +34,8 @@ impl ClientConnections {
         self.counters.say(Severity::Warning, kind, 0, text);
     }
 
-    /// Another client or a node of Quorate has connected to this port instead of a core's port.
+    /// Refuses a connection from a native Quorate client or node that should have used a core's
+    /// port.
     pub(super) fn misdirected(&mut self, id: ClientConnectionId) {
         self.remark(
             id,
@@ -41,17 +43,20 @@ impl ClientConnections {
             "it speaks Quorate's own protocol, and this port serves TigerBeetle's clients; give it the address of the node",
         );
         if let Some(connection) = self.get(id) {
-            // A socket that was just opened has room for these few bytes; a client that does not get them is no worse off.
+            // These few bytes fit into a new socket's buffer. If the write fails, the client merely
+            // misses the reason.
             let _ = connection.wire.write(&Refusal::WrongPort.to_bytes(0));
         }
         self.close_malformed(id);
     }
 
-    /// A connection cannot be secured, or its certificate is not a client's.
+    /// Logs and closes a connection whose TLS handshake failed or whose certificate is not a
+    /// client's.
     pub(super) fn insecure(&mut self, id: ClientConnectionId, fault: Fault) {
         self.remark(id, "client refused", &format!("refused: {fault}"));
         if let Some(connection) = self.get(id) {
-            // With nothing left unread the socket ends in order, and the client reads the alert.
+            // Drain the socket first. Closing with unread data would reset the connection before
+            // the client reads the TLS alert.
             let mut rest = [0; 4096];
             while matches!(connection.wire.socket_mut().read(&mut rest), Ok(1..)) {}
         }

@@ -1,7 +1,7 @@
-//! A client's request in flight: which answers it still waits for, and the reply once it has all of them.
+//! The state machine of one client request in flight, from its session check to its reply.
 //!
-//! - A request passes through phases; a phase ends when all its sub-requests are answered.
-//! - The reply to a write is what the group remembers: the same bytes for every repetition.
+//! - A request passes through phases, and a phase ends when all its sub-requests are answered.
+//! - Each group stores its reply to a write, so every retry gets the same bytes.
 
 use bytes::Bytes;
 use ledger::limits::SAFE_RETRIES_LEVEL;
@@ -22,13 +22,15 @@ use crate::gateway::route::{self, Ledgers};
 /// The part of a client request that one group answers.
 #[derive(Debug)]
 pub(super) struct SubRequest {
-    /// The client request; 0 for a question of the coordinator's own.
+    /// The id of the client request that this belongs to, or 0 for the coordinator's own poll for
+    /// the leader.
     pub(super) in_flight: u64,
     pub(super) part: usize,
     pub(super) group: u64,
     pub(super) operation: u8,
     pub(super) consistency: Consistency,
-    /// Client and number, as the entry's head has them.
+    /// The client id and the request number for the request header, by which a group recognises a
+    /// retry.
     pub(super) asker: (u128, u64),
     pub(super) body: Bytes,
     pub(super) crc: u32,
@@ -37,38 +39,40 @@ pub(super) struct SubRequest {
     pub(super) state: SubRequestState,
 }
 
-/// Where a sub-request is.
+/// The progress of a sub-request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SubRequestState {
-    /// With the node at this place, since then.
+    /// The sub-request was sent to the node with this index, at this time.
     Asked(usize, Time),
-    /// To be sent at this time.
+    /// The sub-request will be sent at this time.
     Waits(Time),
 }
 
-/// A request that was taken up.
+/// A client request that the coordinator has accepted and not yet answered.
 #[derive(Debug)]
 pub(super) struct ClientRequest {
     /// The connection that gets the reply.
     pub(super) connection: ClientConnectionId,
-    /// The connection whose limits it counts against.
+    /// The connection against whose limits the request counts.
     pub(super) opened_by: ClientConnectionId,
     pub(super) request: Request,
     pub(super) body: Bytes,
-    /// What is in progress for it.
+    /// The ids of the current phase's sub-requests.
     pub(super) sub_requests: Vec<u64>,
     release: Release,
-    /// What the client asked for, if `request` is a translation.
+    /// The original operation, if the client uses an older protocol release and `request` was
+    /// translated.
     older: Option<Older>,
     shape: Option<Shape>,
-    /// Of the session.
+    /// The origin from which the client's session was registered.
     origin: Origin,
     /// See [`Known::level`].
     pub(super) level: Option<u32>,
     pub(super) phase: Phase,
     answers: Vec<Option<Bytes>>,
     left: usize,
-    /// Of the answers, the latest.
+    /// The highest log index among the answers so far. For a registration, it is the new session's
+    /// number.
     index: u64,
     pub(super) time: u64,
 }
@@ -108,8 +112,9 @@ impl ClientRequest {
         u32::try_from(self.request.session).unwrap_or(u32::MAX)
     }
 
-    /// Returns true if its chains follow the protocol of level 5. At level 0 no chain can cross groups,
-    /// so no older gateway shares one, and a new cluster may go straight to level 5 at any moment.
+    /// Returns true if this request's cross-group chains use the retry-safe protocol of level 5.
+    /// That includes level 0: no chain can cross groups at that level, so no older gateway can be
+    /// running the same chain, and a new cluster may go straight to level 5 at any moment.
     pub(super) fn has_safe_retries(&self) -> bool {
         self.level
             .is_some_and(|level| level == 0 || level >= SAFE_RETRIES_LEVEL.into())
@@ -124,7 +129,8 @@ impl ClientRequest {
 }
 
 impl Coordinator {
-    /// The first phase of a client request.
+    /// Starts a client request: registers a session, checks the session with group 0, or goes ahead
+    /// if the session is cached.
     pub(super) fn begin(&mut self, id: u64, now: Time, out: &mut Vec<Effect>) {
         let in_flight = &self.in_flight[&id];
         let request = &in_flight.request;
@@ -154,7 +160,7 @@ impl Coordinator {
         }
     }
 
-    /// The session is known: what is to be done, and where.
+    /// Splits a request whose session is valid into sub-requests, and sends them.
     fn carry_out(&mut self, id: u64, known: Known, now: Time, out: &mut Vec<Effect>) {
         let in_flight = self.in_flight.get_mut(&id).expect("it is under way");
         let origin = known.origin;
@@ -217,7 +223,7 @@ impl Coordinator {
         }
     }
 
-    /// A part was answered.
+    /// Records the answer to one sub-request, and ends the phase if it was the last one.
     pub(super) fn part_done(
         &mut self,
         id: u64,
@@ -282,8 +288,8 @@ impl Coordinator {
                 self.presence.given(known.session);
                 let (connection, client) = (in_flight.connection, in_flight.request.client);
                 self.presence.seen(connection, client, known.session.into());
-                // Requests that reach several groups need the level, and the origin: another gateway may
-                // have registered the session first. Group 0 is asked for both.
+                // Requests that reach several groups need the level, and the origin: another
+                // gateway may have registered the session first. Group 0 is asked for both.
                 if self.layout.groups == 1 && self.abroad.is_none() {
                     self.remember(id, known);
                 }
@@ -312,7 +318,8 @@ impl Coordinator {
         }
     }
 
-    /// Clients abort on unknown statuses, so the session ends where a group below level 2 finds a table full.
+    /// Replies to a create request. If a group below level 2 has reported a full table, the gateway
+    /// evicts the session, because TigerBeetle clients abort on unknown statuses.
     pub(super) fn reply_created(&mut self, id: u64, joined: Option<Bytes>, out: &mut Vec<Effect>) {
         match joined {
             Some(body) if self.place.is_some() && route::is_full(&body) => {
@@ -325,7 +332,8 @@ impl Coordinator {
     fn reply_joined(&mut self, id: u64, joined: Option<Bytes>, out: &mut Vec<Effect>) {
         match joined {
             Some(body) => self.reply(id, body, out),
-            // Answers to another request under this number: the client has used it twice.
+            // The answers belong to a different request, so the client has used this request number
+            // twice.
             None => self.end_with(id, Reason::NoSession, out),
         }
     }
@@ -341,7 +349,8 @@ impl Coordinator {
             let bytes = told.get(at..at + 4)?.first_chunk::<4>()?;
             Some(u32::from_le_bytes(*bytes))
         };
-        // Session, last request, origin and level; a node of an older version omits the last ones.
+        // The answer has four 32-bit fields: session, last request, origin and level. Older
+        // versions omit the last fields.
         let (session, origin) = (number_at(0), number_at(8).unwrap_or(0));
         match session {
             Some(session) if u64::from(session) == asked => {
@@ -372,7 +381,7 @@ impl Coordinator {
         self.known.insert(client, known);
     }
 
-    /// The request's session is over.
+    /// Drops the request and evicts its session.
     pub(super) fn end_with(&mut self, id: u64, reason: Reason, out: &mut Vec<Effect>) {
         if let Some(in_flight) = self.close(id) {
             if self.place.is_none() && !in_flight.phase.is_write() {

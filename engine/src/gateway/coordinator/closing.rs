@@ -1,7 +1,11 @@
-//! Queries over several groups in order of time: a page is final up to its last row, and no later change adds rows to it.
+//! Makes the pages of a time-ordered query over several groups final, so that no later write adds a
+//! row to a page.
 //!
-//! Each group has its own clock. So all groups first advance their time, then reach the latest of these times; the
-//! following reads end at the earliest time that a group has answered. No page shows anything later.
+//! Each group has its own clock, so a slow group could later create a row that sorts before the end
+//! of a page. To prevent this, the coordinator first asks every group to *close its time*: the
+//! group promises that future timestamps are later than the one it answers. Groups that are behind
+//! are then asked to advance to the latest answer. Finally, the query is limited to the earliest
+//! closed time.
 
 use bytes::Bytes;
 use ledger::change::ChangeEventsFilter;
@@ -16,17 +20,18 @@ use zerocopy::little_endian::U64;
 use crate::gateway::coordinator::plan::{self, Ask, Phase};
 use crate::gateway::coordinator::{Coordinator, Effect};
 
-/// How far the groups have closed their time.
+/// The progress of closing the groups' time for one request.
 #[derive(Debug)]
 pub(super) struct Closing {
-    /// By group.
+    /// The timestamp up to which each group has closed its time, indexed by group.
     closed: Vec<u64>,
-    /// Groups that were asked.
+    /// The groups that were asked in the current round.
     asked: Vec<u64>,
     is_second: bool,
 }
 
-/// Bytes of a filter. All but that of changes begin as a [`QueryFilter`] does.
+/// Returns the size of an operation's filter. Every filter except that of change events begins with
+/// a [`QueryFilter`].
 const fn filter_bytes(operation: u8) -> usize {
     match operation {
         FIND_TRANSFERS => size_of::<TransferFilter>(),
@@ -34,7 +39,8 @@ const fn filter_bytes(operation: u8) -> usize {
     }
 }
 
-/// Where the filters of a body end: behind those of a list of batches stands its trailer.
+/// Returns the offset at which the filters in a body end. In a multi-batch body, a trailer follows
+/// them.
 fn filters_end(operation: u8, body: &[u8]) -> usize {
     if operation == GET_CHANGE_EVENTS {
         return body.len();
@@ -43,7 +49,8 @@ fn filters_end(operation: u8, body: &[u8]) -> usize {
     batches.expect("it was not objected to").elements().len()
 }
 
-/// Whether the body asks several groups for events in order of time.
+/// Returns true if the body queries all ledgers in ascending order of time, and therefore needs
+/// closed time.
 fn is_timeline(operation: u8, body: &[u8]) -> bool {
     match operation {
         GET_CHANGE_EVENTS => true,
@@ -60,7 +67,7 @@ fn is_timeline(operation: u8, body: &[u8]) -> bool {
     }
 }
 
-/// The same filters, which end at this moment if they went beyond it.
+/// Returns a copy of the body in which no filter's time range extends beyond `moment`.
 pub(super) fn until(operation: u8, body: &Bytes, moment: u64) -> Bytes {
     let end = filters_end(operation, body);
     let mut body = body.to_vec();
@@ -88,7 +95,8 @@ fn asks(groups: &[u64], seen: u64) -> Vec<Ask> {
     groups.iter().map(ask).collect()
 }
 
-/// The first questions for a body that needs them.
+/// Returns the first round of sub-requests that close time, or `None` if the query does not need
+/// them.
 pub(super) fn begin(operation: u8, body: &[u8], groups: u64) -> Option<(Phase, Vec<Ask>)> {
     if groups == 1 || !is_timeline(operation, body) {
         return None;
@@ -104,7 +112,8 @@ pub(super) fn begin(operation: u8, body: &[u8], groups: u64) -> Option<(Phase, V
 }
 
 impl Coordinator {
-    /// The groups have answered up to where their time is closed.
+    /// Handles the groups' closed times. After the first round it advances the groups that are
+    /// behind, and after the second it starts the reads.
     pub(super) fn closed(&mut self, id: u64, answers: &[Bytes], now: Time, out: &mut Vec<Effect>) {
         let in_flight = self.in_flight.get_mut(&id).expect("it is under way");
         let Phase::Close(mut closing) = std::mem::replace(&mut in_flight.phase, Phase::Whole)
@@ -127,7 +136,8 @@ impl Coordinator {
         self.read_until(id, earliest, now, out);
     }
 
-    /// Reads what the request asks for, up to this moment; 0 is no bound.
+    /// Starts the request's reads, limited to timestamps up to `moment`. A `moment` of 0 means no
+    /// limit.
     pub(super) fn read_until(&mut self, id: u64, moment: u64, now: Time, out: &mut Vec<Effect>) {
         let in_flight = self.in_flight.get_mut(&id).expect("it is under way");
         let asked = std::mem::take(&mut in_flight.sub_requests);
@@ -142,7 +152,7 @@ impl Coordinator {
         self.enter(id, phase, asks, now, out);
     }
 
-    /// Do groups close their time for this request?
+    /// Returns true if this request is waiting for groups to close their time.
     pub(super) fn closes(&self, id: u64) -> bool {
         let in_flight = self.in_flight.get(&id);
         in_flight.is_some_and(|in_flight| matches!(in_flight.phase, Phase::Close(_)))
@@ -183,7 +193,7 @@ mod tests {
             .iter()
             .map(|filter| filter.timestamp_max.get())
             .collect();
-        // A filter that breaks a rule stays one.
+        // An invalid filter stays invalid.
         assert_eq!(ended, [10, 5, 10, 10, 10, u64::MAX]);
     }
 

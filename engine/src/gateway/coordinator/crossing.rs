@@ -1,7 +1,10 @@
-//! Chains over several groups, and over regions: carried out once the rest of their request is, by questions like any others.
+//! Runs a request's cross-group and cross-region chains as two-phase commits, after the rest of the
+//! request has been executed.
 //!
-//! - [`transaction`] has the rules; its questions become sub-requests here.
-//! - A request that is repeated, at any gateway, continues the same transactions: their numbers are derived from its own.
+//! - [`transaction`] implements the protocol. This module sends its messages as ordinary
+//!   sub-requests.
+//! - A retried request continues the same transactions at any gateway, because their numbers are
+//!   derived from the request.
 
 use bytes::Bytes;
 use ledger::limits::SAFE_RETRIES_LEVEL;
@@ -20,8 +23,8 @@ use crate::gateway::route::crossing::Crossing;
 use crate::region::abroad::Abroad;
 
 impl Coordinator {
-    /// Groups have answered the parts of a request, or questions about its transactions: continues these until they have
-    /// ended.
+    /// Advances a request's transactions after a round of answers. Sends the next round, or replies
+    /// to the client when all transactions have ended.
     pub(super) fn cross(&mut self, id: u64, answers: Vec<Bytes>, now: Time, out: &mut Vec<Effect>) {
         let cluster = self.layout.cluster;
         let abroad = self.abroad.as_ref();
@@ -71,7 +74,7 @@ impl Coordinator {
         self.enter(id, Phase::Cross(crossings), asks, now, out);
     }
 
-    /// Logs the first mistake among these statuses of a request's chains.
+    /// Logs the first of these statuses that indicates a programming mistake in the client.
     fn note_mistake(&mut self, id: u64, mut statuses: impl Iterator<Item = u32>) {
         let in_flight = &self.in_flight[&id];
         if in_flight.request.operation == CREATE_TRANSFERS
@@ -81,14 +84,15 @@ impl Coordinator {
         }
     }
 
-    /// Is this request at its crossings?
+    /// Returns true if this request is running its cross-group transactions.
     pub(super) fn crosses(&self, id: u64) -> bool {
         let in_flight = self.in_flight.get(&id);
         in_flight.is_some_and(|in_flight| matches!(in_flight.phase, Phase::Cross(_)))
     }
 
-    /// Returns true if a group that does not know the operations of chains ends those of this request.
-    /// That is truthful only while none of them can have happened, so later they wait for the upgrade.
+    /// Returns true if the request's chains may be refused when a group does not support
+    /// transactions. A refusal is correct only while no part of them can have been executed. After
+    /// that, the request must wait until the group is upgraded.
     pub(super) fn may_refuse_chains(&self, id: u64) -> bool {
         self.in_flight.get(&id).is_some_and(|in_flight| {
             let is_new = matches!(&in_flight.phase, Phase::Cross(chains) if !chains.has_begun);
@@ -96,7 +100,8 @@ impl Coordinator {
         })
     }
 
-    /// A group does not take part in chains over several groups yet. What others have reserved is given back by their resolvers.
+    /// Refuses a request's cross-group chains because a group does not support them yet. The
+    /// transaction resolvers release what other groups have reserved.
     pub(super) fn do_not_cross(&mut self, id: u64, out: &mut Vec<Effect>) {
         let joined = self.in_flight.get(&id).and_then(|in_flight| {
             let Phase::Cross(crossings) = &in_flight.phase else {
@@ -143,7 +148,8 @@ fn carrier(
                     events.iter().map(|(_, one)| one),
                 )
             }
-            // A gateway of an older version may carry out the same request.
+            // Use the older numbering, because a gateway of an older version may be executing the
+            // same request.
             false => number(cluster, session, request, first),
         };
         Chain {

@@ -1,4 +1,4 @@
-//! Any bytes as a client's request: the check of a property test and of a fuzz target.
+//! Checks request planning on arbitrary bytes, for a property test and a fuzz target.
 
 use bytes::Bytes;
 use net::tigerbeetle::Release;
@@ -10,8 +10,9 @@ use crate::gateway::coordinator::plan::{self, Phase};
 use crate::gateway::route::Ledgers;
 use crate::gateway::shapes::shape_of;
 
-/// Plans a request, and joins its own body as if groups had answered with it. The first byte is the operation, the second
-/// chooses the client's release and the number of groups. Returns whether it is accepted.
+/// Plans a request, and joins its own body as if groups had answered with it. The first byte is the
+/// operation, the second chooses the client's release and the number of groups. Returns whether it
+/// is accepted.
 ///
 /// # Panics
 /// If an event is lost or doubled, or a group is asked that does not exist.

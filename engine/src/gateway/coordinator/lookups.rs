@@ -1,10 +1,11 @@
 //! The reads that some requests for transfers need before they can be split over groups.
 //!
 //! - A post or a void may omit its ledger, so its pending transfer is looked up.
-//! - A chain may have an event in a ledger that the node's map does not know. If that ledger has the
-//!   event's account here, it is a local ledger. Otherwise it may belong to a region that only other
-//!   nodes know so far, and one of them may be carrying the chain out. So the chain is treated as a
-//!   transaction with a part in an unknown region, which is refused only once that is final.
+//! - A chain may have an event in a ledger that the node's map does not know. If that ledger has
+//!   the event's account here, it is a local ledger. Otherwise it may belong to a region that only
+//!   other nodes know so far, and one of them may be carrying the chain out. So the chain is
+//!   treated as a transaction with a part in an unknown region, which is refused only once that is
+//!   final.
 
 use bytes::Bytes;
 use ledger::account::Account;
@@ -20,7 +21,8 @@ use crate::gateway::route::{self, Ledgers, Spread};
 /// The lookups of one request.
 #[derive(Debug)]
 pub(super) struct Lookups {
-    /// So many of the answers, the first ones, have transfers. The others have accounts.
+    /// The number of leading answers that contain transfers. The remaining answers contain
+    /// accounts.
     transfer_answers: usize,
     /// The events in ledgers that the map does not know, each with its index in the request.
     unmapped: Vec<(usize, Transfer)>,
@@ -36,7 +38,8 @@ impl Lookups {
                 of_all(ledgers.groups, operation, &body.into())
             }
         };
-        // With one group, posts and voids belong to reservations there.
+        // With a single group, a post or a void can only go to that group, so its pending transfer
+        // needs no lookup.
         let mut asks = match ledgers.groups {
             1 => Vec::new(),
             _ => look_up(operation::LOOKUP_TRANSFERS, route::unknown_ledgers(batches)),

@@ -10,11 +10,11 @@ use crate::gateway::coordinator::{ClientConnectionId, Coordinator, Effect};
 /// Why a client was refused, for the node's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Note {
-    /// It means this cluster.
+    /// The client has requested this cluster number, which is not ours.
     WrongCluster(u128),
-    /// It sends a message that only replicas send.
+    /// The sender has sent a message that only TigerBeetle replicas send.
     NotAClient,
-    /// Its session has ended.
+    /// The client's session was evicted.
     Evicted {
         client: u128,
         release: Release,
@@ -37,13 +37,14 @@ impl Coordinator {
         if self.place.is_some() {
             self.notes.push((connection, note));
         } else if is_of_chain && self.notes.iter().all(|(_, told)| *told != note) {
-            // A ledger client has no node's log: it tells each reason once, in that of its program.
+            // A ledger client has no node log, so it writes each reason once to the application's
+            // log.
             log::warn!(target: "quorate", "{}", note.text(self.layout.cluster));
             self.notes.push((connection, note));
         }
     }
 
-    /// Ends a session.
+    /// Sends an eviction message to a client and forgets its session.
     pub(super) fn evict(
         &mut self,
         connection: ClientConnectionId,
@@ -72,7 +73,8 @@ impl Coordinator {
 }
 
 impl Note {
-    /// For statuses that show a mistake of the client's program; a payment that lacks funds is no event for the log.
+    /// Returns a note if the status indicates a programming mistake in the client. Ordinary
+    /// failures, such as insufficient funds, are not logged.
     pub(super) fn of_chain(status: u32) -> Option<Self> {
         use CreateTransferStatus as S;
         let is_mistake = |status: &S| {
@@ -91,7 +93,7 @@ impl Note {
             .map(Self::ChainRefused)
     }
 
-    /// What happened, and what to do about it.
+    /// Returns the log text, which says what happened and what to do about it.
     pub(crate) fn text(&self, cluster: u64) -> String {
         let (oldest, newest) = (Release::OLDEST, Release::MAX);
         match *self {

@@ -21,20 +21,20 @@ use crate::gateway::once::{self, CREATE_ACCOUNTS_ONCE, CREATE_ACCOUNTS_TOLD};
 use crate::gateway::origins::Origin;
 use crate::gateway::route::{self, Filter, Ledgers, Spread};
 
-/// What a client request waits for.
+/// The phase of a client request, which says what answers it is waiting for.
 #[derive(Debug)]
 pub(super) enum Phase {
-    /// Which session the client has.
+    /// Group 0 is asked for the client's current session.
     Session,
-    /// A session's number.
+    /// Group 0 is registering a new session.
     Register,
     /// Reads that show in which groups the request's transfers belong.
     Lookups(Lookups),
-    /// One group does it all.
+    /// The cluster's only group is executing the complete write.
     Whole,
-    /// Several groups do their parts.
+    /// Each group concerned is executing its part of the write.
     Spread(Spread),
-    /// Chains over several groups are carried out, once the rest of the request is.
+    /// The cross-group chains are being executed, after the rest of the write.
     Cross(Box<Crossings>),
     /// Groups advance their time before they are read.
     Close(Closing),
@@ -43,12 +43,13 @@ pub(super) enum Phase {
 }
 
 impl Phase {
-    /// Does it carry out events, once?
+    /// Returns true if this phase executes events, which must happen exactly once.
     pub(super) fn is_write(&self) -> bool {
         matches!(self, Self::Whole | Self::Spread(_) | Self::Cross(_))
     }
 
-    /// Returns the nanoseconds that its questions wait because a group was busy.
+    /// Returns the delay in nanoseconds before this phase's sub-requests are sent, as a backoff
+    /// after a group was busy.
     pub(super) fn pause_ns(&self) -> u64 {
         match self {
             Self::Cross(crossings) => crossings.carrier.pause_ns(),
@@ -56,23 +57,24 @@ impl Phase {
         }
     }
 
-    /// Whether groups remember the client's session by this request.
+    /// Returns true if this phase's sub-requests refresh the client's session in their groups.
     pub(super) fn shows_session(&self) -> bool {
         matches!(self, Self::Whole | Self::Spread(_))
     }
 
-    /// Whether a verdict follows its answers.
+    /// Returns true if this phase's answers end with a session trailer, which says whether the
+    /// session was valid.
     pub(super) fn judges(&self) -> bool {
         matches!(self, Self::Register | Self::Whole | Self::Spread(_))
     }
 }
 
-/// Chains over several groups on their way, and what the rest of their request has answered.
+/// The state of a request's cross-group transactions, with the answers to the rest of the request.
 pub(super) struct Crossings {
     pub(super) spread: Spread,
     pub(super) answers: Vec<Bytes>,
     pub(super) carrier: Carrier,
-    /// Groups have answered questions about these chains.
+    /// True once groups have answered a round of sub-requests for these transactions.
     pub(super) has_begun: bool,
 }
 
@@ -82,7 +84,7 @@ impl std::fmt::Debug for Crossings {
     }
 }
 
-/// A part that was not sent yet.
+/// A sub-request that has been planned but not sent yet.
 #[derive(Debug)]
 pub(super) struct Ask {
     pub(super) group: u64,
@@ -90,12 +92,12 @@ pub(super) struct Ask {
     pub(super) body: Bytes,
 }
 
-/// How the answers to a read become one.
+/// The information needed to merge the groups' answers to a read.
 #[derive(Debug)]
 pub(super) struct Reading {
     operation: u8,
     shape: Shape,
-    /// Of each batch: its filter, and how many answers are its.
+    /// For each batch of the request, its filter and the number of answers that belong to it.
     filters: Vec<(Filter, usize)>,
 }
 
@@ -115,7 +117,7 @@ pub(super) fn session_of(client: u128) -> Ask {
     }
 }
 
-/// The operation and body of a write without events, which keeps a session alive.
+/// Returns the operation and the body of an empty write, which keeps a session alive.
 pub(super) fn keep_alive(group: u64, origin: Origin) -> (u8, Bytes) {
     let mut body = Vec::new();
     batches::close(&mut body, 0, &[0], size_of::<Account>());
@@ -126,7 +128,7 @@ pub(super) fn keep_alive(group: u64, origin: Origin) -> (u8, Bytes) {
     (CREATE_ACCOUNTS_TOLD, body.into())
 }
 
-/// The body of the answer to REGISTER.
+/// Returns the body of the reply to `REGISTER`.
 pub(super) fn registered(release: Release) -> Bytes {
     let mut body = vec![0; REGISTERED_BYTES];
     body[..4].copy_from_slice(&(older::body_bytes_max(release) as u32).to_le_bytes());
@@ -142,7 +144,7 @@ pub(super) fn register_objection(body: &[u8]) -> Option<Reason> {
         .then_some(Reason::InvalidBody)
 }
 
-/// Why this is no body of its operation.
+/// Validates a request's body, and returns the reason for eviction if it is invalid.
 pub(super) fn objection(operation: u8, shape: Shape, body: &[u8], groups: u64) -> Option<Reason> {
     let fits = if shape.batched {
         Batches::parse(body, shape.event_bytes)
@@ -175,7 +177,8 @@ fn batches_fit(operation: u8, shape: Shape, batches: &Batches<'_>, groups: u64) 
         && (!shape.filters || parts <= PARTS_MAX as u64)
 }
 
-/// The part of a filter that matters for merging; one that the ledger will refuse as invalid selects nothing.
+/// Extracts the fields of a filter that merging needs. An invalid filter gets the limit 0, so it
+/// selects nothing.
 fn filter(operation: u8, body: &[u8]) -> Filter {
     let selection = ledger::operations::selection(operation, body);
     Filter {
@@ -185,7 +188,8 @@ fn filter(operation: u8, body: &[u8]) -> Filter {
     }
 }
 
-/// The parts of a request and their groups, for a session of this origin.
+/// Plans the first phase of a request whose session was registered from `origin`, and returns it
+/// with its sub-requests.
 pub(super) fn parts(
     operation: u8,
     shape: Shape,
@@ -238,7 +242,8 @@ pub(super) fn parts(
     }
 }
 
-/// The parts of a request with filters.
+/// Plans the sub-requests of a query. A filter goes to the group of its ledger, or to all groups if
+/// it names no ledger.
 pub(super) fn filters(operation: u8, shape: Shape, body: &Bytes, groups: u64) -> (Phase, Vec<Ask>) {
     let elements = if shape.batched {
         let batches = Batches::parse(body, shape.event_bytes);
@@ -280,7 +285,8 @@ pub(super) fn of_all(groups: u64, operation: u8, body: &Bytes) -> Vec<Ask> {
     (0..groups).map(ask).collect()
 }
 
-/// The parts of a write to several groups. Group 0 knows the session's origin; the others get it with the request.
+/// Builds the sub-requests of a write that was split over groups. Group 0 stores the session's
+/// origin, and the other groups get it appended to the body.
 pub(super) fn spread(operation: u8, spread: Spread, origin: Origin) -> (Phase, Vec<Ask>) {
     let ask = |part: &route::Part| match part.group {
         0 => Ask {
@@ -307,7 +313,8 @@ fn told(operation: u8) -> u8 {
 }
 
 impl Reading {
-    /// One body of all answers.
+    /// Merges the groups' answers into one reply body. Returns `None` if they do not match the
+    /// request.
     pub(super) fn join(&self, request: &[u8], answers: &[Bytes]) -> Option<Bytes> {
         let Self {
             operation,

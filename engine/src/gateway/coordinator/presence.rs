@@ -1,13 +1,16 @@
-//! Clients that are connected and keep their sessions, however quiet they are.
+//! Keeps the sessions of connected clients alive while they do not write.
 //!
-//! A group remembers [`SESSIONS_MAX`] sessions, and the one that has written nothing for longest makes room. A client that
-//! waits, or only reads, would lose its session to some hundred short-lived ones. So the gateway to which it is connected
-//! writes a keep-alive for it when many sessions were given since its last one: a request with the number 0, which no group
-//! carries out.
+//! A group stores at most [`SESSIONS_MAX`] sessions, and evicts the one that has not written for
+//! longest. A client that is idle or only reads would thus lose its session to a few hundred
+//! short-lived clients. To prevent this, its gateway writes a keep-alive for it when many sessions
+//! have been registered since its last write. A keep-alive is a request with the number 0, which
+//! refreshes the session and executes nothing.
 //!
-//! - Keep-alives go before the registrations that make them needful.
-//! - The leader's gateway writes them; another one does for those that come there alone.
-//! - Bounded: a client costs one small entry for each [`GIVEN_MAX`] sessions that are given.
+//! - Keep-alives are sent before the registration that makes them necessary.
+//! - The leader's gateway writes them. Another gateway writes them only for clients that use no
+//!   other gateway.
+//! - The cost is bounded: one small entry per client and group for every [`GIVEN_MAX`]
+//!   registrations.
 
 use std::collections::BTreeSet;
 
@@ -17,9 +20,10 @@ use shard::limits::SESSIONS_MAX;
 use crate::gateway::coordinator::ClientConnectionId;
 use crate::gateway::limits;
 
-/// After this many new sessions a client gives a keep-alive. Other gateways may have given as many that are not known here.
+/// The number of registrations after which an idle client gets a keep-alive. It leaves a margin for
+/// registrations at other gateways, which this one has not seen.
 const GIVEN_MAX: u32 = SESSIONS_MAX as u32 / 4;
-/// Groups per client in which keep-alives are given, beside group 0.
+/// The maximum number of groups, besides group 0, that get keep-alives for one client.
 const GROUPS_MAX: usize = 16;
 
 /// A client that is connected.
@@ -27,9 +31,9 @@ const GROUPS_MAX: usize = 16;
 struct Present {
     connection: ClientConnectionId,
     session: u32,
-    /// The newest session when it last wrote.
+    /// The newest session number in the cluster when this client last wrote to group 0.
     wrote_at: u32,
-    /// Where it wrote, beside group 0.
+    /// The groups other than group 0 to which the client has written.
     groups: BTreeSet<u64>,
 }
 
@@ -42,18 +46,19 @@ pub(super) struct KeepAlive {
     pub(super) connection: ClientConnectionId,
 }
 
-/// All of them.
+/// The connected clients of one gateway, tracked for keep-alives.
 #[derive(Debug, Default)]
 pub(super) struct Presence {
     of: FxHashMap<u128, Present>,
-    /// The newest session that is known or was requested.
+    /// The newest session number, counting registrations that are still in flight.
     newest: u32,
-    /// Its value at the last check for keep-alives.
+    /// The value of `newest` at the last check for keep-alives.
     looked_at: u32,
 }
 
 impl Presence {
-    /// A client names its session; 0 is none. The number is not verified.
+    /// Records that a client uses this session on this connection. Session 0 is ignored, and the
+    /// number is not verified.
     pub(super) fn seen(&mut self, connection: ClientConnectionId, client: u128, session: u64) {
         let Ok(session @ 1..) = u32::try_from(session) else {
             return;
@@ -80,7 +85,7 @@ impl Presence {
         }
     }
 
-    /// Group 0 has reported a session of this number.
+    /// Records that group 0 has confirmed a session with this number.
     pub(super) fn given(&mut self, session: u32) {
         if self.newest == 0 {
             // Earlier events are unknown, so all sessions are checked soon.
@@ -89,7 +94,7 @@ impl Presence {
         self.newest = self.newest.max(session);
     }
 
-    /// It writes to this group.
+    /// Records that a client writes to a group.
     pub(super) fn writes(&mut self, client: u128, group: u64) {
         if let Some(present) = self.of.get_mut(&client) {
             if group == 0 {
@@ -100,23 +105,23 @@ impl Presence {
         }
     }
 
-    /// A client is gone, or its session.
+    /// Forgets the clients of a closed connection.
     pub(super) fn gone(&mut self, connection: ClientConnectionId) {
         self.of
             .retain(|_, present| present.connection != connection);
     }
 
-    /// The session has ended.
+    /// Forgets a client whose session has ended.
     pub(super) fn ended(&mut self, client: u128) {
         self.of.remove(&client);
     }
 
-    /// One more session is requested.
+    /// Counts a registration that is about to be sent.
     pub(super) fn registers(&mut self) {
         self.newest = self.newest.saturating_add(1);
     }
 
-    /// The clients of this gateway whose sessions need a keep-alive.
+    /// Returns the keep-alives that are due for the clients that `is_ours` accepts.
     pub(super) fn due(&mut self, is_ours: impl Fn(u128) -> bool) -> Vec<KeepAlive> {
         // No session is in danger before this many new ones; most calls end here.
         if self.newest < self.looked_at.saturating_add(GIVEN_MAX / 4) {

@@ -1,4 +1,4 @@
-//! Ledger clients that only read need no session, which only a leader could give them.
+//! Lets ledger clients read without a session, because registering one would need a leader.
 
 use net::tigerbeetle::Release;
 use raft::ids::Time;
@@ -6,7 +6,8 @@ use raft::ids::Time;
 use crate::gateway::coordinator::{Coordinator, Known};
 
 impl Coordinator {
-    /// Lets the next request of this client, a read with the session 0, begin without asking for its session.
+    /// Lets the next request of this client, a read with the session 0, begin without asking for
+    /// its session.
     pub(crate) fn admit_reader(&mut self, client: u128, now: Time) {
         let known = Known {
             session: 0,

@@ -1,8 +1,10 @@
-//! The nodes as a coordinator knows them: those of its layout, and then those that the cores tell.
+//! The coordinator's list of nodes, which starts from the layout and follows membership changes.
 //!
-//! - A node keeps its *place*, by which connections are named. Its *rank* is its position in the present list: clients
-//!   of TigerBeetle number their addresses so.
-//! - The cores are asked now and then while requests flow, and at once when an unknown node leads.
+//! - A node's *place* is a permanent index that identifies its connections. Its *rank* is its
+//!   position in the current list of members, which is how TigerBeetle clients number their
+//!   addresses.
+//! - The coordinator fetches the list periodically while requests are in flight, and sooner when an
+//!   unknown node is named as leader.
 
 use std::net::SocketAddr;
 
@@ -17,45 +19,50 @@ use crate::gateway::coordinator::Effect;
 use crate::gateway::limits;
 use crate::members;
 
-/// Places of nodes that the layout lacks begin here, beyond those of other regions.
+/// The first node index for nodes that are not in the layout. It lies beyond the indexes of other
+/// regions' peering ports.
 const LATER: usize = 1 << 20;
-/// Clients of TigerBeetle have arrays for so many replicas.
+/// The maximum number of replicas that TigerBeetle clients support.
 const RANKS_MAX: usize = 6;
-/// Tries that leave a lost node out, about a second's worth: while it starts again, it accepts connections and is silent.
+/// The number of attempts, about a second's worth, that skip a node whose connection was lost. A
+/// restarting node accepts connections but does not answer.
 const TRIES_ELSEWHERE: u32 = 24;
-/// After this time a lost node is tried like any other: it may be the only one that a client reaches.
+/// After this time a lost node is tried like any other: it may be the only one that a client
+/// reaches.
 const LOST_NS: u64 = 10_000_000_000;
 
-/// The terms of one era of a group (`shard::group::era`), which count as one in a view.
+/// The number of terms in one era of a group. An accepted loss of data starts a new era, and that
+/// jump counts as one term when a view number is computed.
 const TERMS_FOLDED: u64 = 1_000_000;
 
-/// A node that is new or has moved: its place, its id, and the address of its core 0.
+/// A node that has joined or moved: its index, its id, and the address of its core 0.
 pub(crate) type Found = (usize, NodeId, SocketAddr);
 
 #[derive(Debug)]
 struct Known {
     id: u32,
     place: usize,
-    /// Where the cores last said that it is.
+    /// The node's address as the cores last reported it.
     told: Option<SocketAddr>,
 }
 
-/// One per coordinator.
+/// The nodes that one coordinator knows.
 #[derive(Debug)]
 pub(super) struct Roster {
     known: Vec<Known>,
-    /// The places of the present nodes, by rank; never empty.
+    /// The indexes of the current members, ordered by rank. The list is never empty.
     present: Vec<usize>,
-    /// So many of them are to stay.
+    /// The number of leading members in `present` that remain after the membership change in
+    /// progress.
     wanted: usize,
     order: u64,
-    /// The place of the gateway's node.
+    /// The index of the gateway's own node.
     own: Option<usize>,
     asked_at: Option<Time>,
     asked: usize,
     is_outdated: bool,
     pub(super) found: Vec<Found>,
-    /// The place of the node whose connection ended last, and when.
+    /// The index of the node whose connection was lost most recently, and the time of the loss.
     pub(super) lost: Option<(usize, Time)>,
 }
 
@@ -82,14 +89,15 @@ impl Roster {
         }
     }
 
-    /// The place of a node that is said to lead; 0 is none.
+    /// Returns the index of the node that an answer names as leader, where id 0 means no leader. An
+    /// unknown id marks the list as outdated.
     pub(super) fn place_of_leader(&mut self, id: u32) -> Option<usize> {
         let known = self.known.iter().find(|known| known.id == id);
         self.is_outdated |= known.is_none() && id > 0;
         known.map(|known| known.place)
     }
 
-    /// Where to try a group whose leader is unknown.
+    /// Returns the index of the node to try next for a group whose leader is unknown.
     pub(super) fn candidate(&self, group: u64, tries: u32, now: Time) -> usize {
         let nodes = self.present.len();
         let is_early = |at| nodes > 1 && tries < TRIES_ELSEWHERE && now.since(at) < LOST_NS;
@@ -104,29 +112,31 @@ impl Roster {
         place.unwrap_or(self.present[0])
     }
 
-    /// The ranks that clients can know.
+    /// Returns the indexes of the nodes that TigerBeetle clients can address, ordered by rank.
     fn ranks(&self) -> &[usize] {
         &self.present[..self.wanted.min(RANKS_MAX)]
     }
 
-    /// `None` for a node that clients cannot be sent to.
+    /// Returns a node's rank, or `None` if TigerBeetle clients cannot address the node.
     pub(super) fn rank_of(&self, place: usize) -> Option<usize> {
         self.ranks().iter().position(|ranked| *ranked == place)
     }
 
-    /// The view that points at a leader of this term; not below `view`, which it may be if there were more ranks.
+    /// Returns a TigerBeetle view number for this term that, modulo the number of ranks, is the
+    /// leader's rank. The result is never below the previous `view`, even if the cluster has
+    /// shrunk.
     pub(super) fn view(&self, term: u64, leader: usize, view: u32) -> u32 {
         let (ranks, rank) = (
             self.ranks().len() as u64,
             self.rank_of(leader).unwrap_or(0) as u64,
         );
-        // An accepted loss makes terms jump far beyond the 32 bits of a view.
+        // After an operator accepts a loss of data, terms jump far beyond the 32 bits of a view.
         let term = term / TERMS_FOLDED + term % TERMS_FOLDED;
         let round = term.max(u64::from(view).saturating_sub(rank).div_ceil(ranks));
         u32::try_from(round.saturating_mul(ranks).saturating_add(rank)).unwrap_or(u32::MAX)
     }
 
-    /// The question for the nodes, if it is due.
+    /// Returns the request for the list of nodes, if one is due.
     pub(super) fn question(&mut self, now: Time) -> Option<Effect> {
         let pause = if self.is_outdated {
             limits::REDIAL_NS
@@ -139,7 +149,8 @@ impl Roster {
         (self.asked_at, self.is_outdated) = (Some(now), false);
         self.asked += 1;
         let in_turn = self.present[self.asked % self.present.len()];
-        // Its own node knows how the others are reached from here, unless it is no member.
+        // Prefer the gateway's own node while it is a member, because it knows the addresses that
+        // work from this host.
         let own = self.own.filter(|own| self.present.contains(own));
         Some(Effect::Ask {
             place: own.unwrap_or(in_turn),
@@ -150,7 +161,8 @@ impl Roster {
         })
     }
 
-    /// Takes a core's answer. Older programs refuse the question, without a body.
+    /// Updates the list from a core's answer. Older versions refuse the request with an empty body,
+    /// which is ignored.
     pub(super) fn told(&mut self, body: &[u8]) {
         let told = serde_json::from_slice::<Nodes>(body).ok();
         let Some(told) = told.filter(|told| told.order >= self.order.max(1)) else {
@@ -181,7 +193,8 @@ impl Roster {
             return Some(place);
         };
         if let Some(address) = told.filter(|_| told != known.told) {
-            // A client may be in another network: the address that it was given counts until the node moves.
+            // A client may be in a different network than the nodes, so it keeps its configured
+            // address until the node moves.
             if known.told.replace(address).is_some() || self.own.is_some() {
                 self.found.push((known.place, NodeId(id), address));
             }

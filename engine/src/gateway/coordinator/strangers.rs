@@ -1,4 +1,4 @@
-//! What other regions may not do to requests that are not theirs.
+//! Tests that a remote region cannot answer sub-requests that were not sent to it.
 
 use std::sync::Arc;
 

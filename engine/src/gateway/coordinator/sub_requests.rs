@@ -1,10 +1,12 @@
-//! Sub-requests: chooses nodes, repeats requests, and tracks the groups' leaders.
+//! Sends and retries sub-requests, and tracks the groups' leaders.
 //!
-//! - A sub-request goes to the node that leads its group, as far as is known. After a refusal, a lost connection or a
-//!   timeout it is repeated, with growing pauses.
-//! - A sub-request to another region goes to any of its peering ports. If the region does not answer for long, the chain
-//!   continues without it. The same holds for a region that the map lacks: nothing is sent then.
-//! - Who leads is learned from every answer, and by a question to this very node while clients are there.
+//! - A sub-request goes to the last known leader of its group. After a refusal, a lost connection
+//!   or a timeout, it is retried with exponential backoff.
+//! - A sub-request to another region goes to any of that region's peering ports. If the region does
+//!   not answer in time, the transaction continues without its answer. The same happens, without
+//!   anything being sent, if the map lacks the region.
+//! - Every answer names the group's leader. While clients are connected, the gateway also polls its
+//!   own node for the leader of group 0.
 
 use bytes::Bytes;
 use ledger::instruction::operation;
@@ -27,20 +29,20 @@ use crate::gateway::limits;
 use crate::gateway::once::LEDGER_ONCE;
 use crate::region::abroad::Abroad;
 
-/// In place of a client request: a keep-alive, whose answer is ignored.
+/// The client request id of a sub-request whose answer no client waits for, such as a keep-alive.
 const SIGN: u64 = u64::MAX;
 
-/// In place of a node's place: the sub-request is for a region that the map lacks.
+/// The node index of a sub-request for a region that the map lacks.
 const NO_ROUTE: usize = usize::MAX;
 
-/// Whether it is for a group of another region.
+/// Returns true if the sub-request is for a group of a remote region.
 fn is_abroad(sub_request: &SubRequest) -> bool {
     address::cluster(sub_request.group) != 0
 }
 
 impl Coordinator {
-    /// A core has answered, or the peering port of another region: `from` is the lower half of its cluster's number, 0 for the
-    /// own one.
+    /// Handles the answer to a sub-request. `from` is 0 for a core of this cluster. For the peering
+    /// port of a remote region, it is the lower 32 bits of that region's cluster number.
     pub fn answer(
         &mut self,
         from: u32,
@@ -63,7 +65,8 @@ impl Coordinator {
         } else if let Some(abroad) = self.abroad.as_mut().filter(|_| head.status == Status::Ok) {
             abroad.is_heard(from);
         }
-        // A region answers for its own groups only: it could guess the numbers of requests to others.
+        // Accept a region's answer only for its own groups, because it could guess the ids of other
+        // sub-requests.
         let sub_request = self.sub_requests.get(&head.id);
         let Some(sub_request) = sub_request.filter(|asked| address::cluster(asked.group) == from)
         else {
@@ -94,7 +97,8 @@ impl Coordinator {
                 let (in_flight, part) = (sub_request.in_flight, sub_request.part);
                 self.part_done(in_flight, part, head, body, now, out);
             }
-            // It must not end a client's session either.
+            // A remote region's refusal must not evict a local client's session, so the sub-request
+            // is retried.
             _ if is_abroad => self.ask_later(head.id, now),
             _ if is_refused => {
                 let in_flight = sub_request.in_flight;
@@ -104,10 +108,12 @@ impl Coordinator {
         }
     }
 
-    /// Returns true if this answer of a core only means that the sub-request has to be repeated later.
+    /// Returns true if this answer of a core only means that the sub-request has to be repeated
+    /// later.
     fn has_to_wait(&self, sub_request: &SubRequest, head: &ReplyHead, body: &[u8]) -> bool {
         if head.status == Status::UnknownOperation && self.crosses(sub_request.in_flight) {
-            // Followers of older versions refuse by their own state, which may be that of an empty disk.
+            // Followers of older versions refuse by their own state, which may be that of an empty
+            // disk.
             let leader = self
                 .leaders
                 .get(&sub_request.group)
@@ -117,7 +123,8 @@ impl Coordinator {
             let is_final = is_from_leader && self.may_refuse_chains(sub_request.in_flight);
             return !is_final && !is_planted(Mutant::AnyRefusalIsFinal);
         }
-        // Requests that were admitted together may have taken the room.
+        // A write can pass admission and still find a table full, if requests admitted at the same
+        // time have filled it.
         let is_once = |once: &Once| [once.operation, once.told].contains(&sub_request.operation);
         let lacks_room = sessions::lacks_room(body) && LEDGER_ONCE.iter().any(is_once);
         let waits = lacks_room || head.status == Status::StateFull;
@@ -131,9 +138,9 @@ impl Coordinator {
         waits
     }
 
-    /// A core refuses a part of a client request for good.
+    /// Handles a core's permanent refusal of a sub-request.
     fn refused(&mut self, in_flight: u64, status: Status, now: Time, out: &mut Vec<Effect>) {
-        // A node of version 1 does not know chains over groups, nor how to close time.
+        // A node of version 1 supports neither cross-group chains nor closing time.
         if status == Status::UnknownOperation && self.crosses(in_flight) {
             return self.do_not_cross(in_flight, out);
         }
@@ -148,7 +155,7 @@ impl Coordinator {
         self.end_with(in_flight, reason, out);
     }
 
-    /// The connection to a core is lost: its requests are sent again.
+    /// Handles a lost connection to a core by scheduling its unanswered sub-requests for a retry.
     pub fn upstream_lost(&mut self, place: usize, core: u16, now: Time) {
         self.leaders.retain(|_, leader| *leader != place);
         self.roster.lost = Some((place, now));
@@ -164,7 +171,7 @@ impl Coordinator {
         self.again(&lost, now);
     }
 
-    /// The core that this was to be sent to cannot be reached.
+    /// Schedules a retry of a sub-request that could not be sent because its core is unreachable.
     pub fn unreachable(&mut self, id: u64, now: Time) {
         if let Some(sub_request) = self.sub_requests.get(&id)
             && let SubRequestState::Asked(place, _) = sub_request.state
@@ -191,7 +198,8 @@ impl Coordinator {
         }
     }
 
-    /// Time has passed. `connections`: is any client there?
+    /// Sends the sub-requests that are due. If `connections` is true, meaning that clients are
+    /// connected, also polls for the leader of group 0.
     pub fn tick(&mut self, connections: bool, now: Time, out: &mut Vec<Effect>) {
         while let Some(&(due, id)) = self.due.first()
             && due <= now
@@ -232,7 +240,8 @@ impl Coordinator {
         self.sub_requests.insert(self.next, sub_request);
     }
 
-    /// Writes for clients that are quiet, lest their sessions make room for new ones.
+    /// Sends the keep-alives that are due, so that the sessions of idle clients are not evicted by
+    /// new ones.
     pub(super) fn send_keep_alives(&mut self, now: Time, out: &mut Vec<Effect>) {
         let leads = self.leaders.get(&0).copied() == self.place;
         let ways = &self.ways;
@@ -249,7 +258,7 @@ impl Coordinator {
         }
     }
 
-    /// Sends what no client request waits for.
+    /// Sends a sub-request whose answer no client request waits for.
     fn send_unawaited(&mut self, ask: Ask, asker: (u128, u64), now: Time, out: &mut Vec<Effect>) {
         self.next += 1;
         let sub_request = SubRequest {
@@ -289,7 +298,7 @@ impl Coordinator {
             return;
         };
         let place = match self.leaders.get(&sub_request.group) {
-            // One that did not answer in time is no leader to wait for.
+            // Every fourth attempt ignores the remembered leader, which may be out of date.
             Some(&place) if sub_request.tries % 4 != 3 => place,
             _ => self.candidate(sub_request, now),
         };
@@ -315,7 +324,7 @@ impl Coordinator {
             .candidate(sub_request.group, sub_request.tries, now)
     }
 
-    /// The core of a group; a peering port counts as one.
+    /// Returns the core that serves a group. A remote region's peering port counts as core 0.
     fn core_of(&self, group: u64) -> u16 {
         match address::cluster(group) {
             0 => self.layout.core_of(GroupId(group)),
@@ -350,7 +359,8 @@ impl Coordinator {
             return;
         }
         let doubled = limits::PAUSE_NS_MIN << sub_request.tries.min(10);
-        // No pause is long beside the wait so far: an election may be over in a tenth of a second.
+        // Cap the pause at about a quarter of the time waited so far, because an election may end
+        // within a tenth of a second.
         let waited = limits::PAUSE_NS_MIN + now.since(sub_request.began_at) / 4;
         self.wait_until(id, now.plus(doubled.min(waited).min(limits::PAUSE_NS_MAX)));
     }
@@ -403,8 +413,8 @@ impl Coordinator {
         }
     }
 
-    /// Asks a silent decision cluster about no transaction in particular. Its answer makes it eligible
-    /// again, so that no payment has to find out.
+    /// Probes an unresponsive decision cluster with a dummy transaction. An answer makes the
+    /// cluster eligible again, without risking a real payment on it.
     fn probe_deciders(&mut self, now: Time, out: &mut Vec<Effect>) {
         let Some(group) = self
             .abroad
@@ -426,7 +436,8 @@ impl Coordinator {
         self.send_unawaited(ask, (0, 0), now, out);
     }
 
-    /// What was asked long ago and not answered is asked again, elsewhere.
+    /// Schedules a retry for every sub-request that has timed out, and forgets the leader of its
+    /// group.
     pub fn sweep(&mut self, now: Time) {
         let is_late = |sub_request: &SubRequest| match sub_request.state {
             SubRequestState::Asked(_, at) => now.since(at) >= limits::PATIENCE_NS,

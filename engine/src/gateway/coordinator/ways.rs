@@ -1,43 +1,47 @@
-//! Detects clients that use only this gateway: their requests are served here at once, while others are left to the
-//! leader's gateway, which got them, too.
+//! Client affinity: decides whether a follower's gateway serves a request or leaves it to the
+//! leader's gateway.
 //!
-//! A client sends each request to the gateway that it takes for the leader's, by its own list of addresses, and to one
-//! other. If it lists only this gateway, or the gateways in another order than the layout, the leader's gateway may get
-//! nothing. If its requests were ignored here, it would wait for its own timer, half a second or more.
+//! A TigerBeetle client sends each request to the address that it believes to be the leader's, and
+//! to one other. A follower's gateway normally ignores its copy. But if the client lists only this
+//! gateway, or lists the gateways in a different order than the layout, the leader's gateway may
+//! get nothing. The client would then wait for its retry timer, half a second or more, on every
+//! request.
 //!
-//! - Signs of such a client: it repeated a request, or its request was first carried out from here. If it did not know the
-//!   leader, its next requests count as well.
-//! - Signs against it: another gateway was first, or answered requests that never came here.
-//! - Serving a request that the leader's gateway serves, too, is harmless: it is carried out once.
+//! - Evidence that a client depends on this gateway: it repeated a request, its write was first
+//!   executed through this gateway, or it did not know the leader.
+//! - Evidence against: another gateway executed its write first, or its request numbers have gaps
+//!   here.
+//! - Serving a request at both gateways is harmless, because it is executed only once.
 
 use raft::ids::Time;
 use rustc_hash::FxHashMap;
 
 use crate::gateway::limits;
 
-/// After this many signs in a row that another gateway serves a client, the client no longer counts as using only this
-/// one.
+/// The affinity score of a client that is known to depend on this gateway. Each sign that another
+/// gateway serves the client subtracts 1, and at 0 its requests are left to the leader's gateway.
 const SURE: u8 = 8;
-/// The same for a client that did not know the leader.
+/// The initial affinity score of a client that did not know the leader.
 const PERHAPS: u8 = 2;
 
 #[derive(Clone, Copy, Debug)]
 struct Way {
-    /// The newest request that came here, and when it first did.
+    /// The number of the newest request seen here. `since` is the time of its first arrival.
     number: u32,
     since: Time,
-    /// How strong the signs are that the client uses only this gateway.
+    /// The affinity score. While it is above 0, this gateway serves the client's requests.
     alone: u8,
 }
 
-/// What a follower's gateway remembers of its clients' habits.
+/// The affinity of each client to this gateway.
 #[derive(Debug, Default)]
 pub(super) struct Ways {
     of: FxHashMap<u128, Way>,
 }
 
 impl Ways {
-    /// Whether to serve a request here whose sender knows the leader.
+    /// Records a request from a client that knows the leader, and returns whether this gateway
+    /// should serve it.
     pub(super) fn comes_alone(&mut self, client: u128, number: u32, now: Time) -> bool {
         let way = self.way(client, number, now);
         if way.number == number {
@@ -60,7 +64,8 @@ impl Ways {
         way.alone = way.alone.max(PERHAPS);
     }
 
-    /// Records whether a request that was served here had already been carried out for another gateway.
+    /// Records the outcome of a write that was served here. `is_first` is false if it had already
+    /// been executed through another gateway.
     pub(super) fn carried_out(&mut self, client: u128, is_first: bool) {
         if let Some(way) = self.of.get_mut(&client) {
             way.alone = if is_first {
@@ -71,7 +76,7 @@ impl Ways {
         }
     }
 
-    /// Whether the client seems to use only this gateway.
+    /// Returns whether the client seems to use only this gateway.
     pub(super) fn is_alone(&self, client: u128) -> bool {
         self.of.get(&client).is_some_and(|way| way.alone > 0)
     }

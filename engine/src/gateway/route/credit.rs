@@ -18,7 +18,7 @@ impl Event for CreditLimit {
     }
 }
 
-/// The groups' parts of a request.
+/// Splits a request that changes credit limits by group.
 pub(crate) fn credit_limits(body: &Bytes, batches: &Batches<'_>, ledgers: Ledgers<'_>) -> Spread {
     spread::<CreditLimit>(body, batches, ledgers, &[], |change| change.seen().ledger)
 }

@@ -8,13 +8,14 @@ use crate::gateway::route::CHAIN_ACROSS_GROUPS;
 /// A chain over several groups.
 #[derive(Clone, Debug)]
 pub struct Crossing {
-    /// The place of its first event in the request.
+    /// The index of the chain's first event in the request.
     pub first: usize,
-    /// Its events, each with its group.
+    /// The chain's events, each with its group.
     pub events: Vec<(u64, Transfer)>,
 }
 
-/// The chain, or why each of its events is refused: in one over several groups every transfer moves money at once.
+/// Pairs each event with its group, or returns the status with which each event is refused. A
+/// cross-group chain must be closed, and its transfers may have no flag but `linked`.
 pub(super) fn chain(events: &[Transfer], groups: &[u64]) -> Result<Vec<(u64, Transfer)>, Vec<u32>> {
     match misfit(events) {
         None => Ok(groups.iter().copied().zip(events.iter().copied()).collect()),
@@ -33,7 +34,8 @@ pub(super) fn misfit(events: &[Transfer]) -> Option<(usize, CreateTransferStatus
     Some((misfit, CreateTransferStatus::FlagsAreMutuallyExclusive))
 }
 
-/// The statuses of a chain that this event breaks.
+/// Returns the statuses of a failed chain: `status` for the event at index `broken`, and
+/// `linked_event_failed` for the others.
 pub(super) fn refused(events: usize, broken: Option<usize>, status: u32) -> Vec<u32> {
     let mut statuses = vec![CreateTransferStatus::LinkedEventFailed.number(); events];
     if let Some(broken) = broken {
@@ -43,7 +45,8 @@ pub(super) fn refused(events: usize, broken: Option<usize>, status: u32) -> Vec<
 }
 
 impl Crossing {
-    /// What its events answer where a group does not take part in such chains yet: one of its nodes runs version 1.
+    /// Returns the results that refuse this chain because a group does not support cross-group
+    /// chains yet, as when one of its nodes runs version 1.
     pub(crate) fn not_yet(&self) -> Vec<CreateResult> {
         let leaves = self
             .events

@@ -7,13 +7,15 @@ use ledger::period::{BalanceAt, Moment};
 use net::tigerbeetle::batches::{self, Batches};
 use net::tigerbeetle::operation::Shape;
 
-/// Whether a row answers this element of a lookup: both begin with the id.
+/// Returns true if a row answers this element of a lookup, which is the case if both begin with the
+/// same id.
 #[must_use]
 pub fn has_id(element: &[u8], row: &[u8]) -> bool {
     row.get(..16) == element.get(..16)
 }
 
-/// The same for balances, of which one account may be asked at several moments.
+/// Returns true if a balance row answers this element of a lookup. The timestamps must match as
+/// well as the ids, because one account may be requested at several moments.
 #[must_use]
 pub fn has_moment(element: &[u8], row: &[u8]) -> bool {
     const ASKED: usize = offset_of!(Moment, timestamp);
@@ -21,9 +23,10 @@ pub fn has_moment(element: &[u8], row: &[u8]) -> bool {
     has_id(element, row) && row.get(TOLD..TOLD + 8) == element.get(ASKED..ASKED + 8)
 }
 
-/// Joins the answers of all groups to a lookup: for each element the answer of the first group that has it, as `answers_it` tells.
+/// Joins the answers of all groups to a lookup. Each element gets the row of the first group that
+/// has one, and `answers_it` decides whether a row matches an element.
 ///
-/// `None` if an answer contains an id that was not requested.
+/// Returns `None` if an answer contains an id that was not requested.
 #[must_use]
 pub fn join_lookup(
     batches: &Batches<'_>,
@@ -64,14 +67,15 @@ pub fn join_lookup(
 pub struct Filter {
     /// The ledger that the filter names; 0 for all.
     pub ledger: u32,
-    /// Most results.
+    /// The maximum number of results.
     pub limit: usize,
-    /// Newest first?
+    /// True if the newest result comes first.
     pub reversed: bool,
 }
 
-/// The number of rows that fit into a page that ends between two timestamps: groups that share a lane may assign the same one, and a client
-/// that continues after the last row would miss the other.
+/// Returns how many rows to keep so that the page does not end between two rows with equal
+/// timestamps. Groups that share a lane may assign the same timestamp, and a client that continues
+/// after the last row's timestamp would miss the other row.
 fn whole_moments(rows: &[(u64, &[u8])], limit: usize) -> usize {
     let next = rows[limit].0;
     let whole = rows[..limit].iter().rposition(|(time, _)| *time != next);

@@ -1,19 +1,20 @@
-//! The groups of ledgers, in this cluster and in other regions.
+//! Maps ledgers to the groups that store them, in this cluster or in remote regions.
 
 use crate::gateway::route::group_of;
 use crate::region::abroad::Abroad;
 
-/// The groups of a cluster, and the other regions.
+/// The information needed to find a ledger's group.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Ledgers<'a> {
     pub(crate) groups: u64,
     pub(crate) abroad: Option<&'a Abroad>,
-    /// A ledger that the map lacks may belong to a region that other nodes know already.
+    /// True if a ledger that the map lacks must be treated as possibly remote, because other nodes
+    /// may have a newer map.
     pub(crate) doubts_the_map: bool,
 }
 
 impl Ledgers<'_> {
-    /// All ledgers are in these groups.
+    /// Returns the mapping for a cluster of `groups` groups without remote regions.
     pub(crate) const fn at_home(groups: u64) -> Self {
         Self {
             groups,
@@ -22,7 +23,8 @@ impl Ledgers<'_> {
         }
     }
 
-    /// The group of each ledger. Neighbouring events mostly have the same.
+    /// Returns the group of each ledger. The last result is cached, because neighbouring events
+    /// mostly have the same ledger.
     pub(super) fn groups_of(&self, ledgers: impl Iterator<Item = u32>) -> Vec<u64> {
         let mut last = (0, self.group_of(0));
         let group_of = |ledger| {

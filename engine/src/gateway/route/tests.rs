@@ -1,4 +1,4 @@
-//! Splitting and joining, with events whose groups follow from their ledgers.
+//! Tests of splitting requests by group and joining the answers.
 
 use bytes::Bytes;
 use ledger::account::Account;
@@ -16,7 +16,8 @@ use super::{
     Filter, Spread, has_id, has_moment, join_filter, join_lookup, transfers, unknown_ledgers,
 };
 
-/// Transfers with rising ids: ledger, and is it linked?
+/// Builds a body of transfers with increasing ids. Each pair gives a transfer's ledger and whether
+/// it is linked.
 fn body(batches: &[&[(u32, bool)]]) -> Bytes {
     let mut body = Vec::new();
     let mut id = 0_u128;
@@ -43,7 +44,7 @@ fn split(body: &Bytes, groups: u64) -> Spread {
     transfers(body, &batches, groups, |_| None)
 }
 
-/// Answers a part: each event's id as the timestamp of its result.
+/// Builds a fake answer to a part, in which each result has its event's id as the timestamp.
 fn answer(part: &Bytes) -> Bytes {
     let batches = Batches::parse(part, 128).expect("a part is a body");
     let counts: Vec<u16> = batches.counts().map(|count| count as u16).collect();
@@ -287,7 +288,7 @@ fn filters_merge_by_time() {
     assert_eq!(join(filter(4, false), &up), [1, 2, 3, 4]);
     assert_eq!(join(filter(4, true), &down), [9, 4, 3, 2]);
     assert_eq!(join(filter(1, false), &up[1..]), [2]);
-    // Two groups gave the same moment: both rows or none.
+    // Two groups have assigned the same timestamp, so a page must contain both rows or neither.
     let same = [rows(&[1, 4]), rows(&[3, 4])];
     assert_eq!(join(filter(3, false), &same), [1, 3]);
     assert_eq!(join(filter(4, false), &same), [1, 3, 4, 4]);
