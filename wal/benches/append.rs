@@ -1,9 +1,14 @@
-//! Durable appends per second and CPU per entry, beside the bare device: `cargo bench -p quorate-wal`.
+//! Measures durable appends per second and CPU time per entry, and compares them with the bare
+//! device.
 //!
-//! Mode `one-each`: every group has one append in flight; a group goes on when its entry is durable.
-//! Mode `together`: one entry of each group per durable write, four writes in flight.
-//! Mode `bare`: the device alone, writing blocks of the size that `together` writes, four in flight.
-//! `QUORATE_BENCH_MS` sets the milliseconds per cell; `QUORATE_BENCH_ONLY` picks cells, as in "uring one-each 16 ".
+//! Run it with `cargo bench -p quorate-wal`. There are three modes:
+//!
+//! - `one-each`: every group has one append in flight, and appends the next when that is durable.
+//! - `together`: each durable write holds one entry of each group, with four writes in flight.
+//! - `bare`: the device alone writes blocks of the same size as `together`, with four in flight.
+//!
+//! `QUORATE_BENCH_MS` sets the milliseconds per measurement. `QUORATE_BENCH_ONLY` selects
+//! measurements, for example "uring one-each 16 ".
 
 #![expect(clippy::print_stdout, reason = "a benchmark prints what it measured")]
 
@@ -31,7 +36,7 @@ fn start() -> std::time::Instant {
     std::time::Instant::now()
 }
 
-/// Nanoseconds this thread has been on a CPU.
+/// Returns this thread's CPU time in nanoseconds.
 fn cpu_ns() -> u64 {
     let stat = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
     stat.split(' ')
@@ -72,7 +77,7 @@ fn uring(path: &Path) -> Option<(UringDevice, Sleeper)> {
 fn threads(path: &Path) -> Option<(FileDevice, Sleeper)> {
     let (notify, sleeper) = sockets();
     let waker = Arc::new(move || {
-        // A full socket has unread bytes: its reader wakes in any case.
+        // If the socket is full, it has unread bytes, so its reader wakes up anyway.
         let _ = rustix::net::send(&notify, &[1], SendFlags::DONTWAIT);
     });
     Some((
@@ -81,7 +86,7 @@ fn threads(path: &Path) -> Option<(FileDevice, Sleeper)> {
     ))
 }
 
-/// What one cell measured.
+/// The results of one measurement, which is one row of the printed table.
 #[derive(Default)]
 struct Cell {
     entries: u64,
@@ -124,7 +129,8 @@ fn identity() -> Identity {
     }
 }
 
-/// Appends until the time is up; `together` waits for room rather than for each group's durability.
+/// Appends for `ms` milliseconds. With `together`, it waits for a free write slot, and otherwise
+/// for each group's previous entry to be durable.
 fn append<D: Device>(
     device: D,
     sleeper: &Sleeper,
@@ -197,7 +203,7 @@ fn append<D: Device>(
     cell
 }
 
-/// The device alone: blocks one behind the other, four in flight.
+/// Measures the device alone by writing consecutive blocks, with four in flight.
 fn bare<D: Device>(mut device: D, sleeper: &Sleeper, groups: u64, bytes: usize, ms: u64) -> Cell {
     let record = 40 + 16 + bytes.next_multiple_of(8);
     let per_write = (1_100_000 / record).min(groups as usize).max(1);
@@ -256,7 +262,7 @@ fn bare<D: Device>(mut device: D, sleeper: &Sleeper, groups: u64, bytes: usize, 
     cell
 }
 
-/// Opens the log again, as after a crash.
+/// Measures how fast the log is recovered, as after a crash.
 fn reopen<D: Device>(device: D, name: &str) {
     let (started, cpu_before) = (start(), cpu_ns());
     let mut records = 0_u64;

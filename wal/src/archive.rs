@@ -119,7 +119,7 @@ pub enum ArchiveError {
     #[error("the disk is full")]
     Full,
     /// There is no such file, or it is shorter than the range that was requested.
-    #[error("the file is not there, or is too short")]
+    #[error("the file is missing or too short")]
     Missing,
     /// The operating system reported an error.
     #[error("{}", cause(*.0))]

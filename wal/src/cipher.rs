@@ -92,7 +92,7 @@ fn derive(key: &Prk, place: &[&[u8]]) -> LessSafeKey {
 pub fn random<const N: usize>() -> io::Result<[u8; N]> {
     let mut bytes = [0; N];
     let filled = SystemRandom::new().fill(&mut bytes);
-    filled.map_err(|_| io::Error::other("the system gives no random bytes"))?;
+    filled.map_err(|_| io::Error::other("the operating system provides no random bytes"))?;
     Ok(bytes)
 }
 

@@ -91,7 +91,7 @@ pub enum DeviceError {
     #[error("io_uring cannot be used here")]
     Barred(#[source] Errno),
     /// A file of the log does not have the segment size with which the device was opened.
-    #[error("file {slot} holds {found} bytes, {expected} expected")]
+    #[error("log file {slot} has {found} bytes, but the segment size is {expected}")]
     SegmentBytes {
         /// The number of the file.
         slot: u32,
@@ -101,7 +101,7 @@ pub enum DeviceError {
         expected: u64,
     },
     /// Fewer bytes were read or written than requested.
-    #[error("{action:?} of file {slot:?} ended early")]
+    #[error("{action:?} of log file {slot:?} transferred fewer bytes than requested")]
     Short {
         /// The operation that ended early.
         action: Action,

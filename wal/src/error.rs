@@ -29,7 +29,9 @@ pub enum WalError {
         expected: Identity,
     },
     /// A newer version wrote this log.
-    #[error("file {slot} has format {found}; this program reads up to {supported}")]
+    #[error(
+        "log file {slot} has format {found}, but this version reads only up to {supported}; upgrade"
+    )]
     NewerFormat {
         /// The number of the file.
         slot: u32,
@@ -39,20 +41,22 @@ pub enum WalError {
         supported: u32,
     },
     /// The folder mixes files of two logs that have the same identity but different creation times.
-    #[error("file {slot} belongs to a log made at another time than that of the others")]
+    #[error(
+        "the folder mixes two logs: file {slot} was created for another log than the other files"
+    )]
     MixedLogs {
         /// The number of a file that differs from the others.
         slot: u32,
     },
     /// The files hold data, but none of them can be read as a segment.
-    #[error("file {slot} holds data, and no file of the folder can be read as a segment")]
+    #[error("file {slot} holds data, but no file in the folder is a readable log segment")]
     Unreadable {
         /// The number of a file that holds data.
         slot: u32,
     },
     /// The options do not fit each other or the device.
     #[error(
-        "segments of {segment_bytes} bytes do not fit the options: {least} to {most} bytes, at least {SEGMENTS_MIN} of them"
+        "invalid log options: the segment size ({segment_bytes} bytes) must be from {least} to {most}, segment and block sizes must be multiples of 4096, and at least {SEGMENTS_MIN} segments must be allowed"
     )]
     Options {
         /// The size of the device's segments in bytes.
@@ -82,7 +86,7 @@ pub enum AppendError {
     #[error("the log's storage is full")]
     StorageFull,
     /// The record exceeds a size limit.
-    #[error("a record part of {bytes} bytes, at most {most} allowed")]
+    #[error("the record is too large: one part has {bytes} bytes, but the limit is {most}")]
     TooLarge {
         /// The size in bytes of the part that is too large.
         bytes: usize,
@@ -107,7 +111,7 @@ pub enum ReadError {
         group: u64,
     },
     /// The requested index is outside the range that the log holds for this group.
-    #[error("the log has only entries {first} to before {end}")]
+    #[error("the log holds only the entries from {first} up to, but excluding, {end}")]
     OutOfRange {
         /// The first index that the log holds.
         first: u64,

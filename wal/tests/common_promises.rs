@@ -1,4 +1,4 @@
-//! Promises that hold on every device alike: io_uring, plain threads and memory.
+//! Tests the guarantees that hold on every device: io_uring, threads and memory.
 
 use wal::device::memory::MemoryDisk;
 use wal::{AppendError, Kind, Lsn, ReadError};
@@ -255,7 +255,7 @@ fn entries_are_read_back(disk: &impl Disk) {
     wal.read(2, 201, 201, 1, 8).expect("there is room");
     settle(wal);
     let (_, answer) = wal.next_read().expect("answered");
-    // Reads are begun by the same submit that begins the write: the entry cannot be durable by then.
+    // The same submit starts the read and the write, so the entry cannot be durable yet.
     assert_eq!(answer, Err(ReadError::NotDurable));
     for token in 0..options().reads_queued_max as u64 {
         wal.read(1, 1, 1, 1, token).expect("there is room");

@@ -1,5 +1,7 @@
-//! Damages every byte of a log once, and simulates every kind of disk fault: losses are named, intact records are
-//! returned, and nothing is made up.
+//! Tests recovery from corruption throughout a log, and from every kind of disk fault.
+//!
+//! Recovery must report every loss, return the intact records, and never return a record that was
+//! not appended.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +25,8 @@ fn open(disk: &MemoryDisk) -> Opened<MemoryDevice> {
     try_open(disk.device(), options()).expect("damage is no error")
 }
 
-/// A log of several segments, two incarnations and three groups, at rest; its last block is empty.
+/// Builds an idle log with several segments, two incarnations and three groups. It ends with an end
+/// marker.
 fn sample() -> (MemoryDisk, BTreeMap<u64, Made>) {
     let disk = MemoryDisk::new(SEGMENT_BYTES, 5);
     let mut appended = BTreeMap::new();
@@ -53,7 +56,7 @@ fn sample() -> (MemoryDisk, BTreeMap<u64, Made>) {
     (disk, appended)
 }
 
-/// Where each record's payload lies: slot and offset.
+/// Returns the slot and offset of each record's payload, by LSN.
 fn places(disk: &MemoryDisk, appended: &BTreeMap<u64, Made>) -> BTreeMap<u64, (u32, u64)> {
     let image = disk.image();
     appended
@@ -72,7 +75,8 @@ fn names(damage: &Damage, made: &Made, place: (u32, u64)) -> bool {
     by_name || by_place
 }
 
-/// What must hold whatever was damaged: nothing made up, and every record missing is named.
+/// Checks the invariants for any damage: every returned record was appended, and every missing
+/// record is reported.
 fn check(
     opened: &Opened<MemoryDevice>,
     appended: &BTreeMap<u64, Made>,
@@ -117,8 +121,8 @@ fn check(
     check_losses(opened, appended, context);
 }
 
-/// The losses reported while the log was opened cover every missing record at its place in the order: by name, or by
-/// number and kind.
+/// Checks that the visitor was notified of every missing record at its position in the log order,
+/// either individually or by count and kind.
 fn check_losses(
     opened: &Opened<MemoryDevice>,
     appended: &BTreeMap<u64, Made>,
@@ -192,7 +196,7 @@ fn every_byte_flipped_once() {
                 &places,
                 &format!("slot {slot}, byte {offset}"),
             );
-            // One flipped bit takes one record at most, and the neighbours name it or its kind.
+            // One flipped bit destroys at most one record.
             assert!(
                 opened.shown.len() + 1 >= appended.len(),
                 "slot {slot}, byte {offset}: {:?}",
@@ -266,7 +270,7 @@ fn every_pair_of_pages_exchanged() {
         .keys()
         .flat_map(|&slot| (0..SEGMENT_BYTES as usize / PAGE).map(move |nth| (slot, nth * PAGE)))
         .collect();
-    // The only evidence of the last record: without it, the record looks like an incomplete write.
+    // The end marker is spared. Without it, a damaged last record would look like a torn write.
     let (slot, offset) = places[appended.keys().next_back().expect("records were appended")];
     let write_end_marker = (slot, offset as usize / PAGE * PAGE + PAGE);
     let pages: Vec<_> = pages
@@ -282,7 +286,8 @@ fn every_pair_of_pages_exchanged() {
             };
             exchanged(one, page(other));
             exchanged(other, page(one));
-            // A newer header under an older file's name may outrank the rest: then the log refuses, typed.
+            // A newer header in an older file may invalidate the rest. The log may then refuse to
+            // open.
             if let Ok(opened) = try_open(damaged.device(), options()) {
                 check(
                     &opened,
@@ -375,7 +380,8 @@ fn writes_that_are_lost_or_go_astray() {
     }
 }
 
-/// A write that was durable is gone: slot, offset and bytes, and what is found there; it went to the place of another one.
+/// Simulates a lost or misdirected write. The range `hit` gets its earlier content `before` back,
+/// and its data lands on the range `over`, if that is given.
 fn stray(disk: &MemoryDisk, hit: (u32, u64, u64), before: &[u8], over: Option<(u32, u64, u64)>) {
     let at = |(_, offset, bytes): (u32, u64, u64)| offset as usize..(offset + bytes) as usize;
     let mut moved = Vec::new();
@@ -423,10 +429,12 @@ fn a_settled_write_is_missed_though_the_front_was_given_up() {
             put(&mut opened.wal, &Made::entry(1, index, 1, 500));
             settle(&mut opened.wal);
         }
-        // The segment that is written to is the first one then, if it holds all that is kept.
+        // Release the front of the log, so that the current segment may become the first needed
+        // one.
         let given_up = count - count % 5;
         opened.wal.release(1, given_up);
-        // Neither of the last two was durable when the other was begun: they vouch for what came before, no more.
+        // The last two writes are concurrent, so they prove that earlier blocks were durable, but
+        // prove nothing about each other.
         for index in count + 1..=count + 2 {
             put(&mut opened.wal, &Made::entry(1, index, 1, 500));
             opened.wal.submit(1);
@@ -442,8 +450,8 @@ fn a_settled_write_is_missed_though_the_front_was_given_up() {
     );
 }
 
-/// Every file was used several times, some by lives that were cut short: what is found where a write is missing passes every
-/// check of the place that it was written for.
+/// Every file was recycled several times, and some incarnations crashed. A lost write therefore
+/// uncovers an older block that is valid for the same offset.
 #[test]
 fn a_settled_write_is_missed_where_an_older_one_lies() {
     let mut found = Found::default();
@@ -459,7 +467,8 @@ fn a_settled_write_is_missed_where_an_older_one_lies() {
                 opened.wal.release(1, index.saturating_sub(kept));
             }
             if life < lives {
-                // Of what is in flight the first is torn: the next life writes over what is left of the second.
+                // Tear the first of two writes in flight. The next incarnation overwrites the
+                // remains of the second.
                 put(&mut opened.wal, &Made::entry(1, index + 1, 1, 500));
                 opened.wal.submit(1);
                 put(&mut opened.wal, &Made::entry(1, index + 2, 1, 500));
@@ -490,12 +499,12 @@ fn a_settled_write_is_missed_where_an_older_one_lies() {
 struct Found {
     cases: u64,
     with_first_write: u64,
-    /// Where the write was, an older one is found.
+    /// The number of cases in which the lost write uncovered older data.
     with_older: u64,
 }
 
-/// Every settled write lost or astray over every other, what was there before in its place: every entry behind `given_up` that
-/// is not shown is named.
+/// Loses each provably durable write, and misdirects it over every other one. Checks that recovery
+/// reports every missing entry above index `given_up`.
 fn check_settled(disk: &MemoryDisk, given_up: u64, what: &str, count: &mut Found) {
     let whole = open(&MemoryDisk::from_image(SEGMENT_BYTES, disk.image()));
     let all: BTreeMap<u64, Made> = whole
@@ -558,7 +567,8 @@ fn a_write_forgotten_by_a_file_that_was_used_before_is_missed() {
         let mut appended = BTreeMap::new();
         disk.fault_write(nth, Fault::Lost);
         let mut index = 0;
-        // What follows the lost write vouches for it: the first of them was begun when it was called durable.
+        // Later writes prove that the lost write was durable, because they started after it had
+        // been reported as durable.
         while disk.writes_begun() < nth + 4 {
             index += 1;
             let made = Made::entry(1, index, 1, 500);

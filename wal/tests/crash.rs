@@ -1,7 +1,11 @@
-//! A crash at every step of small runs, with every rule for what is left of the writes in flight.
+//! Tests a crash at every step of short runs, with every rule for which writes in flight survive.
 //!
-//! After each: what was acknowledged is there, in order; nothing is there that was not appended; nothing is
-//! called damaged; and what was cut never comes back, whatever happens next.
+//! After each crash:
+//!
+//! - All acknowledged records are there, in order.
+//! - No record appears that was not appended.
+//! - No damage is reported.
+//! - Truncated records never come back, whatever happens later.
 
 use std::collections::BTreeMap;
 
@@ -36,13 +40,15 @@ impl Dice {
     }
 }
 
-/// Everything ever appended and not cut, by number, and what of it may be gone.
+/// The reference model: all records that were appended and not truncated, by LSN, and which of them
+/// must survive.
 #[derive(Clone, Default)]
 struct Model {
     appended: BTreeMap<u64, Made>,
-    /// For each group the entries alive, by index, as numbers.
+    /// For each group, the LSN of each live entry by its index.
     entries: BTreeMap<u64, BTreeMap<u64, u64>>,
-    /// For each group how far it was released, in this life or before: an opening may show such entries or not.
+    /// For each group, the highest index that any incarnation released. Recovery may or may not
+    /// return released entries.
     released: BTreeMap<u64, u64>,
 }
 
@@ -68,13 +74,13 @@ impl Model {
         }
     }
 
-    /// The lowest number of an entry that must still be found.
+    /// Returns the lowest LSN of an entry that recovery must still find.
     fn oldest_needed(&self) -> u64 {
         let entries = self.entries.values().flat_map(|entries| entries.values());
         entries.copied().min().unwrap_or(u64::MAX)
     }
 
-    /// The newest metadata of a group appended up to this number.
+    /// Returns a group's newest metadata with an LSN of at most `upto`.
     fn newest_meta(&self, group: u64, upto: u64) -> Option<&Made> {
         let is_meta = |made: &&Made| made.group == group && made.kind == Kind::Meta;
         self.appended
@@ -84,7 +90,8 @@ impl Model {
             .find(is_meta)
     }
 
-    /// Checks what a reopened log shows; returns the model of what there is from then on.
+    /// Checks the records of a reopened log against the model, and returns the model of the
+    /// recovered log.
     fn check(&self, opened: &Opened<MemoryDevice>, durable: u64, context: &str) -> Self {
         assert_eq!(opened.report.damage, [], "{context}: a crash is no damage");
         let mut after = Self::default();
@@ -145,7 +152,7 @@ impl Model {
     }
 }
 
-/// Appends something by dice; false when the log had no room.
+/// Appends a random record, and adds it to the model if the log accepts it.
 fn append(
     wal: &mut Wal<MemoryDevice>,
     model: &mut Model,
@@ -170,7 +177,7 @@ fn append(
     }
 }
 
-/// One random step of a run.
+/// Performs one random step: an append, a submit, the completion of a write, or a release.
 fn step(
     wal: &mut Wal<MemoryDevice>,
     disk: &MemoryDisk,
@@ -200,7 +207,7 @@ fn step(
     }
 }
 
-/// Every rule worth trying on the writes in flight.
+/// Returns the crash rules to try on the writes in flight.
 fn rules(disk: &MemoryDisk) -> Vec<Crash> {
     let sectors = disk.sectors_in_flight();
     let mut rules: Vec<Crash> = (0..1 << sectors.len()).map(Crash::Subset).collect();
@@ -214,7 +221,8 @@ fn rules(disk: &MemoryDisk) -> Vec<Crash> {
     rules
 }
 
-/// Opens the crashed disk and checks it, continues, crashes again and checks again.
+/// Crashes a copy of the disk and checks its recovery. Then continues, crashes again and checks
+/// again.
 fn check_crash(disk: &MemoryDisk, rule: Crash, model: &Model, durable: u64, context: &str) {
     let context = format!("{context}, {rule:?}");
     let crashed = disk.after_crash(rule);
@@ -252,7 +260,8 @@ fn check_crash(disk: &MemoryDisk, rule: Crash, model: &Model, durable: u64, cont
     );
 }
 
-/// Returns how many writes became durable, and how many crashes were tried.
+/// Tries every crash rule after each step of a run. Returns the number of durable writes and the
+/// number of crashes tried.
 fn crash_everywhere(seed: u64, steps: usize) -> (u64, u64) {
     let mut crashes = 0;
     let disk = MemoryDisk::new(SEGMENT_BYTES, seed);
@@ -336,7 +345,7 @@ fn crashes_of_long_runs_with_rotation_and_recycling() {
     assert!(recycled > 1_000, "files were used again: {recycled} times");
 }
 
-/// This many seeds, or more if the environment variable is set.
+/// Returns `count` seeds, multiplied by `QUORATE_SEEDS_FACTOR` if that variable is set.
 fn seeds(first: u64, count: u64) -> std::ops::Range<u64> {
     let factor = std::env::var("QUORATE_SEEDS_FACTOR")
         .ok()
@@ -344,7 +353,8 @@ fn seeds(first: u64, count: u64) -> std::ops::Range<u64> {
     first..first + count * factor.unwrap_or(1)
 }
 
-/// The sectors of one write that reached the disk, by the seed; the first of these seeds keep a prefix.
+/// Applies some sectors of a write to the image. Seeds below 17 keep that many leading sectors, and
+/// other seeds keep random ones.
 fn torn(write: &(u32, u64, Vec<u8>), seed: u64, image: &mut BTreeMap<u32, Vec<u8>>) {
     let (slot, offset, bytes) = write;
     let mut dice = Dice(seed);

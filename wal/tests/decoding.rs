@@ -1,4 +1,4 @@
-//! Arbitrary bytes never make opening or inspecting a log panic.
+//! Tests that arbitrary bytes never make parsing or opening a log panic.
 
 use std::collections::BTreeMap;
 

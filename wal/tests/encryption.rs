@@ -1,6 +1,7 @@
-//! An encrypted log: what shows on the disk, what opens it, forgeries, and nonces.
+//! Tests encrypted logs: what is visible on disk, which keys open them, forgeries, and the
+//! uniqueness of nonces.
 //!
-//! With `QUORATE_LOG_KEYS=on` the tests of crashes, corruption and repair run on encrypted logs, too.
+//! With `QUORATE_LOG_KEYS=on`, the tests of crashes, corruption and repair also use encrypted logs.
 
 mod files;
 
@@ -129,7 +130,8 @@ fn the_largest_record_fits_with_keys_too() {
     assert!(shown(&open(2)) == [made]);
 }
 
-/// Makes all checksums right of the last block, whose one record has no head and lies at this offset.
+/// Recomputes all checksums of the last block, whose only record has no head and starts at offset
+/// `at`.
 fn reseal(all: &mut [u8], at: usize, bytes: usize, life: Life) {
     let (seeds, block) = (life.seeds(1, 1), at - 96);
     for (seed, covered, field) in [
@@ -144,7 +146,8 @@ fn reseal(all: &mut [u8], at: usize, bytes: usize, life: Life) {
     }
 }
 
-/// How many forgeries of a record there are, and how many of them an opening shows.
+/// Forges a record in many ways. Returns the number of forgeries, and how many of them recovery
+/// accepts.
 fn forgeries(keys: Option<&LogKeys>) -> (usize, usize) {
     let disk = MemoryDisk::new(SEGMENT_BYTES, 1);
     let mut opened = open(&disk, keys.cloned());
@@ -202,8 +205,10 @@ fn clear_records_count_as_damaged_unless_they_are_expected() {
 
 const RECORDS_OF_A_LIFE: u64 = 2_000;
 
-/// Starts from one image again and again, and writes other payloads to the same places. Each begins with zeros, so its
-/// stored bytes begin with the key stream. Returns how often one key stream covered two texts.
+/// Restarts repeatedly from one disk image and writes different payloads at the same offsets.
+/// Returns how often one key stream encrypted two different plaintexts.
+///
+/// Each payload starts with zeros, so its ciphertext starts with the key stream.
 fn repeated_key_streams(lives: u64, salt_of: fn(u64) -> u64, has_one_checksum: bool) -> usize {
     let disk = MemoryDisk::new(SEGMENT_BYTES, 1);
     append(&mut open(&disk, Some(keys(1))), &[1]);
@@ -244,7 +249,7 @@ fn repeated_key_streams(lives: u64, salt_of: fn(u64) -> u64, has_one_checksum: b
 fn no_key_stream_covers_two_texts_in_restored_images_and_cloned_processes() {
     let records =
         std::env::var("QUORATE_NONCES").map_or(100_000, |it| it.parse().expect("a number"));
-    // Four lives share a salt, as the clones of a running process do.
+    // Every four restarts share a salt, as the clones of a running process do.
     assert_eq!(
         repeated_key_streams(records / RECORDS_OF_A_LIFE, |life| life / 4, false),
         0

@@ -1,4 +1,4 @@
-//! The log writes the worked example of docs/formats.md byte for byte.
+//! Tests that the log writes the worked example in `tests/vectors.txt` byte for byte.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -11,7 +11,8 @@ const SEGMENT_BYTES: u64 = 64 << 10;
 const BEGIN: &str = "<!-- the log, worked example: begin -->";
 const END: &str = "<!-- the log, worked example: end -->";
 
-/// The log of the example: opened once at time 1, one entry appended.
+/// Returns the first file of the example: a log that was opened once, at time 1, and holds one
+/// entry.
 fn example() -> Vec<u8> {
     let identity = Identity {
         cluster: 0x11,
@@ -37,7 +38,7 @@ fn example() -> Vec<u8> {
     disk.image()[&0].clone()
 }
 
-/// Sixteen bytes a line in groups of four, lines of zeros left out.
+/// Formats a hex dump with sixteen bytes per line in groups of four, and omits lines of zeros.
 fn dump(bytes: &[u8]) -> String {
     let mut text = String::new();
     for (nth, line) in bytes
@@ -55,7 +56,7 @@ fn dump(bytes: &[u8]) -> String {
     text
 }
 
-/// The bytes named in the document, by offset.
+/// Parses the document's hex dump into bytes by offset.
 fn documented(text: &str) -> BTreeMap<usize, u8> {
     let begin = text.find(BEGIN).expect("the document marks the example");
     let end = text.find(END).expect("the document marks the example");

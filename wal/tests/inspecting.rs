@@ -1,4 +1,4 @@
-//! Inspecting a stopped folder writes nothing, and shows what opening would report.
+//! Tests that inspecting a stopped log writes nothing, and reports what opening it would report.
 
 use std::fs;
 use std::os::unix::fs::FileExt;

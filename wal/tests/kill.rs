@@ -1,6 +1,7 @@
-//! A process that acknowledges durable records is killed without warning; every acknowledged record is there.
+//! Tests that every acknowledged record survives when the writing process is killed without
+//! warning.
 //!
-//! The child is this test program itself, started with an environment variable.
+//! The child process is this test binary itself, started with an environment variable.
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
@@ -20,7 +21,8 @@ fn made(group: u64, index: u64) -> Made {
     Made::entry(group, index, 1, 20 + (index as usize * 37) % 3_000)
 }
 
-/// Appends without end to three groups in turn, releases old entries, and prints what is durable.
+/// Appends endlessly to three groups in turn, releases old entries, and prints each record that
+/// becomes durable.
 fn append_for_ever<D: Device + 'static>(device: D) {
     let mut opened = try_open(device, options()).expect("the log opens");
     let wal = &mut opened.wal;
@@ -75,8 +77,9 @@ fn child() {
     }
 }
 
-/// The kernel removes a killed process's ring after the process. Until its writes have ended the folder stays locked, so
-/// that none of them lands in a log that another process has read.
+/// Opens a device, and retries while its folder is locked. A killed process's io_uring instance
+/// keeps the lock until its writes have ended, so that none lands in a log that another process has
+/// read.
 fn open_patiently<D: Device + 'static>(open: impl Fn() -> Result<D, DeviceError>) -> D {
     for _ in 0..200_000 {
         match open() {
@@ -111,7 +114,7 @@ fn kill_again_and_again<D: Device + 'static>(
                 .split(' ')
                 .filter_map(|word| word.parse().ok())
                 .collect();
-            // Lines of the test runner around it are no acknowledgements.
+            // Skip the test runner's own output, which is not an acknowledgement.
             let [_, group, index] = numbers[..] else {
                 continue;
             };

@@ -1,4 +1,5 @@
-//! A log whose end was erased, cut off or restored from a copy: its marks show the loss.
+//! Tests that the marks reveal the loss when a log's end was erased or the log was restored from a
+//! copy.
 
 use wal::device::memory::MemoryDisk;
 use wal::marks::{GroupLoss, GroupMark, Trust};
@@ -6,7 +7,7 @@ use wal::{DamageKind, Lost, Wal};
 
 use crate::support::{FileDisk, Made, SEGMENT_BYTES, open, put, settle, shown};
 
-/// Entries of one group, each durable before the next.
+/// Appends entries of one group, and waits until each is durable before the next.
 fn write<D: wal::Device>(wal: &mut Wal<D>, from: u64, until: u64) {
     for index in from..until {
         put(wal, &Made::entry(1, index, 1, 900));
@@ -14,12 +15,12 @@ fn write<D: wal::Device>(wal: &mut Wal<D>, from: u64, until: u64) {
     }
 }
 
-/// Zeros from this byte of a file on.
+/// Overwrites a file with zeros from offset `from` on.
 fn erase(disk: &MemoryDisk, slot: u32, from: usize) {
     disk.edit(slot, |bytes| bytes[from..].fill(0));
 }
 
-/// How far the files of a log are filled.
+/// Returns the offset after the last non-zero byte of a file.
 fn filled(disk: &MemoryDisk, slot: u32) -> usize {
     let mut last = 0;
     disk.edit(slot, |bytes| {
@@ -30,7 +31,8 @@ fn filled(disk: &MemoryDisk, slot: u32) -> usize {
 
 #[test]
 fn an_end_that_was_erased_is_missed() {
-    // The last block, the second half, all blocks, the whole file, and that with noise in its place.
+    // The cases erase the last block, the second half, all blocks and the entire file. The fifth
+    // fills the file with garbage.
     for part in [1, 2, 3, 4, 5] {
         let disk = MemoryDisk::new(SEGMENT_BYTES, 0);
         let mut opened = open(&disk);
@@ -55,7 +57,7 @@ fn an_end_that_was_erased_is_missed() {
         let told: Vec<Lost> = again.lost.iter().map(|(_, lost)| *lost).collect();
         assert_eq!(told, [Lost::End], "part {part}");
         assert!(shown(&again).len() < 8, "part {part}");
-        // The loss is reported once; the log continues behind it.
+        // The lost end is reported only once, and the log continues after it.
         let mut again = again;
         let next = 1 + shown(&again).len() as u64;
         put(&mut again.wal, &Made::entry(1, next, 2, 900));
@@ -96,7 +98,7 @@ fn after_a_loss_of_power_as_much_is_missed_as_the_marks_had_on_the_disk() {
     disk.lose_power();
     let end = filled(&disk, 0).next_multiple_of(4096);
     let whole = disk.image();
-    // The marks on the disk include four entries: the loss of later ones cannot be noticed.
+    // The marks on the disk cover only four entries, so the loss of later ones cannot be detected.
     erase(&disk, 0, end - 4096);
     assert_eq!(open(&disk).report.damage, []);
     let disk = MemoryDisk::from_image(SEGMENT_BYTES, whole);
@@ -182,7 +184,7 @@ fn groups_are_marked_and_found_again_on_a_real_disk() {
         let name = path.file_name().expect("it has a name");
         std::fs::copy(&path, copy.0.path().join(name)).expect("copied");
     }
-    // Without creation times of files a copy cannot be recognized.
+    // A copy can be recognised only if the file system reports creation times.
     let metadata = std::fs::metadata(copy.0.path()).expect("a folder");
     let expected = match metadata.created() {
         Ok(_) => Trust::Copied,
@@ -191,7 +193,8 @@ fn groups_are_marked_and_found_again_on_a_real_disk() {
     assert_eq!(open(&copy).report.trust, expected);
 }
 
-/// The first release continues a log and leaves its marks as they are.
+/// The first released version continues a log without updating its marks, so stale marks must not
+/// count as proof.
 #[test]
 fn marks_of_an_earlier_start_prove_nothing() {
     let disk = FileDisk::new();

@@ -1,5 +1,6 @@
-//! All entries of a group, appended again to empty an old segment: any crash leaves the old entries or the new ones, and a
-//! full log continues.
+//! Tests relocation, which appends all entries of a group again to free an old segment.
+//!
+//! Any crash must leave either the old or the new entries, and a full log must be able to continue.
 
 use std::collections::BTreeMap;
 
@@ -8,11 +9,12 @@ use wal::{AppendError, Record, Wal};
 
 use crate::support::{Made, Opened, SEGMENT_BYTES, open, put, settle};
 
-/// The group that finishes nothing, and the one that fills the log.
+/// The group that never releases its entries. `BUSY` is the group that fills the log.
 const STUCK: u64 = 1;
 const BUSY: u64 = 2;
 
-/// Bytes of each of its five entries: all fit an ordinary block, or take one that is larger.
+/// The two sizes of the stuck group's five entries. With the first they fit into an ordinary block,
+/// and with the second they need an oversized one.
 const SIZES: [usize; 2] = [700, 9_000];
 
 fn held(bytes: usize) -> Vec<Made> {
@@ -21,7 +23,7 @@ fn held(bytes: usize) -> Vec<Made> {
         .collect()
 }
 
-/// The entries of the group after reading the log from front to back.
+/// Returns the stuck group's entries that result from replaying the recovered records.
 fn known(opened: &Opened<MemoryDevice>) -> Vec<Made> {
     let mut known: BTreeMap<u64, Made> = BTreeMap::new();
     for (_, made) in opened.shown.iter().filter(|(_, made)| made.group == STUCK) {
@@ -31,8 +33,8 @@ fn known(opened: &Opened<MemoryDevice>) -> Vec<Made> {
     known.into_values().collect()
 }
 
-/// Appends entries of the busy group from this index on until only so many segments are left, or the log refuses; returns the
-/// next index.
+/// Appends entries of the busy group from `index` on, until fewer than `left` segments are unused
+/// or the log is full. Returns the next index.
 fn fill(wal: &mut Wal<MemoryDevice>, mut index: u64, left: usize) -> u64 {
     loop {
         let (used, most) = wal.segments();
@@ -55,7 +57,7 @@ fn again(wal: &mut Wal<MemoryDevice>, bytes: usize) -> Result<wal::Lsn, AppendEr
     wal.append_again(&records)
 }
 
-/// A log that one group filled while another one's entries are at its beginning.
+/// Builds a log that the busy group has filled, with the stuck group's entries at its start.
 fn full(bytes: usize, left: usize) -> (MemoryDisk, Opened<MemoryDevice>, u64) {
     let disk = MemoryDisk::new(SEGMENT_BYTES, 5);
     let mut opened = open(&disk);
@@ -93,7 +95,7 @@ fn a_full_log_goes_on_when_what_holds_it_is_appended_again() {
 #[test]
 fn a_crash_leaves_the_old_entries_or_the_new_ones() {
     for size in SIZES {
-        // A large block takes a segment of its own after each crash.
+        // An oversized block needs its own segment after each crash, so leave some segments unused.
         let left = if size == SIZES[0] { 0 } else { 5 };
         let (disk, mut opened, index) = full(size, left);
         opened.wal.release(BUSY, index - 1);
@@ -110,7 +112,7 @@ fn a_crash_leaves_the_old_entries_or_the_new_ones() {
             let mut opened = open(&crashed);
             assert_eq!(known(&opened), held(size), "{size}, {rule:?}");
             assert!(opened.report.damage.is_empty(), "{size}, {rule:?}");
-            // And once more, when the segments of the old ones are used again.
+            // Relocate once more, and check again after the old segments have been recycled.
             again(&mut opened.wal, size).expect("it relieves the log");
             settle(&mut opened.wal);
             opened.wal.release(BUSY, index - 1);

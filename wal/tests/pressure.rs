@@ -1,4 +1,5 @@
-//! A log on a slow disk returns "busy", one on a full disk "storage full"; its memory stays bounded.
+//! Tests backpressure: a log refuses appends when its disk is slow or full, and its memory stays
+//! bounded.
 
 use wal::device::memory::MemoryDisk;
 use wal::{AppendError, Lsn, Options, Record, Wal};

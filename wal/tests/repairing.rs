@@ -1,4 +1,5 @@
-//! A corrupt block is repaired in place from sound copies of its records, and from nothing else.
+//! Tests that a corrupt block is repaired in place from exact copies of its records, and that wrong
+//! copies are refused.
 
 use wal::device::memory::{Crash, Fault, MemoryDevice, MemoryDisk};
 use wal::{CorruptBlock, Options, OwnedRecord, Record};
@@ -32,12 +33,12 @@ fn filled(disk: &MemoryDisk) -> Opened<MemoryDevice> {
     opened
 }
 
-/// Where the payload lies.
+/// Returns the slot and offset of a record's payload.
 fn place_of(disk: &MemoryDisk, made: &Made) -> (u32, u64) {
     payload_place(&disk.image(), made)
 }
 
-/// Where the record lies: its header, its head, its payload.
+/// Returns the slot and offset of a record's header.
 fn record_of(disk: &MemoryDisk, made: &Made) -> (u32, u64) {
     let (slot, payload) = place_of(disk, made);
     let before = HEADER + made.head.len().next_multiple_of(8);
@@ -48,7 +49,8 @@ fn owned(made: &Made) -> OwnedRecord {
     made.record().to_owned_record()
 }
 
-/// Runs a pass of the scrubber; returns what it found, and which blocks it would have repaired.
+/// Runs two passes of the scrubber. Returns the number of damage reports, and the blocks that can
+/// be repaired.
 fn scrubbed(
     opened: &mut Opened<MemoryDevice>,
     from: u64,
@@ -70,7 +72,7 @@ fn scrubbed(
     (found, corrupt)
 }
 
-/// Repairs; whether the block is whole.
+/// Runs a repair to its end, and returns whether the block is intact.
 fn repair(
     opened: &mut Opened<MemoryDevice>,
     corrupt: &CorruptBlock,
@@ -88,7 +90,8 @@ fn repair(
     panic!("a repair ends");
 }
 
-/// Corrupts these bytes and has the one block that they are in repaired by the entries that it names.
+/// Damages one block through `corrupt`. Checks that the scrubber lists exactly `entries`, and that
+/// the repair restores the original bytes.
 fn outlives(corrupt: impl Fn(&MemoryDisk), entries: &[u64]) {
     let disk = MemoryDisk::new(SEGMENT_BYTES, 1);
     let mut opened = filled(&disk);
@@ -189,7 +192,7 @@ fn a_block_that_is_larger_than_others_is_repaired_like_them() {
     assert!(repair(&mut opened, corrupt, &[owned(&made(50))]));
     assert_eq!(disk.image(), before);
     assert_eq!(scrubbed(&mut opened, 200_000_000_000).0, 0);
-    // Its memory was freed with it: ordinary blocks are used again.
+    // The temporary buffer is freed, and ordinary appends still work.
     put(&mut opened.wal, &made(COUNT + 1));
     settle(&mut opened.wal);
 }
@@ -260,7 +263,7 @@ fn what_was_superseded_meanwhile_is_left_alone() {
     put(&mut opened.wal, &Made::entry(1, 40, 2, BYTES));
     settle(&mut opened.wal);
     assert!(!repair(&mut opened, &corrupt[0].0, &[owned(&made(40))]));
-    // All of it is released and its file recycled: nothing is written there.
+    // Once the segment is released and its file recycled, the repair must not write there.
     opened.wal.release(1, 40);
     for index in 41..=200 {
         put(&mut opened.wal, &Made::entry(1, index, 2, BYTES));
@@ -283,7 +286,7 @@ fn a_segment_stays_while_a_block_of_it_is_written() {
     disk.hold(true);
     opened.wal.submit(80_000_000_001);
     assert_eq!(disk.writes_in_flight(), 1);
-    // Nothing of its segment is needed any more, and a later block would say so.
+    // Release everything, so that only the repair keeps the segment in use.
     opened.wal.release(1, COUNT);
     let recycled = opened.wal.stats().segments_recycled;
     disk.hold(false);

@@ -1,4 +1,5 @@
-//! The scrubber finds corruption in a running log, names it, and keeps to its rate.
+//! Tests that the scrubber finds and identifies corruption in a running log, and keeps to its rate
+//! limit.
 
 use wal::device::memory::MemoryDisk;
 use wal::{DamageKind, Options};
@@ -24,7 +25,7 @@ fn filled(disk: &MemoryDisk) -> Opened<wal::device::memory::MemoryDevice> {
     opened
 }
 
-/// Advances the clock in small steps by this many seconds; returns what was found.
+/// Runs the log for this many simulated seconds, and returns the damage that the scrubber reported.
 fn pass_time(
     opened: &mut Opened<wal::device::memory::MemoryDevice>,
     from: u64,

@@ -1,5 +1,5 @@
-//! Shared helpers: disks that can be opened again, records made from numbers, and a loop that polls a log until it is
-//! idle.
+//! Shared helpers: disks that can be opened again, records made from numbers, and a loop that polls
+//! a log until it is idle.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -28,7 +28,7 @@ pub(crate) fn identity() -> Identity {
     }
 }
 
-/// Options with blocks of 16 KiB.
+/// Returns options with blocks of 16 KiB.
 pub(crate) fn options() -> Options {
     Options::small(identity(), 11 << 10)
 }
@@ -64,13 +64,14 @@ impl Disk for FileDisk {
 pub(crate) struct UringDisk(pub(crate) TempDir);
 
 impl UringDisk {
-    /// None where io_uring is barred.
+    /// Creates a disk for io_uring. Returns `None` and prints a notice where io_uring is not
+    /// available.
     pub(crate) fn new() -> Option<Self> {
         let folder = TempDir::new().expect("a temporary folder");
         match UringDevice::open(&folder.path().join("probe"), SEGMENT_BYTES, None) {
             Err(error @ DeviceError::Barred(_)) => {
-                // Written directly, because the test runner captures the output of passed tests, and a skipped test must
-                // be visible.
+                // Written directly, because the test runner captures the output of passed tests,
+                // and a skipped test must be visible.
                 let notice = format!(
                     "SKIPPED: no test of the io_uring device ran: {error:?}
 "
@@ -99,7 +100,7 @@ impl Disk for UringDisk {
     }
 }
 
-/// A record that owns its bytes, made from numbers alone.
+/// A test record whose bytes are derived from its group, index and term.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Made {
     pub(crate) group: u64,
@@ -160,7 +161,7 @@ impl Made {
     }
 }
 
-/// A log just opened, what it showed and what it reported.
+/// A log that was just opened, with the records and losses that recovery returned.
 pub(crate) struct Opened<D: Device> {
     pub(crate) wal: Wal<D>,
     pub(crate) shown: Vec<(Lsn, Made)>,
@@ -169,7 +170,7 @@ pub(crate) struct Opened<D: Device> {
     pub(crate) report: Opening,
 }
 
-/// Records what an opening returns and reports.
+/// A visitor that collects the records and losses of a recovery.
 #[derive(Default)]
 struct Notes {
     shown: Vec<(Lsn, Made)>,
@@ -187,7 +188,7 @@ impl Visit for Notes {
     }
 }
 
-/// The keys of all logs in memory, if the environment asks for them.
+/// The keys of all in-memory logs, if `QUORATE_LOG_KEYS` is set.
 static KEYS: LazyLock<Option<DataKeys>> =
     LazyLock::new(|| std::env::var_os("QUORATE_LOG_KEYS").map(|_| DataKeys::new(&[1; _], &[])));
 
@@ -205,7 +206,8 @@ pub(crate) fn try_open<D: Device + 'static>(
     open_as_it_is(device.expect("it was put back"), options)
 }
 
-/// Where a record's payload lies, found by its header: slot and offset.
+/// Returns the slot and offset of a record's payload, by searching the image for the record's
+/// header.
 pub(crate) fn payload_place(image: &BTreeMap<u32, Vec<u8>>, made: &Made) -> (u32, u64) {
     let stored = made.payload.len() + KEYS.as_ref().map_or(0, |_| OVERHEAD_BYTES);
     let header = [made.group, made.index, made.term, stored as u64].map(u64::to_le_bytes);
@@ -235,7 +237,7 @@ pub(crate) fn open<K: Disk>(disk: &K) -> Opened<K::Device> {
     try_open(disk.device().expect("the disk opens"), options()).expect("the log opens")
 }
 
-/// Prints the number of cases of a search, although the test runner captures output.
+/// Prints the number of cases that a test tried, bypassing the test runner's capture of output.
 pub(crate) fn tell(search: &str, cases: u64) {
     let line = format!("{search}: {cases} cases\n");
     std::io::stderr()
@@ -257,7 +259,7 @@ pub(crate) fn settle<D: Device>(wal: &mut Wal<D>) {
     wal.poll(now_ns);
 }
 
-/// Appends, driving the log when it is busy.
+/// Appends a record, and submits and polls for as long as the log is busy.
 pub(crate) fn put<D: Device>(wal: &mut Wal<D>, made: &Made) -> Lsn {
     let mut now_ns = 1_000;
     loop {
@@ -274,7 +276,7 @@ pub(crate) fn put<D: Device>(wal: &mut Wal<D>, made: &Made) -> Lsn {
     }
 }
 
-/// What was shown, without the numbers.
+/// Returns the recovered records without their LSNs.
 pub(crate) fn shown<D: Device>(opened: &Opened<D>) -> Vec<Made> {
     opened.shown.iter().map(|(_, made)| made.clone()).collect()
 }

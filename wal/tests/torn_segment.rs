@@ -1,4 +1,5 @@
-//! The first write of a segment is torn, and the log continues in what is left of the segment before it.
+//! Tests that a log whose new segment has a torn first write continues safely in the rest of the
+//! previous segment.
 
 use wal::device::memory::{Crash, MemoryDisk};
 
@@ -8,7 +9,8 @@ const LARGE: usize = 11 << 10;
 
 #[test]
 fn what_is_acknowledged_after_a_torn_large_write_survives_the_next_crash() {
-    // The large write begins at every place of a segment, and at some it does not fit.
+    // The large write starts at every offset of a segment. At some offsets it does not fit and
+    // starts a new segment.
     for before in 0..2 * SEGMENT_BYTES / 4096 {
         for sectors in [1, 8, 9, 16, 20] {
             let disk = MemoryDisk::new(SEGMENT_BYTES, 1);

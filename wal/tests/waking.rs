@@ -1,4 +1,5 @@
-//! A thread that waits for a completion is woken, whether the operation succeeded or failed.
+//! Tests that a thread that waits for a completion is woken, whether the operation succeeded or
+//! failed.
 
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
@@ -22,7 +23,7 @@ fn sockets() -> (OwnedFd, OwnedFd) {
     .expect("a socket pair")
 }
 
-/// Blocks until a byte arrives: a device that does not wake its owner hangs here.
+/// Blocks until a byte arrives. The test hangs here if the device fails to wake its owner.
 fn sleep(socket: &OwnedFd) {
     let mut byte = [0_u8; 1];
     rustix::net::recv(socket, &mut byte[..], RecvFlags::empty()).expect("the device speaks");

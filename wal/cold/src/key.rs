@@ -114,7 +114,8 @@ impl FileKeeper {
             return Err(KeyError::File("it has 16 MiB or more".into()));
         }
         let text = text_of(bytes);
-        let text = text.ok_or_else(|| KeyError::File("it is no text in UTF-8".into()))?;
+        let text =
+            text.ok_or_else(|| KeyError::File("it is not text in UTF-8 or UTF-16".into()))?;
         Self::parse(&text)
     }
 

@@ -53,14 +53,14 @@ pub enum LocationError {
     #[error("no bucket is named; write s3://bucket/prefix")]
     NoBucket,
     /// The address has this unknown query option.
-    #[error("unknown option {0}; known are endpoint and region")]
+    #[error("unknown option {0}; an s3:// address accepts endpoint and region")]
     Option(String),
     /// The address contains a user name or a password.
-    #[error("credentials do not belong into an address; give them in the environment")]
+    #[error("credentials do not belong in an address; give them in the environment")]
     Credentials,
     /// The address has a fragment or a port, which would be ignored.
     #[error(
-        "{0} is no part of such an address; write s3://bucket/prefix?endpoint=URL&region=NAME, and %23 for a # in a prefix"
+        "{0} is not allowed in the address; write s3://bucket/prefix?endpoint=URL&region=NAME, and %23 for a # in a prefix"
     )]
     Ignored(String),
     /// The endpoint is not an HTTP or HTTPS URL.

@@ -96,13 +96,13 @@ pub enum ManifestError {
     #[error("line {0} of the manifest cannot be read")]
     Line(usize),
     /// The text is truncated or does not match its hash.
-    #[error("the manifest is damaged: its hash does not fit")]
+    #[error("the manifest is damaged: its hash does not match")]
     Hash,
     /// The text has an unknown format or version.
-    #[error("the manifest has version {0}, which is not known; use a newer program")]
+    #[error("the manifest has the unknown format version {0}; upgrade to read it")]
     Version(u32),
     /// The group or the number in the content is not the expected one.
-    #[error("the manifest is of group {group}, number {number}")]
+    #[error("the manifest is misplaced: it states group {group} and number {number}")]
     Misplaced {
         /// The group that the content states.
         group: u64,

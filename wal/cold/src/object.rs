@@ -68,7 +68,7 @@ pub enum ObjectError {
     #[error("this is not an object of the cold tier")]
     Magic,
     /// The object has this unknown format version.
-    #[error("the object has version {0}, which is not known; use a newer program")]
+    #[error("the object has the unknown format version {0}; upgrade to read it")]
     Version(u16),
     /// The object's header is damaged.
     #[error("the object's head is damaged")]

@@ -116,7 +116,7 @@ pub fn rewrap(perform: Perform<'_>, second: u64) -> Result<Objects, StoreError> 
         }
         if perform(beginning(&name, BYTES_MAX))? != Outcome::Bytes(bytes.into()) {
             return Err(StoreError::Unknown(format!(
-                "{name} is not as it was written"
+                "{name} differs from what was written"
             )));
         }
         match perform(Task::LockOf {

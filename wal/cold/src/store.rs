@@ -154,7 +154,7 @@ pub enum StoreError {
     #[error("the store cannot be reached or is busy: {0}")]
     Unavailable(String),
     /// The response was lost, so the task may or may not have taken effect.
-    #[error("no answer; it may have been done: {0}")]
+    #[error("no answer from the store, so the request may have taken effect: {0}")]
     Unknown(String),
     /// The store refuses the request, for example because of credentials, permissions or a lock.
     #[error("the store refuses: {0}")]

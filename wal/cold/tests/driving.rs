@@ -13,13 +13,14 @@ use rand_core::{RngCore, SeedableRng};
 
 pub(crate) const GROUP: u64 = 7;
 
-/// Dice by seed.
+/// Returns a generator of random numbers with this seed.
 pub(crate) fn dice(seed: u64) -> Box<dyn FnMut() -> u64 + Send> {
     let mut random = ChaCha8Rng::seed_from_u64(seed);
     Box::new(move || random.next_u64())
 }
 
-/// The file of segment `nth`: `bytes` bytes that no other segment has.
+/// Returns the `nth` test segment and its file, which has `bytes` bytes that differ from every
+/// other segment's.
 pub(crate) fn file(nth: u64, bytes: usize) -> (Segment, Arc<Vec<u8>>) {
     let mut random = ChaCha8Rng::seed_from_u64(nth);
     let mut content = vec![0; bytes];
@@ -35,7 +36,8 @@ pub(crate) fn file(nth: u64, bytes: usize) -> (Segment, Arc<Vec<u8>>) {
     (segment, Arc::new(content))
 }
 
-/// Keys that are the same for the same seed, so that runs repeat.
+/// A key provider with a fixed wrapping key, so that every instance can unwrap the keys of the
+/// others.
 pub(crate) struct SeededKeeper {
     inner: FileKeeper,
     given: u64,
@@ -62,7 +64,7 @@ impl KeyKeeper for SeededKeeper {
     }
 }
 
-/// One tier and its time.
+/// A tier with its simulated clock.
 pub(crate) struct Driven<S> {
     pub(crate) tier: Tier<S>,
     pub(crate) now: u64,
@@ -78,13 +80,13 @@ impl<S: ObjectStore> Driven<S> {
         }
     }
 
-    /// One turn; time passes in it.
+    /// Advances the clock and runs one turn.
     pub(crate) fn turn(&mut self) {
         self.now += 50_000_000;
         self.tier.turn(self.now, 128 << 10, &mut self.dice);
     }
 
-    /// Turns until the job has ended; `between` is called after each turn.
+    /// Runs turns until the job has ended, and calls `between` after each turn.
     pub(crate) fn finish(
         &mut self,
         id: JobId,
@@ -101,7 +103,7 @@ impl<S: ObjectStore> Driven<S> {
         panic!("the job never ends");
     }
 
-    /// Stores a segment and names it in the manifest.
+    /// Uploads a segment and adds it to the manifest.
     pub(crate) fn offload(&mut self, nth: u64, bytes: usize) -> Result<Segment, JobError> {
         let (segment, file) = file(nth, bytes);
         let id = self.tier.upload(segment, file, None).expect("it is idle");
@@ -115,7 +117,7 @@ impl<S: ObjectStore> Driven<S> {
         Ok(segment)
     }
 
-    /// Brings a segment back.
+    /// Downloads a segment.
     pub(crate) fn fetch(&mut self, segment: Segment) -> Result<Vec<u8>, JobError> {
         let id = self.tier.download(segment).expect("it is idle");
         match self.finish(id, &mut || {})? {

@@ -1,4 +1,5 @@
-//! A store that is busy, slow, loses answers, cuts and flips bytes, shows old listings: nothing is lost, nothing is wrong.
+//! Tests that no data is lost or corrupted when the store is busy or slow, loses responses, damages
+//! reads or returns stale listings.
 
 use cold::jobs::publish::Change;
 use cold::jobs::upload::Upload;
@@ -34,7 +35,7 @@ fn what_is_offloaded_under_faults_comes_back() {
         for nth in 0..6 {
             match driven.offload(nth, 150_000 + nth as usize) {
                 Ok(segment) => done.push((nth, segment)),
-                // Reported, and to be tried again later.
+                // A reported failure is acceptable, because a real caller would try again later.
                 Err(_) => given_up += 1,
             }
         }
@@ -100,7 +101,7 @@ fn an_upload_in_parts_is_resumed_where_it_stopped() {
     let mut store = Memory::new().with_keeper(Box::new(SeededKeeper::new()));
     let mut parts_sent = 0;
     let mut resume = None;
-    // Killed after each completed task: the next process continues from what was saved.
+    // The process is killed repeatedly, and each successor continues from the saved state.
     for life in 0.. {
         let mut upload = Upload::new(segment, content.clone(), true, resume.clone())
             .with_sizes(100_000, 200_000);
@@ -118,7 +119,8 @@ fn an_upload_in_parts_is_resumed_where_it_stopped() {
                     upload.ended(ended.remove(0).result);
                     answers += 1;
                     resume = upload.resume().cloned().or(resume);
-                    // A key, the upload or one more part; then it is killed.
+                    // Kill the process after three responses, which is enough for the key and a
+                    // little progress.
                     if answers > 2 && life < 6 {
                         break None;
                     }
@@ -155,7 +157,8 @@ fn an_answer_lost_after_completing_is_no_second_upload() {
                 store.submit(0, task.clone()).expect("room");
                 store.poll(&mut ended);
                 if completes {
-                    // The first answer is lost; the tier repeats the request, and the upload no longer exists.
+                    // Simulate a lost response: the request is repeated when the upload no longer
+                    // exists.
                     completions += 1;
                     store.submit(0, task).expect("room");
                     ended.clear();

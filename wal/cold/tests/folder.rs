@@ -1,4 +1,4 @@
-//! The store in a real folder, with its background thread.
+//! Tests the production store, with its background thread, on a real folder.
 
 use std::sync::Arc;
 use std::sync::mpsc::channel;
@@ -15,7 +15,7 @@ use cold::tier::{Finished, JobId, Tier, stored};
 
 use crate::driving::{GROUP, SeededKeeper, dice, file};
 
-/// A tier over a real store, turned when the store reports a result.
+/// A tier on a real store, which runs a turn whenever the store reports a result.
 pub(crate) struct Real {
     pub(crate) tier: Tier<Remote>,
     woken: std::sync::mpsc::Receiver<()>,
@@ -29,7 +29,7 @@ impl Real {
         Self::over(is_secret, |wake| Remote::open(location, keeper, wake))
     }
 
-    /// With these variables, and none of the environment's.
+    /// Opens the store with these variables and ignores the environment.
     pub(crate) fn open_with(location: &Location, variables: Vec<(String, String)>) -> Self {
         Self::over(false, |wake| {
             Remote::open_with(location, None, wake, variables)
@@ -42,7 +42,7 @@ impl Real {
         open: impl FnOnce(Wake) -> Result<Remote, OpenError>,
     ) -> Result<Self, OpenError> {
         let (wake, woken) = channel();
-        // The receiver may be dropped.
+        // The send fails only if the test has ended.
         let wake = Arc::new(move || {
             let _ = wake.send(());
         });
@@ -56,14 +56,14 @@ impl Real {
 
     pub(crate) fn finish(&mut self, id: JobId) -> Result<Finished, JobError> {
         loop {
-            // Waits between tries pass at once.
+            // Advance the clock far enough to skip every retry delay.
             self.now += 60_000_000_000;
             self.tier.turn(self.now, 8 << 20, &mut self.dice);
             if let Some((ended, result)) = self.tier.next_finished() {
                 assert_eq!(ended, id);
                 return result;
             }
-            // A result, or only the next slice of work.
+            // Wait for a result, but only briefly, because a job may just need another turn.
             let _ = self.woken.recv_timeout(Duration::from_millis(20));
         }
     }
@@ -81,13 +81,13 @@ impl Real {
         segment
     }
 
-    /// One task, by the store itself.
+    /// Performs one task directly on the store, without the tier.
     pub(crate) fn ask(&mut self, task: Task) -> Result<Outcome, StoreError> {
         let store = self.tier.store();
         store.submit(u64::MAX, task).expect("idle");
         let mut ended = Vec::new();
         while ended.is_empty() {
-            // News, or only time to look again.
+            // Poll again after a wake-up or a timeout.
             let _ = self.woken.recv_timeout(Duration::from_millis(20));
             self.tier.store().poll(&mut ended);
         }
@@ -134,7 +134,8 @@ fn a_folder_keeps_segments_over_processes() {
     assert!(real.fetch(segments[5].1).is_ok());
 }
 
-/// Reading a range that begins at or behind an object's end returns nothing, and no error.
+/// Checks that reading a range that starts at or beyond an object's end returns no bytes and no
+/// error.
 pub(crate) fn nothing_is_behind_the_end(real: &mut Real) {
     let segment = real.offload(77, 1_000);
     let head = real.ask(Task::Head {

@@ -1,4 +1,5 @@
-//! Tests of the cold tier: a store that fails in every way, several writers, kills at every step, a real folder.
+//! The tests of the cold tier, which cover faulty stores, concurrent writers, kills at every step
+//! and real stores.
 
 mod driving;
 mod faults;

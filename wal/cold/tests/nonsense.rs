@@ -1,4 +1,5 @@
-//! Bytes of any kind, and sound objects and manifests changed anywhere behind right checksums: no reader panics.
+//! Tests that no parser panics on arbitrary bytes, or on objects and manifests that were changed
+//! and given valid checksums.
 
 use cold::fuzz;
 use cold::key::{DataKey, WrappedKey};
@@ -18,7 +19,7 @@ fn object(nth: u64, bytes: usize, is_secret: bool) -> Vec<u8> {
     encoder.finish().concat()
 }
 
-/// An edit and a snapshot of a manifest with some segments.
+/// Returns an encoded edit and an encoded snapshot of a manifest with `count` segments.
 fn texts(count: u64) -> [Vec<u8>; 2] {
     let mut manifest = Manifest::empty(GROUP);
     for nth in 0..count {
@@ -50,7 +51,7 @@ fn changes() -> impl Strategy<Value = Vec<(u32, u8)>> {
 
 fn change(bytes: &mut [u8], changes: &[(u32, u8)]) {
     for (at, byte) in changes {
-        // Half of the changes go to the first bytes, where heads are.
+        // Half of the changes go to the first bytes, which hold the header.
         let span = if at % 2 == 0 {
             bytes.len()
         } else {

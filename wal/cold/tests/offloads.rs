@@ -1,5 +1,6 @@
-//! Two writers that seal the same log in different ranges, killed at any step: what a receipt names is there, and nothing
-//! is stored twice.
+//! Tests writers that seal the same log in different ranges and are killed at any step.
+//!
+//! Every segment in a receipt must be in the store, and no entry may be stored twice.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -15,7 +16,7 @@ use cold::tier::{Finished, Tier};
 
 use crate::driving::{Driven, GROUP, dice};
 
-/// A store that outlives the tiers over it.
+/// A store that outlives the tiers that use it.
 #[derive(Clone)]
 struct Lasting(Rc<RefCell<Memory>>);
 
@@ -29,7 +30,7 @@ impl ObjectStore for Lasting {
     }
 }
 
-/// The file with some entries: every replica seals the same bytes.
+/// Returns the file for a range of entries. As in production, every replica gets the same bytes.
 fn file(first: u64, last: u64) -> Arc<Vec<u8>> {
     let entry = |index: u64| index.to_le_bytes().repeat(20);
     Arc::new((first..=last).flat_map(entry).collect())
@@ -45,7 +46,8 @@ fn manifest(store: &Lasting) -> Manifest {
     }
 }
 
-/// Offers `first..=last` and turns until it has ended, at most `turns` times.
+/// Offers the entries `first..=last` and runs at most `turns` turns. Returns the receipt if the
+/// upload succeeded by then.
 fn offer(
     offloads: &mut Offloads<Lasting>,
     (first, last): (u64, u64),
@@ -88,7 +90,8 @@ fn whoever_is_killed_when_ever_what_is_told_is_there_and_the_rest_is_offered_aga
         ))));
         let mut random = dice(seed + 500);
         let begin = || Offloads::new(Tier::new(store.clone(), false, 1 << 30), Policy::Keep);
-        // Each leader seals its own ranges; the group's log tells the next one how far it is stored.
+        // Each leader seals its own ranges. `stored` stands for the receipts in the group's log,
+        // from which the next leader continues.
         let mut stored = 0;
         while stored < 60 {
             let mut leader = begin();
@@ -152,7 +155,7 @@ fn what_another_stored_in_part_is_told_and_read_back() {
     assert_eq!(stored.retention, Retention::Locked(1_060));
 }
 
-/// Until when the store locks each object of a segment.
+/// Returns the end of the store's lock for each segment in the manifest.
 fn locks(store: &Lasting) -> Vec<u64> {
     let segments = manifest(store);
     let mut driven = Driven::new(store.clone(), false, 1);

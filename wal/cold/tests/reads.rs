@@ -1,4 +1,5 @@
-//! Reads of cold segments: cached, shared, read ahead, bounded; a guess never changes an answer.
+//! Tests that the cache of stored segments stays within its limit, and that prefetching helps
+//! without changing any result.
 
 use cold::manifest::Manifest;
 use cold::name::Segment;
@@ -10,7 +11,7 @@ use crate::driving::{Driven, dice, file};
 const BYTES: usize = 50_000;
 const HERE: usize = 60;
 
-/// A store with segments, and the manifest that names them.
+/// Returns a store with `count` segments, and the manifest that references them.
 fn stored(count: u64, seed: u64) -> (Driven<Memory>, Manifest) {
     let mut driven = Driven::new(
         Memory::with_faults(Faults::default(), dice(seed)),
@@ -28,7 +29,7 @@ fn stored(count: u64, seed: u64) -> (Driven<Memory>, Manifest) {
     (driven, manifest)
 }
 
-/// Reads a segment, whatever it takes.
+/// Reads a segment, and retries until that succeeds.
 fn read(
     driven: &mut Driven<Memory>,
     reader: &mut Reader,
@@ -42,7 +43,7 @@ fn read(
         }
         driven.turn();
         while let Some((id, result)) = driven.tier.next_finished() {
-            // A segment that failed for good is requested again in the next turn.
+            // If a download failed, the next iteration requests the segment again.
             let _ = reader.finished(id, result);
         }
     }

@@ -1,4 +1,5 @@
-//! Keys of stored objects are rewrapped, with an interruption at every step; key programs that hang.
+//! Tests the rewrapping of keys, with an interruption at every step, and the timeout for a key
+//! program that hangs.
 
 use std::sync::Arc;
 use std::sync::mpsc::channel;
@@ -21,7 +22,7 @@ fn keeper(keys: &[u8]) -> Box<dyn KeyKeeper> {
     Box::new(FileKeeper::parse(&lines.join("\n")).expect("keys"))
 }
 
-/// A store with a provider that has these keys.
+/// Opens a store whose provider has these keys, and returns a function that performs tasks on it.
 fn store(
     location: &Location,
     keys: &[u8],
@@ -38,7 +39,7 @@ fn store(
     }
 }
 
-/// The task that stores an object under key 1, and its key.
+/// Returns the task that stores an object under key 1, and the object's data key.
 fn object(nth: u64) -> (Task, Outcome) {
     let ((segment, content), (key, wrapped)) =
         (file(nth, 10), keeper(&[1]).generate().expect("a key"));
@@ -120,7 +121,8 @@ fn the_key_of_a_locked_object_is_locked_as_long() {
 #[test]
 fn a_key_program_that_hangs_is_given_up() {
     let folder = tempfile::tempdir().expect("a temporary folder");
-    // Written by another process: a file that a sibling thread's child has open for writing cannot be run.
+    // Another process writes the script. If this one did, a child forked by a parallel test could
+    // inherit the open file, and running it would fail with `ETXTBSY`.
     let script = "printf '#!/bin/sh\\nsleep 600\\n' > kms; chmod +x kms";
     let made = std::process::Command::new("sh")
         .args(["-c", script])

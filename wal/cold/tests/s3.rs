@@ -1,8 +1,12 @@
-//! Real S3 servers, named by environment variables; without them the tests are skipped with a notice.
+//! Tests against real S3 servers, which are skipped with a notice unless environment variables name
+//! such servers.
 //!
-//! `QUORATE_S3` holds addresses separated by spaces, as `--cold` takes them; the credentials are in the environment.
-//! `QUORATE_S3_LOCKED` holds those of buckets that were made with object lock, `QUORATE_S3_REPLACING` those of buckets
-//! that wrongly replace existing objects.
+//! Each variable holds addresses in the form of `--cold`, separated by spaces. The credentials come
+//! from the environment.
+//!
+//! - `QUORATE_S3` names ordinary buckets.
+//! - `QUORATE_S3_LOCKED` names buckets that were created with Object Lock.
+//! - `QUORATE_S3_REPLACING` names buckets that wrongly overwrite existing objects.
 
 use cold::jobs::JobError;
 use cold::location::Location;
@@ -31,7 +35,7 @@ fn locations() -> Vec<Location> {
     addresses("QUORATE_S3")
 }
 
-/// A place of its own for each test, so that runs do not meet.
+/// Returns the location with a prefix for this test and process, so that runs do not interfere.
 fn place(location: &Location, test: &str) -> Location {
     let mut location = location.clone();
     if let Location::Bucket(bucket) = &mut location {
@@ -80,7 +84,7 @@ fn nothing_is_behind_the_end_of_an_object() {
     }
 }
 
-/// An aborted upload keeps no parts: continuing it is refused.
+/// An aborted upload keeps no parts, so the store refuses to continue it.
 #[test]
 fn an_upload_that_is_given_up_is_gone() {
     for location in locations() {
@@ -166,14 +170,14 @@ fn of_two_writers_of_one_manifest_number_one_wins() {
     }
 }
 
-/// Seconds since the Unix epoch: a lock must end in what the server takes for the future.
+/// Returns the real Unix time, because a lock must end in the future by the server's clock.
 #[expect(clippy::disallowed_methods, reason = "real servers keep real time")]
 fn second() -> u64 {
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     now.expect("it is after 1970").as_secs()
 }
 
-/// Uploads one file that is to be locked up to this second.
+/// Uploads one file with a lock until the Unix time `until`.
 fn upload_locked(real: &mut Real, nth: u64, until: u64) -> cold::name::Segment {
     let (segment, content) = file(nth, 10_000);
     let id = real.tier.upload_locked(segment, content, None, Some(until));
@@ -196,11 +200,12 @@ fn a_bucket_with_locks_keeps_what_is_locked() {
     for location in addresses("QUORATE_S3_LOCKED") {
         println!("at {location}");
         let mut real = Real::open(&place(&location, "lock"), false).expect("it opens");
-        // Short, so that a bucket can be emptied after the tests.
+        // The lock is short, so that the bucket can be emptied soon after the tests.
         let until = second() + 600;
         let segment = upload_locked(&mut real, 1, until);
         assert_eq!(lock_of(&mut real, segment), until);
-        // Another writer of the same file: a later end is taken, an earlier one is no mistake and changes nothing.
+        // When the same file is uploaded again, a later end extends the lock. An earlier end
+        // succeeds and changes nothing.
         assert_eq!(upload_locked(&mut real, 1, until + 60), segment);
         assert_eq!(lock_of(&mut real, segment), until + 60);
         assert_eq!(upload_locked(&mut real, 1, until), segment);

@@ -1,4 +1,6 @@
-//! Nodes that store, expire, join, sweep and read back over one store, killed at any step: what is named is there.
+//! Tests nodes that upload, expire, merge, sweep and read on one store and are killed at any step.
+//!
+//! Every segment that the manifest references must be in the store.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -21,7 +23,8 @@ use crate::sharing::{Shared, newest};
 pub(crate) const GRACE: u64 = 400;
 const ENTRY: usize = 160;
 
-/// The file with some entries: every replica seals the same bytes, and a merged file is the files in a row.
+/// Returns the file for a range of entries. Every replica gets the same bytes, and merging files is
+/// concatenation.
 pub(crate) fn file(first: u64, last: u64) -> Arc<Vec<u8>> {
     let entry = |index: u64| index.to_le_bytes().repeat(ENTRY / 8);
     Arc::new((first..=last).flat_map(entry).collect())
@@ -77,7 +80,8 @@ impl World {
         scheduler.turn(self.second * 1_000_000_000, self.second, 1 << 20, random);
     }
 
-    /// Every segment that the newest manifest names is there, with the bytes of its entries.
+    /// Checks that every segment in the newest manifest exists with the right content, and returns
+    /// that manifest.
     pub(crate) fn check(&mut self, what: &str) -> Manifest {
         let manifest = newest(&self.store);
         for one in manifest.segments() {
@@ -89,7 +93,7 @@ impl World {
         manifest
     }
 
-    /// What the store returns for an entry.
+    /// Looks up an entry, and runs turns until the result is there.
     fn lookup(
         &mut self,
         scheduler: &mut Scheduler<Shared>,
@@ -134,8 +138,8 @@ fn add(sum: &mut SchedulerCounts, scheduler: &mut Scheduler<Shared>) {
     chores.swept.deleted += one.swept.deleted;
 }
 
-/// Two nodes take turns as leader, are killed now and then, and both do chores; everything with a receipt that has not
-/// expired is there.
+/// Two nodes alternate as leader, are killed at random, and both run chores. Every entry that has a
+/// receipt and has not expired must be in the store.
 #[test]
 fn chores_of_several_nodes_killed_at_any_step_lose_nothing() {
     let mut sum = SchedulerCounts::default();
@@ -208,7 +212,7 @@ fn chores_of_several_nodes_killed_at_any_step_lose_nothing() {
     assert!(chores.swept.deleted > 400, "{chores:?}");
 }
 
-/// Chores begun anew after every single step of theirs: the end is the same.
+/// Chores must reach the same result if they are interrupted after any step and started again.
 #[test]
 fn chores_cut_short_after_any_number_of_turns_end_the_same() {
     let run = |cut: Option<u64>| {
@@ -273,7 +277,7 @@ fn entries_are_read_back_and_what_the_store_does_not_hold_is_said() {
         }
         other => panic!("{other:?}"),
     };
-    // Another node, without any state.
+    // The reader is another node, which starts without any cached state.
     let mut reader = world.scheduler();
     let answer = world.lookup(&mut reader, 3, &mut random);
     assert_eq!(here(answer), (1, 5));
@@ -285,7 +289,7 @@ fn entries_are_read_back_and_what_the_store_does_not_hold_is_said() {
     assert_eq!(answer, Ok(Answer::Nowhere(None)));
     let counts = reader.counts();
     assert!(counts.reader.hits + counts.reader.misses > 0, "{counts:?}");
-    // The first two have expired and were swept meanwhile; the reader's manifest and cache are old.
+    // Let the first two segments expire, and then read with a new node.
     world.pass(GRACE + 1);
     scheduler.tend(GROUP, world.second);
     while !scheduler.is_idle() {
@@ -313,7 +317,7 @@ fn an_object_that_is_gone_after_its_manifest_was_read_is_looked_for_anew() {
     let mut reader = world.scheduler();
     let answer = world.lookup(&mut reader, 1, &mut random);
     assert!(matches!(answer, Ok(Answer::Here(segment, _)) if segment.last == 5));
-    // All eight are joined, and their own objects go.
+    // The chores merge all eight segments and delete their objects.
     for _ in 0..3 {
         world.pass(GRACE + 1);
         scheduler.tend(GROUP, world.second);
@@ -329,8 +333,8 @@ fn an_object_that_is_gone_after_its_manifest_was_read_is_looked_for_anew() {
     );
 }
 
-/// A multipart upload of a dead process is aborted by the next one if nobody continues it for the grace period, and is
-/// forgotten only when the store confirms that.
+/// A multipart upload of a dead process is aborted by the next one if nobody continues it for the
+/// grace period, and is forgotten only when the store confirms that.
 #[test]
 fn an_upload_that_nobody_goes_on_with_is_given_up() {
     let mut world = World::new(Faults::default(), 11, Policy::Keep);
@@ -372,7 +376,7 @@ fn an_upload_that_nobody_goes_on_with_is_given_up() {
         ..Plan::usual()
     };
     let mut scheduler = Scheduler::new(offloads, 1 << 20, plan);
-    // The second file is offered again, and continues.
+    // The second file is offered again, so its upload continues.
     world.turn(&mut scheduler, &mut random);
     world.pass(GRACE - 10);
     world.turn(&mut scheduler, &mut random);
@@ -387,7 +391,7 @@ fn an_upload_that_nobody_goes_on_with_is_given_up() {
     assert!(stored.is_ok(), "{stored:?}");
     assert_eq!(world.store.borrow().tasks_done("begin"), 2, "it went on");
     assert_eq!(world.store.borrow().tasks_done("abort"), 0, "not yet");
-    // The first does not. The store refuses once to forget it.
+    // The first file is not offered again. The first attempt to abort its upload fails.
     world.pass(20);
     let unavailable = Faults {
         unavailable: 255,
@@ -416,7 +420,7 @@ fn an_upload_that_nobody_goes_on_with_is_given_up() {
     assert!(scheduler.is_idle());
 }
 
-/// A merged file stored in parts continues after a kill, with its own upload.
+/// The multipart upload of a merged file continues after a kill and is not started again.
 #[test]
 fn a_join_in_parts_goes_on_after_a_restart() {
     let mut world = World::new(Faults::default(), 9, Policy::Keep);
@@ -474,7 +478,7 @@ fn a_join_in_parts_goes_on_after_a_restart() {
     assert!(resumes.is_empty(), "what has ended is forgotten");
 }
 
-/// A multipart upload is killed after each number of turns; the next process continues it.
+/// A multipart upload is killed after each part, and the next process continues it.
 #[test]
 fn an_upload_in_parts_goes_on_after_a_restart() {
     let content: Arc<Vec<u8>> = Arc::new((0..40_u32 << 20).map(|at| (at >> 9) as u8).collect());
@@ -515,7 +519,8 @@ fn an_upload_in_parts_goes_on_after_a_restart() {
         }
     };
     assert!(ended.is_ok(), "{ended:?}");
-    // 40 MiB and their checksums are six parts; each process completed one more and began with those before.
+    // 40 MiB and their checksums take six parts. Each process uploaded one, and the seventh
+    // completed the upload.
     let begun = world.store.borrow().tasks_done("begin");
     assert_eq!((lives, begun), (7, 1));
     assert!(resumes.is_empty(), "what has ended is forgotten");

@@ -1,4 +1,5 @@
-//! The client of real buckets against a server on this machine: prefixes, final answers, missing rights, missing abilities.
+//! Tests the S3 client against a local server, with unusual prefixes, permanent errors, missing
+//! permissions and missing features.
 
 use cold::jobs::JobError;
 use cold::jobs::publish::Change;
@@ -17,7 +18,7 @@ fn open(server: &Server, prefix: &str) -> Real {
     Real::open_with(&place, server.variables())
 }
 
-/// Takes some segments out of the manifest and sweeps.
+/// Removes the segments up to index `upto` from the manifest, and runs a sweep.
 fn sweep(real: &mut Real, upto: u64) -> cold::jobs::sweep::Swept {
     let change = Change::Truncate { upto, now: 0 };
     let id = real.tier.publish(change, Manifest::empty(GROUP));
@@ -42,7 +43,7 @@ fn upload(real: &mut Real, nth: u64, bytes: usize) -> Result<Finished, JobError>
     real.finish(id)
 }
 
-/// Prefixes in keys keep their form: stores with existing objects stay readable.
+/// The encoding of prefixes in keys must not change, so that existing stores stay readable.
 #[test]
 fn every_prefix_is_listed_read_and_swept_where_it_always_was() {
     for (prefix, keys) in [
@@ -108,7 +109,7 @@ fn a_final_answer_is_told_at_once() {
     }
 }
 
-/// Answers the first requests of a kind so, and the later ones well.
+/// Returns a rule that fails the first `times` matching requests with this status and code.
 fn at_first(
     times: usize,
     status: u16,
@@ -159,7 +160,8 @@ fn without_the_right_to_list_it_is_said_what_is_missing() {
     assert_eq!(server.bucket().asked.len(), 2, "nothing is repeated");
 }
 
-/// Small and large files are stored by a server that refuses what these requests carry.
+/// Checks that small and large files are stored although the server refuses the requests that
+/// `refuses` selects.
 fn stores_all_the_same(refuses: fn(&Request) -> bool, status: u16, code: &'static str) {
     let server = Server::start();
     server.answers(move |request| refuses(request).then_some((status, code)));
@@ -194,7 +196,8 @@ fn a_server_without_checksums_in_uploads_or_without_uploads_in_parts_takes_files
     stores_all_the_same(begins, 501, "NotImplemented");
 }
 
-/// A bucket that locks every new object takes none without a checksum.
+/// A bucket that locks every new object requires checksums, so an unrelated refusal must not
+/// disable them.
 #[test]
 fn one_refusal_takes_no_checksum_from_a_bucket_that_wants_them() {
     for code in ["ExpiredToken", "AuthorizationHeaderMalformed"] {
@@ -249,7 +252,7 @@ fn variables_of_the_client_have_their_effect_and_the_address_comes_first() {
     let with = |more: &[(&str, &str)]| {
         let more = more.iter().copied().chain([
             ("AWS_USER_AGENT", "a bank"),
-            // Set to nothing is not set.
+            // An empty variable counts as unset.
             ("AWS_SESSION_TOKEN", ""),
         ]);
         let mut variables = server.variables();
@@ -268,7 +271,7 @@ fn variables_of_the_client_have_their_effect_and_the_address_comes_first() {
     assert!(real.fetch(file(1, 100).0).is_ok());
 }
 
-/// An agent beside the node gives it a role; what it answers is no answer of the bucket.
+/// A 404 from the agent that provides the node's role must not be mistaken for a missing object.
 #[test]
 fn a_role_that_is_not_there_is_no_missing_object() {
     let server = Server::start();
@@ -284,7 +287,7 @@ fn a_role_that_is_not_there_is_no_missing_object() {
             "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE",
             token.display().to_string(),
         ),
-        // Nobody else is asked, whatever the client does.
+        // These settings ensure that the client contacts no other host.
         ("AWS_METADATA_ENDPOINT", server.url()),
         ("AWS_PROXY_URL", server.url()),
         ("AWS_PROXY_EXCLUDES", "127.0.0.1".to_owned()),
@@ -341,7 +344,7 @@ fn a_private_authority_is_trusted_where_the_environment_names_it() {
     );
 }
 
-/// As S3 documents, an object has the age of its upload.
+/// As S3 documents, the modification time of a multipart object is the start of its upload.
 #[test]
 fn an_object_in_parts_is_as_old_as_its_upload() {
     let server = Server::start();

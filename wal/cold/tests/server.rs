@@ -1,7 +1,9 @@
-//! An HTTP server on this machine that answers as S3's documentation says, or with the errors that a test sets.
+//! A local mock of S3, which responds as S3's documentation says, or with the errors that a test
+//! injects.
 //!
-//! - Signatures are not checked; everything else in a request is.
-//! - An object that was uploaded in parts has the age of its upload. Only single objects are deleted.
+//! - It does not verify signatures.
+//! - The modification time of a multipart object is the start of its upload.
+//! - It deletes only single objects and refuses bulk deletion.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -16,25 +18,26 @@ use rustls::{ServerConfig, ServerConnection, StreamOwned};
 /// The server's certificate for this machine, from `tls/authority.pem`, and its key.
 const CERTIFICATE: &[u8] = include_bytes!("tls/server.pem");
 
-/// Names in one page of a listing.
+/// The number of objects in one page of a listing.
 const PAGE: usize = 3;
 
 /// A received request.
 #[derive(Debug)]
 pub(crate) struct Request {
     pub(crate) method: String,
-    /// The object's key; empty for the bucket.
+    /// The object's key, or an empty string for a request to the bucket itself.
     pub(crate) key: String,
     pub(crate) query: BTreeMap<String, String>,
-    /// By names in small letters.
+    /// The request's headers, keyed by their lowercase names.
     pub(crate) headers: BTreeMap<String, String>,
     body: Vec<u8>,
 }
 
-/// A status, headers, a body.
+/// An HTTP response: status, headers and body.
 type Reply = (u16, Vec<(&'static str, String)>, Vec<u8>);
 
-/// A status and a code for a request, chosen by a test; `None` for the usual answer.
+/// A test's rule that returns an error status and code for a request, or `None` for the normal
+/// response.
 type Habit = Box<dyn FnMut(&Request) -> Option<(u16, &'static str)> + Send>;
 
 struct Object {
@@ -54,10 +57,10 @@ pub(crate) struct Bucket {
     begun: usize,
     /// The server's clock, seconds since the Unix epoch.
     pub(crate) now: u64,
-    /// Whether the credentials have `s3:ListBucket`.
+    /// True if the credentials have the permission `s3:ListBucket`.
     pub(crate) may_list: bool,
     habit: Habit,
-    /// Method and key of each request.
+    /// The method and key of each request received.
     pub(crate) asked: Vec<(String, String)>,
 }
 
@@ -67,7 +70,7 @@ impl Bucket {
     }
 }
 
-/// The server; it ends with the test's process.
+/// The mock server, which runs until the test's process ends.
 pub(crate) struct Server {
     address: SocketAddr,
     scheme: &'static str,
@@ -79,7 +82,7 @@ impl Server {
         Self::start_as(None)
     }
 
-    /// With TLS, and a certificate from an unknown authority.
+    /// Starts a server that uses TLS with a certificate from a private authority.
     pub(crate) fn start_private() -> Self {
         let provider = rustls::crypto::ring::default_provider().into();
         let versions =
@@ -110,7 +113,7 @@ impl Server {
         std::thread::spawn(move || {
             for stream in listener.incoming().map_while(Result::ok) {
                 let (shared, tls) = (Arc::clone(&shared), tls.clone());
-                // A client that hangs up ends its thread.
+                // Each connection has its own thread, which ends when the client disconnects.
                 std::thread::spawn(move || match tls {
                     None => serve(stream, &shared),
                     Some(tls) => {
@@ -127,7 +130,7 @@ impl Server {
         }
     }
 
-    /// From here on some requests are answered otherwise.
+    /// Installs a rule that injects errors into later requests.
     pub(crate) fn answers(
         &self,
         habit: impl FnMut(&Request) -> Option<(u16, &'static str)> + Send + 'static,
@@ -143,12 +146,13 @@ impl Server {
         format!("{}://{}", self.scheme, self.address)
     }
 
-    /// Its address as `--cold` takes it, with this prefix.
+    /// Returns the bucket's address with this prefix, in the form that `--cold` takes.
     pub(crate) fn place(&self, prefix: &str) -> String {
         format!("s3://bucket/{prefix}?endpoint={}&region=here", self.url())
     }
 
-    /// Credentials, and no proxy, so that no other machine is contacted.
+    /// Returns credentials and proxy settings that keep the client from contacting any other
+    /// machine.
     pub(crate) fn variables(&self) -> Vec<(String, String)> {
         [
             ("AWS_ACCESS_KEY_ID", "somebody"),
@@ -225,7 +229,7 @@ fn time(second: u64) -> SystemTime {
     SystemTime::UNIX_EPOCH + Duration::from_secs(second)
 }
 
-/// As HTTP writes it: day, month, year.
+/// Formats a Unix time as an HTTP date, without the day of the week.
 fn http_date(second: u64) -> String {
     const MONTHS: [&str; 12] = [
         "Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec",

@@ -1,4 +1,4 @@
-//! One store in memory for several concurrent users.
+//! A helper that lets several concurrent tiers share one in-memory store.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -12,7 +12,7 @@ use cold::tier::Finished;
 
 use crate::driving::{Driven, GROUP};
 
-/// One store for several writers; each gets only its own results.
+/// One writer's handle to the shared store. It receives only the results of its own tasks.
 #[derive(Clone)]
 pub(crate) struct Shared {
     pub(crate) who: u64,
@@ -42,7 +42,7 @@ impl ObjectStore for Shared {
     }
 }
 
-/// The newest manifest, from a store that is well from here on.
+/// Turns off the store's faults and returns the newest manifest.
 pub(crate) fn newest(store: &Rc<RefCell<Memory>>) -> Manifest {
     store.borrow_mut().set_faults(Faults::default());
     let shared = Shared {

@@ -1,5 +1,6 @@
-//! Sweeps beside writers and other sweeps, each stopped at every step: everything that a manifest references is there,
-//! whatever the clocks say.
+//! Tests sweeps that race with writers and with other sweeps, each paused at every step.
+//!
+//! Every segment that the manifest references must exist, however wrong the clocks are.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +20,7 @@ use crate::driving::{Driven, GROUP, dice};
 use crate::schedulers::{GRACE, World, file, upload};
 use crate::sharing::Shared;
 
-/// A second at which everything that ever was looks old.
+/// A Unix time so far in the future that every object looks old.
 const FAR: u64 = 1 << 40;
 
 /// Begins a sweep whose clock is far ahead.
@@ -34,7 +35,7 @@ fn swept(driven: &mut Driven<Shared>, id: JobId) -> Swept {
     }
 }
 
-/// Stores these entries, whatever happens, and returns the resulting segment.
+/// Uploads these entries and returns the stored segment.
 fn store(world: &mut World, scheduler: &mut Scheduler<Shared>, first: u64, last: u64) -> Segment {
     assert!(scheduler.offer(upload(first, last)).is_ok());
     finish(world, scheduler)
@@ -51,7 +52,7 @@ fn finish(world: &World, scheduler: &mut Scheduler<Shared>) -> Segment {
     panic!("it never ends");
 }
 
-/// An unreferenced upload of a writer that died.
+/// Uploads a segment without publishing it, like a writer that died in between.
 fn orphan(world: &mut World, first: u64, last: u64) -> Segment {
     let bytes = file(first, last);
     let orphan = Segment {
@@ -68,7 +69,7 @@ fn orphan(world: &mut World, first: u64, last: u64) -> Segment {
     orphan
 }
 
-/// A world whose group has a manifest.
+/// Returns a world whose group already has a manifest.
 fn begun() -> World {
     let mut world = World::new(Faults::default(), 5, Policy::Keep);
     let mut scheduler = world.scheduler();
@@ -76,8 +77,8 @@ fn begun() -> World {
     world
 }
 
-/// A writer stops after every number of turns, a sweep with a wrong clock stops after every number of turns, the writer
-/// continues to its end, then the sweep.
+/// A writer runs for some turns, and then a sweep with a wrong clock. The writer then finishes, and
+/// the sweep finishes last. Every combination of turn counts is tried.
 #[test]
 fn what_is_named_while_a_sweep_stands_still_is_never_deleted() {
     let (mut deleted, mut renamed) = (0, 0);
@@ -103,7 +104,8 @@ fn what_is_named_while_a_sweep_stands_still_is_never_deleted() {
     assert!(deleted > 10 && renamed > 10, "{deleted}, {renamed}");
 }
 
-/// Of two sweeps one stands still at any step while the other one deletes; the same file comes again and is named.
+/// One sweep pauses at any step while another deletes an orphan. The same file is then uploaded and
+/// published, and the paused sweep must not delete it.
 #[test]
 fn a_name_that_a_slow_sweep_knows_is_not_used_again() {
     let mut deleted_late = 0;
@@ -131,7 +133,8 @@ fn a_name_that_a_slow_sweep_knows_is_not_used_again() {
     assert!(deleted_late > 0, "{deleted_late}");
 }
 
-/// A store reports the age of a multipart upload for its object: one that was continued after a day looks a day old.
+/// A multipart object has the age of its upload, so an upload that continues after a long pause
+/// creates an object that already looks old.
 #[test]
 fn an_upload_that_is_gone_on_with_after_the_grace_is_not_deleted() {
     let mut world = begun();
@@ -161,7 +164,8 @@ fn an_upload_that_is_gone_on_with_after_the_grace_is_not_deleted() {
     while world.store.borrow().tasks_done("complete") == 0 {
         world.turn(&mut second, &mut random);
     }
-    // It is there, not yet named, and older than the grace: another node sweeps at this moment, by a right clock.
+    // The object exists, is not yet referenced, and looks older than the grace period. Another
+    // node, whose clock is correct, sweeps at this moment.
     let mut sweeper = Driven::new(world.shared(), false, 2);
     let id = sweeper.tier.sweep(GROUP, world.second, GRACE);
     assert_eq!(swept(&mut sweeper, id.expect("idle")).deleted, 1);
@@ -172,7 +176,8 @@ fn an_upload_that_is_gone_on_with_after_the_grace_is_not_deleted() {
     assert_eq!(sweeper.fetch(segment).as_ref(), Ok(&*content));
 }
 
-/// The store lost an edit: what the later ones named looks unnamed.
+/// If the store loses an edit, the segments of later edits look unreferenced, but must not be
+/// deleted.
 #[test]
 fn nothing_is_deleted_under_a_manifest_that_lacks_edits_or_is_not_there() {
     let fill = || {
@@ -196,7 +201,7 @@ fn nothing_is_deleted_under_a_manifest_that_lacks_edits_or_is_not_there() {
             assert_eq!((name, error), missing);
             told += 1;
         }
-        // If only the newest is lost, nothing shows that it existed.
+        // If only the newest edit is lost, nothing shows that it existed.
         let left = if lost == 12 { 11 } else { 12 };
         assert_eq!(segments(&mut driven), left, "{lost}");
     }

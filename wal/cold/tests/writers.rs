@@ -1,4 +1,5 @@
-//! Several writers, killed at any step: every segment with a receipt stays reachable.
+//! Tests that every published segment stays reachable when several writers race and are killed at
+//! any step.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -13,7 +14,7 @@ use cold::tier::{Finished, Tier, stored};
 use crate::driving::{Driven, GROUP, dice, file};
 use crate::sharing::{Shared, newest};
 
-/// A writer that stores segment after segment, and is killed and begun anew now and then.
+/// A writer that stores one segment after another, and is killed and restarted at random.
 struct Writer {
     tier: Tier<Shared>,
     next: u64,
@@ -49,7 +50,7 @@ impl Writer {
                     self.next += 8;
                 }
                 Ok(other) => panic!("not asked for: {other:?}"),
-                // Tried again with the next turn.
+                // The next turn starts the failed job again.
                 Err(_) => {}
             }
         }
@@ -145,7 +146,7 @@ fn a_writer_that_stood_still_for_long_does_not_write_beside_the_newest_manifest(
         .tier
         .publish(change, Manifest::empty(GROUP))
         .expect("idle");
-    // It finds number 1, sees that there is no number 2, and stands still before it claims that.
+    // The slow writer finds that edit 1 is the newest, and pauses before it has claimed number 2.
     for _ in 0..3 {
         slow.turn();
     }
@@ -177,7 +178,7 @@ fn a_sweep_deletes_only_what_nobody_names() {
     let segments: Vec<Segment> = (0..4)
         .map(|nth| driven.offload(nth, 100).expect("no faults"))
         .collect();
-    // One that was uploaded and never published, and one that is merged away.
+    // Create unreferenced objects: one that is never published, and two that a merge replaces.
     let (orphan, content) = file(9, 100);
     let id = driven.tier.upload(orphan, content, None).expect("idle");
     driven.finish(id, &mut || {}).expect("no faults");
@@ -285,7 +286,7 @@ fn snapshots_spare_reading_and_are_no_truth_of_their_own() {
         driven.tier.counts().tasks - before
     };
     let quick = read(&mut driven);
-    // 17 questions for the newest number, the snapshot after 192 edits, and 8 edits.
+    // The read takes 17 probes for the newest number, the snapshot at edit 192, and 8 edits.
     assert!(quick < 30, "{quick} requests");
     let snapshots = [64, 128, 192].map(|number| cold::name::snapshot(GROUP, number));
     driven

@@ -1,4 +1,4 @@
-//! Arbitrary bytes as the header of a segment, a record and a block: no panic, and accepted ones are canonical.
+//! Fuzzes the parsers of segment headers, records and blocks, which must not panic on any input.
 
 #![no_main]
 

@@ -1,4 +1,5 @@
-//! Encrypted records, files and keyrings, changed behind right checksums: nothing is read but what was written.
+//! Fuzzes encrypted records, files and keyrings, whose tampering must be detected even with
+//! corrected checksums.
 
 #![no_main]
 

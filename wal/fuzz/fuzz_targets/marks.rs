@@ -1,5 +1,6 @@
-//! The marks of a log, changed behind right checksums: the log opens or is refused. And the list of unchanged chapters,
-//! and a file's name.
+//! Fuzzes the opening of a log whose marks were changed and given valid checksums.
+//!
+//! It also fuzzes the parsers of the list of unchanged chapters and of archive file names.
 
 #![no_main]
 

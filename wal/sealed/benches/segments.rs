@@ -1,6 +1,8 @@
-//! Sealing, reading and joining segments: `cargo bench -p quorate-sealed --bench segments`.
+//! Measures the sealing, reading and verification of segments.
 //!
-//! Payloads are batches of transfers as a ledger's clients send them; MB/s are of payload, on one core.
+//! Run it with `cargo bench -p quorate-sealed --bench segments`. The payloads are batches of
+//! transfers as a ledger's clients send them. Rates are in megabytes of payload per second, on one
+//! core.
 
 #![expect(clippy::print_stdout, reason = "a benchmark prints what it measured")]
 
@@ -21,18 +23,19 @@ fn dice(state: &mut u64) -> u64 {
     mixed ^ (mixed >> 31)
 }
 
-/// Skewed: half of all draws fall on a hundredth of the pool.
+/// Draws a skewed random number below `pool`: half of all draws fall on a hundredth of the range.
 fn skewed(state: &mut u64, pool: u64) -> u64 {
     let draw = (dice(state) >> 11) as f64 / (1_u64 << 53) as f64;
     (draw.powi(7) * pool as f64) as u64
 }
 
-/// Which ids the transfers and their accounts have.
+/// The kind of ids that the transfers and their accounts have.
 #[derive(Clone, Copy, Debug)]
 enum Ids {
     /// Time-ordered transfers between accounts with small numbers.
     Small,
-    /// Time-ordered transfers, 80 of their bits random, between accounts with random 128-bit numbers.
+    /// Time-ordered transfers, 80 of their bits random, between accounts with random 128-bit
+    /// numbers.
     Random,
 }
 

@@ -46,10 +46,10 @@ pub enum Part {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum DamageKind {
     /// The file has no magic number of a sealed segment, neither at its start nor at its end.
-    #[error("not a file of this kind")]
+    #[error("it is not a sealed segment")]
     Foreign,
     /// A newer version wrote the file in a format that this version cannot read.
-    #[error("format {found}, newer than {supported}, the newest that this program reads")]
+    #[error("it has format {found}, but this version reads only up to {supported}")]
     Newer {
         /// The format version of the file.
         found: u32,
@@ -68,7 +68,7 @@ pub enum DamageKind {
     #[error("its checksum does not match")]
     Checksum,
     /// The bytes are intact, but belong to another position or another file.
-    #[error("it belongs to another place or file")]
+    #[error("it belongs to another position or file")]
     Misplaced,
     /// The checksum matches, but the content is inconsistent.
     #[error("its checksum is right, but its fields contradict each other")]
@@ -82,11 +82,11 @@ pub enum Remedy {
     #[error("fetch the file from a replica of the group, and compare its bytes")]
     Refetch,
     /// Read the file with a newer version.
-    #[error("read it with a program at least as new as the one that wrote it")]
+    #[error("read it with a version at least as new as the one that wrote it")]
     Upgrade,
     /// The file is not a sealed segment, so check its name and its folder.
     #[error(
-        "the file is no sealed segment of this kind: look whether its name or its folder is wrong"
+        "the file is not a sealed segment: check whether it has the wrong name or is in the wrong folder"
     )]
     Replace,
 }

@@ -131,11 +131,11 @@ impl SegmentSpec {
 pub enum SegmentError {
     /// A setting is out of its bounds.
     #[error(
-        "settings out of bounds: zstd levels 1 to 19, blocks of 1 KiB to 1 MiB, at most {KEY_IDS_MAX} keys"
+        "invalid segment settings: use a zstd level from 1 to 19, blocks of 1 KiB to 1 MiB, and at most {KEY_IDS_MAX} keys"
     )]
     Settings,
     /// The entry does not have the next index. Entries must be consecutive.
-    #[error("entry {found} where {expected} is next")]
+    #[error("entry {found} is out of order: expected entry {expected}")]
     Order {
         /// The index that was expected.
         expected: u64,
@@ -143,7 +143,7 @@ pub enum SegmentError {
         found: u64,
     },
     /// The entry's term is lower than that of the previous entry.
-    #[error("entry {index} is of term {found}, the one before of term {before}")]
+    #[error("entry {index} has term {found}, but the previous entry has the higher term {before}")]
     Term {
         /// The index of the entry.
         index: u64,
@@ -153,7 +153,7 @@ pub enum SegmentError {
         found: u64,
     },
     /// The entry's head or payload exceeds its limit.
-    #[error("a part of entry {index} is too large")]
+    #[error("the head or payload of entry {index} is too large")]
     TooLarge {
         /// The index of the entry.
         index: u64,
@@ -168,7 +168,7 @@ pub enum SegmentError {
     #[error("the segment is full")]
     Full,
     /// No entry was appended, but a segment must hold at least one.
-    #[error("no entries")]
+    #[error("a segment must have at least one entry")]
     Empty,
 }
 

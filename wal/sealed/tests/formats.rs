@@ -1,4 +1,4 @@
-//! The worked examples of docs/formats-sealed.md are what is written, byte by byte.
+//! Tests that the writer produces the worked example in `tests/vectors.txt` byte for byte.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -8,7 +8,7 @@ use sealed::{Codec, OwnedEntry, SegmentSpec};
 
 use crate::support::segment_file;
 
-/// Two entries of two terms, not compressed.
+/// Returns the example: an uncompressed segment with two entries of different terms.
 fn segment() -> Vec<u8> {
     let entry = |index: u64, payload: &[u8]| OwnedEntry {
         index,
@@ -26,7 +26,7 @@ fn segment() -> Vec<u8> {
     segment_file(&spec, &[entry(5, b"hello, quorum"), entry(6, b"")], 1 << 20)
 }
 
-/// Sixteen bytes a line in groups of four, lines of zeros left out.
+/// Formats a hex dump with sixteen bytes per line in groups of four, and omits lines of zeros.
 fn dump(bytes: &[u8]) -> String {
     let mut text = String::new();
     for (nth, line) in bytes.chunks(16).enumerate() {
@@ -42,7 +42,7 @@ fn dump(bytes: &[u8]) -> String {
     text
 }
 
-/// The bytes named between two marks of the document, by offset.
+/// Parses the hex dump between an example's two markers in the document into bytes by offset.
 fn documented(text: &str, example: &str) -> BTreeMap<usize, u8> {
     let mark = |end: &str| format!("<!-- {example}, worked example: {end} -->");
     let begin = text
@@ -88,7 +88,8 @@ fn the_examples_of_the_document_are_what_is_written() {
     check("a segment", &segment());
 }
 
-/// What no document can show byte by byte: compressed files are the same for ever, or replicas would differ.
+/// Compressed files must never change between versions, or replicas would differ. They are compared
+/// by hash.
 #[test]
 fn compressed_files_are_the_same_bytes_as_ever() {
     let entries = crate::support::entries(99, 1, 40);
@@ -106,7 +107,8 @@ fn compressed_files_are_the_same_bytes_as_ever() {
     assert_eq!(found, GOLDEN);
 }
 
-/// A change here is a new format, or a compressor that writes other bytes: see decision 21.
+/// The expected hashes. If one changes, either the format or a compressor's output has changed. See
+/// decision 21.
 const GOLDEN: [&str; 4] = [
     "5435d4db7188d533",
     "3c38d8a9e6936fa0",

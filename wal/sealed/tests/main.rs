@@ -1,4 +1,5 @@
-//! What sealed segments promise: the right answer or named damage, and the same bytes from the same input.
+//! The tests of sealed segments: reads return correct data or report damage, and equal input gives
+//! equal bytes.
 
 mod formats;
 mod nonsense;

@@ -1,14 +1,15 @@
-//! Bytes of any kind, and sound files changed anywhere behind right checksums: no reader panics.
+//! Tests that no reader panics on arbitrary bytes, or on segments that were changed and given valid
+//! checksums.
 
 use proptest::prelude::*;
 use sealed::{Codec, fuzz};
 
 use crate::support::{entries, segment_file, segment_spec};
 
-/// Changes some bytes, small fields more often than long ranges.
+/// Overwrites some bytes, with a bias towards the footer.
 fn change(bytes: &mut [u8], changes: &[(u32, u8)]) {
     for (at, byte) in changes {
-        // Half of the changes go to the last bytes, where lengths and numbers of parts are.
+        // Half of the changes go to the last bytes, which hold lengths and counts.
         let span = if at % 2 == 0 {
             bytes.len()
         } else {

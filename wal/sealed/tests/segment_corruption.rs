@@ -1,10 +1,12 @@
-//! Every byte of a segment changed or cut off: the damage is named by place and entries, or nothing is changed.
+//! Tests that changing any byte of a segment, or truncating it anywhere, is reported with its
+//! location and the affected entries.
 
 use sealed::{Codec, Damage, DamageKind, OwnedEntry, Part, Remedy, SegmentReader};
 
 use crate::support::{entries, segment_file, segment_spec};
 
-/// Calls every function on a segment; each result must be an error or right.
+/// Reads a segment in every way, and asserts that each result is either correct or an error.
+/// Returns the reported damage.
 fn check(bytes: &[u8], entries: &[OwnedEntry]) -> Vec<Damage> {
     let segment = match SegmentReader::open(bytes) {
         Ok(segment) => segment,
@@ -99,7 +101,8 @@ fn blocks_of_another_place_or_segment_are_named() {
         let at = bytes.as_ptr() as usize - sound.as_ptr() as usize;
         at..at + bytes.len()
     };
-    // A block in which an entry begins, and so its time stands: not the same bytes in both.
+    // Find a block that differs between the two files. Only blocks in which an entry starts contain
+    // a time.
     let blocks = 1..segment.blocks() - 1;
     let number = blocks
         .into_iter()

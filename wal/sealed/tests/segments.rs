@@ -1,4 +1,5 @@
-//! Segments return the entries that were sealed, by index, in order, with their terms, times and proofs.
+//! Tests that a segment returns the entries that were sealed, by index and in order, with their
+//! terms, times and proofs.
 
 use std::sync::Arc;
 
@@ -118,7 +119,8 @@ fn with_payload(index: u64, payload: Vec<u8>) -> OwnedEntry {
 
 #[test]
 fn an_entry_may_end_and_begin_anywhere_in_a_block() {
-    // Every length around the ends of blocks of 1 KiB, arrays and not.
+    // Try every payload length around the boundaries of 1 KiB blocks, both arrays of records and
+    // other payloads.
     let sizes = (0..2_300).chain((0..40).map(|records| records * 128));
     let entries: Vec<_> = sizes
         .zip(1..)

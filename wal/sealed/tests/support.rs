@@ -1,8 +1,8 @@
-//! What the tests share: dice from a seed, segments from entries.
+//! Shared helpers that generate seeded random numbers, entries and segments.
 
 use sealed::{Codec, OwnedEntry, SegmentSpec, SegmentWriter, Taken};
 
-/// Numbers from a seed, the same for ever.
+/// A seeded generator of random numbers, whose sequence must never change.
 pub(crate) struct Dice(u64);
 
 impl Dice {
@@ -33,7 +33,8 @@ pub(crate) fn segment_spec(codec: Codec, columns: bool, block_bytes: u32) -> Seg
     }
 }
 
-/// An array of 128-byte records as a ledger's clients send them: rising ids, few accounts, small amounts.
+/// Returns an array of 128-byte records as a ledger's clients send them, with increasing ids, few
+/// accounts and small amounts.
 pub(crate) fn transfers(dice: &mut Dice, nth: u64, count: u64) -> Vec<u8> {
     let mut bytes = Vec::new();
     for transfer in nth..nth + count {
@@ -49,7 +50,8 @@ pub(crate) fn transfers(dice: &mut Dice, nth: u64, count: u64) -> Vec<u8> {
     bytes
 }
 
-/// Entries of all kinds and sizes from `first` on, with terms that rise now and then.
+/// Returns `count` entries of varied content and size from index `first` on. Their term rises
+/// occasionally.
 pub(crate) fn entries(seed: u64, first: u64, count: u64) -> Vec<OwnedEntry> {
     let mut dice = Dice::new(seed);
     let mut term = 3;
@@ -77,7 +79,7 @@ pub(crate) fn entries(seed: u64, first: u64, count: u64) -> Vec<OwnedEntry> {
     entries.collect()
 }
 
-/// The file of a segment with these entries, written in slices of `budget`.
+/// Returns the file of a segment with these entries, written in steps of `budget` bytes.
 pub(crate) fn segment_file(spec: &SegmentSpec, entries: &[OwnedEntry], budget: usize) -> Vec<u8> {
     let mut file = Vec::new();
     let mut writer = SegmentWriter::new(spec.clone(), entries[0].index).expect("sound settings");

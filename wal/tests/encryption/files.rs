@@ -1,4 +1,5 @@
-//! Encrypted files: read in parts and in place, larger than their cache, damaged and forged.
+//! Tests encrypted files that are read in parts or through a mapping, exceed their cache, or are
+//! damaged or forged.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -113,7 +114,7 @@ fn chunks_that_are_moved_or_left_out_behind_right_checksums_are_refused() {
     assert!(!passes(&[own[0], own[2]]) && !passes(&own[..2]));
 }
 
-/// Bytes of a range that are in memory, as the kernel counts them.
+/// Returns how many bytes of a range are resident in memory, according to the kernel.
 fn resident(bytes: &[u8]) -> usize {
     let table = File::open("/proc/self/pagemap").expect("Linux");
     let size = std::process::Command::new("getconf")
@@ -142,7 +143,7 @@ fn threads_read_a_file_that_is_larger_than_its_memory() {
     );
     let (map, clear) = (&map.expect("a mapping"), &clear);
     std::thread::scope(|scope| {
-        // Two of them want the same chunks at the same time.
+        // Two threads have the same stride, so that they fault on the same chunks at the same time.
         for stride in [1_000_003, 1_000_003, 77_777, 9_999_991] {
             scope.spawn(move || {
                 for nth in 1..1_500 {

@@ -1,4 +1,5 @@
-//! Any bytes as a key file, a wrapped or rewrapped key, a key program's output, an address and an object's name.
+//! Fuzzes the parsers of key files, wrapped and rewrapped keys, key program output, store addresses
+//! and object names.
 
 #![no_main]
 

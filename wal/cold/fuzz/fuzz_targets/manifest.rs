@@ -1,4 +1,4 @@
-//! Any bytes as a manifest's edit and snapshot, as they are and behind the right hash: no panic.
+//! Fuzzes the parsers of manifest edits and snapshots, with and without a corrected hash.
 
 #![no_main]
 

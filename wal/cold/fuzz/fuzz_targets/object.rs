@@ -1,4 +1,4 @@
-//! Any bytes as an object, in the clear and encrypted, as they are and behind right checksums: no panic.
+//! Fuzzes the decoder of plaintext and encrypted objects, with and without corrected checksums.
 
 #![no_main]
 

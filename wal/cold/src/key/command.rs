@@ -61,7 +61,7 @@ impl CommandError {
 impl From<CommandError> for KeyError {
     fn from(error: CommandError) -> Self {
         match error {
-            CommandError::Refused => Self::Missing("that the program was asked for".to_owned()),
+            CommandError::Refused => Self::Missing("that the key program needs".to_owned()),
             _ => Self::Unavailable,
         }
     }
@@ -103,7 +103,7 @@ impl KeyCommand {
     pub fn generate(&self) -> Result<(DataKey, WrappedKey), CommandError> {
         let mut key = DataKey([0; 32]);
         let filled = SystemRandom::new().fill(&mut key.0);
-        filled.map_err(|_| io::Error::other("the system gives no random bytes"))?;
+        filled.map_err(|_| io::Error::other("the operating system provides no random bytes"))?;
         let text = BASE64_STANDARD.encode(key.0);
         let wrapped = line_of(self.run("wrap", text.as_bytes())?).ok_or(CommandError::Answer(
             "`wrap` did not print one line of 1 to 512 ASCII characters",
@@ -113,7 +113,7 @@ impl KeyCommand {
         }
         if self.open(&wrapped)? != key {
             return Err(CommandError::Answer(
-                "`open` printed another key than `wrap` was given",
+                "`open` printed another key than the one that `wrap` was given",
             ));
         }
         Ok((key, wrapped))

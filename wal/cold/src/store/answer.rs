@@ -34,15 +34,15 @@ impl Asked {
                 ("uploading", name.as_str(), "the right s3:PutObject")
             }
             Task::Abort { name, .. } => (
-                "giving up the upload of",
+                "aborting the upload of",
                 name.as_str(),
                 "the right s3:AbortMultipartUpload",
             ),
             Task::Get { name, .. } | Task::Head { name } => (
                 "reading",
                 name.as_str(),
-                "the rights s3:GetObject and s3:ListBucket (without the latter this is the answer for an object that is \
-                 not there, too)",
+                "the rights s3:GetObject and s3:ListBucket (without the latter, a missing object \
+                 also causes this error)",
             ),
             Task::List { prefix, .. } => ("listing", prefix.as_str(), "the right s3:ListBucket"),
             Task::Delete { name } => ("deleting", name.as_str(), "the right s3:DeleteObject"),
@@ -85,7 +85,7 @@ impl Asked {
         let advice = match (status, said.code) {
             (_, "RequestTimeTooSkewed") => "set this machine's clock".to_owned(),
             (_, "ExpiredToken" | "InvalidToken") => {
-                "the credentials have ended: give the node new ones".to_owned()
+                "the credentials have expired: give the node new ones".to_owned()
             }
             (_, "NoSuchBucket") => {
                 "check the bucket's name, its region and its endpoint".to_owned()
@@ -308,7 +308,7 @@ mod tests {
         for (status, code, said) in [
             (403, "AccessDenied", "s3:PutObject"),
             (403, "RequestTimeTooSkewed", "clock"),
-            (400, "ExpiredToken", "credentials have ended"),
+            (400, "ExpiredToken", "credentials have expired"),
             (404, "NoSuchBucket", "bucket's name"),
             (301, "PermanentRedirect", "?region=NAME"),
         ] {

@@ -60,7 +60,7 @@ pub enum OpenError {
     Folder(String, std::io::Error),
     /// The certificate file in `AWS_CA_BUNDLE` cannot be read.
     #[error(
-        "AWS_CA_BUNDLE names {0}, which cannot be read: {1}; name a file of certificates in PEM form, or none"
+        "AWS_CA_BUNDLE names {0}, which cannot be read: {1}; name a file of certificates in PEM form, or unset the variable"
     )]
     Certificates(PathBuf, std::io::Error),
     /// The client library refuses the settings.
@@ -420,7 +420,7 @@ impl Backend {
     async fn in_parts(&self, task: Task) -> Result<Outcome, Error> {
         let Self::Bucket(place) = self else {
             return Err(Error::NotSupported {
-                source: "a folder takes an object whole".into(),
+                source: "a folder does not support multipart uploads".into(),
             });
         };
         if !matches!(task, Task::Abort { .. }) {

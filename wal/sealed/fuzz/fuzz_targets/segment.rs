@@ -1,4 +1,4 @@
-//! Any bytes as a sealed segment, as they are and behind right checksums: no panic.
+//! Fuzzes the reader of sealed segments, with and without corrected checksums.
 
 #![no_main]
 

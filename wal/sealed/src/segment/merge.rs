@@ -19,14 +19,14 @@ use crate::segment::{SegmentError, SegmentSpec};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum MergeError {
     /// There are no input segments, or too many.
-    #[error("{given} segments, from 1 to {MERGE_SEGMENTS_MAX} can be joined")]
+    #[error("cannot merge {given} segments: the number must be from 1 to {MERGE_SEGMENTS_MAX}")]
     Count {
         /// The number of segments that were given.
         given: usize,
     },
     /// A segment belongs to another cluster or group, or does not start right after the previous
     /// segment.
-    #[error("segment {nth} does not follow the one before")]
+    #[error("segment {nth} belongs to another group or does not follow the previous segment")]
     NotNeighbours {
         /// The position of the segment in the input, counted from 0.
         nth: usize,
@@ -41,7 +41,7 @@ pub enum MergeError {
         damage: Damage,
     },
     /// The writer of the merged segment refused the settings or an entry.
-    #[error("the joined segment cannot be written")]
+    #[error("the merged segment cannot be written")]
     Segment(#[from] SegmentError),
 }
 
