@@ -24,85 +24,88 @@ use crate::plan::Plan;
 use crate::transport::{self, SimTransport};
 use crate::verdict::{Broken, Scope};
 
-/// Largest body of a request in this world, with room to spare.
+/// The maximum size of a log record, well above the largest request that a workload sends.
 const RECORD_BYTES: usize = 64 << 10;
-/// Segments that a log may have: none of our runs is that long.
+/// The maximum number of segments in a log. No run is long enough to reach it.
 const SEGMENTS_MAX: u32 = 4096;
 /// Bytes of its log that a core scrubs each second, if scrubbing is on.
 const SCRUB_RATE: u64 = 1 << 20;
 
-/// A shard of this world: only the I/O interfaces are made up.
+/// The production shard on a simulated disk and network.
 pub type WorldShard = Shard<MemoryDevice, SimTransport, Watched>;
 
-/// One per node of every cluster.
+/// A simulated node. Its disks and clocks outlive its process.
 pub struct Node {
-    /// Its number in the world, which is its machine's too.
+    /// The node's number among all nodes of the run, which is also the number of its machine.
     pub number: usize,
-    /// Its cluster.
+    /// The index of the node's cluster.
     pub cluster: usize,
-    /// Its id in the cluster.
+    /// The node's id within its cluster.
     pub id: NodeId,
-    /// Its peers' machines in order of their ids, itself included.
+    /// The machines of all nodes of the cluster, including this one, in the order of their ids.
     pub members: Vec<Machine>,
-    /// So many of them, the first ones, vote in every group when it begins.
+    /// The number of founding nodes. They come first in `members`, and are the initial voters of
+    /// every group.
     pub founders: usize,
-    /// Groups of its cluster.
+    /// The number of groups in the cluster.
     pub groups: u64,
-    /// Its clocks.
+    /// The node's monotonic clock and wall clock.
     pub clock: NodeClock,
-    /// When a fault set it wrong for the first time; the end of time if none has.
+    /// The time at which a fault first stepped the wall clock, or `u64::MAX` if none has.
     pub(crate) clock_wrong_at: u64,
-    /// A disk per core.
+    /// The disks that hold the logs, one per core.
     pub disks: Vec<MemoryDisk>,
-    /// Files beside the log, per core.
+    /// The stores of snapshots, chapters and sealed segments, one per core.
     pub stores: Vec<MemoryStore>,
-    /// Its cluster's object store, where there is one.
+    /// The cluster's object store, if the run has one.
     pub object_store: Option<SimObjectStore>,
-    /// The process, while it runs: its cores.
+    /// The cores of the running process. The list is empty while the node is down.
     pub cores: Vec<Core>,
-    /// The process does not run before.
+    /// The time until which the process is suspended.
     pub paused_until: u64,
-    /// The machine stands still since then.
+    /// The time at which the machine was frozen, while it is frozen.
     pub frozen_at: Option<u64>,
-    /// Added to every turn.
+    /// The extra duration of every turn.
     pub slow_ns: u64,
-    /// A write was made to fail: the process may stop itself.
+    /// True if a write error was injected, so that the process is allowed to stop itself.
     pub may_stop: bool,
-    /// Bits were flipped on the way to it in this life: it may see frames it cannot read.
+    /// True if bits were flipped on the node's links since its start, so that it may receive
+    /// unreadable frames.
     pub may_misread: bool,
-    /// Its disks are full.
+    /// True while the node's disks are full.
     pub is_full: bool,
-    /// Its program is the older one.
+    /// True if the node runs the older of the two simulated versions.
     pub is_older: bool,
-    /// What its state machine does wrong.
+    /// The bug that is planted in the node's state machines.
     pub flaw: Flaw,
-    /// Timeout of elections, in ns.
+    /// The election timeout in nanoseconds.
     pub election_ns: u64,
-    /// The circumstances of its next start.
+    /// The command-line flags and resource limits of the node's next start.
     pub(crate) flags: Flags,
 }
 
 /// A running core.
 pub struct Core {
-    /// Its shard.
+    /// The core's shard.
     pub shard: WorldShard,
-    /// Its way to the object store.
+    /// The core's client of the object store, if the run has one.
     pub uploader: Option<SimStoreClient>,
-    /// It is in its last turn until then.
+    /// The time at which the core's latest turn ends.
     pub free_at: u64,
-    /// When its timer rings.
+    /// The time at which the core needs its next turn if nothing arrives.
     pub timer: u64,
-    /// The earliest alarm for it in the world's queue; one that rings before the timer is set anew.
+    /// The time of the core's earliest timer event in the queue. If that event fires before
+    /// `timer`, a new one is scheduled.
     pub alarm: u64,
-    /// Of what its timer was last set to.
+    /// The cached conversion of the last timer from the node's clock to simulated time.
     pub lookup: Lookup,
-    /// A turn waits for the end of the one it is in.
+    /// True if a turn is scheduled for the moment at which the current one ends.
     pub is_deferred: bool,
-    /// It started with a log that had to be cut.
+    /// True if the log had a torn tail that was truncated at the start.
     pub has_cut: bool,
-    /// Its counters when they were last looked at.
+    /// The core's counters at the last coverage check.
     pub counted: Counted,
-    /// Writes of its disk that failed for good, as of its last turn.
+    /// The number of permanently failed writes on the core's disk, as of its last turn.
     pub writes_failed: u64,
 }
 
@@ -113,18 +116,18 @@ pub enum Ending {
     Killed,
     /// The machine loses its power.
     PowerLoss,
-    /// It stopped itself.
+    /// The process stops itself after a disk failure.
     Stopped,
 }
 
 impl Node {
-    /// The process runs.
+    /// Returns whether the process is running.
     #[must_use]
     pub fn is_up(&self) -> bool {
         !self.cores.is_empty()
     }
 
-    /// The node's replicas, for the checks.
+    /// Returns the identity of one of the node's cores, for the checkers.
     #[must_use]
     pub fn judged(&self, core: u16) -> Judged {
         Judged {
@@ -135,10 +138,11 @@ impl Node {
         }
     }
 
-    /// Starts the process on whatever the disks hold. False: the disks are too full for that.
+    /// Starts the process from the current contents of the disks. Returns false if the disks are
+    /// too full for a start.
     ///
     /// # Errors
-    /// If a log cannot be opened.
+    /// Fails if a log cannot be opened.
     pub fn start(
         &mut self,
         plan: &Plan,
@@ -269,14 +273,14 @@ impl Node {
         Some(uploader)
     }
 
-    /// The running shard that holds a group.
+    /// Returns the shard that hosts a group, if the node is running.
     #[must_use]
     pub fn shard_of(&self, group: u64) -> Option<&WorldShard> {
         let core = net::placement::core_of(group, self.cores.len().max(1) as u16);
         Some(&self.cores.get(usize::from(core))?.shard)
     }
 
-    /// Its layout: the founders, and itself.
+    /// Returns the nodes in this node's layout: the founders and itself.
     fn listed(&self) -> impl Iterator<Item = (NodeId, Machine)> {
         let all = (1..).map(NodeId).zip(self.members.iter().copied());
         all.filter(|(id, _)| id.0 as usize <= self.founders || *id == self.id)
@@ -303,8 +307,8 @@ impl Node {
         }
     }
 
-    /// Bytes that the process holds in memory: entries, requests and envelopes, what is kept for connections, and the state
-    /// machines. What disks and files hold is not in it.
+    /// Returns the bytes that the process holds in memory for entries, requests, envelopes,
+    /// connections and state machines. The contents of the simulated disks do not count.
     pub fn memory(&mut self) -> u64 {
         let cores = self.cores.iter_mut().map(|core| {
             let machines = core.shard.replicas().iter();
@@ -314,7 +318,7 @@ impl Node {
         cores.sum::<usize>() as u64
     }
 
-    /// The process ends; of what was on its way to the disks is left what the ending allows.
+    /// Ends the process. The kind of ending determines which of the writes in flight survive.
     pub fn end(&mut self, ending: Ending, network: &Network, chance: &mut Chance) {
         if ending == Ending::PowerLoss {
             network.power_off(self.number);
@@ -363,14 +367,14 @@ impl Node {
     }
 }
 
-/// An error in one line, with its cause.
+/// Formats an error and its cause as one line.
 fn why(error: &OpenError) -> String {
     let cause =
         std::error::Error::source(error).map_or_else(String::new, |cause| format!(": {cause}"));
     format!("{error}{cause}")
 }
 
-/// What is left of writes in flight.
+/// Chooses which of the writes in flight survive the end of a process.
 fn rule(ending: Ending, disk: &MemoryDisk, chance: &mut Chance) -> Crash {
     let in_flight = disk.writes_in_flight().max(1);
     let sectors = disk
@@ -380,7 +384,7 @@ fn rule(ending: Ending, disk: &MemoryDisk, chance: &mut Chance) -> Crash {
         .unwrap_or(1)
         .max(1);
     match (ending, chance.below(5)) {
-        // What the kernel has it writes; what it does not have yet it never gets.
+        // The kernel completes the writes that were submitted to it. Later writes are lost.
         (Ending::Killed | Ending::Stopped, 0) => Crash::Prefix(chance.place(in_flight + 1)),
         (Ending::Killed | Ending::Stopped, _) => Crash::Everything,
         (_, 0) => Crash::Nothing,
@@ -391,13 +395,13 @@ fn rule(ending: Ending, disk: &MemoryDisk, chance: &mut Chance) -> Crash {
     }
 }
 
-/// The place of a core in the network.
+/// Returns the network endpoint of a core.
 #[must_use]
 pub fn place_of(node: usize, core: u16, cores: u16) -> Place {
     node * usize::from(cores) + usize::from(core)
 }
 
-/// A cluster's id on the wire and on disks.
+/// Returns the id that a cluster uses in handshakes and on disks.
 #[must_use]
 pub fn cluster_id(cluster: usize) -> u64 {
     0xC1_0000 + cluster as u64

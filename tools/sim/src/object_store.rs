@@ -1,8 +1,11 @@
-//! The object store of a cluster, and each core's client: production's code, over a store that fails on command.
+//! A simulated object store with injectable faults, and the production client code through which
+//! each core uses it.
 //!
-//! - A task takes a time that the seed draws; faults make the store busy, slow, forgetful of answers, or short of bytes.
-//! - Tasks of a dead process arrive later, or never.
-//! - The store itself never loses an acknowledged file: a missing one is a bug in deleting its copies.
+//! - Every operation takes a random time. Faults make the store busy or slow, lose its answers,
+//!   truncate or corrupt its reads, or outdate its listings.
+//! - The operations of a process that has died are executed later, or never.
+//! - The store never loses an acknowledged file, so a missing file is a bug in the code that
+//!   deletes files.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -29,19 +32,19 @@ use crate::faults::Kind;
 use crate::keeper::Keeper;
 
 const MILLISECOND: u64 = 1_000_000;
-/// Files of one core that wait, as in production.
+/// The maximum number of files that wait for upload on one core, as in production.
 const WAITING_MAX: usize = 4;
-/// Bytes of files that a core's tier has in progress at a time.
+/// The maximum total size of the files that one core transfers at a time.
 const BYTES_MAX: u64 = 64 << 20;
-/// Bytes that jobs compute in a turn.
+/// The number of bytes that a core's transfers may process in one turn.
 const BUDGET_BYTES: usize = 1 << 20;
-/// Bytes of files that were brought back and are remembered, by each core.
+/// The size of each core's cache of downloaded files.
 const CACHE_BYTES: u64 = 1 << 20;
-/// Minimum age of unreferenced objects that are deleted, and interval of chores per group, in seconds: as short as runs
-/// are.
+/// The minimum age at which an unreferenced object is deleted, and below it the interval of a
+/// group's chores. Both are in seconds, and short enough to take effect within a run.
 const GRACE: u64 = 8;
 const EVERY: u64 = 2;
-/// How long a core waits where tasks wait to be tried again, as in production.
+/// The interval at which the client polls while operations wait for a retry, as in production.
 const PATIENCE_NS: u64 = 50 * MILLISECOND;
 
 /// A group's manifest, and every file that it names.
@@ -54,13 +57,13 @@ struct Inner {
     latency_ns: (u64, u64),
     chance: Chance,
     now: u64,
-    /// Tasks of dead processes, and when they arrive.
+    /// The operations of dead processes, each with the time at which it reaches the store.
     late: Vec<(u64, Task)>,
     /// Entries reported to cores as stored, by group.
     told: BTreeMap<u64, IndexRanges>,
     /// The provider of the keys for stored objects.
     keeper: Option<Keeper>,
-    /// Segments that others in their place were joined into.
+    /// The number of segments that were merged.
     joined: u64,
 }
 
@@ -69,7 +72,7 @@ struct Inner {
 pub struct SimObjectStore(Rc<RefCell<Inner>>);
 
 impl SimObjectStore {
-    /// An empty store whose tasks take between these times.
+    /// Creates an empty store whose latency lies within `latency_ns`.
     #[must_use]
     pub(crate) fn new(seed: u64, latency_ns: (u64, u64), keeper: Option<Keeper>) -> Self {
         let mut dice = Chance::named(seed, "object store");
@@ -99,7 +102,8 @@ impl SimObjectStore {
         inner.store.now = now / (1_000 * MILLISECOND);
     }
 
-    /// The entry up to which everything from this one on was reported as stored.
+    /// Returns the last index of the contiguous range of stored entries that contains `index`, as
+    /// reported to the cores.
     #[must_use]
     pub fn reach(&self, group: u64, index: u64) -> Option<u64> {
         let inner = self.0.borrow();
@@ -107,13 +111,14 @@ impl SimObjectStore {
         Some(end)
     }
 
-    /// Segments that were joined into others.
+    /// Returns the number of segments that were merged.
     #[must_use]
     pub fn joined(&self) -> u64 {
         self.0.borrow().joined
     }
 
-    /// An object that is encrypted under a key that another one is encrypted under, in words.
+    /// Returns a description of an object that shares its encryption key with another one, if there
+    /// is any.
     pub(crate) fn repeats_a_nonce(&self) -> Option<String> {
         let inner = self.0.borrow();
         let objects = inner.store.objects().map(|(_, bytes)| bytes);
@@ -124,7 +129,7 @@ impl SimObjectStore {
         ))
     }
 
-    /// Injects this fault from here on; `roll` decides how much.
+    /// Starts a fault of this kind. The random number `roll` determines its severity.
     pub fn strike(&self, kind: Kind, roll: u64) {
         let mut inner = self.0.borrow_mut();
         let odds = [60, 130, 250][(roll % 3) as usize];
@@ -140,7 +145,7 @@ impl SimObjectStore {
         inner.store.set_faults(faults);
     }
 
-    /// The store is well again in this respect.
+    /// Ends the fault of this kind.
     pub fn heal(&self, kind: Kind) {
         let mut inner = self.0.borrow_mut();
         let faults = &mut inner.faults;
@@ -155,10 +160,10 @@ impl SimObjectStore {
         inner.store.set_faults(faults);
     }
 
-    /// Every file of these groups that a manifest names, read back from a store that is well, with the manifest.
+    /// Downloads the manifests of all groups and every file that they name, with faults disabled.
     ///
     /// # Errors
-    /// What could not be read, in words.
+    /// Returns a description of what could not be read.
     pub fn read_back(&self, groups: u64) -> Result<Vec<ReadBack>, String> {
         self.0.borrow_mut().store.set_faults(Faults::default());
         let mut tier = Tier::new(Way::new(self), false, BYTES_MAX);
@@ -230,7 +235,7 @@ impl Inner {
     }
 }
 
-/// One core's way to the store.
+/// One core's connection to the store, which delays every operation.
 struct Way {
     object_store: SimObjectStore,
     waiting: Vec<(u64, u64, Task)>,
@@ -283,19 +288,21 @@ struct OffloadWorker {
     chance: Chance,
     /// Groups of the files in progress, by token.
     groups: BTreeMap<u64, u64>,
-    /// Questions of the core, by the scheduler's token.
+    /// The core's tokens of the lookups in progress, by the scheduler's token.
     finding: BTreeMap<u64, u64>,
     next_token: u64,
-    /// Joined segments that were counted.
+    /// The number of merged segments that were already added to the store's count.
     joined: u64,
 }
 
-/// What one life of a core gives to the store; clones share it.
+/// The object store client of one core, for the lifetime of its process. Clones share the same
+/// client.
 #[derive(Clone)]
 pub struct SimStoreClient(Rc<RefCell<OffloadWorker>>);
 
 impl SimStoreClient {
-    /// Of a core that has just started, with histories of this shape.
+    /// Creates the client of a core that has just started. `history` gives the size and compression
+    /// of merged files.
     #[must_use]
     pub fn new(object_store: &SimObjectStore, history: History, seed: u64) -> Self {
         let is_secret = object_store.0.borrow().keeper.is_some();
@@ -317,7 +324,8 @@ impl SimStoreClient {
         })))
     }
 
-    /// Continues its work even if no core polls it, as production's thread does.
+    /// Advances the client's transfers even if the core does not poll it, as the production thread
+    /// does.
     pub fn drive(&self) {
         let worker = &mut *self.0.borrow_mut();
         let now = worker.object_store.0.borrow().now;
@@ -331,7 +339,7 @@ impl SimStoreClient {
         worker.joined = joined;
     }
 
-    /// When the store has news, or something is to be tried again; on the world's clock.
+    /// Returns the simulated time of the next completion or retry, or `None` if the client is idle.
     #[must_use]
     pub fn next_at(&self) -> Option<u64> {
         let worker = &mut *self.0.borrow_mut();

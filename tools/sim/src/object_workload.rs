@@ -1,6 +1,7 @@
 //! The workloads `register`, `append` and `set`: a client reads and changes small objects.
 //!
-//! - Values are unique in the run, and reads are frequent: writes that are never read reveal no bugs.
+//! - Values are unique in the run, and reads are frequent: writes that are never read reveal no
+//!   bugs.
 //! - Now and then a client repeats a request that was completed long ago.
 
 use std::collections::BTreeMap;
@@ -14,14 +15,14 @@ use crate::machine::Workload;
 use crate::objects::{self, Wish};
 use crate::verdict::Scope;
 
-/// Objects of each group.
+/// The number of objects of a group that a client uses at a time.
 const KEYS: u64 = 6;
-/// Values of one object at most; beyond that clients take the next objects.
+/// The number of requests after which a client moves on to new keys, so that objects stay small.
 const VALUES_PER_KEY: u64 = 200;
-/// Requests that a client remembers.
+/// The number of acknowledged writes that a client keeps in order to repeat them.
 const REMEMBERED: usize = 64;
 
-/// One per client.
+/// The generator of `register`, `append` and `set` requests. There is one per client.
 #[derive(Debug)]
 pub struct ObjectWorkload {
     chance: Chance,
@@ -30,14 +31,14 @@ pub struct ObjectWorkload {
     cluster: usize,
     groups: u64,
     requests: u64,
-    /// What was last read of each object.
+    /// The last value that the client read, by group and key.
     seen: BTreeMap<(u64, u64), u64>,
-    /// Writes that were answered.
+    /// The group, operation and body of acknowledged writes, which the client may repeat.
     written: Vec<(u64, u8, Bytes)>,
 }
 
 impl ObjectWorkload {
-    /// The workload of one client of a cluster.
+    /// Creates the workload for one client of a cluster.
     #[must_use]
     pub fn new(
         workload: Workload,
@@ -57,13 +58,13 @@ impl ObjectWorkload {
         }
     }
 
-    /// The next request.
+    /// Returns the next request, for a random group.
     pub fn next_request(&mut self) -> Request {
         let group = self.chance.below(self.groups);
         self.next_for(group)
     }
 
-    /// The next request, to this group unless it is one done before.
+    /// Returns the next request. It is for the given group, unless it repeats an earlier write.
     pub fn next_for(&mut self, group: u64) -> Request {
         match self.chance.below(100) {
             0..=54 => self.read(group),
@@ -72,7 +73,7 @@ impl ObjectWorkload {
         }
     }
 
-    /// A write to this group.
+    /// Returns a write to the given group that is retried until it is answered.
     pub fn write_to(&mut self, group: u64) -> Request {
         let mut request = self.write(group);
         request.is_once = false;
@@ -81,7 +82,7 @@ impl ObjectWorkload {
 
     fn key(&mut self) -> u64 {
         let shift = self.requests / VALUES_PER_KEY;
-        // One object is hot.
+        // More than half of the requests go to one hot key.
         let place = self.chance.below(2 * KEYS).saturating_sub(KEYS);
         shift * KEYS + place
     }
@@ -116,7 +117,7 @@ impl ObjectWorkload {
         )
     }
 
-    /// Something that was done before, id and all.
+    /// Returns an earlier write with its original id, to test idempotency.
     fn again(&mut self) -> Request {
         let place = self.chance.place(self.written.len());
         let (group, operation, payload) = self.written[place].clone();

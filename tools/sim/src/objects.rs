@@ -1,11 +1,14 @@
-//! A set of small objects: the state machine of the workloads `register`, `append` and `set`.
+//! The state machine of the workloads `register`, `append` and `set`, which maps keys to lists of
+//! numbers.
 //!
 //! ```text
-//! request   u64 id | u64 key | u64 value | u64 from      (a read: only its key counts; `from` 1 names a register)
-//! reply     the numbers at the key, 8 bytes each; of a write, u64 1 if it was done, 0 if `from` did not fit
+//! request       u64 id | u64 key | u64 value | u64 from
+//! read reply    the numbers at the key, 8 bytes each
+//! write reply   u64 1 if the write took effect, 0 if a compare-and-set did not match
 //! ```
 //!
-//! - An id that was done before is answered as it was then.
+//! - A read uses only the key. Its `from` is 1 if the object is a register.
+//! - The id is an idempotency key: a repeated write gets its original answer.
 //! - All integers are little-endian.
 
 use std::collections::BTreeMap;
@@ -13,37 +16,38 @@ use std::collections::BTreeMap;
 use raft::state_machine::{Admission, Command, Refusal};
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
-/// The key's numbers.
+/// The operation that reads the numbers at a key.
 pub const READ: u8 = 200;
-/// The value takes the place of everything.
+/// The operation that replaces the object by the value.
 pub const WRITE: u8 = 201;
-/// The value takes the place of `from`, if that is what is there.
+/// The operation that replaces the object by the value if it currently equals `from`
+/// (compare-and-set).
 pub const CAS: u8 = 202;
-/// The value is put behind the others.
+/// The operation that appends the value to a list.
 pub const APPEND: u8 = 203;
-/// The value is put among the others, in order of size, once.
+/// The operation that inserts the value into a sorted set.
 pub const ADD: u8 = 204;
 
-/// As `from`, it means a read of a register.
+/// The value of `from` that marks a read as that of a register.
 pub const REGISTER: u64 = 1;
 
 const REQUEST_BYTES: usize = 32;
 
-/// A request.
+/// The body of a request to an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Wish {
-    /// By which it is done once.
+    /// The idempotency key.
     pub id: u64,
-    /// Of what.
+    /// The key of the object.
     pub key: u64,
-    /// The value.
+    /// The value to write.
     pub value: u64,
-    /// What must be there; only for [`CAS`].
+    /// The expected current value, for [`CAS`].
     pub from: u64,
 }
 
 impl Wish {
-    /// Its bytes.
+    /// Encodes the request.
     #[must_use]
     pub fn encode(self) -> [u8; REQUEST_BYTES] {
         let mut bytes = [0; REQUEST_BYTES];
@@ -54,7 +58,7 @@ impl Wish {
         bytes
     }
 
-    /// From bytes; `None` if there are too few or too many.
+    /// Decodes a request. Returns `None` if the length is wrong.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let [id, key, value, from] = numbers(bytes)?.try_into().ok()?;
@@ -67,7 +71,7 @@ impl Wish {
     }
 }
 
-/// The numbers that bytes hold; `None` if they are cut.
+/// Decodes a list of 64-bit numbers. Returns `None` if the length is not a multiple of 8.
 #[must_use]
 pub fn numbers(bytes: &[u8]) -> Option<Vec<u64>> {
     let (numbers, rest) = bytes.as_chunks::<8>();
@@ -75,16 +79,16 @@ pub fn numbers(bytes: &[u8]) -> Option<Vec<u64>> {
         .then(|| numbers.iter().copied().map(u64::from_le_bytes).collect())
 }
 
-/// Does this operation travel through the log?
+/// Returns whether this operation goes through the log.
 #[must_use]
 pub const fn is_write(operation: u8) -> bool {
     matches!(operation, WRITE | CAS | APPEND | ADD)
 }
 
-/// Whether it may enter the log.
+/// Validates a request, and classifies it as a read or a write.
 ///
 /// # Errors
-/// If the operation is unknown.
+/// Fails if the operation is unknown or the body is malformed.
 pub fn admit(operation: u8, payload: &[u8]) -> Result<Admission, Refusal> {
     if Wish::decode(payload).is_none() {
         return Err(Refusal::MalformedBody);
@@ -96,11 +100,11 @@ pub fn admit(operation: u8, payload: &[u8]) -> Result<Admission, Refusal> {
     }
 }
 
-/// One per replica.
+/// The objects of one replica.
 #[derive(Clone, Debug, Default)]
 pub struct Objects {
     objects: BTreeMap<u64, Vec<u64>>,
-    /// What was answered to each id.
+    /// The answer to each write, by its id.
     done: BTreeMap<u64, u64>,
     digest: u128,
 }
@@ -154,14 +158,14 @@ impl Objects {
         }
     }
 
-    /// Bytes of its numbers and answers.
+    /// Returns the size of the stored numbers and answers in bytes.
     #[must_use]
     pub fn bytes(&self) -> usize {
         let numbers: usize = self.objects.values().map(|object| 8 * object.len()).sum();
         numbers + 16 * self.done.len()
     }
 
-    /// The state hash: of everything that was ever applied.
+    /// Returns the state hash, which covers every command that was ever applied.
     #[must_use]
     pub const fn digest(&self) -> u128 {
         self.digest

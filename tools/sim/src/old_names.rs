@@ -1,11 +1,12 @@
-//! The names of the first release: flags take them, JSON has them beside the new ones, and traces hash them.
+//! Keeps the names of the first release working: flags accept them, JSON reports repeat fields
+//! under them, and trace hashes use them.
 
 use serde_json::Value;
 
 use crate::coverage::Point;
 use crate::faults::Kind;
 
-/// Present and former name.
+/// Pairs of a current name and its former name.
 const RENAMED: [(&str, &str); 7] = [
     ("corruption", "rot"),
     ("quiet-corruption", "quiet-rot"),
@@ -19,7 +20,7 @@ const RENAMED: [(&str, &str); 7] = [
     ),
 ];
 
-/// The former name; the same if there was no other.
+/// Returns the former name, or `name` itself if it was never renamed.
 #[must_use]
 pub fn former(name: &str) -> &str {
     let renamed = RENAMED.iter().find(|(present, _)| *present == name);

@@ -1,9 +1,10 @@
-//! Worlds of regions: connects their clients, and takes whole regions away, on top of all other faults.
+//! Connects the clients of a multi-region world, and injects outages of entire regions in addition
+//! to all other faults.
 //!
-//! | fault | with | what happens |
+//! | fault | enabled by | effect |
 //! |---|---|---|
-//! | `region-cut` | `partition` | a cluster and its clients reach nobody else, for longer than payments wait |
-//! | `region-lost` | `blackout` | they lose their power and all links, until all faults end |
+//! | `region-cut` | `partition` | A cluster and its clients are cut off beyond the payment timeout. |
+//! | `region-lost` | `blackout` | A cluster loses its power and all links until all faults end. |
 
 use std::rc::Rc;
 
@@ -17,7 +18,8 @@ use crate::workloads::RequestSource;
 use crate::world::World;
 
 const SECOND: u64 = 1_000_000_000;
-/// Outages of a run, evenly spread; every third one is a loss.
+/// The number of outages in a run. They are evenly spaced, and every third one is the loss of a
+/// region.
 const OUTAGES: u64 = 9;
 
 impl World {
@@ -41,7 +43,8 @@ impl World {
         }
     }
 
-    /// Runs up to the last outage of a region; not at all in a world without regions.
+    /// Runs the world up to its last region outage, and injects the outages on the way. Does
+    /// nothing in a world without regions.
     pub(crate) fn strike_regions(&mut self) -> Result<(), Broken> {
         let (regions, faulty_ns) = (self.clients[0].regions.clone(), self.plan.asked.faulty_ns);
         let mut chance = Chance::named(self.plan.seed, "outages");

@@ -14,77 +14,79 @@ use crate::topology::Topology;
 
 const SECOND: u64 = 1_000_000_000;
 
-/// The arguments of a run; the same for all seeds.
+/// The configuration of a run, which is the same for all seeds.
 #[derive(Clone, Debug)]
 pub struct Asked {
-    /// Where.
+    /// The sites and clusters.
     pub topology: Topology,
-    /// Simulated time with faults.
+    /// The simulated time during which faults are injected.
     pub faulty_ns: u64,
-    /// Faults that may be on.
+    /// The kinds of fault that may be enabled.
     pub faults: Vec<Kind>,
-    /// Cores of every node; drawn when absent.
+    /// The number of cores of every node. The seed chooses it if this is `None`.
     pub cores: Option<u16>,
-    /// Requests per second of each cluster; drawn when absent.
+    /// The requests per second to each cluster. The seed chooses the rate if this is `None`.
     pub rate: Option<u64>,
-    /// All kinds that are allowed are on.
+    /// True if all allowed kinds of fault are enabled, instead of a random subset.
     pub all_on: bool,
-    /// Faults are short and frequent, disks slow, clients restless: for what hides in narrow windows.
+    /// True for short and frequent faults, slow disks, and clients that often pick a random node.
+    /// This finds races with narrow time windows.
     pub is_storm: bool,
-    /// Clients often use a random node although they know the leader.
+    /// True if clients often use a random node although they know the leader.
     pub is_restless: bool,
-    /// What clients do.
+    /// The kind of requests that clients send.
     pub workload: Workload,
-    /// The clients' history is kept as JSON lines.
+    /// True if the clients' history is returned as JSON lines.
     pub keeps_history: bool,
-    /// Only the faults with these numbers strike; all of them when absent.
+    /// The numbers of the drawn faults that are injected, or `None` for all of them.
     pub only_faults: Option<Vec<u64>>,
-    /// Clients of each cluster; drawn when absent.
+    /// The number of clients of each cluster. The seed chooses it if this is `None`.
     pub clients: Option<usize>,
-    /// Requests of all clients together at most, but for those at the end.
+    /// The maximum number of requests of all clients together, not counting the final writes that
+    /// check liveness.
     pub requests_max: Option<u64>,
-    /// What is planted.
+    /// The bugs that are planted in the run.
     pub planted: Planted,
 }
 
-/// Known-bad variants, for the exam.
+/// The bugs and harmless variations that the exam can plant.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Planted {
-    /// Of the state machine, at one node.
+    /// A bug in the state machines of one node of each cluster.
     pub flaw: Flaw,
     /// One write in this many is reported as durable, but lost.
     pub lost_write_one_in: Option<u64>,
     /// Clients send everything twice; this must not break anything.
     pub stutter: bool,
-    /// The network's delays are longer than the map says.
+    /// The amount by which network delays exceed those of the map, in permille.
     pub longer_ways_permille: u64,
-    /// The keeper of keys gives one key for all objects.
+    /// True if the key provider returns the same key for all objects.
     pub keys_repeat: bool,
-    /// A fault in the code under test, at every node.
+    /// A bug in the production code, on every node.
     #[cfg(feature = "mutants")]
     pub mutant: Option<Mutant>,
 }
 
-/// A fault in the code under test.
+/// A bug that is planted in the production code.
 #[cfg(feature = "mutants")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutant {
-    /// Of the consensus core.
+    /// A bug in the Raft core.
     Consensus(raft::mutants::Mutant),
-    /// Of the turn.
+    /// A bug in the shard's event loop.
     Turn(shard::mutants::Mutant),
-    /// Of the log.
+    /// A bug in the write-ahead log.
     Log(wal::mutants::Mutant),
-    /// Of the books.
+    /// A bug in the ledger.
     Books(ledger::mutants::Mutant),
-    /// Of what is stored.
+    /// A bug in the cold tier.
     Stored(cold::mutants::Mutant),
-    /// In the clients' handling of chains over several groups.
+    /// A bug in the coordination of cross-group transactions.
     Chains(transaction::mutants::Mutant),
 }
 
 impl Planted {
-    /// What clients do, so that it shows.
+    /// Returns the workload that exposes the planted bug.
     #[must_use]
     pub fn workload(&self) -> Workload {
         #[cfg(feature = "mutants")]
@@ -115,54 +117,55 @@ impl Planted {
 pub struct Plan {
     /// The seed.
     pub seed: u64,
-    /// The arguments.
+    /// The configuration from which the plan was drawn.
     pub asked: Asked,
     /// Faults of this run.
     pub swarm: Swarm,
-    /// Cores of every node.
+    /// The number of cores of every node.
     pub cores: u16,
-    /// Clients of each cluster.
+    /// The number of clients of each cluster.
     pub clients: usize,
     /// Mean time between a client's answer and its next request.
     pub think_ns: u64,
-    /// What a turn takes: at least, at most.
+    /// The minimum and maximum duration of a turn.
     pub turn_ns: (u64, u64),
-    /// What an operation of a disk takes: at least, at most.
+    /// The minimum and maximum latency of a disk operation.
     pub disk_ns: (u64, u64),
-    /// How much ways differ, in permille of the way.
+    /// The maximum jitter of a link, in permille of its delay.
     pub jitter_permille: u64,
     /// Bytes of applied entries that a group keeps in memory.
     pub window_bytes: usize,
-    /// A leader is replaced at the earliest after this long without a connection or heartbeat.
+    /// The election timeout: the minimum time without a connection or heartbeat after which a
+    /// leader is replaced.
     pub election_ns: u64,
-    /// Bytes of a segment of a log.
+    /// The size of a log segment in bytes.
     pub segment_bytes: u64,
-    /// How much of log and snapshots is kept: little, as the runs are short.
+    /// The retention of log entries and snapshots. It is small, because runs are short.
     pub retention: RetentionOptions,
-    /// Truncated entries are kept in sealed segments.
+    /// The settings of sealed segments, if truncated entries are kept in them.
     pub history: Option<History>,
-    /// These go to an object store.
+    /// True if sealed segments are uploaded to an object store.
     pub has_store: bool,
-    /// What is stored there is encrypted.
+    /// True if logs and stored objects are encrypted.
     pub is_secret: bool,
     /// How often, in permille, a client uses a random node although it knows the leader.
     pub roaming_permille: u64,
 }
 
 impl Plan {
-    /// Programs are exchanged while the world runs.
+    /// Returns whether nodes are upgraded during the run.
     #[must_use]
     pub fn is_upgraded(&self) -> bool {
         self.asked.workload == Workload::Bank && self.swarm.kinds.contains(&Kind::Upgrade)
     }
 
-    /// Clients pay through the gateways and sessions of production.
+    /// Returns whether clients pay through the production gateways and sessions.
     #[must_use]
     pub fn has_stack(&self) -> bool {
         self.asked.workload == Workload::Chains && self.seed >= crate::stack::FIRST_SEED
     }
 
-    /// The machine of its replicas.
+    /// Returns the kind of state machine that the replicas use.
     #[must_use]
     pub fn model(&self) -> Model {
         Model {
@@ -171,7 +174,7 @@ impl Plan {
         }
     }
 
-    /// Draws what was left open.
+    /// Chooses from the seed every parameter that `asked` leaves open.
     #[must_use]
     pub fn draw(seed: u64, mut asked: Asked) -> Self {
         let mut chance = Chance::named(seed, "plan");
@@ -184,7 +187,7 @@ impl Plan {
         }
         let clusters = asked.topology.clusters.len() as u64;
         swarm.gap_ns = (swarm.gap_ns / clusters.max(1)).max(1);
-        // With a map, delays are those of the map to within half a percent.
+        // On a map the jitter is at most half a percent, so that delays match the map.
         let jitter_permille = chance.pick(&[5, 20, 200]);
         let jitter_permille = if asked.topology.sites.len() > 1 {
             5
@@ -194,7 +197,8 @@ impl Plan {
         let cores = chance.pick(&[1, 1, 2]);
         let rate = chance.pick(&[20, 50, 100]);
         let rate = asked.rate.unwrap_or(rate).max(1);
-        // A client waits for its answers: half of its time is left for thinking.
+        // Each client sends about 12 requests per second, which leaves it time to wait for the
+        // answers.
         let clients = usize::try_from(rate / 12).expect("small").clamp(3, 64);
         let clients = asked.clients.unwrap_or(clients).max(1);
         let turn_ns = chance.magnitude(1_000, 100_000);
@@ -239,8 +243,8 @@ impl Plan {
     }
 }
 
-/// Bytes of log between two snapshots, and of a segment. Runs are short: where the history is kept, the log gives something
-/// up within seconds.
+/// Chooses the bytes of log between two snapshots, and the size of a log segment. Both are small if
+/// the history is kept, so that the log is truncated within seconds.
 fn sizes(seed: u64, keeps: bool, segment_bytes: u64) -> (u64, u64) {
     let mut knobs = Chance::named(seed, "knobs");
     if keeps {
@@ -254,13 +258,13 @@ fn sizes(seed: u64, keeps: bool, segment_bytes: u64) -> (u64, u64) {
     (snapshot_bytes, segment_bytes)
 }
 
-/// Whether and how the history is kept, and whether it goes to an object store.
+/// Chooses whether and how the history is kept, and whether it goes to an object store.
 fn history(seed: u64, needs_store: bool) -> (Option<History>, bool) {
     let mut chance = Chance::named(seed, "history");
     let has_store = chance.permille(350) || needs_store;
     let keeps = chance.permille(250) || has_store;
     let history = History {
-        // Every cluster names its own.
+        // Each node fills in the id of its own cluster.
         cluster: 0,
         codec: chance.pick(&[Codec::Plain, Codec::Lz4, Codec::Zstd(1)]),
         file_bytes: chance.magnitude(16 << 10, 512 << 10),
@@ -274,7 +278,7 @@ fn history(seed: u64, needs_store: bool) -> (Option<History>, bool) {
     (keeps.then_some(history), has_store)
 }
 
-/// What a process encrypts its logs with, in worlds that encrypt what they store.
+/// Returns the keys with which a process encrypts its logs, if the run uses encryption.
 pub(crate) fn log_keys(plan: &Plan, incarnation: u64) -> Option<LogKeys> {
     let mut salt = [0; 12];
     salt[..8].copy_from_slice(&incarnation.to_le_bytes());

@@ -1,11 +1,11 @@
-//! Faults in the code under test, planted for one run.
+//! Plants a bug in the production code for the duration of one run.
 //!
-//! - Faults of the log, the turn, the books and the store belong to the thread that runs the seed; those of the consensus core to
-//!   each of its replicas.
+//! Most bugs are activated for the thread that runs the seed. Bugs in the Raft core are instead
+//! planted in each replica when its node starts.
 
 use crate::plan::Planted;
 
-/// From here on the code under test goes wrong in this way, and in no other.
+/// Activates the given bug for this thread, and deactivates all others.
 #[cfg(feature = "mutants")]
 pub(crate) fn plant(planted: &Planted) {
     use crate::plan::Mutant;
@@ -20,7 +20,8 @@ pub(crate) fn plant(planted: &Planted) {
     });
     ledger::mutants::plant(match planted.mutant {
         Some(Mutant::Books(mutant)) => Some(mutant),
-        // A number that is used twice does harm only where the record does not compare the events.
+        // A reused transaction number does harm only if the ledger's record of the transaction does
+        // not compare the events, so that bug is planted too.
         Some(Mutant::Chains(transaction::mutants::Mutant::NumberFromCounter)) => {
             Some(ledger::mutants::Mutant::RecordAnswersForAll)
         }
@@ -28,7 +29,8 @@ pub(crate) fn plant(planted: &Planted) {
     });
     transaction::mutants::plant(match planted.mutant {
         Some(Mutant::Chains(mutant)) => Some(mutant),
-        // The gateway guards against such replicas too, because those of older versions are like that.
+        // The gateway tolerates this bug, because replicas of older versions have it. Its guard is
+        // therefore disabled too.
         Some(Mutant::Turn(shard::mutants::Mutant::AnyReplicaRefuses)) => {
             Some(transaction::mutants::Mutant::AnyRefusalIsFinal)
         }
@@ -40,6 +42,6 @@ pub(crate) fn plant(planted: &Planted) {
     });
 }
 
-/// Nothing can be planted.
+/// Does nothing, because this build has no planted bugs.
 #[cfg(not(feature = "mutants"))]
 pub(crate) const fn plant(_planted: &Planted) {}

@@ -1,9 +1,12 @@
-//! A second implementation of the ledger for the workload `bank`: the rules that it needs, written simply, and applied in
-//! the order of the log. Near-linear: every entry is applied once.
+//! A reference model of the ledger, against which the results of the `bank` workload are checked.
 //!
-//! - Nothing is shared with the ledger but layouts and the numbers of statuses.
-//! - Operations that the clients never use (imports, closing, balancing, wrong fields) are missing.
-//! - A chain that fails is undone step by step.
+//! The model implements only the rules that the workload needs, as simply as possible. It applies
+//! every entry once, in log order.
+//!
+//! - It shares only data layouts and status numbers with the production ledger.
+//! - It lacks what the clients never use: imports, closing and balancing transfers, and invalid
+//!   fields.
+//! - A linked chain that fails is rolled back with an undo log.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,7 +29,7 @@ use crate::verdict::{Broken, Scope};
 
 const SECOND: u64 = 1_000_000_000;
 
-/// One account: what is reserved and what is moved, on both sides.
+/// An account in the model, with its pending and posted debits and credits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Balance {
     debits_pending: u128,
@@ -35,13 +38,13 @@ struct Balance {
     credits: u128,
     opened_at: u64,
     is_limited: bool,
-    /// How far it may go beyond its own money.
+    /// The account's credit limit.
     credit: u128,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fate {
-    /// It moved money at once.
+    /// The transfer was never pending.
     Moved,
     Open,
     Posted,
@@ -59,31 +62,32 @@ struct Known {
     fate: Fate,
 }
 
-/// What is taken back when a chain breaks, newest first.
+/// An entry of the undo log, which is replayed backwards when a linked chain fails.
 enum Undo {
     Balance(u128, Balance),
     New(u128),
     Fate(u128, Fate),
 }
 
-/// The books of one group.
+/// The reference model of one group's ledger.
 #[derive(Default)]
 struct Reckoning {
     accounts: BTreeMap<u128, Balance>,
     transfers: BTreeMap<u128, Known>,
     failed: BTreeSet<u128>,
-    /// When credit limits were changed, by the change's id.
+    /// The timestamp of each credit limit change, by the change's id.
     limits: BTreeMap<u128, u64>,
-    /// Open reservations with an end: when, since when, which.
+    /// The open pending transfers that have a timeout, as expiry time, timestamp and id.
     ends: BTreeSet<(u64, u64, u128)>,
     last: u64,
     undo: Vec<Undo>,
 }
 
-/// Reckons a group's history again: every answer, every moment, and every balance at the end must come out the same.
+/// Replays a group's log on the reference model, and checks that every result, timestamp and final
+/// balance equals that of the ledger.
 ///
 /// # Errors
-/// The first difference.
+/// Returns the first difference.
 pub fn judge(
     scope: Scope,
     history: &BTreeMap<u64, Applied>,
@@ -280,7 +284,7 @@ impl Reckoning {
         Ok(())
     }
 
-    /// Posts or voids a reservation, all of it.
+    /// Posts or voids the full amount of a pending transfer.
     fn settle(&mut self, event: &Transfer, at: u64, fate: Fate) -> Result<(), S> {
         let id = event.pending_id.get();
         let pending = *self.transfers.get(&id).ok_or(S::PendingTransferNotFound)?;
@@ -313,7 +317,7 @@ impl Reckoning {
         Ok(())
     }
 
-    /// A reservation ends, and is released.
+    /// Ends a pending transfer and releases its reserved amounts.
     fn resolve(&mut self, id: u128, fate: Fate) {
         let known = self.transfers.get_mut(&id).expect("it was reserved");
         self.undo.push(Undo::Fate(id, known.fate));
@@ -366,7 +370,7 @@ impl Reckoning {
     }
 }
 
-/// Does a refusal for this reason use up the id?
+/// Returns whether a refusal with this status prevents the id from being used again.
 fn spends_id(status: S) -> bool {
     matches!(
         status,

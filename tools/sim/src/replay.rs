@@ -1,4 +1,4 @@
-//! The command that repeats a run.
+//! Builds the command line that repeats a run.
 
 use std::fmt::{Display, Write};
 
@@ -7,7 +7,7 @@ use crate::faults::Kind;
 use crate::machine::Workload;
 use crate::plan::Asked;
 
-/// The command for these arguments, without a seed.
+/// Returns the command line for this configuration, without the seed.
 #[must_use]
 pub fn command(asked: &Asked, arguments: &Arguments) -> String {
     if arguments.campaign {
@@ -61,7 +61,7 @@ pub fn command(asked: &Asked, arguments: &Arguments) -> String {
     words
 }
 
-/// Where it happens, for how long, and what goes wrong.
+/// Appends the flags for the topology, duration, workload and faults.
 fn world(words: &mut String, asked: &Asked, arguments: &Arguments) {
     let is_three = asked.topology.sites.len() == 1 && asked.topology.nodes() == 3;
     let name = if is_three {

@@ -1,4 +1,4 @@
-//! Prints runs, for people and programs.
+//! Formats the results of runs as text or JSON.
 
 use std::fmt::Write;
 
@@ -8,22 +8,22 @@ use crate::coverage::Coverage;
 use crate::faults::Kind;
 use crate::run::Outcome;
 
-/// All runs of one call.
+/// The results of all runs of one invocation.
 #[derive(Clone, Debug, Default)]
 pub struct Report {
     /// The command that repeats a seed, without the seed.
     pub command: String,
-    /// Runs that kept all promises.
+    /// The number of runs that passed all checks.
     pub passed: u64,
-    /// Of these, run twice and found the same.
+    /// The number of passed runs that were repeated and gave the same trace.
     pub twice: u64,
-    /// Runs that did not.
+    /// The runs that failed a check.
     pub failed: Vec<Outcome>,
     /// Sums over all runs.
     pub sums: Sums,
-    /// What one run did, when there was one only.
+    /// The latest run that passed. Its details are of interest if it was the only run.
     pub only: Option<Outcome>,
-    /// Rare things that were reached, with which faults.
+    /// The merged coverage of all runs.
     pub coverage: Coverage,
     /// The kinds of faults that were allowed.
     pub kinds: Vec<Kind>,
@@ -34,32 +34,33 @@ pub struct Report {
 pub struct Sums {
     /// Simulated nanoseconds.
     pub simulated_ns: u64,
-    /// Requests that were answered.
+    /// The number of requests that were answered.
     pub answered: u64,
-    /// Entries applied.
+    /// The number of entries that were applied, summed over all replicas.
     pub applied: u64,
-    /// Sealed entries that were held against the history.
+    /// The number of sealed entries that were compared with the applied log.
     pub sealed: u64,
-    /// Files that were read back from the object store.
+    /// The number of files that were read back from the object store.
     pub read_back: u64,
-    /// Turns.
+    /// The number of turns of all cores.
     pub turns: u64,
-    /// Elections won.
+    /// The number of elections that were won.
     pub elections: u64,
-    /// Groups that were given other voters, new nodes among them.
+    /// The number of completed membership changes.
     pub redrawn: u64,
-    /// Operations that the judges held against the history, refused and unknown ones included.
+    /// The number of requests that were checked, including refused and unknown ones.
     pub checked: u64,
-    /// The fullest process: how full, in permille of its budget, its bytes, and its budget.
+    /// For the process that came closest to its memory budget: its use in permille, its use in
+    /// bytes, and its budget.
     pub memory_max: (u64, u64, u64),
     /// The longest recovery, in nanoseconds.
     pub recovered_ns_max: u64,
-    /// Faults by kind.
+    /// The number of injected faults, by kind.
     pub faults: std::collections::BTreeMap<&'static str, u64>,
 }
 
 impl Report {
-    /// Nothing was run; `command` repeats a seed, when the seed is added.
+    /// Creates an empty report. `command` repeats a run when a seed is appended to it.
     #[must_use]
     pub fn new(command: String, kinds: &[Kind]) -> Self {
         Self {
@@ -69,7 +70,7 @@ impl Report {
         }
     }
 
-    /// Takes a run.
+    /// Adds the outcome of a run.
     pub fn take(&mut self, outcome: Outcome) {
         let numbers = &outcome.numbers;
         self.sums.simulated_ns += numbers.simulated_ns;
@@ -100,7 +101,7 @@ impl Report {
         }
     }
 
-    /// For people.
+    /// Formats the report as text.
     #[must_use]
     pub fn text(&self, elapsed_ns: u64, lists_pairs: bool) -> String {
         let mut out = String::new();
@@ -184,7 +185,7 @@ impl Report {
         words.join(", ")
     }
 
-    /// The rare points, and how often each was reached.
+    /// Formats how often each coverage point was reached.
     fn rare(&self) -> String {
         let counts = self.coverage.counts();
         let words: Vec<String> = counts
@@ -194,7 +195,8 @@ impl Report {
         words.join(", ")
     }
 
-    /// Pairs of a rare point and a fault that were never seen together.
+    /// Formats the number of pairs of a coverage point and a fault that never occurred together,
+    /// and optionally lists them.
     fn pairs(&self, lists_them: bool) -> String {
         let never = self.coverage.never(&self.kinds);
         let all = self.coverage.counts().len() * self.kinds.len();
@@ -207,7 +209,7 @@ impl Report {
         text
     }
 
-    /// For programs.
+    /// Formats the report as a JSON document.
     #[must_use]
     pub fn json(&self, elapsed_ns: u64) -> String {
         let failed: Vec<Value> = self
@@ -243,7 +245,7 @@ impl Report {
     }
 }
 
-/// The commit of the checkout, if known.
+/// Returns the commit of the checkout, or "unknown".
 #[must_use]
 pub fn commit() -> String {
     let said = std::process::Command::new("git")
@@ -254,7 +256,7 @@ pub fn commit() -> String {
         .map_or_else(|| "unknown".to_owned(), |text| text.trim().to_owned())
 }
 
-/// One failed run.
+/// Formats a failed run with its last events and its replay command.
 #[must_use]
 pub fn failure(outcome: &Outcome, command: &str) -> String {
     let mut out = String::new();

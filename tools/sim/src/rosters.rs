@@ -1,10 +1,12 @@
-//! Operators that add, remove and replace nodes under new ids, and move whole groups, during a run.
+//! A simulated operator that adds, removes and replaces nodes under new ids, and moves entire
+//! groups.
 //!
-//! - A roster is the target of a group. The operator only orders it (`Shard::order`); the product works it off. Newcomers
-//!   know the founders alone, and nobody knows them before a target has their addresses.
-//! - A node never returns to a group that it left. Its machine stops when it has left all groups, and restarts with its
-//!   old disk.
-//! - Unfinished rosters are completed after all faults have ended.
+//! - A *roster* is the target configuration of a group. The operator only submits it
+//!   (`Shard::order`), and the production code carries out the membership change. A joining node
+//!   knows only the founders, and no node knows it until a target lists its address.
+//! - A node never returns to a group that it has left. Its machine stops when it has left all
+//!   groups, and restarts with its old disk.
+//! - Unfinished membership changes must complete after all faults have ended.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,31 +25,32 @@ use crate::transport;
 use crate::verdict::Scope;
 use crate::world::World;
 
-/// Voters of a group at least.
+/// The minimum number of voters in a group.
 const VOTERS_MIN: usize = 3;
 
-/// One per world.
+/// The membership changes that the operator has requested. There is one per world.
 #[derive(Debug, Default)]
 pub(crate) struct Rosters {
-    /// The newest roster of each group.
+    /// The latest target of each group.
     targets: BTreeMap<Scope, Target>,
     /// Groups whose change is unfinished, with the configurations that they may pass.
     open: BTreeMap<Scope, Vec<Membership>>,
     /// The nodes that left a group, or are about to.
     left: BTreeMap<Scope, BTreeSet<NodeId>>,
-    /// Machines whose ids are or were in a roster.
+    /// The nodes that are or were in some target.
     named: BTreeSet<usize>,
-    /// Machines that are to go down when no group has them any more.
+    /// The nodes that are shut down as soon as they have left all groups.
     leaving: BTreeSet<usize>,
     orders: u64,
-    /// Rosters that were brought about.
+    /// The number of completed membership changes.
     done: u64,
-    /// When the last one was.
+    /// The time at which the last membership change completed.
     pub(crate) done_at: u64,
 }
 
 impl Rosters {
-    /// The configurations that the groups of a cluster may come to by themselves.
+    /// Returns the configurations that a cluster's groups may pass through without further
+    /// commands.
     pub(crate) fn goals(&self, cluster: usize) -> impl Iterator<Item = &Membership> {
         let open = self
             .open
@@ -58,8 +61,8 @@ impl Rosters {
 }
 
 impl World {
-    /// An operator requests other voters for one group, or all groups, of this node's cluster; returns whether there is
-    /// such a roster.
+    /// Requests different voters for one group, or all groups, of this node's cluster. Returns
+    /// whether any change was requested.
     pub(crate) fn redraw(&mut self, kind: Kind, node: usize) -> bool {
         let cluster = self.nodes[node].cluster;
         let scopes: Vec<Scope> = (0..self.nodes[node].groups)
@@ -89,7 +92,7 @@ impl World {
         is_any
     }
 
-    /// A node of the cluster that no roster has named.
+    /// Returns a spare node of the cluster that has never been in a target.
     fn newcomer(&mut self, cluster: usize) -> Option<usize> {
         let nodes = self.nodes.iter();
         let nodes = nodes.filter(|node| node.cluster == cluster);
@@ -104,7 +107,7 @@ impl World {
         spare.map(|node| node.number)
     }
 
-    /// The present or intended voters of the group.
+    /// Returns the voters of the group's latest target, or its founders if it has none.
     fn roster(&self, scope: Scope) -> BTreeSet<NodeId> {
         if let Some(target) = self.rosters.targets.get(&scope) {
             return target.voters.iter().copied().collect();
@@ -126,7 +129,7 @@ impl World {
         self.order_voters(scope, roster, leaves.into_iter().collect())
     }
 
-    /// As many voters as there are nodes that never left the group are exchanged.
+    /// Replaces as many of a group's voters as possible by nodes that have never left the group.
     fn move_group(&mut self, scope: Scope) -> bool {
         let roster = self.roster(scope);
         let none = BTreeSet::new();
@@ -156,7 +159,8 @@ impl World {
         true
     }
 
-    /// Every roster is brought one step nearer, and machines that no group has any more go down.
+    /// Submits each unfinished target to its group's leader again, and shuts down the nodes that
+    /// have left all groups.
     pub(crate) fn tend_rosters(&mut self) {
         let open: Vec<Scope> = self.rosters.open.keys().copied().collect();
         for scope in open {
@@ -209,7 +213,8 @@ impl World {
         self.nudge(leader);
     }
 
-    /// Makes this the group's roster, unless it would block damaged replicas.
+    /// Makes `target` the group's target, unless damaged replicas would leave it without a quorum.
+    /// Returns whether it did.
     fn order(&mut self, scope: Scope, mut target: Target) -> bool {
         let damaged = self.damaged_of(scope.cluster);
         let Some(goal) = goal(&target).filter(|goal| survives(goal, &damaged)) else {
@@ -234,7 +239,7 @@ impl World {
         true
     }
 
-    /// Orders these voters; `leave` never return to the group.
+    /// Requests these voters for a group. The nodes in `leave` never return to it.
     fn order_voters(&mut self, scope: Scope, voters: BTreeSet<NodeId>, leave: Vec<NodeId>) -> bool {
         let is_ordered = self.order(
             scope,
@@ -249,7 +254,9 @@ impl World {
         is_ordered
     }
 
-    /// In a group that has a target, quorum sizes change and nodes rest by another one. `None` for other groups and commands.
+    /// Changes the quorum sizes of a group that has a target, or drains leadership from some of its
+    /// nodes, by submitting a new target. Returns `None` for groups without a target and for other
+    /// kinds of command.
     pub(crate) fn reorder(&mut self, kind: Kind, scope: Scope) -> Option<bool> {
         let mut target = self.rosters.targets.get(&scope)?.clone();
         match kind {
@@ -274,7 +281,8 @@ impl World {
         Some(self.order(scope, target))
     }
 
-    /// Whether no group has or will have the node, as far as the leaders know.
+    /// Returns whether the node has left all groups according to their leaders, and no membership
+    /// change is in progress.
     fn has_left(&self, node: usize) -> bool {
         let (id, cluster) = (self.nodes[node].id, self.nodes[node].cluster);
         (0..self.nodes[node].groups).all(|group| {
@@ -285,17 +293,18 @@ impl World {
         })
     }
 
-    /// Rosters that were brought about.
+    /// Returns the number of completed membership changes.
     pub(crate) fn redrawn(&self) -> u64 {
         self.rosters.done
     }
 
-    /// Rosters that are not brought about yet.
+    /// Returns the groups whose membership change has not completed.
     pub(crate) fn open_rosters(&self) -> Vec<Scope> {
         self.rosters.open.keys().copied().collect()
     }
 
-    /// The members of a group, as its leader knows them: all nodes of a cluster without spare ones.
+    /// Returns the members of a group according to its leader, or `None` without a leader. In a
+    /// cluster without spare nodes, all nodes are members.
     pub(crate) fn members_of(&self, scope: Scope) -> Option<Vec<NodeId>> {
         let cluster = &self.plan.asked.topology.clusters[scope.cluster];
         if cluster.spares == 0 {
@@ -307,14 +316,14 @@ impl World {
     }
 }
 
-/// The voters, after leaving a joint configuration.
+/// Returns the voters that remain after a joint configuration has been left.
 fn voters(membership: &Membership) -> BTreeSet<NodeId> {
     let members = membership.members().iter();
     let voters = members.filter(|member| member.votes_incoming());
     voters.map(|member| member.node).collect()
 }
 
-/// The configuration at a target.
+/// Returns the configuration that a group has when it has reached a target.
 fn goal(target: &Target) -> Option<Membership> {
     let voters = target
         .voters

@@ -1,7 +1,9 @@
 //! One run from its seed to its result: faults, recovery, and final checks.
 //!
-//! - Faults strike for the given time; then all of them end, and the cluster must continue within a time limit.
-//! - In the end clients stop, replicas become equal, and the clients' results are compared with the ledgers.
+//! - Faults strike for the given time; then all of them end, and the cluster must continue within a
+//!   time limit.
+//! - In the end clients stop, replicas become equal, and the clients' results are compared with the
+//!   ledgers.
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -25,16 +27,17 @@ use crate::wall_judge;
 use crate::world::World;
 
 const MILLISECOND: u64 = 1_000_000;
-/// What a cluster may need to be well again.
+/// The number of round trips that a cluster may need to recover.
 const ROUND_TRIPS: u64 = 40;
 const SECOND: u64 = 1_000 * MILLISECOND;
 /// How long clients continue after all faults have ended.
 const CALM_NS: u64 = 3 * SECOND;
-/// How long after the faults every node knows the majority's time.
+/// The time after the faults within which every node has learned the time of the majority's clocks.
 const WELL_CLOCKS_NS: u64 = 2 * SECOND;
-/// Between two looks at whether all is done.
+/// The interval at which a run checks whether a phase is complete.
 const LOOK_NS: u64 = 50 * MILLISECOND;
-/// Within this all must be well again after the last fault was healed; round trips are added.
+/// The time after the last fault within which a cluster must recover. Round trips and the time to
+/// fetch chapters are added to it.
 const WELL_NS: u64 = 20 * SECOND;
 
 /// What a run did and how it ended.
@@ -42,70 +45,71 @@ const WELL_NS: u64 = 20 * SECOND;
 pub struct Outcome {
     /// The seed.
     pub seed: u64,
-    /// The first promise that was not kept.
+    /// The first violation, if a check failed.
     pub broken: Option<Broken>,
-    /// The last events of the cluster in which a promise was broken, and what struck it before.
+    /// The last events of the cluster in which a check failed, and the faults before them.
     pub last: Vec<Event>,
-    /// The replicas of the group in which a check failed.
+    /// A description of each replica of the group in which a check failed.
     pub replicas: Vec<String>,
-    /// Numbers.
+    /// The statistics of the run.
     pub numbers: Numbers,
-    /// Rare things that were reached.
+    /// The coverage points that the run reached.
     pub coverage: Coverage,
     /// The clients' history as JSON lines, if requested.
     pub history: Option<String>,
 }
 
-/// A run in numbers.
+/// The statistics of a run.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Numbers {
-    /// Hash of everything that happened.
+    /// The hash of all events.
     pub trace_hash: u64,
     /// Simulated nanoseconds.
     pub simulated_ns: u64,
-    /// Events in the trace.
+    /// The number of events in the trace.
     pub events: u64,
-    /// Turns of cores.
+    /// The number of turns of all cores.
     pub turns: u64,
-    /// Faults that were drawn, whether or not they found something to strike.
+    /// The number of faults that were drawn, whether or not they could be injected.
     pub drawn: u64,
-    /// Faults by kind.
+    /// The number of injected faults, by kind.
     pub faults: BTreeMap<&'static str, u64>,
-    /// Requests that were answered.
+    /// The number of requests that were answered.
     pub answered: u64,
-    /// Requests that were refused for good.
+    /// The number of requests that were definitely refused.
     pub refused: u64,
-    /// Requests with an unknown outcome.
+    /// The number of requests with an unknown outcome.
     pub unknown: u64,
-    /// Attempts.
+    /// The number of attempts of all requests.
     pub attempts: u64,
-    /// Attempts that were not answered in time.
+    /// The number of attempts that timed out.
     pub timeouts: u64,
-    /// Entries applied, by all replicas, recoveries included.
+    /// The number of entries that were applied, summed over all replicas and including recoveries.
     pub applied: u64,
-    /// Sealed entries that were held against the history.
+    /// The number of sealed entries that were compared with the applied log.
     pub sealed: u64,
-    /// Files that were read back from the object store.
+    /// The number of files that were read back from the object store.
     pub read_back: u64,
-    /// Elections won.
+    /// The number of elections that were won.
     pub elections: u64,
-    /// Groups that got the voters that an operator requested, including new ids.
+    /// The number of completed membership changes.
     pub redrawn: u64,
-    /// The fullest process: how full, in permille of its budget.
+    /// The highest memory use of any process, in permille of its budget.
     pub memory_permille: u64,
-    /// What it held, in bytes.
+    /// The memory use of that process in bytes.
     pub memory_bytes: u64,
-    /// Its budget, in bytes.
+    /// The budget of that process in bytes.
     pub budget_bytes: u64,
-    /// The longest way of a request, in nanoseconds.
+    /// The longest latency of a request, in nanoseconds.
     pub longest_ns: u64,
-    /// From the last healing until every group had accepted a write, in nanoseconds.
+    /// The time from the end of the faults until every group had accepted a write, in nanoseconds.
     pub recovered_ns: u64,
-    /// The network.
+    /// The network's traffic counters.
     pub traffic: Traffic,
 }
 
-/// Runs a seed. A failed assertion of the code under test is a verdict too, where panics unwind.
+/// Runs a seed. If panics unwind, a failed assertion in the production code is also reported as a
+/// violation.
 #[must_use]
 pub fn run(seed: u64, asked: &Asked) -> Outcome {
     planted::plant(&asked.planted);
@@ -140,7 +144,8 @@ pub fn run(seed: u64, asked: &Asked) -> Outcome {
     }
 }
 
-/// A run in progress; its world is there as soon as it began.
+/// A run in progress. It keeps the world, so that the world can be inspected after a failure or a
+/// panic.
 #[derive(Default)]
 struct Run {
     world: Option<World>,
@@ -202,18 +207,19 @@ fn bound_ns(world: &World) -> u64 {
     WELL_NS + travel_ns(world) + fetching_ns(world)
 }
 
-/// What it takes to fetch the chapters of the fullest node, one after the other: each is read, travels, and is written.
+/// Returns the time needed to fetch all chapters of the node that has the most. Each is read, sent
+/// and written, one after the other.
 fn fetching_ns(world: &World) -> u64 {
     let chapters = world.nodes.iter().map(|node| {
         let names = node.stores.iter().flat_map(MemoryStore::names);
         names.filter(|name| name.kind == FileKind::Chapter).count()
     });
-    // A step of the archive takes up to four times one of the log.
+    // An operation of the archive takes up to four times as long as one of the log.
     let each_ns = 2 * 4 * world.plan.disk_ns.1 + travel_ns(world) / ROUND_TRIPS;
     chapters.max().unwrap_or(0) as u64 * each_ns
 }
 
-/// What [`ROUND_TRIPS`] take on the longest links.
+/// Returns the duration of [`ROUND_TRIPS`] round trips on the slowest link within a cluster.
 fn travel_ns(world: &World) -> u64 {
     let topology = &world.plan.asked.topology;
     let widest = topology
@@ -225,7 +231,8 @@ fn travel_ns(world: &World) -> u64 {
     ROUND_TRIPS * widest
 }
 
-/// Every group accepts a write that was begun after everything was put right. Answers how long that took.
+/// Checks liveness: every group must accept a write that began after the faults ended. Returns how
+/// long that took.
 fn recover(world: &mut World, healed_at: u64) -> Result<u64, Broken> {
     let mut open: Vec<Scope> = Vec::new();
     let plan = world.plan.clone();
@@ -270,7 +277,8 @@ fn recover(world: &mut World, healed_at: u64) -> Result<u64, Broken> {
     Ok(world.now() - healed_at)
 }
 
-/// Clients come to rest, and all replicas become equal.
+/// Stops the clients, and waits until all requests are answered, all membership changes are
+/// complete and all replicas are equal.
 fn rest(world: &mut World, healed_at: u64) -> Result<(), Broken> {
     world
         .trace
@@ -307,7 +315,7 @@ fn rest(world: &mut World, healed_at: u64) -> Result<(), Broken> {
     }
 }
 
-/// A replica that differs from the first of its group, or has something left to do.
+/// Returns a violation if a replica differs from the first of its group, or has unapplied entries.
 fn unequal(world: &World) -> Option<Broken> {
     let mut first: BTreeMap<Scope, (u64, u128)> = BTreeMap::new();
     let mut members: BTreeMap<Scope, Option<Vec<NodeId>>> = BTreeMap::new();

@@ -1,4 +1,5 @@
-//! Damage in different places on each node of a cluster: every entry keeps a good copy somewhere, and no node has all.
+//! Damages different log entries on each node of a cluster, so that every entry keeps a good copy
+//! but no node has all entries.
 
 use net::placement;
 use raft::ids::{GroupId, Index};
@@ -8,8 +9,8 @@ use crate::node::Ending;
 use crate::world::World;
 
 impl World {
-    /// Kills all nodes of a cluster, and damages other entries of its groups on each. Returns whether there were enough
-    /// entries, and no node lacked any before.
+    /// Kills all nodes of a cluster, and damages different entries of its groups on each. Returns
+    /// false if there are too few entries or the cluster is already damaged.
     pub(crate) fn scatter(&mut self, node: usize) -> bool {
         if self.plan.history.is_some() && self.plan.seed < PARTIAL_LOSSES {
             return false;
@@ -38,9 +39,11 @@ impl World {
         if places.is_empty() {
             return false;
         }
-        // From here on every good copy may be the last one.
+        // From here on, any good copy may be the last one, so the cluster is exempt from further
+        // damage.
         self.scattered.insert(cluster);
-        // After a loss of power, damage in the last writes looks like writes that were never completed.
+        // After a loss of power, damage in the last writes looks like writes that were never
+        // completed.
         let is_last = |(member, core, (slot, offset, _)): &(usize, usize, (u32, u64, u64))| {
             let last = self.nodes[*member].disks[*core].written_before(3);
             last.is_some_and(|(newest, from)| *slot == newest && *offset >= from)
@@ -65,8 +68,9 @@ impl World {
         true
     }
 
-    /// Every group of a cluster can elect a leader while one voter, whichever, does not vote: after a loss of power, a replica that
-    /// lost the end of its log does not know for whom it may vote.
+    /// Returns whether every group of a cluster can elect a leader without any one of its voters.
+    /// That is necessary because a replica that lost the end of its log in a power failure does not
+    /// know for whom it may vote.
     fn elects_without_one(&self, cluster: usize) -> bool {
         self.configurations(cluster).all(|membership| {
             let mut voters = membership.members().iter().filter(|member| member.votes());
@@ -74,7 +78,8 @@ impl World {
         })
     }
 
-    /// For each member another entry of the group that all of them hold: who, on which core, and where its payload lies.
+    /// Chooses a different committed entry of the group for each member, among the entries that all
+    /// of them hold. Returns the member, its core, and the location of the entry's payload on disk.
     fn scattered(&mut self, group: u64, members: &[usize]) -> Vec<(usize, usize, (u32, u64, u64))> {
         let scope = |member: usize| self.nodes[member].shard_of(group);
         let ranges = members.iter().filter_map(|member| {

@@ -1,8 +1,9 @@
-//! Checks sealed segments: truncated entries are available, unchanged, and where the logs say that they are.
+//! Checks that entries which were truncated from the log stay available and unchanged.
 //!
-//! - Of every group each entry up to the last one applied is in a log, in a sealed segment, or in the object store.
-//! - A sealed segment has the same bytes as long as it is there, and its entries are the committed ones.
-//! - Entries that are in the object store, according to a log, are read back from there at the end, byte for byte.
+//! - Every applied entry of every group is in a log, in a sealed segment, or in the object store.
+//! - A sealed segment never changes, and its entries are the committed ones.
+//! - Entries that a receipt reports as stored are read back from the object store at the end of a
+//!   run, and compared byte for byte.
 
 use std::collections::BTreeMap;
 
@@ -16,23 +17,23 @@ use crate::chronicle::Chronicle;
 use crate::node::Node;
 use crate::verdict::{Broken, Scope};
 
-/// What was seen of sealed segments.
+/// The hashes of the sealed segments and entries that have been seen so far.
 #[derive(Debug, Default)]
 pub struct SealedJudges {
-    /// Of every file of a node: group, first and last entry, and the hash of its bytes.
+    /// The hash of each sealed segment, by node, group, first index and last index.
     files: BTreeMap<(usize, u64, u64, u64), u128>,
     /// For each range of a group: the first node that sealed it, and the hash of the file.
     alike: BTreeMap<(Scope, u64, u64), (usize, u128)>,
     /// The hash of every sealed entry.
     entries: BTreeMap<(Scope, u64), u64>,
-    /// Entries of sealed segments that were held against the history.
+    /// The number of sealed entries that were compared with the applied log.
     pub compared: u64,
-    /// Files that were read back from the object store.
+    /// The number of files that were read back from the object store.
     pub read_back: u64,
 }
 
 impl SealedJudges {
-    /// What a node's disks held is gone, or is that of a while ago.
+    /// Forgets a node's sealed segments, because a fault has emptied its disks or rolled them back.
     pub fn excuse(&mut self, node: usize) {
         self.files.retain(|(of, ..), _| *of != node);
     }
@@ -45,10 +46,11 @@ impl SealedJudges {
         nodes.iter().for_each(|node| self.excuse(*node));
     }
 
-    /// The sealed segments of a node: the same bytes as before, and the agreed entries.
+    /// Checks that a node's sealed segments are unchanged, equal those of other nodes, and contain
+    /// the committed entries.
     ///
     /// # Errors
-    /// The first file or entry that is not.
+    /// Returns the first violation.
     pub fn look(&mut self, node: &Node, chronicle: &Chronicle) -> Result<(), Broken> {
         for group in 0..node.groups {
             let scope = Scope {
@@ -93,7 +95,8 @@ impl SealedJudges {
         Ok(())
     }
 
-    /// The entries of a sealed segment equal those that others sealed and applied.
+    /// Checks that the entries of a sealed segment equal those that other replicas sealed and
+    /// applied.
     fn entries(
         &mut self,
         scope: Scope,
@@ -137,11 +140,11 @@ impl SealedJudges {
         Ok(())
     }
 
-    /// All segments in the manifests of a cluster's store can be read, contain the committed entries, and include
-    /// everything that the logs confirm.
+    /// Checks that all segments in the manifests of a cluster's object store can be read, contain
+    /// the committed entries, and cover everything that receipts confirm.
     ///
     /// # Errors
-    /// The first segment for which this is wrong.
+    /// Returns the first violation.
     pub fn stored(&mut self, nodes: &[&Node], chronicle: &Chronicle) -> Result<(), Broken> {
         let Some((first, object_store)) = nodes
             .first()
@@ -186,11 +189,12 @@ impl SealedJudges {
     }
 }
 
-/// Every entry of every group of these nodes, which all run, is somewhere. `lastingly`: where it stays, which the log of a replica
-/// that lags is not: a state may take its place.
+/// Checks that every applied entry of every group is available on one of these running nodes or in
+/// the object store. With `lastingly`, the log of a lagging replica does not count, because a
+/// snapshot may replace it.
 ///
 /// # Errors
-/// The first that is not.
+/// Returns the first entry that is not available.
 pub fn within_reach(nodes: &[&Node], lastingly: bool) -> Result<(), Broken> {
     let Some(first) = nodes.first() else {
         return Ok(());
@@ -220,8 +224,8 @@ pub fn within_reach(nodes: &[&Node], lastingly: bool) -> Result<(), Broken> {
     Ok(())
 }
 
-/// Up to where a node has the entries from this one on, in its log or in a file, or the object store has them. A log that ends
-/// before `behind` does not count.
+/// Returns the last index of the longest range that contains `index` in the node's log, its sealed
+/// segments or the object store. A log that ends before `behind` does not count.
 fn end_of(node: &Node, group: u64, index: u64, behind: u64) -> Option<u64> {
     let shard = node.shard_of(group)?;
     let log = shard.log_of(GroupId(group));

@@ -6,31 +6,31 @@ use raft::effects::Role;
 use raft::ids::NodeId;
 use shard::replica::Replica;
 
-/// One per replica.
+/// The observed state of one replica.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Seen {
     pub(crate) term: u64,
     pub(crate) role: Role,
-    /// Its vote in this term.
+    /// The replica's vote in the current term.
     pub(crate) vote: Option<NodeId>,
-    /// What it takes for committed.
+    /// The commit index.
     pub(crate) commit: u64,
-    /// What it applied.
+    /// The applied index.
     pub(crate) applied: u64,
-    /// Its last entry.
+    /// The index of the last log entry.
     pub(crate) last: u64,
-    /// The last entry that its core knows to be durable.
+    /// The last index that the Raft core knows to be durable.
     pub(crate) durable: u64,
-    /// What the turn takes for durable.
+    /// The last index that the shard knows to be durable.
     pub(crate) held: u64,
-    /// Term and vote are durable.
+    /// True if the term and the vote are durable.
     pub(crate) keeps_vote: bool,
-    /// Where its configuration stands.
+    /// The log index of the current configuration.
     pub(crate) configuration: u64,
 }
 
 impl Seen {
-    /// As it stands.
+    /// Samples the current state of a replica.
     pub(crate) fn of<M>(replica: &Replica<M>) -> Self {
         let raft = &replica.raft;
         Self {
@@ -47,7 +47,7 @@ impl Seen {
         }
     }
 
-    /// The name of the first number that differs.
+    /// Returns the name of the first field that differs.
     pub(crate) fn first_other(&self, other: &Self) -> Option<&'static str> {
         let numbers = [
             ("term", self.term == other.term),

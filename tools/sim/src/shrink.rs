@@ -1,8 +1,10 @@
-//! Shrinks a failing run: fewer faults, then fewer nodes, groups, clients and requests, then less time, as long as the
-//! same promise is broken.
+//! Shrinks a failing run to fewer faults, nodes, groups, clients, requests and seconds, as long as
+//! it violates the same guarantee.
 //!
-//! - Faults are numbered decisions; each has dice of its own, so that leaving one out changes no other.
-//! - Delta debugging (Zeller, "Isolating failure-inducing input", 2002) over the list of faults, with a bound on runs.
+//! - Faults are numbered, and each has its own random stream, so that leaving one out changes no
+//!   other.
+//! - The list of faults is reduced by delta debugging (Zeller, "Isolating failure-inducing input",
+//!   2002), with a limit on the number of runs.
 
 use std::mem::discriminant;
 
@@ -10,19 +12,19 @@ use crate::plan::Asked;
 use crate::run::{self, Outcome};
 use crate::topology::Topology;
 
-/// Runs that are tried at most.
+/// The maximum number of runs that shrinking tries.
 const RUNS_MAX: u32 = 400;
 
-/// What is left of a failing run.
+/// The smallest failing run that was found.
 #[derive(Clone, Debug)]
 pub struct Shrunk {
-    /// The arguments.
+    /// The configuration of the reduced run.
     pub asked: Asked,
-    /// How it fails.
+    /// The outcome of the reduced run.
     pub outcome: Outcome,
-    /// Faults of the whole run.
+    /// The number of faults in the original run.
     pub faults_before: u64,
-    /// Runs that were tried.
+    /// The number of runs that were tried.
     pub runs: u32,
 }
 
@@ -33,7 +35,7 @@ struct Shrinker {
     outcome: Outcome,
 }
 
-/// Shrinks the run of a seed; `None` if it keeps all promises.
+/// Shrinks the run of a seed. Returns `None` if the run does not fail.
 #[must_use]
 pub fn shrink(seed: u64, asked: &Asked) -> Option<Shrunk> {
     let outcome = run::run(seed, asked);
@@ -60,7 +62,8 @@ pub fn shrink(seed: u64, asked: &Asked) -> Option<Shrunk> {
 }
 
 impl Shrinker {
-    /// Does it still fail in the same way? Then this is the run from here on.
+    /// Runs a candidate, and adopts it if it fails with the same kind of violation. Returns whether
+    /// it did.
     fn takes(&mut self, candidate: Asked) -> bool {
         if self.runs >= RUNS_MAX {
             return false;
@@ -162,7 +165,7 @@ impl Shrinker {
         }
     }
 
-    /// Nothing after the failure is needed, and perhaps not all before the end.
+    /// Cuts the fault phase off after the failure, and then halves it while the run still fails.
     fn less_time(&mut self) {
         let failed_at = self.outcome.numbers.simulated_ns;
         if failed_at < self.best.faulty_ns {

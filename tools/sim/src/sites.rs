@@ -1,6 +1,6 @@
-//! Two hundred data centres by name and place, for maps without measurements.
+//! The names and coordinates of data centres, for maps without measured round-trip times.
 //!
-//! - Latitude and longitude in degrees, to two decimals: a kilometre or so.
+//! Latitude and longitude are in degrees with two decimals, which is accurate to about a kilometre.
 
 /// A site: name, latitude, longitude.
 pub type Site = (&'static str, f64, f64);

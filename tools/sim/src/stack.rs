@@ -1,5 +1,5 @@
-//! The production stack: clients pay through the nodes' gateways and sessions, and operators act on
-//! whole clusters.
+//! Simulates the production stack, in which clients pay through gateways and sessions, and
+//! operators act on entire clusters.
 //!
 //! ```text
 //! payer --mail--> gateway (the production coordinator) --streams--> shards with sessions
@@ -8,9 +8,10 @@
 //!                 services of another region: peering port, resolver, history check
 //! ```
 //!
-//! The coordinator, the sessions and all rules are those of production. The event loops and threads
-//! around them are replaced by `process` and `services`, and the TigerBeetle and peering
-//! connections by `mail`. These worlds run the workload `chains` from seed [`FIRST_SEED`] on.
+//! A *payer* is a client of the gateways. The coordinator, the sessions and all rules are the
+//! production code. The event loops and threads around them are replaced by `process` and
+//! `services`, and the TigerBeetle and peering connections by the message passing in `mail`. These
+//! worlds run the workload `chains` from seed [`FIRST_SEED`] on.
 
 mod bank;
 mod judge;
@@ -52,7 +53,7 @@ pub(crate) enum Actor {
 pub(crate) struct Stack {
     bank: Bank,
     mail: Mail,
-    /// By node; `None` while it is down.
+    /// The gateway process of each node, or `None` while the node is down.
     processes: Vec<Option<Process>>,
     payers: Vec<Payer>,
     operator: Operator,
@@ -78,7 +79,8 @@ impl World {
         {
             mail.wake(payer.actor(), 0);
         }
-        // The clients of the cores only probe whether the groups take writes.
+        // The clients that talk directly to the shards generate no load here. They only probe
+        // whether the groups accept writes.
         self.clients
             .iter_mut()
             .for_each(|client| client.is_closing = true);
@@ -103,7 +105,7 @@ impl World {
         }
     }
 
-    /// Lets one party do what is due.
+    /// Lets one actor do the work that is due.
     pub(crate) fn act(&mut self, actor: Actor) -> Result<(), Broken> {
         let mut stack = self.stack.take().expect("only a stack has actors");
         let acted = match stack.mail.is_due(actor, self.now) {
@@ -115,7 +117,7 @@ impl World {
         acted
     }
 
-    /// A stream of a node's gateway has news at this time.
+    /// Schedules a turn of a node's gateway at the time at which one of its streams has an event.
     pub(crate) fn wake_services(&mut self, node: usize, at: u64) {
         if let Some(stack) = &mut self.stack {
             stack.mail.wake(Actor::Process(node as u32), at);

@@ -1,6 +1,7 @@
-//! The survey: sends bytes between the machines of every cluster, and compares the round trips with the map.
+//! Checks that the round-trip times of the simulated network match the map, by pinging between the
+//! nodes of every cluster.
 //!
-//! - Pings use a copy of the run's network, before anything has happened in it.
+//! - The pings use a copy of the run's network, before anything has happened in it.
 //! - A mean that differs by more than one percent fails the run.
 
 use crate::network::{End, Machine, Network, Taken};
@@ -8,15 +9,15 @@ use crate::transport;
 use crate::verdict::Broken;
 use crate::world::World;
 
-/// Pings of each pair.
+/// The number of pings between each pair of nodes.
 const PINGS: u64 = 8;
-/// How far the mean may be off, in permille.
+/// The maximum deviation of the mean from the map, in permille.
 const OFF_PERMILLE_MAX: u64 = 10;
 
-/// Compares observed with mapped round trips between all nodes of each cluster.
+/// Compares the observed round-trip times between all nodes of each cluster with those of the map.
 ///
 /// # Errors
-/// The first pair that is off the map.
+/// Returns the first pair of nodes that deviates too much.
 pub fn survey(world: &World) -> Result<(), Broken> {
     let topology = &world.plan.asked.topology;
     if topology.sites.len() < 2 {
@@ -61,7 +62,7 @@ pub fn survey(world: &World) -> Result<(), Broken> {
     Ok(())
 }
 
-/// The mean of a few pings, in nanoseconds.
+/// Returns the mean round-trip time of a few pings, in nanoseconds.
 fn observe(network: &Network, one: Machine, other: Machine, now: &mut u64) -> u64 {
     let near = network
         .dial(one, one, transport::address(other, 0))
@@ -71,7 +72,7 @@ fn observe(network: &Network, one: Machine, other: Machine, now: &mut u64) -> u6
             .accept(transport::address(other, 0))
             .map(|(end, _)| end)
     });
-    // The stream is there when its first byte may follow.
+    // The first ping is not measured, because it includes the connection setup.
     ping(network, near, far, now);
     let began = *now;
     for _ in 0..PINGS {

@@ -1,8 +1,9 @@
-//! Checks histories: what a node returns of a group's history equals the committed entries.
+//! Checks that the old entries which a node returns to a client equal the committed ones.
 //!
-//! - Entries are in order, without repetition or omission; each answer continues where the last one ended, and applied
-//!   entries have the committed bytes.
-//! - A gap is reported by an answer without entries, which names the place to continue, never before the requested one.
+//! - Entries come in order, without repetition or omission, and each answer's cursor points to
+//!   where the answer ended.
+//! - A gap in the history is reported by an answer without entries. Its cursor says where to
+//!   continue, and never points before the requested entry.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +14,7 @@ use zerocopy::{FromBytes, IntoBytes};
 
 use crate::chronicle::Applied;
 
-/// The body of a question for everything from this entry on.
+/// Returns the body of a request for all entries from `index` on.
 pub(crate) fn question(index: u64) -> Bytes {
     let cursor = Cursor {
         index: index.into(),
@@ -22,7 +23,7 @@ pub(crate) fn question(index: u64) -> Bytes {
     Bytes::copy_from_slice(cursor.as_bytes())
 }
 
-/// What is wrong with this answer, if anything is.
+/// Returns a description of what is wrong with this answer, or `None` if it is valid.
 pub(crate) fn wrong(
     group: &BTreeMap<u64, Applied>,
     asked: &[u8],
@@ -96,7 +97,8 @@ mod tests {
         }
     }
 
-    /// What is wrong with an answer of these pieces (entry, where it begins, bytes), each of an entry of ten bytes.
+    /// Checks an answer made of these pieces, each given as index, offset and length within an
+    /// entry of ten bytes.
     fn judged(asked: Cursor, pieces: &[(u64, u32, u32)], next: Cursor) -> Option<&'static str> {
         let head = AnswerHead {
             next,
@@ -107,7 +109,7 @@ mod tests {
             let mut head = PieceHead::new_zeroed();
             head.index = index.into();
             (head.bytes, head.from, head.here) = (10.into(), from.into(), here.into());
-            // Not a command: of its bytes nothing was agreed on.
+            // The entry is not a command, so its bytes are not compared with the applied log.
             let entry = EntryHead::made(Index(0), 0, EntryKind::Empty);
             head.head.copy_from_slice(entry.as_bytes());
             reply.extend_from_slice(head.as_bytes());
@@ -134,7 +136,7 @@ mod tests {
             judged(at(3, 0), &[whole(3)], at(3, 0)),
             Some("it would go back")
         );
-        // A gap is reported alone.
+        // An answer that reports a gap has no entries.
         assert_eq!(judged(at(3, 0), &[], at(7, 0)), None);
         assert_eq!(judged(at(3, 0), &[], at(2, 0)), Some("it would go back"));
     }

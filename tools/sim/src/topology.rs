@@ -1,13 +1,13 @@
-//! Topologies: sites with measured or modelled round trips, and the clusters on them.
+//! Topologies, which consist of sites, the round-trip times between them, and the clusters on them.
 //!
-//! - Round trips are in nanoseconds, for each direction; a one-way delay is half of one.
+//! A round-trip time is stored for each direction, in nanoseconds. The one-way delay is half of it.
 
 /// A map of sites and the clusters on it.
 #[derive(Clone, Debug)]
 pub struct Topology {
-    /// What it is called.
+    /// The name of the topology.
     pub name: String,
-    /// Sites by name.
+    /// The names of the sites.
     pub sites: Vec<String>,
     /// Round trips between sites, row by row, in nanoseconds.
     pub round_trips_ns: Vec<u64>,
@@ -20,9 +20,10 @@ pub struct Topology {
 pub struct Cluster {
     /// The site of each node.
     pub sites: Vec<usize>,
-    /// So many of them, the last ones, are spare: no group begins with them.
+    /// The number of spare nodes. They come last in `sites`, and are not initial members of any
+    /// group.
     pub spares: usize,
-    /// Groups of the cluster.
+    /// The number of groups in the cluster.
     pub groups: u64,
 }
 
@@ -30,7 +31,7 @@ pub struct Cluster {
 pub const SITE_ROUND_TRIP_NS: u64 = 100_000;
 
 impl Cluster {
-    /// Nodes that vote in every group when it begins.
+    /// Returns the number of nodes that are initial voters of every group.
     #[must_use]
     pub fn founders(&self) -> usize {
         self.sites.len() - self.spares
@@ -38,7 +39,7 @@ impl Cluster {
 }
 
 impl Topology {
-    /// So many nodes at one site.
+    /// Creates one cluster with all nodes at one site.
     #[must_use]
     pub fn one_site(name: &str, nodes: usize, groups: u64) -> Self {
         Self {
@@ -53,7 +54,8 @@ impl Topology {
         }
     }
 
-    /// Five nodes at three sites that are 20 ms apart: one, two and two.
+    /// Creates a cluster of five nodes at three sites with a round-trip time of 20 ms. The sites
+    /// have one, two and two nodes.
     #[must_use]
     pub fn three_sites(groups: u64) -> Self {
         let (near, far) = (SITE_ROUND_TRIP_NS, 20_000_000);
@@ -64,19 +66,20 @@ impl Topology {
         map
     }
 
-    /// The round trip between two sites.
+    /// Returns the round-trip time between two sites.
     #[must_use]
     pub fn round_trip_ns(&self, one: usize, other: usize) -> u64 {
         self.round_trips_ns[one * self.sites.len() + other]
     }
 
-    /// One way between two sites: half of the mean of what both ends measure.
+    /// Returns the one-way delay between two sites, which is half the mean of the round-trip times
+    /// that both ends measure.
     #[must_use]
     pub fn way_ns(&self, from: usize, to: usize) -> u64 {
         (self.round_trip_ns(from, to) + self.round_trip_ns(to, from)) / 4
     }
 
-    /// The longest round trip inside a cluster.
+    /// Returns the longest round-trip time within a cluster.
     #[must_use]
     pub fn widest_ns(&self, cluster: &Cluster) -> u64 {
         let pairs = cluster
@@ -89,8 +92,8 @@ impl Topology {
             .unwrap_or(0)
     }
 
-    /// With as many spare nodes as founders in every cluster at one site, and one in every cluster of a map, each beside a
-    /// founder.
+    /// Adds spare nodes at the sites of founders. A cluster gets one spare node on a map, and as
+    /// many as it has founders in a single-site topology.
     #[must_use]
     pub fn with_spares(mut self) -> Self {
         let is_map = self.sites.len() > 1;
@@ -102,7 +105,7 @@ impl Topology {
         self
     }
 
-    /// Nodes of all clusters.
+    /// Returns the number of nodes in all clusters.
     #[must_use]
     pub fn nodes(&self) -> usize {
         self.clusters

@@ -1,18 +1,19 @@
-//! The trace: a running hash of all events, and the last events as text for debugging.
+//! The trace, which keeps a running hash of all events and the latest events for debugging.
 //!
-//! - Two runs of one seed are the same run if their hashes are equal.
-//! - The text is formatted when it is read: an event is a few numbers.
+//! - Two runs of one seed count as identical if their hashes are equal.
+//! - An event is stored as a few numbers, and formatted only when it is printed.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::fmt;
 use std::rc::Rc;
 
-/// Events kept in words.
+/// The number of latest events that are kept.
 const KEPT: usize = 8_192;
-/// For faults, starts and ends, this many turns are kept.
+/// The number of latest faults, process starts and ends, and phase changes that are kept
+/// separately.
 const KEPT_TURNS: usize = 4_096;
-/// How many kept events of each kind are printed.
+/// The number of events that are printed from each of the two lists.
 const TOLD: usize = 60;
 
 /// The subject of an event.
@@ -31,11 +32,11 @@ pub enum Who {
 /// What happened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum What {
-    /// A fault began or ended, in its own words.
+    /// A fault was injected: its name, and its duration in milliseconds.
     Fault(&'static str, u64),
     /// A process started under this incarnation.
     Started(u64),
-    /// A process ended: the reason.
+    /// A process ended for this reason.
     Ended(&'static str),
     /// A replica's role, term, commit or applied index changed: group, role, term, commit, applied.
     Moved(u64, &'static str, u64, u64, u64),
@@ -43,7 +44,7 @@ pub enum What {
     Asked(u64, u64, u8, usize),
     /// A client was answered: the number of its request, the status, the index.
     Answered(u64, u8, u64),
-    /// A client gave an attempt up.
+    /// An attempt of the request with this number timed out.
     TimedOut(u64),
     /// A connection of a client ended.
     Hung,
@@ -54,31 +55,31 @@ pub enum What {
 /// One event.
 #[derive(Clone, Copy, Debug)]
 pub struct Event {
-    /// Virtual nanoseconds since the beginning.
+    /// The simulated time in nanoseconds since the start of the run.
     pub at: u64,
-    /// Its subject.
+    /// The subject of the event.
     pub who: Who,
-    /// What.
+    /// The kind of event and its details.
     pub what: What,
 }
 
 thread_local! {
-    /// The run of this thread, for the words of a failed assertion.
+    /// The seed and trace of this thread's current run, for the panic hook.
     static WATCHED: RefCell<Option<(u64, Trace)>> = const { RefCell::new(None) };
 }
 
-/// The thread runs this one from here on.
+/// Registers the run that this thread executes, so that the panic hook can print it.
 pub fn watch(seed: u64, trace: &Trace) {
     WATCHED.set(Some((seed, trace.clone())));
 }
 
-/// The seed of the thread's run.
+/// Returns the seed of this thread's run.
 #[must_use]
 pub fn watched_seed() -> u64 {
     WATCHED.with_borrow(|watched| watched.as_ref().map_or(0, |(seed, _)| *seed))
 }
 
-/// The last events of the thread's run.
+/// Returns the last events of this thread's run.
 #[must_use]
 pub fn watched() -> Vec<Event> {
     WATCHED.with_borrow(|watched| {
@@ -92,9 +93,9 @@ pub fn watched() -> Vec<Event> {
 struct Inner {
     hash: u64,
     count: u64,
-    /// Events, with their numbers.
+    /// The latest events, with their sequence numbers.
     last: VecDeque<(u64, Event)>,
-    /// Of all, those that turned the run.
+    /// The latest faults, process starts and ends, and phase changes, with their sequence numbers.
     turns: VecDeque<(u64, Event)>,
 }
 
@@ -118,25 +119,25 @@ impl Trace {
         }
     }
 
-    /// Mixes a number into the hash, without words.
+    /// Mixes a number into the hash without recording an event.
     pub fn mix(&self, number: u64) {
         self.0.borrow_mut().mix(number);
     }
 
-    /// The hash of everything so far.
+    /// Returns the hash of all events so far.
     #[must_use]
     pub fn hash(&self) -> u64 {
         self.0.borrow().hash
     }
 
-    /// Events so far.
+    /// Returns the number of events so far.
     #[must_use]
     pub fn count(&self) -> u64 {
         self.0.borrow().count
     }
 
-    /// The last events about a subject, and the faults, starts and ends before them, oldest first. Empty while another
-    /// thread writes.
+    /// Returns the last events that match `concerns`, and the matching faults, starts and ends
+    /// before them, oldest first. Returns nothing if a panic interrupted an update of the trace.
     #[must_use]
     pub fn story(&self, concerns: impl Fn(&Event) -> bool) -> Vec<Event> {
         let Ok(inner) = self.0.try_borrow() else {
@@ -191,7 +192,7 @@ impl fmt::Display for Who {
 }
 
 impl What {
-    /// Whether it is a fault, a start or an end.
+    /// Returns whether the event is a fault, the start or end of a process, or a phase change.
     fn turns(self) -> bool {
         matches!(
             self,

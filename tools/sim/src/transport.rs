@@ -1,7 +1,8 @@
-//! A core's network in the simulator: the endpoint that production uses, over simulated streams.
+//! A core's transport in the simulator, which runs the production endpoint over simulated streams.
 //!
-//! - Every byte of every frame goes through the endpoint: handshakes, limits, timeouts and redials are the real ones.
-//! - The interface decides nothing; it moves bytes and carries out the endpoint's orders.
+//! - Every byte of every frame goes through the endpoint, so handshakes, limits, timeouts and
+//!   reconnection are the production code.
+//! - This adapter makes no decisions. It only moves bytes and executes the endpoint's commands.
 
 use std::collections::BTreeSet;
 use std::io::IoSlice;
@@ -16,7 +17,8 @@ use net::transport::{ConnectionId, Event, Outgoing, OwnAddress, PeerChange, Send
 
 use crate::network::{End, Machine, Network, Place, Taken};
 
-/// One per core and life of its process. Dropping it is the end of the process: its streams are reset.
+/// The transport of one core, for the lifetime of its process. Dropping it resets its streams, as
+/// the death of a process does.
 #[derive(Debug)]
 pub struct SimTransport {
     network: Network,
@@ -24,18 +26,18 @@ pub struct SimTransport {
     address: SocketAddr,
     place: Place,
     machine: Machine,
-    /// In order of the connections' ids.
+    /// The stream of each connection, sorted by connection id.
     ends: Vec<(ConnectionId, End)>,
-    /// Connections with something to write, as far as is known.
+    /// The connections that may have bytes to write.
     dirty: Vec<ConnectionId>,
-    /// Connections whose next bytes found no buffer.
+    /// The connections that stopped reading because no receive buffer was free.
     stalled: BTreeSet<ConnectionId>,
     ready: Vec<(ConnectionId, End)>,
     /// The instant of the turn, on the node's clock.
     now: u64,
 }
 
-/// The address of a core of a machine.
+/// Returns the simulated address of a machine's core.
 #[must_use]
 pub fn address(machine: Machine, core: u16) -> SocketAddr {
     let [_, a, b, c] = u32::try_from(machine + 1)
@@ -49,10 +51,10 @@ fn ip_of(machine: Machine) -> IpAddr {
 }
 
 impl SimTransport {
-    /// A core takes its place.
+    /// Creates a core's transport and starts listening.
     ///
     /// # Errors
-    /// If the configuration cannot work.
+    /// Fails if the configuration is invalid.
     pub fn open(
         network: &Network,
         place: Place,
@@ -77,24 +79,25 @@ impl SimTransport {
         })
     }
 
-    /// The turn that follows takes place at this instant of the node's clock.
+    /// Sets the time of the next turn, on the node's clock.
     pub fn turn_at(&mut self, now: u64) {
         self.now = now;
     }
 
-    /// The latest time of the next poll if nothing arrives, on the node's clock.
+    /// Returns the time by which the transport must be polled if nothing arrives, on the node's
+    /// clock.
     #[must_use]
     pub fn next_tick_at(&self) -> u64 {
         self.endpoint.next_tick_at()
     }
 
-    /// A turn made events itself: it is owed another poll.
+    /// Returns whether the last turn produced events that need another poll.
     #[must_use]
     pub fn owes_poll(&self) -> bool {
         self.endpoint.has_events()
     }
 
-    /// Bytes that are held for the connections.
+    /// Returns the bytes of memory that the connections hold.
     #[must_use]
     pub fn memory(&self) -> usize {
         self.endpoint.memory()
@@ -193,7 +196,8 @@ impl SimTransport {
         self.dirty = dirty;
     }
 
-    /// Writes what is queued; false if there was no room for all of it.
+    /// Writes the queued bytes of a connection. Returns false if the stream's window filled up
+    /// first.
     fn write_one(&mut self, id: ConnectionId, end: End) -> bool {
         loop {
             let mut slices = [IoSlice::new(&[]); 8];
@@ -222,7 +226,8 @@ impl Transport for SimTransport {
         self.endpoint.tick(self.now);
         self.accept();
         self.read_all();
-        // Twice: what was written may end a connection, which is an order again.
+        // A write may finish a connection, which gives the endpoint another command to execute. A
+        // second pass handles it.
         self.write_all();
         self.write_all();
         self.endpoint.drain_events(events);

@@ -8,9 +8,9 @@ use thiserror::Error;
 /// A group of a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Scope {
-    /// Number of the cluster.
+    /// The index of the cluster.
     pub cluster: usize,
-    /// The group.
+    /// The number of the group within its cluster.
     pub group: u64,
 }
 
@@ -20,172 +20,174 @@ impl fmt::Display for Scope {
     }
 }
 
-/// A promise that was not kept, and where.
+/// A violation of a guarantee, with the details that locate it.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum Broken {
-    /// Consensus.
+    /// An invariant of Raft was violated.
     #[error("consensus: {scope}: {violation}")]
     Raft {
-        /// Where.
+        /// The group in which the violation occurred.
         scope: Scope,
-        /// What.
+        /// The invariant that was violated.
         violation: Violation,
     },
-    /// An index went back within one life of a process.
+    /// A replica's term or one of its indexes decreased, or its vote changed within a term, while
+    /// its process was running.
     #[error("no regress: {scope}: node {node} went back in its {what} from {before} to {after}")]
     Regress {
-        /// Where.
+        /// The group in which the violation occurred.
         scope: Scope,
-        /// Which node.
+        /// The number of the node.
         node: usize,
-        /// Which number.
+        /// The name of the value.
         what: &'static str,
-        /// Before.
+        /// The earlier value.
         before: u64,
-        /// After.
+        /// The later value.
         after: u64,
     },
     /// A restarted replica lacks something that it knew to be durable.
     #[error("durable: {scope}: node {node} lost its {what}: {before}, after its start {after}")]
     Forgot {
-        /// Where.
+        /// The group in which the violation occurred.
         scope: Scope,
-        /// Which node.
+        /// The number of the node.
         node: usize,
-        /// What.
+        /// The name of the value that was lost.
         what: &'static str,
-        /// Before.
+        /// The value before the restart.
         before: u64,
-        /// After.
+        /// The value after the restart.
         after: u64,
     },
-    /// A leader committed an entry of an earlier term by counting.
+    /// A leader committed an entry of an earlier term by counting replicas.
     #[error("own terms only: {scope}: node {node} committed {index}, of an earlier term")]
     CountedOldTerm {
-        /// Where.
+        /// The group in which the violation occurred.
         scope: Scope,
         /// The leader.
         node: usize,
-        /// The entry.
+        /// The index of the entry.
         index: u64,
     },
-    /// The books differ from what a second, independent reckoning gives.
+    /// The ledger differs from the reference model.
     #[error("the books are right: {scope}: at {index} {what}")]
     WrongBooks {
-        /// Where.
+        /// The group in which the violation occurred.
         scope: Scope,
-        /// The entry.
+        /// The index of the entry.
         index: u64,
-        /// What differs.
+        /// A description of the difference.
         what: String,
     },
     /// Two replicas applied different commands at one index.
     #[error("one history: {scope}: node {node} applied another command at {index}")]
     OtherCommand {
-        /// Where.
+        /// The group in which the violation occurred.
         scope: Scope,
-        /// The later one of the two.
+        /// The node that applied the entry later.
         node: usize,
-        /// The index.
+        /// The index of the entry.
         index: u64,
     },
-    /// Two replicas differ after one index.
+    /// Two replicas have different state hashes after the same entry.
     #[error("one state: {scope}: node {node} has another digest after {index}")]
     OtherDigest {
-        /// Where.
+        /// The group in which the violation occurred.
         scope: Scope,
-        /// The later one of the two.
+        /// The node that applied the entry later.
         node: usize,
-        /// The index.
+        /// The index of the entry.
         index: u64,
     },
     /// Two replicas answer one command differently.
     #[error("one answer: {scope}: node {node} answers otherwise at {index}")]
     OtherReply {
-        /// Where.
+        /// The group in which the violation occurred.
         scope: Scope,
-        /// The later one of the two.
+        /// The node that applied the entry later.
         node: usize,
-        /// The index.
+        /// The index of the entry.
         index: u64,
     },
-    /// An entry was applied twice or late.
+    /// An entry was applied twice or out of order.
     #[error("applied once, in order: {scope}: node {node} applied {index} after {last}")]
     AppliedOutOfOrder {
-        /// Where.
+        /// The group in which the violation occurred.
         scope: Scope,
-        /// Which node.
+        /// The number of the node.
         node: usize,
-        /// Applied before.
+        /// The index that was applied before.
         last: u64,
-        /// Applied then.
+        /// The index that was applied after it.
         index: u64,
     },
-    /// An acknowledged write is not in the history, or not as it was acknowledged.
+    /// An acknowledged write is missing from the log, or differs from what was acknowledged.
     #[error(
         "nothing acknowledged is lost: {scope}: request {request}, acknowledged at {index}: {how}"
     )]
     Acknowledged {
-        /// Where.
+        /// The group in which the violation occurred.
         scope: Scope,
-        /// Which request.
+        /// The number of the request.
         request: u64,
-        /// At which index.
+        /// The log index at which the request took effect.
         index: u64,
-        /// What is wrong.
+        /// A description of the problem.
         how: &'static str,
     },
-    /// A request that was refused for good is in the log.
+    /// A request that was definitely refused is in the log.
     #[error(
         "nothing refused happens: {scope}: request {request} was refused and stands at {index}"
     )]
     Refused {
-        /// Where.
+        /// The group in which the violation occurred.
         scope: Scope,
-        /// Which request.
+        /// The number of the request.
         request: u64,
-        /// At which index.
+        /// The log index at which the request took effect.
         index: u64,
     },
-    /// A read answered something that the state never was.
+    /// A read returned something other than the state at its index.
     #[error("reads tell the truth: {scope}: request {request} at {index}")]
     ReadWrong {
-        /// Where.
+        /// The group in which the violation occurred.
         scope: Scope,
-        /// Which request.
+        /// The number of the request.
         request: u64,
-        /// At which index.
+        /// The log index at which the request took effect.
         index: u64,
     },
-    /// An operation took effect outside its time.
+    /// An operation was ordered before one that had been acknowledged before it began.
     #[error(
         "linearizable: {scope}: request {request} took effect at {index}, but {known} was acknowledged before it began"
     )]
     NotLinear {
-        /// Where.
+        /// The group in which the violation occurred.
         scope: Scope,
-        /// Which request.
+        /// The number of the request.
         request: u64,
-        /// At which index.
+        /// The log index at which the request took effect.
         index: u64,
-        /// What was known before.
+        /// The highest index that was acknowledged before the request began.
         known: u64,
     },
-    /// A chain over several groups happened in some of them only.
+    /// A cross-group transaction took effect in only some of its groups.
     #[error(
         "a chain is whole or absent: {scope} and others: {there} of {length} transfers of chain {chain:x} happened"
     )]
     HalfAChain {
-        /// One of its groups.
+        /// One of the transaction's groups.
         scope: Scope,
-        /// Its number.
+        /// The number of the transaction.
         chain: u128,
-        /// Transfers that happened.
+        /// The number of its transfers that exist.
         there: u64,
-        /// Transfers of the chain.
+        /// The total number of its transfers.
         length: u64,
     },
-    /// Paging by time would skip a change.
+    /// Two groups of a cluster assigned the same timestamp, so that paging by time would skip a
+    /// change.
     #[error("timestamps are unique in a cluster: {scope} and another group assigned {timestamp}")]
     TimestampTwice {
         /// One of the groups.
@@ -193,122 +195,124 @@ pub enum Broken {
         /// The timestamp.
         timestamp: u64,
     },
-    /// Money was made or lost.
+    /// Money was created or lost, or stayed reserved at the end.
     #[error("money is conserved: {scope}: debits and credits differ at node {node}")]
     NotConserved {
-        /// Where.
+        /// The group in which the violation occurred.
         scope: Scope,
-        /// Which node.
+        /// The number of the node.
         node: usize,
     },
-    /// The agreed history, done again from the beginning, leads elsewhere.
+    /// Replaying the committed log from the beginning gives a different state or reply.
     #[error("the state follows from the history: {scope}: another digest after {index}")]
     NotReproduced {
-        /// Where.
+        /// The group in which the violation occurred.
         scope: Scope,
-        /// First index.
+        /// The first index with a difference.
         index: u64,
     },
-    /// A replica does not hold what the others hold when everything is healed and still.
+    /// A replica has not converged with the others, although all faults have ended and the clients
+    /// have stopped.
     #[error("replicas become equal: {scope}: node {node} is at {applied} of {expected}")]
     NotEqual {
-        /// Where.
+        /// The group in which the violation occurred.
         scope: Scope,
-        /// Which node.
+        /// The number of the node.
         node: usize,
-        /// Where it stands.
+        /// The replica's applied index.
         applied: u64,
-        /// Where the others stand.
+        /// The applied index of the group's first replica.
         expected: u64,
     },
-    /// A newcomer counts in quorums, and cannot help to form them.
+    /// A joining node became a voter before it had the log, so it counts in quorums but cannot help
+    /// to form them.
     #[error("it goes on: {scope}: node {id} was given a vote before it had the log")]
     VotesEarly {
-        /// Where.
+        /// The group in which the violation occurred.
         scope: Scope,
-        /// Its id in the cluster.
+        /// The joining node's id in the cluster.
         id: u32,
     },
-    /// A change of members that was begun is not brought to its end though all is well.
+    /// A membership change did not complete, although all faults have ended.
     #[error(
         "it goes on: {scope}: its members are not those that were asked for after {waited_ms} ms"
     )]
     NotMoved {
-        /// Where.
+        /// The group in which the violation occurred.
         scope: Scope,
-        /// How long it was waited, in milliseconds.
+        /// The time since the faults ended, in milliseconds.
         waited_ms: u64,
     },
-    /// No progress though all is well.
+    /// A group accepts no write, although all faults have ended.
     #[error(
         "it goes on: {scope}: no write was accepted within {waited_ms} ms after the last fault was healed"
     )]
     NotLive {
-        /// Where.
+        /// The group in which the violation occurred.
         scope: Scope,
-        /// How long, in milliseconds.
+        /// The time since the faults ended, in milliseconds.
         waited_ms: u64,
     },
-    /// A request is not answered though all is well.
+    /// A request is not answered, although all faults have ended.
     #[error(
         "it answers: {scope}: request {request} has no answer {waited_ms} ms after the last fault was healed"
     )]
     Unanswered {
-        /// Where.
+        /// The group in which the violation occurred.
         scope: Scope,
-        /// Which.
+        /// The number of the request.
         request: u64,
-        /// How long, in milliseconds.
+        /// The time that was waited, in milliseconds.
         waited_ms: u64,
     },
-    /// A log cannot be opened after a legal fault.
+    /// A log cannot be opened after a fault that the node must survive.
     #[error("it starts again: node {node}, core {core}: {error}")]
     CannotOpen {
-        /// Which node.
+        /// The number of the node.
         node: usize,
-        /// Which core.
+        /// The number of the core.
         core: u16,
-        /// Why.
+        /// The error message.
         error: String,
     },
     /// A process stopped itself without a fault of its disk.
     #[error("it stops only for its disk: node {node}, core {core}")]
     Stopped {
-        /// Which node.
+        /// The number of the node.
         node: usize,
-        /// Which core.
+        /// The number of the core.
         core: u16,
     },
     /// A process did not stop when its log had failed.
     #[error("it stops when its disk fails: node {node}, core {core} goes on")]
     WentOn {
-        /// Which node.
+        /// The number of the node.
         node: usize,
-        /// Which core.
+        /// The number of the core.
         core: u16,
     },
     /// An election was won without the durable votes of a quorum.
     #[error("votes are durable: {scope}: node {node} leads term {term} by votes that nobody keeps")]
     VotesNotKept {
-        /// Where.
+        /// The group in which the violation occurred.
         scope: Scope,
         /// The leader.
         node: usize,
-        /// Its term.
+        /// The leader's term.
         term: u64,
     },
     /// A queue grew beyond its bound.
     #[error("queues are bounded: node {node}, core {core}: {what} {size} > {most}")]
     Unbounded {
-        /// Which node.
+        /// The number of the node.
         node: usize,
-        /// Which core.
+        /// The number of the core.
         core: u16,
-        /// What.
+        /// The name of the queue.
         what: &'static str,
-        /// How much there is.
+        /// The length of the queue.
         size: u64,
-        /// How much there may be.
+        /// The maximum length.
         most: u64,
     },
     /// A message could not be read by its receiver though no bit was flipped.
@@ -316,19 +320,19 @@ pub enum Broken {
         "peers understand each other: node {node}, core {core} got {count} frames it could not read"
     )]
     Malformed {
-        /// Which node.
+        /// The number of the node.
         node: usize,
-        /// Which core.
+        /// The number of the core.
         core: u16,
-        /// How many.
+        /// The number of unreadable frames.
         count: u64,
     },
     /// An entry that was applied is in no log, no sealed segment and not in the object store.
     #[error("the past is within reach: {scope}: entry {index} is nowhere")]
     OutOfReach {
-        /// Where.
+        /// The group in which the violation occurred.
         scope: Scope,
-        /// The entry.
+        /// The index of the entry.
         index: u64,
     },
     /// A log reports damage although its disk was not damaged.
@@ -336,171 +340,171 @@ pub enum Broken {
         "no false alarms: node {node}, core {core} found its log damaged, and its disk is sound"
     )]
     FalseAlarm {
-        /// Which node.
+        /// The number of the node.
         node: usize,
-        /// Which core.
+        /// The number of the core.
         core: u16,
     },
-    /// Timestamps do not rise.
+    /// A timestamp is not above all earlier ones.
     #[error(
         "time rises: {scope}: the timestamp {after} of entry {index} is not above {before}, in ledger {ledger}"
     )]
     TimeStoodStill {
-        /// Where.
+        /// The group in which the violation occurred.
         scope: Scope,
-        /// Which entry.
+        /// The index of the entry.
         index: u64,
-        /// The ledger; 0 is all of the group's together.
+        /// The ledger, or 0 for all ledgers of the group together.
         ledger: u32,
-        /// The highest before.
+        /// The highest earlier timestamp.
         before: u64,
-        /// What was given.
+        /// The timestamp that was assigned.
         after: u64,
     },
-    /// An entry has another time than most clocks of the cluster showed.
+    /// The time in an entry disagrees with the majority of the cluster's clocks.
     #[error(
         "time is the majority's: {scope}: entry {index} has the time {time}, most clocks showed {right}"
     )]
     WrongTime {
-        /// Where.
+        /// The group in which the violation occurred.
         scope: Scope,
-        /// Which entry.
+        /// The index of the entry.
         index: u64,
-        /// What it says.
+        /// The time in the entry.
         time: u64,
-        /// What they showed when it was applied.
+        /// The time of the majority's clocks when the entry was applied.
         right: u64,
     },
-    /// A group's memory of old entries is larger than it may be.
+    /// A replica keeps more applied and durable entries in memory than its window allows.
     #[error(
         "memory is bounded: {scope}: node {node} keeps {bytes} bytes of entries that nobody waits for, at most {most}"
     )]
     Hoards {
-        /// Where.
+        /// The group in which the violation occurred.
         scope: Scope,
         /// The node of the replica.
         node: usize,
-        /// Bytes.
+        /// The memory in use, in bytes.
         bytes: u64,
-        /// At most.
+        /// The limit in bytes.
         most: u64,
     },
-    /// A replica changed in a turn that is not known to have touched it.
+    /// A replica changed although its shard did not report it as touched.
     #[error(
         "every change is noticed: {scope}: node {node} changed its replica's {what} and did not say so"
     )]
     Unnoticed {
-        /// Where.
+        /// The group in which the violation occurred.
         scope: Scope,
         /// The node of the replica.
         node: usize,
-        /// What of it.
+        /// The name of the value that changed.
         what: &'static str,
     },
-    /// A state uses more memory than its commands explain.
+    /// A state machine uses more memory than its committed commands justify.
     #[error(
         "memory follows what was agreed: {scope}: node {node}: the state holds {bytes} bytes, its budget is {most}"
     )]
     StateOverBudget {
-        /// Where.
+        /// The group in which the violation occurred.
         scope: Scope,
         /// The node of the state.
         node: usize,
-        /// Bytes.
+        /// The memory in use, in bytes.
         bytes: u64,
-        /// At most.
+        /// The limit in bytes.
         most: u64,
     },
-    /// A process holds more in memory than it may.
+    /// A process exceeds its memory budget.
     #[error(
         "memory is bounded: the process of node {node} holds {bytes} bytes, its budget is {most}"
     )]
     OverBudget {
         /// The node of the process.
         node: usize,
-        /// Bytes.
+        /// The memory in use, in bytes.
         bytes: u64,
-        /// At most.
+        /// The limit in bytes.
         most: u64,
     },
-    /// Two nodes sealed the same entries in other bytes.
+    /// Two nodes sealed the same range of entries into different bytes.
     #[error(
         "sealed files are the same everywhere: {scope}: nodes {node} and {other}: {first}..={last}"
     )]
     SealedApart {
-        /// Where.
+        /// The group in which the violation occurred.
         scope: Scope,
         /// One node.
         node: usize,
-        /// The one that sealed them before.
+        /// The node that sealed the range first.
         other: usize,
-        /// First entry.
+        /// The first index of the range.
         first: u64,
-        /// Last entry.
+        /// The last index of the range.
         last: u64,
     },
-    /// A sealed segment is not what it was.
+    /// The bytes of a sealed segment have changed.
     #[error(
         "sealed is sealed: {scope}: node {node}: the file that begins with {first} has other bytes"
     )]
     SealedChanged {
-        /// Where.
+        /// The group in which the violation occurred.
         scope: Scope,
         /// The node of the file.
         node: usize,
-        /// Its first entry.
+        /// The first index in the file.
         first: u64,
     },
-    /// A sealed entry is not the one that was agreed on.
+    /// A sealed entry differs from the committed one.
     #[error("sealed is what was agreed: {scope}: node {node}: entry {index} is another")]
     SealedOtherwise {
-        /// Where.
+        /// The group in which the violation occurred.
         scope: Scope,
-        /// The node that sealed it; none for the object store.
+        /// The node that sealed the entry, or `usize::MAX` for the object store.
         node: usize,
-        /// The entry.
+        /// The index of the entry.
         index: u64,
     },
     /// The log says that an entry is in the object store, but it is not.
     #[error("stored is stored: {scope}: node {node} says so of {index}, which no manifest names")]
     NotStored {
-        /// Where.
+        /// The group in which the violation occurred.
         scope: Scope,
         /// The node.
         node: usize,
-        /// The entry.
+        /// The index of the entry.
         index: u64,
     },
-    /// What a manifest names cannot be read back.
+    /// A manifest, or a file that it names, cannot be read back from the object store.
     #[error("stored is stored: cluster {cluster}: {why}")]
     StoreUnreadable {
         /// The cluster of the store.
         cluster: usize,
-        /// Why not.
+        /// The error message.
         why: String,
     },
     /// A node returned other entries of a group's history than the committed ones.
     #[error("the past is told as it was: {scope}: request {request}: {how}")]
     ToldWrong {
-        /// Where.
+        /// The group in which the violation occurred.
         scope: Scope,
-        /// Which request.
+        /// The number of the request.
         request: u64,
-        /// What is wrong.
+        /// A description of the problem.
         how: &'static str,
     },
-    /// Two different texts are encrypted with one key and one nonce.
+    /// Two different objects are encrypted with the same key and nonce.
     #[error("a nonce serves once: cluster {cluster}: {why}")]
     NonceTwice {
         /// The cluster of the store.
         cluster: usize,
-        /// Which object.
+        /// A description of one of the objects.
         why: String,
     },
-    /// An assertion of the code under test failed, or that of a judge without a variant of its own.
+    /// An assertion in the production code failed, or a check that has no variant of its own.
     #[error("no assertion fails: {0}")]
     Panicked(String),
-    /// One seed, two different runs.
+    /// Two runs of the same seed gave these different trace hashes.
     #[error("one seed, one run: hashes {0:016x} and {1:016x}")]
     NotDeterministic(u64, u64),
     /// The network's delays differ from its map.
@@ -508,19 +512,19 @@ pub enum Broken {
         "the map holds: from {from} to {to} a round trip is {injected_us} us, observed {observed_us} us"
     )]
     OffTheMap {
-        /// From.
+        /// The name of the first site.
         from: String,
-        /// To.
+        /// The name of the second site.
         to: String,
-        /// By the map.
+        /// The round-trip time according to the map, in microseconds.
         injected_us: u64,
-        /// As observed.
+        /// The observed round-trip time, in microseconds.
         observed_us: u64,
     },
 }
 
 impl Broken {
-    /// The group that it is about, when it is about one.
+    /// Returns the group that the violation concerns, if it names one.
     #[must_use]
     pub fn scope(&self) -> Option<Scope> {
         match self {

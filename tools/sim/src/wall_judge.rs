@@ -1,10 +1,14 @@
-//! Checks the time that leaders write into entries: it must be that of most clocks in the cluster, even if the leader's
-//! own is wrong.
+//! Checks that the time in log entries follows the majority of the cluster's clocks, even if the
+//! leader's clock is wrong.
 //!
-//! - Checked after the faults, when all nodes can reach each other; clocks stay as wrong as the faults left them.
-//! - If only clocks go wrong, checked all the time until half of them were wrong.
-//! - Where no majority of clocks agrees nothing is asked, nor of a cluster that was given a time to come before.
-//! - Where nodes come and go, the members that agree must outnumber all nodes that do not, and the last change be over.
+//! - The check covers the period after the faults, when all nodes can reach each other. Clocks stay
+//!   as wrong as the faults left them.
+//! - If clock steps are the only fault, it also covers the period until half of the clocks have
+//!   been stepped.
+//! - Nothing is required if no majority of clocks agrees, or if the cluster has already committed a
+//!   time in the future.
+//! - If nodes are added and removed, the members that agree must outnumber all nodes that do not,
+//!   and the last membership change must be complete.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -16,20 +20,22 @@ use crate::verdict::{Broken, Scope};
 use crate::world::World;
 
 const SECOND: u64 = 1_000_000_000;
-/// Clocks that agree differ by less.
+/// The maximum difference between clocks that count as agreeing.
 const ALIKE_NS: u64 = 100_000_000;
-/// How far an entry may be ahead of the majority's clocks: their tolerance, and the time that requests need.
+/// How far an entry may be ahead of the majority's clocks: their tolerance, and the time that
+/// requests need.
 const AHEAD_NS: u64 = SECOND;
-/// When every node of a new cluster has asked the others.
+/// The time after which every node of a new cluster has compared its clock with the others.
 const BEGUN_NS: u64 = 3 * SECOND;
-/// So far behind: requests may have waited.
+/// How far an entry may be behind the majority's clocks, because its request may have waited.
 const BEHIND_NS: u64 = 30 * SECOND;
 
-/// Checks the entries that were applied after `from`, when all faults had ended, by the world's clock; if nothing but clocks went
-/// wrong, also those up to the moment when half of the clocks had been wrong.
+/// Checks the entries that were applied after the simulated time `from`, when all faults had ended.
+/// If clock steps were the only fault, it also checks the entries up to the moment when half of the
+/// clocks had been stepped.
 ///
 /// # Errors
-/// The first entry with another time than most clocks showed.
+/// Returns the first entry whose time disagrees with the majority of the clocks.
 pub(crate) fn judge(world: &World, from: u64) -> Result<(), Broken> {
     let mut faults = world.plan.asked.faults.iter();
     let only_clocks = faults.all(|kind| *kind == Kind::ClockStep);
@@ -74,7 +80,8 @@ pub(crate) fn judge(world: &World, from: u64) -> Result<(), Broken> {
     })
 }
 
-/// Checks entries by clocks that are ahead of the world's by so much. `written` has the cluster's latest time at each moment.
+/// Checks the entries applied `during` a period against clocks that are `ahead_ns` ahead of the
+/// true time. `written` lists the highest time in any entry of the cluster at each moment.
 fn entries(
     scope: Scope,
     group: &BTreeMap<u64, Applied>,
@@ -88,10 +95,11 @@ fn entries(
         let is_wrong = applied.time > right + AHEAD_NS || applied.time + BEHIND_NS < right;
         let before = written.partition_point(|(seen_at, _)| *seen_at < applied.seen_at);
         let elsewhere = written[..before].last().map_or(0, |(_, time)| *time);
-        // Groups follow one that is ahead, and go no further than it has come since.
+        // A group may follow another group whose time is ahead, but may not exceed that time by
+        // more than the duration of the run so far.
         let is_followed = elsewhere > right && applied.time <= elsewhere + applied.seen_at;
         let is_wrong = is_wrong && !(is_followed && applied.time > right);
-        // What the group made itself has no time.
+        // Entries that the group generates itself have the time 0.
         if is_wrong && during.contains(&applied.seen_at) && applied.time > 0 && newest <= right {
             return Err(Broken::WrongTime {
                 scope,

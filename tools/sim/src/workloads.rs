@@ -6,19 +6,19 @@ use crate::history::{Done, Request};
 use crate::machine::{Model, Workload};
 use crate::object_workload::ObjectWorkload;
 
-/// One per client.
+/// The request generator of one client.
 #[derive(Debug)]
 pub enum RequestSource {
-    /// Of the bank.
+    /// The generator of the `bank` workload.
     BankWorkload(Box<BankWorkload>),
-    /// Of payments over several groups.
+    /// The generator of the `chains` workload.
     ChainsWorkload(Box<ChainsWorkload>),
-    /// Of the set of objects.
+    /// The generator of the `register`, `append` and `set` workloads.
     ObjectWorkload(Box<ObjectWorkload>),
 }
 
 impl RequestSource {
-    /// For a client of a cluster.
+    /// Creates the generator for one client of a cluster.
     #[must_use]
     pub fn new(model: Model, client: usize, cluster: usize, groups: u64, seed: u64) -> Self {
         match model.workload {
@@ -40,7 +40,7 @@ impl RequestSource {
         }
     }
 
-    /// The next request.
+    /// Returns the next request.
     pub fn next_request(&mut self) -> Request {
         match self {
             Self::BankWorkload(workload) => workload.next_request(),
@@ -49,7 +49,7 @@ impl RequestSource {
         }
     }
 
-    /// The next request, to this group.
+    /// Returns the next request, for the given group if the workload allows it.
     pub fn next_for(&mut self, group: u64) -> Request {
         match self {
             Self::BankWorkload(workload) => workload.next_for(group),
@@ -59,7 +59,7 @@ impl RequestSource {
         }
     }
 
-    /// A write to this group that is sure to be one.
+    /// Returns a write to the given group that is retried until it is answered.
     pub fn write_to(&mut self, group: u64) -> Request {
         match self {
             Self::BankWorkload(workload) => workload.write_to(group),

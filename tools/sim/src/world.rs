@@ -1,8 +1,8 @@
-//! The world: nodes, network, disks, clocks and clients under one virtual clock, moved on event by event.
+//! The world, a discrete-event simulation of nodes, network, disks, clocks and clients.
 //!
-//! - The order of events at one instant is drawn from the seed.
-//! - A core that is in a turn takes what arrives meanwhile in the next one.
-//! - After every turn the judges look; the first promise that is not kept ends the run.
+//! - The seed determines the order of events that are due at the same instant.
+//! - Anything that arrives during a core's turn is handled in its next turn.
+//! - The checkers run after every turn, and the first violation ends the run.
 
 use std::cmp::Reverse;
 use std::collections::binary_heap::PeekMut;
@@ -39,28 +39,28 @@ use crate::verdict::{Broken, Scope};
 use crate::workloads::RequestSource;
 
 const MILLISECOND: u64 = 1_000_000;
-/// Between two comparisons of all logs, at least.
+/// The minimum interval between two comparisons of all logs.
 const LOGS_NS: u64 = 400 * MILLISECOND;
 
-/// Interval at which operators readmit nodes.
+/// The interval at which the operator follows up on membership changes.
 const OPERATOR_NS: u64 = 250 * MILLISECOND;
 
-/// Something that is due. Small, since the queue moves it about.
+/// An event in the queue. It is small, because the heap moves it often.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Due {
     /// Something arrived at a core.
     Turn(u32, u16),
     /// A core's alarm: its timer may be due.
     Timer(u32, u16),
-    /// Something arrived at a client, or its time has come.
+    /// Something arrived at a client, or its timer is due.
     Client(u32),
     /// The next fault.
     Fault,
-    /// The end of a fault: its number.
+    /// The scheduled action with this number ends or continues a fault.
     Undo(u32),
     /// All logs are compared.
     Logs,
-    /// An operator checks for replicas to readmit.
+    /// The operator follows up on membership changes.
     Operator,
     /// A party of the production stack acts.
     Stack(Actor),
@@ -70,13 +70,13 @@ enum Due {
 
 /// A run in progress.
 pub struct World {
-    /// What was drawn.
+    /// The parameters of the run.
     pub plan: Plan,
-    /// What happened.
+    /// The trace of all events.
     pub trace: Trace,
-    /// What was agreed on.
+    /// The log of all applied entries.
     pub chronicle: Chronicle,
-    /// What clients saw.
+    /// The clients' requests and their outcomes.
     pub history: History,
     /// The network.
     pub network: Network,
@@ -84,27 +84,29 @@ pub struct World {
     pub nodes: Vec<Node>,
     /// The clients of all clusters.
     pub clients: Vec<Client>,
-    /// The judges.
+    /// The checks of Raft's invariants.
     pub judges: Judges,
     /// The checks of truncated entries.
     pub sealed_judges: SealedJudges,
-    /// Faults that were injected, by kind.
+    /// The number of injected faults, by kind.
     pub faults: BTreeMap<&'static str, u64>,
-    /// Turns that were taken.
+    /// The number of turns of all cores.
     pub turns: u64,
-    /// The fullest process: how full, in permille of its budget, its bytes, and its budget.
+    /// For the process that came closest to its memory budget: its use in permille, its use in
+    /// bytes, and its budget.
     pub memory_max: (u64, u64, u64),
-    /// What rare things were reached with which faults.
+    /// The coverage points that were reached, and under which faults.
     pub coverage: Coverage,
     pub(crate) chance: Chance,
-    /// Of the fault that strikes.
+    /// The random stream of the fault that is being injected.
     pub(crate) dice: Chance,
-    /// Faults that were drawn, whether or not they struck.
+    /// The number of faults that were drawn, whether or not they were injected.
     pub struck: u64,
     clients_counted: [u64; 3],
-    /// Joined segments, as last counted.
+    /// The number of merged segments at the last coverage check.
     joined: u64,
-    /// Snapshots of another program, as last counted.
+    /// The numbers of snapshots of the other version that were read and refused, at the last
+    /// coverage check.
     met: [u64; 2],
     pub(crate) now: u64,
     pub(crate) cuts: BTreeMap<(Machine, Machine), u32>,
@@ -112,15 +114,16 @@ pub struct World {
     pub(crate) is_calm: bool,
     /// Nodes that may lack what was on their disks.
     pub(crate) suspects: BTreeSet<usize>,
-    /// Of these, nodes whose logs keep the damage.
+    /// The suspect nodes whose logs keep the damage permanently.
     pub(crate) scarred: BTreeSet<usize>,
-    /// Clusters in which every node lacks something else.
+    /// The clusters that are exempt from further damage, because any good copy in them may be the
+    /// last.
     pub(crate) scattered: BTreeSet<usize>,
     /// Nodes whose knowledge of their losses may be only in their marks.
     pub(crate) remembering: BTreeSet<usize>,
-    /// What was corrupted while its node ran.
+    /// The bits that were flipped on the disks of running nodes.
     pub(crate) rotting: Vec<Rotting>,
-    /// What disks held when it was put aside, by number.
+    /// The copies of disks that wait for a rollback, by the number of the fault.
     pub(crate) aside: BTreeMap<u64, (Vec<Disk>, Vec<Rotting>)>,
     /// Recently requested configurations.
     pub(crate) granted: BTreeMap<Scope, VecDeque<Membership>>,
@@ -130,7 +133,7 @@ pub struct World {
     pub(crate) stack: Option<Box<Stack>>,
     pub(crate) actions: Actions,
     undone: u32,
-    /// By instant, then lot, then the order in which they came.
+    /// The pending events, ordered by time, then by a random tie-breaker, then by insertion.
     queue: BinaryHeap<Reverse<(u64, u64, Due)>>,
     order: Chance,
     sequence: u32,
@@ -142,10 +145,10 @@ pub struct World {
 }
 
 impl World {
-    /// The world as it is before anything has happened, all processes just started.
+    /// Builds the world of a plan and starts its nodes.
     ///
     /// # Errors
-    /// If a process cannot be started.
+    /// Fails if a process cannot be started.
     pub fn new(plan: Plan) -> Result<Self, Broken> {
         let topology = &plan.asked.topology;
         let clients = topology.clusters.len() * plan.clients;
@@ -211,16 +214,16 @@ impl World {
         Ok(world)
     }
 
-    /// Virtual nanoseconds since the beginning.
+    /// Returns the simulated time in nanoseconds since the start of the run.
     #[must_use]
     pub fn now(&self) -> u64 {
         self.now
     }
 
-    /// Runs until this instant.
+    /// Processes all events up to the simulated time `end`.
     ///
     /// # Errors
-    /// The first promise that was not kept.
+    /// Returns the first violation.
     pub fn run_until(&mut self, end: u64) -> Result<(), Broken> {
         while let Some((at, due)) = self.next_until(end) {
             self.now = at;
@@ -410,7 +413,7 @@ impl World {
         }
     }
 
-    /// A client is looked at again at this instant; earlier alarms stay.
+    /// Schedules a turn of a client. Turns that were scheduled before stay in the queue.
     pub(crate) fn alarm(&mut self, client: usize, at: u64) {
         if at == u64::MAX || self.timers[client] == at {
             return;
@@ -419,17 +422,18 @@ impl World {
         self.due(at, Due::Client(client as u32));
     }
 
-    /// A party of the production stack acts at this instant.
+    /// Schedules a turn of an actor of the production stack.
     pub(crate) fn act_at(&mut self, at: u64, actor: Actor) {
         self.due(at, Due::Stack(actor));
     }
 
-    /// Returns the place in the network of a node's gateway and services, behind those of the clients.
+    /// Returns the network endpoint of a node's gateway and services. These endpoints follow those
+    /// of the clients.
     pub(crate) fn services_place(&self, node: usize) -> usize {
         self.nodes.len() * usize::from(self.plan.cores) + self.clients.len() + node
     }
 
-    /// Runs turns for the network's wake-ups.
+    /// Schedules turns for the network's wake-ups.
     fn wake(&mut self) {
         let mut wakes = std::mem::take(&mut self.wakes);
         self.network.take_wakes(&mut wakes);
@@ -512,7 +516,7 @@ impl World {
         Ok(())
     }
 
-    /// The core's timer will be looked at when it rings: nothing to do if an alarm before is in the queue already.
+    /// Schedules an event for the core's timer, unless an earlier one is already in the queue.
     fn set_alarm(&mut self, number: usize, core: u16) {
         let running = &mut self.nodes[number].cores[usize::from(core)];
         let at = running.timer;
@@ -564,7 +568,7 @@ impl World {
         Ok(())
     }
 
-    /// The logs of a node with undamaged disks report no damage.
+    /// Checks that the logs of a node with undamaged disks report no damage.
     fn no_alarm(&self, number: usize) -> Result<(), Broken> {
         for (core, running) in (0_u16..).zip(&self.nodes[number].cores) {
             if running.shard.damage_found() > 0 {
@@ -574,7 +578,7 @@ impl World {
         Ok(())
     }
 
-    /// A process ends, and is started again after a while.
+    /// Ends a node's process, and schedules its restart after a random time.
     pub(crate) fn end(&mut self, number: usize, ending: Ending, why: &'static str) {
         if !self.nodes[number].is_up() {
             return;
@@ -591,14 +595,14 @@ impl World {
         self.later(down, Undo::Restart(number));
     }
 
-    /// Something is put right after a while.
+    /// Schedules an action that ends or continues a fault.
     pub(crate) fn later(&mut self, after_ns: u64, undo: Undo) {
         self.undone += 1;
         self.undos.insert(self.undone, undo);
         self.due(self.now + after_ns, Due::Undo(self.undone));
     }
 
-    /// A node's cores look at their I/O interfaces now.
+    /// Schedules an immediate turn for each core of a node.
     pub(crate) fn nudge(&mut self, number: usize) {
         for core in 0..self.plan.cores {
             self.due(self.now, Due::Turn(number as u32, core));
@@ -609,7 +613,7 @@ impl World {
         if self.is_calm || self.plan.swarm.kinds.is_empty() {
             return Ok(());
         }
-        // Each fault has dice of its own: one that is left out changes no other.
+        // Each fault has its own random stream, so that leaving one out changes no other.
         let number = self.struck;
         self.struck += 1;
         self.dice = Chance::named(self.plan.seed.wrapping_add(number << 32), "faults");
@@ -628,9 +632,10 @@ impl World {
         Ok(())
     }
 
-    // ---- Judging.
+    // ---- Checks.
 
-    /// Compares all logs of all groups.
+    /// Compares all logs of all groups, runs the other periodic checks, and schedules the next
+    /// round.
     pub(crate) fn logs(&mut self) -> Result<(), Broken> {
         let mut entries = 0;
         for cluster in 0..self.plan.asked.topology.clusters.len() {
@@ -643,19 +648,20 @@ impl World {
         self.budgets()?;
         self.within_reach()?;
         self.cover();
-        // Long logs are compared less often, so that the judges' share of the work stays bounded.
+        // Long logs are compared less often, so that the checks take a bounded share of the time.
         let pause = LOGS_NS.max(entries * 200_000);
         self.due(self.now + pause, Due::Logs);
         Ok(())
     }
 
-    /// Replicas that were not reported as touched have not changed.
+    /// Checks that replicas which were not reported as touched have not changed.
     fn rest(&mut self) -> Result<(), Broken> {
         for node in &mut self.nodes {
             for core in 0..node.cores.len() {
                 let judged = node.judged(core as u16);
                 let shard = &mut node.cores[core].shard;
-                // What was touched since its last turn, by an operator, is judged now.
+                // An operator's command may have touched replicas since the core's last turn, so
+                // those are checked first.
                 self.touched.clear();
                 shard.take_touched(&mut self.touched);
                 self.touched.sort_unstable();
@@ -669,7 +675,7 @@ impl World {
         Ok(())
     }
 
-    /// Truncated entries are available in every cluster whose nodes all run.
+    /// Checks that truncated entries are available in every cluster whose nodes all run.
     fn within_reach(&self) -> Result<(), Broken> {
         if self.plan.history.is_none() {
             return Ok(());
@@ -688,10 +694,11 @@ impl World {
         nodes.filter(|node| node.cluster == cluster).collect()
     }
 
-    /// The history as it is at the end: unchanged, within reach, and read back from the object store.
+    /// Checks at the end of a run that the history is unchanged, complete, and readable from the
+    /// object store.
     ///
     /// # Errors
-    /// The first promise that was not kept.
+    /// Returns the first violation.
     pub fn judge_pasts(&mut self) -> Result<(), Broken> {
         self.within_reach()?;
         let mut sealed_judges = std::mem::take(&mut self.sealed_judges);
@@ -710,7 +717,7 @@ impl World {
         Ok(())
     }
 
-    /// The rare things that counters show.
+    /// Records the coverage points that changes in counters reveal.
     fn cover(&mut self) {
         let (coverage, now) = (&mut self.coverage, self.now);
         for core in self.nodes.iter_mut().flat_map(|node| &mut node.cores) {
@@ -755,7 +762,7 @@ impl World {
         sometimes!(coverage, is[2] > was[2] => Repeated, now);
     }
 
-    /// Compares all logs of a group; answers how many entries they hold.
+    /// Compares all logs of a group. Returns the sum of their last indexes.
     fn logs_of(&mut self, scope: Scope) -> Result<u64, Broken> {
         let members = self
             .nodes
@@ -768,13 +775,13 @@ impl World {
         Ok(rafts.iter().map(|raft| raft.last_index().0).sum())
     }
 
-    /// The last events of the cluster in which something happened, or of all.
+    /// Returns the last events of the given group's cluster, or of all clusters.
     pub(crate) fn story(&self, scope: Option<Scope>) -> Vec<Event> {
         self.trace.story(|event| {
             let cluster = match event.who {
                 Who::World => None,
                 Who::Node(node) | Who::Core(node, _) => Some(self.nodes[node].cluster),
-                // One that waits for another region belongs to that region's story.
+                // A client that waits for a remote region is listed with that region's events.
                 Who::Client(client) => match self.clients[client].waits_for() {
                     Some(request) => Some(request.scope.cluster),
                     None => Some(client / self.plan.clients),
@@ -784,7 +791,7 @@ impl World {
         })
     }
 
-    /// How the replicas of a group stand, a line for each.
+    /// Returns a description of each replica of a group.
     #[must_use]
     pub fn describe(&self, scope: Scope) -> Vec<String> {
         let members = self
@@ -833,7 +840,8 @@ impl World {
         members.map(line).collect()
     }
 
-    /// Queues are within their bounds, and peers understand each other.
+    /// Checks that queues and windows are within their limits, and that no peer has sent a
+    /// malformed frame.
     fn queues(&self) -> Result<(), Broken> {
         for node in &self.nodes {
             for (core, running) in (0_u16..).zip(&node.cores) {
@@ -851,7 +859,8 @@ impl World {
                 }
                 for replica in replicas {
                     let most = self.plan.window_bytes as u64;
-                    // What the window holds at all is known without a look at its entries.
+                    // The window's total size is cheap to get, and makes a scan of its entries
+                    // unnecessary if it is small.
                     let is_small = replica.window.bytes() as u64 <= most;
                     let bytes = if is_small { 0 } else { hoard(replica) };
                     if bytes > most {
@@ -881,8 +890,8 @@ impl World {
     }
 }
 
-/// Bytes of the entries in memory that are applied and durable, and are kept for followers that lag a little. An entry is
-/// a view of the client's bytes; other costs are counted elsewhere.
+/// Returns the payload bytes of the applied and durable entries that a replica keeps in memory for
+/// followers that lag a little. Other memory is counted elsewhere.
 fn hoard<M>(replica: &Replica<M>) -> u64 {
     let (window, settled) = (&replica.window, replica.applied.min(replica.durable));
     let indexes = window.first().0..=settled.0.min(window.last().0);
@@ -890,14 +899,14 @@ fn hoard<M>(replica: &Replica<M>) -> u64 {
     entries.map(|entry| entry.payload.len() as u64).sum()
 }
 
-/// The files beside a core's log.
+/// Creates the store for a core's snapshots, chapters and sealed segments.
 fn store(plan: &Plan, node: usize, core: u16) -> MemoryStore {
     let store = MemoryStore::new(plan.seed ^ (node as u64) << 20 ^ u64::from(core));
     store.set_latency_ns(plan.disk_ns.0, 4 * plan.disk_ns.1);
     store
 }
 
-/// A disk of a core, with latencies of its own.
+/// Creates the disk for a core's log, with its own random latencies.
 fn disk(plan: &Plan, chance: &mut Chance, node: usize, core: u16) -> MemoryDisk {
     let disk = MemoryDisk::new(
         plan.segment_bytes,
@@ -908,7 +917,7 @@ fn disk(plan: &Plan, chance: &mut Chance, node: usize, core: u16) -> MemoryDisk 
 }
 
 impl Node {
-    /// The node's replica of a group, while its process runs.
+    /// Returns the node's replica of a group, if its process is running.
     #[must_use]
     pub fn replica(
         &self,

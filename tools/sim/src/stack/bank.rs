@@ -1,4 +1,4 @@
-//! The bank that payers use: its regions and maps, its ledgers and accounts, and the payments drawn in it.
+//! The simulated bank: its regions, ledgers and accounts, and the generator of its payments.
 
 use std::fmt::Write;
 use std::sync::Arc;
@@ -14,21 +14,24 @@ use crate::stack::worlds::DECIDER_SITE;
 use crate::topology::Topology;
 use crate::verdict::Scope;
 
-/// The accounts of each ledger. The first lends without a limit, and the others may not be overdrawn.
+/// The number of accounts in each ledger. The first lends without a limit, and the others may not
+/// be overdrawn.
 const ACCOUNTS: u64 = 4;
-/// Other regions may debit the accounts below this one.
+/// Other regions may debit the accounts whose number is below this constant.
 const OPEN_ACCOUNTS: u64 = 2;
-/// This account receives payments, and is emptied and closed for a second now and then.
+/// The number of the account that receives payments, and is occasionally emptied and closed for a
+/// second.
 pub(super) const CLOSED_ACCOUNT: u64 = ACCOUNTS - 1;
-/// The ledgers of a region begin at a multiple of this, which all numbers of groups here divide.
+/// The spacing of the regions' ledger numbers. It is divisible by every number of groups used here,
+/// so a region's first ledger is in group 0.
 const LEDGERS_APART: u64 = 720_720;
 
 /// A payment: one transfer or a chain, each transfer with the group that keeps it.
 pub(super) type Events = Vec<(Scope, Transfer)>;
 
-/// One per world.
+/// The regions of the bank and their maps. There is one per world.
 pub(super) struct Bank {
-    /// By cluster: its groups, and whether it only records decisions.
+    /// For each cluster, its number of groups and whether it is a decision cluster.
     clusters: Vec<(u64, bool)>,
     /// The map with all clusters; `None` if there is only one.
     map: Option<Arc<Regions>>,
@@ -89,7 +92,7 @@ impl Bank {
         if is_old { &self.old_map } else { &self.map }.clone()
     }
 
-    /// Returns the number of clusters with ledgers, which come before those that decide.
+    /// Returns the number of clusters that keep ledgers. They precede the decision clusters.
     pub(super) fn keepers(&self) -> usize {
         self.clusters.iter().filter(|(_, decides)| !decides).count()
     }

@@ -1,13 +1,15 @@
-//! The judge of truthful answers, and of the books that the payers' requests leave behind.
+//! Checks that the gateways' answers are truthful, and that the ledgers are consistent at the end.
 //!
-//! - A payment that is answered with a refusal had not happened when the request was sent, and does not
-//!   happen under that request. One that is answered `created` or `exists` is whole.
-//! - Without a fault no payment expires, and none waits for a decider that was dead before it began.
+//! - A refused payment had not happened when the request was sent, and does not happen under that
+//!   request. A payment that is answered `created` or `exists` is complete.
+//! - Without faults no payment expires, and none waits for a decision cluster that was dead before
+//!   the payment began.
 //! - A closed account has no balance, and no reservation stays open.
-//! - A region reports a partner that lacks one of its payments, and reports none without a restore.
+//! - A region reports a partner that lacks one of its payments, and reports none unless a cluster
+//!   was restored.
 //!
-//! A restore excuses only the payments that it has lost: in the restored region if that was a payee,
-//! and everywhere if the decision was lost.
+//! A restore excuses only the payments that it has lost: in the restored region if that was a
+//! payee, and everywhere if the decision was lost.
 
 use std::collections::BTreeSet;
 
@@ -30,11 +32,13 @@ use crate::stack::{MILLISECOND, SECOND, Stack};
 use crate::verdict::{Broken, Scope};
 use crate::world::World;
 
-/// After the faults, payers have their answers and resolvers have ended everything within this time.
+/// The time after the faults within which payers must have their answers and resolvers must have
+/// ended all transactions.
 const SETTLED_NS: u64 = 40 * SECOND;
-/// Every node has asked its partners within this time.
+/// The time within which every node has compared its payments with its partner regions.
 const CHECKED_NS: u64 = 4 * SECOND;
-/// A request passes over a dead decider within this time, even if its payments wait for each other.
+/// The time within which a request must fail over from a dead decision cluster, even if its
+/// payments wait for each other.
 const FAILOVER_NS: u64 = 8 * SECOND;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -48,7 +52,7 @@ enum Answer {
 struct Asking {
     payer: usize,
     sent_at: u64,
-    /// A part of the payment was in the books when the request was sent.
+    /// True if a part of the payment was already in a ledger when the request was sent.
     had_happened: bool,
     answer: Option<Answer>,
 }
@@ -62,7 +66,7 @@ struct Payment {
     is_decision_lost: bool,
 }
 
-/// Every payment of a world, with what its clients were told.
+/// Every payment of a run, with the answers that clients received for it.
 #[derive(Default)]
 pub(super) struct Payments {
     all: Vec<Payment>,
@@ -82,7 +86,8 @@ impl Payments {
         self.all.len() - 1
     }
 
-    /// Draws one of the latest payments, and returns it if it is one of this region.
+    /// Picks one of the latest payments at random, and returns it if it originates in the region
+    /// `home`.
     pub(super) fn recent(&self, home: usize, chance: &mut Chance) -> Option<usize> {
         let number = self
             .all
@@ -113,7 +118,8 @@ impl Payments {
         transfers
     }
 
-    /// Judges the answer to a payer's request, as far as that can be done at once.
+    /// Records the answer to a payer's request, and runs the checks that need not wait for the end
+    /// of the run.
     pub(super) fn answered(
         &mut self,
         world: &World,
@@ -171,7 +177,8 @@ impl Payments {
         (0..self.all.len()).filter(is_complete).collect()
     }
 
-    /// Records that a cluster was put back to a state in which these payments were complete.
+    /// Records that a cluster was restored from a copy. Only the payments in `complete` were
+    /// complete when the copy was made.
     pub(super) fn went_back(
         &mut self,
         cluster: usize,
@@ -245,7 +252,8 @@ impl Payment {
         Err(self.broken(number, how))
     }
 
-    /// Returns a region that has posted this payment and one that lacks it, if it has no other parts.
+    /// Returns a region that has posted this payment and one that lacks it, if it has no other
+    /// parts.
     fn disagreement(&self, world: &World) -> Option<(Scope, usize)> {
         let has = self.events.iter().find(|one| world.has_transfer(one))?.0;
         let lacks = self.events.iter().find(|one| !world.has_transfer(one))?.0;
@@ -258,9 +266,11 @@ impl Payment {
 }
 
 impl Stack {
-    /// Returns the reason why the bank is not at rest yet.
+    /// Returns a violation for a transaction that is still open or a request that is still
+    /// unanswered, if there is any.
     fn unrest(&self, world: &World, waited_ms: u64) -> Option<Broken> {
-        // A region that went back may have forgotten a payment that its decider never heard of.
+        // A restored region may have forgotten a payment of which its decision cluster never
+        // learned. Such an orphaned transaction may stay open.
         let is_orphan = |open: &OpenTransaction| {
             let owner = address::owner(open.number.get());
             self.payments
@@ -285,7 +295,8 @@ impl Stack {
             }
             has_orphans |= !open.is_empty();
         }
-        // Closing an account waits for an orphan on it.
+        // A request that closes an account waits for orphaned transactions on it, so it may stay
+        // unanswered.
         let number = self
             .payers
             .iter()
@@ -332,7 +343,7 @@ impl Stack {
 }
 
 impl World {
-    /// Lets the payers and resolvers finish, and judges the answers and the books.
+    /// Lets the payers and resolvers finish, and then checks the answers and the ledgers.
     pub(crate) fn judge_stack(&mut self) -> Result<(), Broken> {
         let Some(stack) = &mut self.stack else {
             return Ok(());

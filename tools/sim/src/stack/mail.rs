@@ -1,6 +1,6 @@
-//! Messages between payers, gateways and peering ports, and the times at which each party has to act.
+//! Message passing between payers, gateways and peering ports, and the schedule of their turns.
 //!
-//! A letter takes as long as the link between the two machines, and is lost if that link is cut.
+//! A message has the delay of the link between the two machines, and is lost if that link is cut.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,8 @@ use net::tigerbeetle::message::{Envelope, Message, Request};
 use crate::network::{Machine, Network};
 use crate::stack::Actor;
 
-/// One message. `start` tells the asking process from earlier ones of its node.
+/// One message. `start` distinguishes the requesting process from earlier processes of the same
+/// node.
 pub(super) enum Letter {
     /// A payer's request on its connection with this number.
     Request(u64, Envelope, Request, Bytes),
@@ -35,17 +36,17 @@ pub(super) enum Letter {
     Refused { start: u64, id: u64 },
 }
 
-/// All letters on their way.
+/// All messages in flight.
 pub(super) struct Mail {
     network: Network,
-    /// The machines of payers follow those of so many nodes.
+    /// The number of nodes. The payers' machines are numbered after those of the nodes.
     nodes: usize,
-    /// By recipient, time of arrival and order of sending.
+    /// The messages with their senders, by recipient, time of arrival and order of sending.
     letters: BTreeMap<(Actor, u64, u64), (Actor, Letter)>,
     sent: u64,
     /// The times at which parties will act.
     due: BTreeSet<(u64, Actor)>,
-    /// Those of them that the world's queue does not have yet.
+    /// The entries of `due` that are not yet in the world's event queue.
     unscheduled: Vec<(u64, Actor)>,
 }
 
@@ -79,7 +80,7 @@ impl Mail {
         }
     }
 
-    /// Returns the letters that have arrived for a party, each with its sender.
+    /// Removes and returns the messages that have arrived for an actor, each with its sender.
     pub(super) fn take(&mut self, to: Actor, now: u64) -> Vec<(Actor, Letter)> {
         let arrived = self
             .letters
@@ -87,7 +88,7 @@ impl Mail {
         arrived.map(|(_, letter)| letter).collect()
     }
 
-    /// Makes a party act at this time, once however often it is asked.
+    /// Schedules a turn of an actor. Several calls for the same time give one turn.
     pub(super) fn wake(&mut self, actor: Actor, at: u64) {
         if self.due.insert((at, actor)) {
             self.unscheduled.push((at, actor));

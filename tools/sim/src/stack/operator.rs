@@ -1,13 +1,14 @@
-//! The operator of a bank, who acts on whole clusters at any moment, among all other faults.
+//! A simulated operator that acts on entire clusters at random moments, in addition to all other
+//! faults.
 //!
-//! | action | what happens |
+//! | action | effect |
 //! |---|---|
-//! | `cluster-copied` | all nodes of a cluster are stopped, and their disks are copied |
-//! | `cluster-restored` | they are stopped, and get the disks of the last copy |
-//! | `cluster-founded-again` | they are stopped, and get empty disks |
-//! | `map-changed` | one node restarts with the map that has the last region and the deciders |
-//! | `region-cut` | a cluster and its clients reach nobody else for some seconds |
-//! | `decider-dead` | in a world without faults, the first of two deciders is unreachable from the start |
+//! | `cluster-copied` | All nodes of a cluster are stopped, and their disks are copied. |
+//! | `cluster-restored` | All nodes of a cluster are stopped, and get the disks of the last copy. |
+//! | `cluster-founded-again` | All nodes of a cluster are stopped, and get empty disks. |
+//! | `map-changed` | One node restarts with a map that adds a region and the decision clusters. |
+//! | `region-cut` | A cluster and its clients are cut off for some seconds. |
+//! | `decider-dead` | In a world without faults, the first decision cluster is never reachable. |
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +24,7 @@ use crate::trace::{What, Who};
 use crate::verdict::Broken;
 use crate::world::World;
 
-/// The interval at which the operator acts by chance, and at which the books are looked at.
+/// The interval at which the operator may act, and at which closed accounts are checked.
 const LOOK_NS: u64 = 100 * MILLISECOND;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -43,18 +44,19 @@ struct Backup {
     complete: BTreeSet<usize>,
 }
 
-/// One per world.
+/// The state of the operator. There is one per world.
 pub(super) struct Operator {
     actions: Vec<Action>,
-    /// The chance, in permille, that it acts at one look.
+    /// The probability that the operator acts in one interval, in permille.
     odds: u64,
     /// The nodes that still have the old map.
     outdated: BTreeSet<usize>,
     backups: BTreeMap<usize, Backup>,
-    /// The clusters whose nodes have not all recovered from a restore. Their disks suffer no damage.
+    /// The clusters whose nodes have not all recovered from a restore. Their disks suffer no
+    /// damage.
     restoring: BTreeSet<usize>,
     dead_decider: Option<usize>,
-    /// Payers begin no new payments.
+    /// True if payers start no new payments.
     pub(super) is_closing: bool,
 }
 
@@ -145,7 +147,8 @@ impl Stack {
         }
     }
 
-    /// Restores a cluster that has a copy, preferably, and copies this one otherwise.
+    /// Restores a cluster from its copy if any cluster has one. Otherwise makes a copy of
+    /// `cluster`.
     fn restore(&mut self, world: &mut World, cluster: usize) {
         if let Some((cluster, backup)) = self.operator.backups.pop_first() {
             return self.put_back(world, cluster, backup, "cluster-restored");
@@ -217,7 +220,7 @@ impl World {
         *self.faults.entry(name).or_default() += 1;
     }
 
-    /// Lets an idle client of the cores write to one group, so that the judge of health has writes to follow.
+    /// Lets an idle direct client write to one group, so that the health check has writes to track.
     fn probe_health(&mut self, chance: &mut Chance) {
         let number = chance.place(self.clients.len());
         let groups = self.plan.asked.topology.clusters[number / self.plan.clients].groups;
@@ -236,8 +239,8 @@ impl World {
         self.nodes_of(cluster)[0].members.iter().all(is_sound)
     }
 
-    /// The manual has no procedure yet that takes an object store back in time, and the operator who
-    /// changes members keeps targets that a restore would invalidate.
+    /// Returns whether a cluster may be restored. There is no procedure that rolls an object store
+    /// back, and a restore would invalidate the targets of simulated membership changes.
     fn can_go_back(&self, cluster: usize) -> bool {
         !self.plan.has_store && self.plan.asked.topology.clusters[cluster].spares == 0
     }
@@ -252,7 +255,8 @@ impl World {
         nodes
     }
 
-    /// Makes the judges forget what a cluster did after this time, and the damage to its former disks.
+    /// Makes the checkers forget what a cluster did after this time, and the damage to its former
+    /// disks.
     fn forget_since(&mut self, cluster: usize, nodes: &[usize], since: u64) {
         self.chronicle.forget_since(cluster, since);
         self.cancel_repair(cluster);

@@ -1,8 +1,9 @@
-//! A client of the gateways. It has one request at a time, as a TigerBeetle client has.
+//! A client of the gateways, which has one request in flight at a time, like a TigerBeetle client.
 //!
-//! - It sends a request to one gateway or to two, and again to others until it is answered.
-//! - In worlds with faults it now and then gives its session up, and repeats the unanswered payments from a new one.
-//! - It repeats earlier payments, and those that another client is sending at the same moment.
+//! - It sends a request to one or two gateways, and resends it to others until it is answered.
+//! - In worlds with faults it occasionally abandons its session, and repeats the unanswered
+//!   payments from a new one.
+//! - It repeats earlier payments, and payments that another client is sending at the same moment.
 
 use bytes::Bytes;
 use ledger::account::Account;
@@ -25,16 +26,16 @@ use crate::world::World;
 /// The mean time after which an unanswered request is sent to another gateway.
 const RESEND_NS: u64 = 400 * MILLISECOND;
 
-/// One per client machine.
+/// A paying client. There is one per client machine.
 pub(super) struct Payer {
     number: usize,
     pub(super) cluster: usize,
     gateways: Vec<usize>,
     chance: Chance,
-    /// The number of its connection; each session has another.
+    /// The number of the current connection. Each session uses a new one.
     connection: u64,
     client: u128,
-    /// 0 until it is registered.
+    /// The session number, or 0 until the session is registered.
     session: u64,
     requests: u32,
     view: u32,
@@ -69,12 +70,12 @@ impl Payer {
         Actor::Payer(self.number as u32)
     }
 
-    /// Returns a payment whose answer it still waits for.
+    /// Returns a payment for which the payer is still waiting for an answer.
     pub(super) fn waits_for(&self) -> Option<usize> {
         self.payments.first().copied()
     }
 
-    /// Ends its session. Its payments stay, to be repeated from the next one.
+    /// Ends the session. Unanswered payments are kept, and repeated from the next session.
     fn hang_up(&mut self, now: u64, mail: &mut Mail) {
         for gateway in &self.gateways {
             mail.send(
@@ -107,7 +108,8 @@ impl Payer {
         self.sent = Some((request, body.into()));
     }
 
-    /// Sends its request to a gateway, at first mostly to the leader's, and sometimes to a second one.
+    /// Sends the current request to a gateway, and sometimes also to a second one. The first
+    /// attempt mostly goes to the leader's gateway.
     fn send(&mut self, is_first: bool, now: u64, mail: &mut Mail) {
         let (request, body) = self.sent.clone().expect("it has a request");
         let leader = self.gateways[self.view as usize % self.gateways.len()];
@@ -120,7 +122,8 @@ impl Payer {
             };
             let envelope = Envelope {
                 cluster: cluster_id(self.cluster).into(),
-                // A gateway that is not the leader's takes a request at once only if its view differs.
+                // A gateway on a node that does not lead serves a request at once only if the
+                // request's view differs from its own.
                 view: self.view + u32::from(self.chance.permille(600)),
                 release: Release::MAX,
                 replica: 0,

@@ -1,4 +1,5 @@
-//! The part of a node's process that runs beside its cores: the gateway's event loop, and the services.
+//! The part of a node's process that runs beside its cores: the gateway's event loop, and the
+//! services.
 
 use std::sync::Arc;
 
@@ -20,14 +21,15 @@ use crate::stack::wires::Wires;
 use crate::transport;
 use crate::world::World;
 
-/// One per running node.
+/// The gateway and services of a running node.
 pub(super) struct Process {
     node: usize,
-    /// Tells this process from earlier ones of the node.
+    /// A random number that distinguishes this process from earlier ones of the node.
     start: u64,
     /// The number of nodes in the own cluster.
     members: usize,
-    /// The nodes of other regions, in the order of this process's map, each with its cluster's number.
+    /// The nodes of other regions, in the order of this process's map, each with its cluster's
+    /// number.
     ports: Vec<(u32, usize)>,
     wires: Wires,
     coordinator: Coordinator,
@@ -74,9 +76,9 @@ impl Process {
         Actor::Process(self.node as u32)
     }
 
-    /// Takes what has arrived, runs the timers, and sends what follows from both.
+    /// Handles arrived messages and due timers, and sends the resulting messages.
     pub(super) fn turn(&mut self, world: &World, mail: &mut Mail) {
-        // Clocks that drift or stand still are the shards' concern: timeouts here use the world's.
+        // Timeouts here use the true simulated time. Clock faults affect only the shards.
         let now = Time(world.now);
         self.coordinator.wall_is(WALL_START_NS + now.0);
         let (answers, lost) = self.wires.drive(now.0);

@@ -26,9 +26,10 @@ use crate::stack::wires::Core;
 use crate::stack::{Actor, MILLISECOND, SECOND};
 use crate::world::World;
 
-/// The ids of calls begin here, beyond those of the coordinator.
+/// The first id of the services' calls. The coordinator's ids stay below it.
 const FIRST_ID: u64 = 1 << 62;
-/// A call is repeated at another node after this time, and given up after the next.
+/// The timeout after which a call is retried at another node, and below it the timeout after which
+/// it is abandoned.
 const ATTEMPT_NS: u64 = 700 * MILLISECOND;
 const CALL_NS: u64 = 2 * SECOND;
 /// The pause between two rounds of the resolver; every other round also checks the partners.
@@ -37,7 +38,7 @@ const ROUND_NS: u64 = 500 * MILLISECOND;
 /// The recipient of a request.
 pub(super) enum Target {
     Core(Core),
-    /// One of the peering ports of a cluster, another one for each try.
+    /// A peering port of another cluster. Each retry uses the next port.
     Port {
         cluster: u32,
         tries: usize,
@@ -53,7 +54,7 @@ enum Work {
         head: RequestHead,
         verdicts: Vec<Verdict>,
     },
-    /// Asks the own cores for groups with open transactions.
+    /// Queries the node's own cores for groups with open transactions.
     ListUnfinished,
     Resolve(u64, Box<Resolver>),
     /// Reads a group's payments with other regions.
@@ -77,7 +78,7 @@ struct Call {
     until: u64,
 }
 
-/// One per process.
+/// The peering port, resolver and history check of one process.
 pub(super) struct Services {
     cluster: u64,
     /// The node's index in its cluster, and the number of nodes there.
@@ -163,7 +164,8 @@ impl Services {
             operation,
             body: Vec::new(),
         };
-        // The first groups are the first ones of the cores.
+        // The first groups are on different cores, so one request to each of them reaches every
+        // core.
         let cores = (0..groups.min(self.cores.into())).map(|group| read(group, UNFINISHED));
         self.begin(Work::ListUnfinished, cores.collect(), now);
         let Some(map) = self.map.clone() else {
@@ -183,7 +185,7 @@ impl Services {
         }
     }
 
-    /// Takes a request that has come to the peering port from the cluster `from`.
+    /// Handles a request that has arrived at the peering port from the cluster `from`.
     pub(super) fn serve(
         &mut self,
         from: u32,
@@ -308,7 +310,8 @@ impl Services {
         }
     }
 
-    /// Ends a call. Without an answer from the own cluster its job ends too; another region is silent.
+    /// Ends a call. If the local cluster did not answer, the call's job is dropped. If a remote
+    /// region did not answer, the job continues with an empty answer.
     fn finish(&mut self, id: u64, answer: Option<Bytes>, now: u64) {
         let Some(call) = self.calls.remove(&id) else {
             return;

@@ -15,7 +15,7 @@ use crate::stack::SECOND;
 use crate::transport;
 use crate::world::World;
 
-/// A stream that owes an answer for so long is dialled again, as the kernel would give it up.
+/// The time without an answer after which a stream is closed and dialled again, like a TCP timeout.
 const SILENT_NS: u64 = 3 * SECOND;
 
 /// A node's index in its cluster, and one of its cores.
@@ -28,7 +28,7 @@ struct Upstream {
     silent_since: Option<u64>,
 }
 
-/// One per process. Dropping it closes its streams.
+/// The streams of one process. Dropping the value closes them.
 pub(super) struct Wires {
     network: Network,
     place: Place,
@@ -74,7 +74,7 @@ impl Wires {
         true
     }
 
-    /// Moves bytes both ways. Returns the answers, and the cores whose stream has ended.
+    /// Sends and receives bytes. Returns the answers, and the cores whose stream has ended.
     pub(super) fn drive(&mut self, now: u64) -> (Vec<(ReplyHead, Bytes)>, Vec<Core>) {
         let (mut frames, mut lost) = (Vec::new(), Vec::new());
         self.upstreams.retain(|core, upstream| {
@@ -109,7 +109,8 @@ impl Upstream {
         while self.wire.session.welcome().is_some()
             && let Some((head, body)) = self.waiting.pop_front()
         {
-            // A request that finds no room is repeated after its timeout.
+            // A request that does not fit into the send queue is dropped, and repeated after its
+            // timeout.
             let _ = self.wire.request(&head, &body);
         }
         self.wire.write(network);

@@ -7,25 +7,25 @@ use crate::stack::operator::Action;
 use crate::stack::{MILLISECOND, SECOND};
 use crate::topology::{Cluster, SITE_ROUND_TRIP_NS, Topology};
 
-/// A cluster at a site whose name begins with this only records decisions.
+/// The prefix of the site names of decision clusters.
 pub(super) const DECIDER_SITE: &str = "decider";
 
 /// The faults of a world.
 #[derive(Clone, Copy)]
 pub(super) enum Faults {
-    /// None, so that every expiry is a bug.
+    /// No faults, so that every expired payment is a bug.
     None,
-    /// Leaders hand over, and nothing else keeps the operator from acting.
+    /// Only leadership transfers, so that no damage keeps the operator from acting.
     Mild,
-    /// The seed draws them from all that fixed members must survive.
+    /// A random subset of all faults except those that add, remove or upgrade nodes.
     Drawn,
-    /// The same, with nodes that come and go.
+    /// A random subset of all faults.
     Moving,
-    /// Short crashes, cuts and new disks without a pause.
+    /// Frequent short crashes, partitions, pauses and disk replacements.
     Storm,
 }
 
-/// Regions with ledgers, groups of each, decision clusters, and faults.
+/// The number of regions with ledgers, of groups in each and of decision clusters, and the faults.
 type World = (usize, u64, usize, Faults);
 
 const WORLDS: [World; 11] = [
@@ -42,12 +42,13 @@ const WORLDS: [World; 11] = [
     (2, 1, 2, Faults::None),
 ];
 
-/// Returns all worlds; a seed's remainder by their number chooses one.
+/// Returns all worlds. A seed uses the one at its remainder modulo their number.
 pub(crate) fn all() -> Vec<Asked> {
     WORLDS.into_iter().map(world).collect()
 }
 
-/// Returns the world in which the exam runs a seed: one in which the planted fault is likely to show.
+/// Returns the world in which the exam runs a seed, chosen so that the planted bug is likely to
+/// show.
 pub(crate) fn of_exam(seed: u64, planted: Planted) -> Asked {
     let drawn = WORLDS[(seed % WORLDS.len() as u64) as usize];
     Asked {
@@ -56,7 +57,7 @@ pub(crate) fn of_exam(seed: u64, planted: Planted) -> Asked {
     }
 }
 
-/// Returns the world and the operator's actions that a planted fault needs.
+/// Returns the world and the operator actions that expose a planted bug.
 #[cfg(feature = "mutants")]
 pub(super) fn focus(planted: &Planted) -> Option<(World, &'static [Action])> {
     use ledger::mutants::Mutant as B;
@@ -77,7 +78,7 @@ pub(super) fn focus(planted: &Planted) -> Option<(World, &'static [Action])> {
     })
 }
 
-/// Without the feature nothing can be planted.
+/// Returns `None`, because this build has no planted bugs.
 #[cfg(not(feature = "mutants"))]
 pub(super) const fn focus(_planted: &Planted) -> Option<(World, &'static [Action])> {
     None
