@@ -55,7 +55,7 @@ pub enum FileStatus {
     },
     /// A newer version wrote the file in this format.
     Newer(u32),
-    /// Its header is invalid, or belongs to a file with another number or size.
+    /// The header is invalid, or belongs to a file with another number or size.
     Damaged,
 }
 

@@ -362,7 +362,7 @@ fn install() {
             if libc::sigaction(libc::SIGBUS, null_mut(), &raw mut before) != 0 {
                 return;
             }
-            // Only this function sets it, once.
+            // This cannot fail, because only this closure sets `BEFORE`, and it runs once.
             let _ = BEFORE.set(before);
             let mut action: libc::sigaction = zeroed();
             action.sa_sigaction =

@@ -16,7 +16,7 @@ use crate::index::{Index, Position};
 use crate::record::{self, OwnedRecord};
 use crate::space::Space;
 
-/// Entries closer to each other than this are read together with the bytes between them.
+/// The largest gap in bytes between two entries that are still fetched in one read.
 const GAP_BYTES_MAX: u32 = 64 << 10;
 
 /// The bit that is set in the tokens of reads. The tokens of writes are block numbers, which never

@@ -50,11 +50,11 @@ pub struct Recovered<'a> {
     pub lsn: Lsn,
     /// The record, whose payload has been verified.
     pub record: Record<'a>,
-    /// Sequence number of its segment.
+    /// The sequence number of the segment that holds the record.
     pub segment: u64,
     /// The number of the file that holds the record.
     pub slot: u32,
-    /// Its offset in the file in bytes.
+    /// The record's offset in the file in bytes.
     pub offset: u64,
     /// True if the entry restarts its group: all earlier entries are dropped, whatever their index.
     pub restart: bool,
@@ -189,8 +189,7 @@ pub(crate) fn recover<D: Source>(
     let mut window = Window::new(device);
     let survey = survey::survey(&mut window, &slots, options, mark.is_some())?;
     let life = (survey.life).unwrap_or_else(|| new_life(options, now_ns, marks));
-    // If the marks belong to another log than the segments, that log's acknowledged records are
-    // lost.
+    // If the marks belong to a different log, the records that it acknowledged are lost.
     let is_exchanged = mark.is_some_and(|mark| mark.birth != life.birth);
     let mark = mark.filter(|_| !is_exchanged);
     let mut walk = Walk {

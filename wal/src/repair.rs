@@ -31,13 +31,13 @@ const CORRUPT_MAX: usize = 16;
 /// A corrupt block that can be repaired, with the list of entries that the repair needs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CorruptBlock {
-    /// Sequence number of its segment.
+    /// The sequence number of the segment that holds the block.
     pub segment: u64,
     /// The number of the file that holds the block.
     pub(crate) slot: u32,
-    /// Its offset in the file in bytes.
+    /// The block's offset in the file in bytes.
     pub offset: u64,
-    /// Its length in bytes.
+    /// The block's length in bytes.
     pub bytes: u64,
     /// The group and index of each corrupt entry in the block.
     pub entries: Vec<(u64, u64)>,

@@ -91,7 +91,7 @@ pub struct FileKeeper {
     random: SystemRandom,
 }
 
-/// Prints no keys.
+/// Prints only the number of keys, so that no key reaches a log.
 impl fmt::Debug for FileKeeper {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "FileKeeper({} keys)", self.keys.len())

@@ -49,7 +49,7 @@ pub enum LocationError {
     /// A `file` address has a host or lacks an absolute path.
     #[error("a folder is named by an absolute path without a host: file:///folder")]
     Folder,
-    /// No bucket is named.
+    /// An `s3` address lacks the name of the bucket.
     #[error("no bucket is named; write s3://bucket/prefix")]
     NoBucket,
     /// The address has this unknown query option.

@@ -1016,7 +1016,7 @@ mod tests {
         let mut bench = bench();
         bench.write(b"old", true, true);
         bench.ends(1);
-        // A device can be opened, but not mapped.
+        // Make the mapping fail: `/dev/null` can be opened, but not mapped.
         let state = &bench.archive.state;
         std::os::unix::fs::symlink("/dev/null", partial_path(state, NAME)).expect("a link");
         let flushed = tempfile::tempfile().expect("a file");

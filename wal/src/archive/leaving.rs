@@ -38,7 +38,7 @@ pub(crate) struct Departures {
 }
 
 impl Departures {
-    /// Takes over a file that already has its temporary name.
+    /// Queues a file for deletion. It must already have its temporary name.
     pub(crate) fn take(&mut self, path: PathBuf, readers: Weak<Mapping>) {
         let file = File::options().write(true).open(&path).ok();
         let length = file.as_ref().and_then(|file| file.metadata().ok());

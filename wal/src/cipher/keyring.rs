@@ -141,7 +141,7 @@ impl Keyring {
 /// A stored keyring whose checksum is valid, but which is not decrypted yet.
 pub struct StoredKeyring<'a> {
     header: &'a Header,
-    /// The header and the wrapped key.
+    /// The header and the wrapped key, which are authenticated but not encrypted.
     front: &'a [u8],
     secret: &'a [u8],
 }

@@ -263,7 +263,7 @@ fn look<D: Source>(
             })));
         }
         Read::Blank => {
-            // If only the first write was lost, the second begins within this range.
+            // A blank header may be a lost first write. The second would start in this range.
             let viewed = window.view(slot, 0, options.block_bytes_max + ALIGNMENT);
             if viewed.iter().all(|&byte| byte == 0) {
                 return Ok(Look::Blank);

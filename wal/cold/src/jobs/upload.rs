@@ -120,7 +120,7 @@ impl Upload {
         self
     }
 
-    /// Has no effect.
+    /// Returns the job unchanged. It exists only so that older callers still compile.
     #[deprecated(note = "the age of an object decides nothing any more")]
     #[must_use]
     pub const fn relying_on_since(self, _second: u64) -> Self {

@@ -119,7 +119,7 @@ impl Memory {
     pub fn abandon(&mut self) {
         for (_, task, _) in std::mem::take(&mut self.waiting) {
             if (self.dice)() & 1 == 1 {
-                // Nobody receives the result.
+                // The task takes effect, but the killed process never sees its result.
                 let _ = self.perform(task);
             }
         }

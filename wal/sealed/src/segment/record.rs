@@ -43,7 +43,7 @@ pub struct OwnedEntry {
     pub term: u64,
     /// The time at which the entry was proposed, in the unit that the segment's writer chose.
     pub time: u64,
-    /// The small opaque part.
+    /// The small opaque part that the writer stored next to the payload.
     pub head: Vec<u8>,
     /// The large opaque part, verified against `payload_crc`.
     pub payload: Vec<u8>,

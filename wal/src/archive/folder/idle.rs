@@ -95,7 +95,7 @@ impl Idle {
 
     fn offer<T: Send + 'static>(&self, step: impl FnOnce() -> T + Send + 'static) -> Receiver<T> {
         let (answer, done) = sync_channel(1);
-        // The caller may have stopped waiting.
+        // The send fails if the caller has stopped waiting for the result, which is harmless.
         let answered = move || drop(answer.send(step()));
         let sent = self.steps.send(Box::new(answered));
         sent.expect("the thread ends after its caller");
