@@ -1,12 +1,14 @@
-//! Finds the commit that is built, for `--version` and for reports; a source that belongs to no commit says nothing.
+//! Determines the commit that is being built, for `--version` and for reports.
 //!
-//! - It is read from the repository's files: nothing is to be installed, and a build from an archive works as well.
-//! - `QUORATE_COMMIT` in the environment wins: packages are often built outside of the repository.
+//! - The commit is read from the files in `.git`, so git need not be installed. A build outside a
+//!   repository works too, and reports no commit.
+//! - The environment variable `QUORATE_COMMIT` takes precedence, because packages are often built
+//!   outside the repository.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Letters of a commit's name that tell it from all others.
+/// The number of hexadecimal digits to which a commit hash is shortened.
 const LETTERS: usize = 12;
 
 fn main() {
@@ -28,21 +30,23 @@ fn main() {
     println!("cargo::rustc-env=QUORATE_VERSION={version}");
 }
 
-/// The commit that is checked out around `source`. The build is repeated when that changes.
+/// Returns the commit of the checkout that contains `source`, and makes Cargo rerun this script
+/// when it changes.
 fn commit_of(source: &Path) -> Option<String> {
-    // No further up: a copy of the source may be in somebody else's repository.
+    // Only the workspace root is searched, because a copy of the source may lie inside another
+    // project's repository.
     let git = source.parent()?.join(".git");
     let git = if git.is_file() {
-        // A further checkout of a repository names its own folder there.
+        // In a linked worktree, `.git` is a file that names the worktree's git directory.
         let text = fs::read_to_string(&git).ok()?;
         git.parent()?.join(text.strip_prefix("gitdir:")?.trim())
     } else {
         git
     };
-    // What the checkouts of a repository have in common is in one of them.
+    // All worktrees share their refs, which are in the common directory.
     let common = fs::read_to_string(git.join("commondir"));
     let common = common.map_or_else(|_| git.clone(), |path| git.join(path.trim()));
-    // Every move of the head is written into its log, where there is one.
+    // The reflog, if there is one, changes whenever `HEAD` moves.
     for watched in ["HEAD", "logs/HEAD"] {
         watch(&git.join(watched));
     }
@@ -64,7 +68,8 @@ fn commit_of(source: &Path) -> Option<String> {
     commit.map(str::to_owned)
 }
 
-/// A file that is not there would have the build repeated every time.
+/// Makes Cargo watch a file if it exists. Watching a missing file would rerun this script on every
+/// build.
 fn watch(path: &Path) {
     if path.exists() {
         println!("cargo::rerun-if-changed={}", path.display());

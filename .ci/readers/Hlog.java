@@ -1,4 +1,5 @@
-// Reads a .hlog with Java's HdrHistogram: per tag its count, its value of rank ceil(0.99 n), and its maximum.
+// Reads a .hlog file with Java's HdrHistogram. For each tag it prints the count, the value of rank
+// ceil(0.99 n), and the maximum.
 
 import java.io.File;
 import java.util.TreeMap;

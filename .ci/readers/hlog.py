@@ -3,10 +3,10 @@
 
 usage: hlog.py REPORT.json RUN.hlog
 
-- Python's reader is the package `hdrhistogram`; Java's is used where a Java compiler and its archive are found
-  (Debian: libhdrhistogram-java), and left out in so many words otherwise.
-- Counts, the value of rank ceil(0.99 n) and the maximum must be those of the report, to the nanosecond. The rank is
-  named, since the libraries round 0.99 n in different ways.
+- Python's reader is the package `hdrhistogram`. Java's reader is used if Java and its jar file are
+  installed (Debian: libhdrhistogram-java). Otherwise the script reports it as skipped.
+- The count, the value of rank ceil(0.99 n) and the maximum must equal those of the report, to the
+  nanosecond. The rank is given explicitly, because the libraries round 0.99 n in different ways.
 """
 
 import json
@@ -22,7 +22,7 @@ ARCHIVES = ["/usr/share/java/hdrhistogram.jar", "/usr/share/java/HdrHistogram.ja
 
 
 def reported(report):
-    """Tag: (count, p99, max) as the report says."""
+    """Returns the report's (count, p99, max) for each tag."""
     latency = json.loads(Path(report).read_text())["latency"]
     stages = dict(latency["stages"])
     stages["client.e2e"] = latency["client_e2e"]

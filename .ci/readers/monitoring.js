@@ -1,4 +1,5 @@
-// What .ci/monitoring checks: metrics in Prometheus, and the console in Chromium, in health and in trouble.
+// The checks of .ci/monitoring. They read the metrics through Prometheus and the web console
+// through Chromium, for healthy and for failing nodes.
 const assert = require("node:assert/strict");
 const { execFileSync, spawn } = require("node:child_process");
 const fs = require("node:fs");
@@ -34,7 +35,7 @@ function start(id, cluster, nodes, settings) {
   return spawn(binary, ["start", "--config", `${id}.toml`], { stdio: "inherit" });
 }
 
-// As a debugger does it: PTRACE_SEIZE, PTRACE_INTERRUPT.
+// Stops one core's thread as a debugger does, with PTRACE_SEIZE and PTRACE_INTERRUPT.
 function stopCore({ pid }, core) {
   const isIt = (thread) => fs.readFileSync(`/proc/${pid}/task/${thread}/comm`, "utf8") === `quorate-${core}\n`;
   const thread = fs.readdirSync(`/proc/${pid}/task`).find(isIt);
@@ -57,7 +58,7 @@ async function checkPrometheus() {
   const { rules } = (await eventually(() => api("rules"))).groups[0];
   const panels = require(`${packaging}/grafana/quorate.json`).panels.flatMap((panel) => panel.targets ?? []);
   for (const written of [...rules.map((rule) => rule.query), ...panels.map((target) => target.expr)]) {
-    // With `bool`, a comparison that is false gives 0 and not nothing.
+    // With `bool`, a false comparison gives 0 instead of an empty result.
     const expression = written.replaceAll("$cluster", "7").replaceAll("$__rate_interval", "1m").replace(/ (<|>|==) /g, "$&bool ");
     await eventually(async () => assert((await query(expression)).some(({ value }) => value[1] !== "NaN"), `no data: ${written}`));
   }
@@ -66,7 +67,8 @@ async function checkPrometheus() {
   console.log(`${rules.length} alerts and ${panels.length} queries of the dashboard give data`);
 }
 
-// The page in the light at a desk, and in the dark on a phone; these texts must be on the first screen of both.
+// Checks the page's layout and accessibility at desktop size in light mode, and at phone size in
+// dark mode. The given texts must be visible without scrolling in both.
 async function look(page, name, ...texts) {
   for (const [colorScheme, width, height] of [["dark", 360, 740], ["light", 1280, 800]]) {
     await page.emulateMedia({ colorScheme });
@@ -99,7 +101,7 @@ async function checkKeyboard(page) {
     assert.equal(await page.getAttribute("#pause", "aria-pressed"), pressed);
   }
   await tabTo("Histograms");
-  // The focus outlasts a refresh.
+  // The keyboard focus must survive a refresh of the page.
   const time = await page.textContent("#time");
   await eventually(async () => assert.notEqual(await page.textContent("#time"), time));
   await page.keyboard.press("Enter");
@@ -107,7 +109,8 @@ async function checkKeyboard(page) {
 }
 
 async function main() {
-  // A cluster of its own has its minute with a stopped core meanwhile.
+  // A separate one-node cluster gets a stopped core, so that the minute until /live fails passes
+  // during the other checks.
   const lone = start(4, CLUSTER, "4=127.0.0.1:4040", "");
   fs.mkdirSync("5");
   execFileSync("mount", ["-t", "tmpfs", "-o", "size=96m", "tmpfs", "5"]);
@@ -159,7 +162,7 @@ async function main() {
   }
   await plain.close();
 
-  // The open page follows by itself.
+  // An open page must show changes without being reloaded.
   fs.writeFileSync("3.toml", settings);
   nodes[2].kill("SIGHUP");
   await open(page, url(1));

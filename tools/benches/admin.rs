@@ -1,7 +1,9 @@
-//! Measures what watching a node costs: a core's report, `/metrics`, and the ledger's rate beside a busy admin port or an
-//! unread standard error.
+//! Measures the cost of monitoring a node.
 //!
-//! Rates are compared in many short slices in turn, because whole runs differ by more than these effects.
+//! It times a core's status report and a request for `/metrics`. It also measures the ledger's
+//! throughput while the admin port is busy, and while nobody reads standard error. Throughput is
+//! compared in many short alternating slices, because entire runs differ from each other by more
+//! than these effects.
 #![expect(clippy::print_stdout, reason = "a measurement is printed")]
 
 use std::error::Error;
@@ -36,7 +38,7 @@ struct Node {
 }
 
 impl Node {
-    /// Its standard error is a pipe that nobody reads.
+    /// Starts a node whose standard error is a pipe that nobody reads.
     fn start(groups: u32) -> Outcome<Self> {
         let free = || TcpListener::bind("127.0.0.1:0")?.local_addr();
         let (folder, address, admin) = (tempfile::tempdir()?, free()?, free()?);
@@ -75,7 +77,7 @@ impl Node {
         }
     }
 
-    /// Makes it write a log line.
+    /// Sends `SIGHUP`, so that the node reloads its configuration and writes a log line.
     fn reload(&self) {
         kill_process(Pid::from_child(&self.child), Signal::HUP).expect("it runs");
     }
@@ -83,7 +85,7 @@ impl Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        // One that has ended needs no killing.
+        // The error is ignored, because the process may have ended already.
         let _ = self.child.kill().and_then(|()| self.child.wait());
     }
 }
@@ -106,7 +108,7 @@ impl Payer {
         Ok(Self { client, ids: 1.. })
     }
 
-    /// Requests per nanosecond during one slice.
+    /// Sends transfers for one slice, and returns the requests per nanosecond.
     fn rate(&mut self) -> Outcome<f64> {
         let transfer = |id: u128| Transfer {
             id: id.into(),
@@ -130,7 +132,8 @@ impl Payer {
         Ok(requests / clock.now() as f64)
     }
 
-    /// Prints how the rate changes while `disturb` runs, which is told when its slice is over.
+    /// Prints how throughput changes while `disturb` runs. The flag that `disturb` receives is set
+    /// when its slice ends.
     fn compare(&mut self, what: &str, disturb: impl Fn(&AtomicBool) + Sync) -> Outcome<()> {
         let mut changes = Vec::new();
         for _ in 0..PAIRS {
@@ -144,7 +147,7 @@ impl Payer {
             changes.push(100.0 * (disturbed / plain - 1.0));
         }
         changes.sort_by(f64::total_cmp);
-        // The ranks between which the true median lies in 95 of 100 cases.
+        // These ranks bound the 95 % confidence interval of the median.
         let (middle, doubt) = (PAIRS / 2, PAIRS.isqrt());
         let [low, median, high] = [middle - doubt, middle, middle + doubt].map(|at| changes[at]);
         println!("rate, {what}: {median:+.1} % ({low:+.1} to {high:+.1})");

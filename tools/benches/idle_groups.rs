@@ -1,4 +1,4 @@
-//! Measures the cost of idle groups: three replicas as processes with a thousand groups, and their processor time.
+//! Measures the CPU time that a thousand idle groups cost in a cluster of three processes.
 #![expect(clippy::print_stdout, reason = "a measurement is printed")]
 
 use std::process::{Command, Stdio};
@@ -12,10 +12,11 @@ use bench::options::{Io, Options};
 
 const CLUSTER: u64 = 1;
 const GROUPS: u32 = 1000;
-/// Leaderships move to the nodes that the layout prefers after an election.
+/// The time allowed after the elections for leadership to move to the nodes that the layout
+/// prefers.
 const SETTLE: Duration = Duration::from_secs(12);
 const WATCH: Duration = Duration::from_secs(20);
-/// Attempts to find all groups led, half a second apart.
+/// The number of checks, half a second apart, within which all groups must have a leader.
 const ATTEMPTS: usize = 120;
 
 fn main() {

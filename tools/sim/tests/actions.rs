@@ -1,11 +1,11 @@
-//! The actions of an operator happen, and clusters keep all promises through them.
+//! Tests that every operator action occurs, and that clusters keep all guarantees through it.
 
 use sim::actions::{Action, FIRST_SEED};
 use sim::exam::question;
 use sim::plan::{Asked, Planted};
 use sim::run::run;
 
-/// The number of seeds of an action among which it must find an opportunity.
+/// The number of seeds within which each action must occur.
 const TRIES: usize = 8;
 
 #[test]

@@ -1,5 +1,4 @@
-//! The exam: known-bad variants, each of which a seed that is known for it must catch, or one of a few others; what is
-//! harmless must not be taken for bad.
+//! Tests that the checkers catch every planted bug, and report no harmless variation.
 
 use sim::exam::{candidates, sit};
 use sim::faults::Kind;
@@ -10,18 +9,19 @@ use sim::verdict::Broken;
 
 use crate::seeds::asked;
 
-/// Seeds that are tried behind the known ones.
+/// The number of seeds of each fault profile that are tried after the known ones.
 const OTHERS: u64 = 40;
-/// Seeds of which one shows the false alarm; which one changes with the worlds that are drawn.
+/// The seeds that are searched for the false alarm. The seed that shows it changes when the
+/// simulator changes.
 const FALSE_ALARMS: std::ops::Range<u64> = 0..80;
-/// Variants that the exam has at least.
+/// The minimum number of candidates in the exam.
 const CANDIDATES_MIN: usize = 36;
 
 #[test]
 fn everything_bad_that_is_planted_is_caught() {
     let candidates = candidates();
     assert!(candidates.len() >= CANDIDATES_MIN, "{}", candidates.len());
-    // Planted faults fail assertions too: that is a way of being caught, and no news.
+    // A planted bug may be caught by a failed assertion, so panics are expected and not printed.
     let usual = std::panic::take_hook();
     std::panic::set_hook(Box::new(|_| {}));
     let marks: Vec<_> = candidates
@@ -37,8 +37,8 @@ fn everything_bad_that_is_planted_is_caught() {
     assert!(failed.is_empty(), "{failed:#?}");
 }
 
-/// The power must go while the block that frees a file and the first block in that file are both in flight: that takes
-/// disks that stand still, which the exam's worlds seldom have.
+/// This bug shows only if power fails while the block that frees a log segment and the first block
+/// of its reuse are both in flight. That needs stalled disks, which the exam's worlds seldom have.
 #[test]
 fn a_file_of_the_log_that_is_used_again_too_early_is_a_false_alarm() {
     let mut asked = asked(3, 12);

@@ -1,4 +1,5 @@
-//! The clients' histories as JSON lines pass a linearizability checker that does not use indexes.
+//! Tests that the exported client histories pass a linearizability checker that does not use log
+//! indexes.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +18,8 @@ enum Act {
     Read(Vec<u64>),
     Write(u64),
     Append(u64),
-    /// From, to, and whether it happened, if that is known.
+    /// A compare-and-set with its expected value, its new value, and whether it succeeded if that
+    /// is known.
     Cas(u64, u64, Option<bool>),
 }
 
@@ -82,7 +84,7 @@ fn parse(text: &str) -> Histories {
     histories
 }
 
-/// The operation of a line, as far as it is complete; refused ones have none.
+/// Returns the key and operation of a return line. Refused writes and unanswered reads give `None`.
 fn act(line: &Value, kind: &str) -> Option<(u64, Act)> {
     let number = |value: &Value| value.as_u64().expect("a number");
     let list = |value: &Value| match value {
@@ -98,7 +100,7 @@ fn act(line: &Value, kind: &str) -> Option<(u64, Act)> {
             let known = match kind {
                 "ok" => Some(true),
                 "info" => None,
-                // Refused by the group or by the object: no change either way.
+                // The request was refused or the comparison failed, so nothing changed.
                 _ => return None,
             };
             let act = Act::Cas(number(&value[0]), number(&value[1]), known);

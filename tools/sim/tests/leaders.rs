@@ -1,4 +1,4 @@
-//! On a map, leaders end where commits are short.
+//! Tests that leadership moves to the sites with the lowest commit latency.
 
 use std::path::PathBuf;
 
@@ -12,7 +12,8 @@ use crate::seeds::asked;
 
 const SECOND: u64 = 1_000_000_000;
 
-/// For each cluster, the round trip to a majority from its leader and from its best site.
+/// Returns, for each cluster, the round-trip time to a majority from its leader and from its best
+/// site.
 fn commit_times(world: &World) -> Vec<(u64, u64)> {
     let map = &world.plan.asked.topology;
     let of_cluster = |cluster: usize| {
@@ -33,7 +34,8 @@ fn commit_times(world: &World) -> Vec<(u64, u64)> {
     (0..map.clusters.len()).map(of_cluster).collect()
 }
 
-/// With measured round trips if `QUORATE_RTT` names them, else with the model's.
+/// Checks the leader placement of the first `clusters` clusters. Round-trip times come from the
+/// folder `QUORATE_RTT` if it is set, and otherwise from the model.
 fn check(clusters: usize) {
     let folder = std::env::var_os("QUORATE_RTT").map(PathBuf::from);
     let mut asked = asked(5, 0);

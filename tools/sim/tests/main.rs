@@ -1,4 +1,5 @@
-//! The simulator's own tests: seeds that must pass, runs that must repeat, and planted faults that must be caught.
+//! The simulator's own tests: seeds that must pass, runs that must be deterministic, and planted
+//! bugs that must be caught.
 
 mod actions;
 mod exam;

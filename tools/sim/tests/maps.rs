@@ -1,4 +1,5 @@
-//! Maps: read, modelled, surveyed and used; errors name the line.
+//! Tests that measured and modelled maps work, that wrong delays are detected, and that parse
+//! errors name their line.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -51,7 +52,8 @@ fn a_network_that_is_off_its_map_fails_the_run() {
         asked.planted.longer_ways_permille = permille;
         run::run(3, &asked).broken
     };
-    // Jitter adds a quarter of a percent to the mean; more than one percent in all is too much.
+    // Jitter adds a quarter of a percent to the mean. A total deviation above one percent fails the
+    // run.
     assert_eq!(broken(0), None);
     assert_eq!(broken(6), None);
     for permille in [9, 20] {

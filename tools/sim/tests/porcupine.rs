@@ -1,4 +1,7 @@
-//! The linearizability checker agrees with the results of another one; without its data the test is skipped with a notice.
+//! Tests that the linearizability checker agrees with the results of the Porcupine checker on its
+//! test histories.
+//!
+//! The comparison is skipped with a notice if those histories are missing.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -13,7 +16,8 @@ struct Register;
 enum Access {
     Read(Option<i64>),
     Write(i64),
-    /// From, to, and whether it happened, if that is known.
+    /// A compare-and-set with its expected value, its new value, and whether it succeeded if that
+    /// is known.
     Cas(i64, i64, Option<bool>),
 }
 
@@ -40,7 +44,7 @@ impl Model for Register {
     }
 }
 
-/// One key of a map of texts.
+/// The model of one key in a key-value store of strings.
 struct Text;
 
 #[derive(Clone, Debug)]
@@ -92,7 +96,7 @@ fn expected(folder: &Path) -> BTreeMap<String, bool> {
         .collect()
 }
 
-/// A history of a register, as the log of a test of another system.
+/// Parses a register's history from a Jepsen log.
 fn register(text: &str) -> Vec<Interval<Access>> {
     let mut open: BTreeMap<&str, (usize, Vec<&str>)> = BTreeMap::new();
     let mut history = Vec::new();
@@ -155,7 +159,7 @@ fn access(asked: &[&str], answered: &[&str], known: Option<bool>) -> Option<Acce
     }
 }
 
-/// Histories of texts, by key.
+/// Parses a history of the key-value store, and splits it by key.
 fn texts(text: &str) -> BTreeMap<String, Vec<Interval<Edit>>> {
     let mut open: BTreeMap<String, (usize, String)> = BTreeMap::new();
     let mut histories: BTreeMap<String, Vec<Interval<Edit>>> = BTreeMap::new();
@@ -225,7 +229,7 @@ fn every_verdict_is_the_same() {
 fn small_histories_are_judged_by_hand() {
     let read = |called, returned, value| interval(called, Some(returned), Access::Read(value));
     let write = |called, returned, value| interval(called, returned, Access::Write(value));
-    // A read after a write sees it, or the history is none of a single copy.
+    // A read that starts after a write has returned must see that write.
     assert!(is_linearizable(
         &Register,
         &[write(0, Some(1), 1), read(2, 3, Some(1))]
@@ -234,7 +238,8 @@ fn small_histories_are_judged_by_hand() {
         &Register,
         &[write(0, Some(1), 1), read(2, 3, None)]
     ));
-    // While the write is in progress both answers are right, but not the old one after the new one.
+    // While the write is in progress, a read may return either value, but not the old one after the
+    // new one.
     assert!(is_linearizable(
         &Register,
         &[write(0, Some(9), 1), read(1, 2, None), read(3, 4, Some(1))]

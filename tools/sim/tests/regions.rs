@@ -1,4 +1,5 @@
-//! Regions pay each other on a map while some are cut off or lost, and clients choose freshness and durability.
+//! Tests payments between regions while some are cut off or lost, and requests with consistency
+//! options.
 
 use ledger::instruction::operation::RESOLVE;
 use ledger::transaction::State;
@@ -24,7 +25,7 @@ fn bank(seconds: u64) -> Asked {
     }
 }
 
-/// Three regions and the clusters that decide.
+/// Returns a bank of three regions and the decision clusters.
 fn small_bank(seconds: u64) -> Asked {
     let mut asked = bank(seconds);
     asked.topology.clusters.drain(3..20);

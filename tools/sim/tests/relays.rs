@@ -1,4 +1,4 @@
-//! Entries cross a long link once for each site.
+//! Tests that relays let log entries cross a long link only once for each site.
 
 use sim::faults::Kind;
 use sim::plan::Plan;
@@ -9,7 +9,8 @@ use crate::seeds::{asked, check};
 
 const SECOND: u64 = 1_000_000_000;
 
-/// With nodes at these sites, the bytes that the leader, node 0, sends to nodes 1 and 2, and node 1 to node 2.
+/// Runs a cluster with nodes at these sites. Returns the bytes sent from the leader (node 0) to
+/// node 1, from the leader to node 2, and from node 1 to node 2.
 fn carried(sites: &[usize]) -> [u64; 3] {
     let mut asked = asked(5, 20);
     asked.topology = Topology::three_sites(1);

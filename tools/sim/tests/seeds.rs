@@ -1,4 +1,4 @@
-//! Seeds that must pass, and runs that must repeat event for event.
+//! Runs seeds that must pass, including regression seeds, and checks that runs are deterministic.
 
 use sim::campaign::Campaign;
 use sim::coverage::Point;
@@ -58,7 +58,7 @@ fn without_faults_everything_is_answered() {
     assert!(numbers.faults.is_empty());
 }
 
-/// Payments over several groups happen as a whole or not at all, whatever strikes their clients and nodes.
+/// Cross-group payments are atomic under all faults of their clients and nodes.
 #[test]
 fn chains_over_groups_are_whole() {
     for seed in 0..30 {
@@ -82,7 +82,8 @@ fn storms_are_survived() {
     }
 }
 
-/// A running node finds corruption in its log, asks its peers, and repairs it in place.
+/// A running node finds corruption in its log, fetches the entries from its peers, and repairs the
+/// log in place.
 #[test]
 fn what_is_corrupted_in_running_logs_is_repaired() {
     let (mut repaired, mut covered, mut struck) = (0, 0, 0);
@@ -106,8 +107,9 @@ fn what_is_corrupted_in_running_logs_is_repaired() {
     assert!(repaired > struck / 4 && covered > 0, "{told}");
 }
 
-/// Nodes join, leave and replace each other under new ids, and groups move, during many faults: the final members of a
-/// group have its committed entries, and removed nodes that return with an old disk do no harm.
+/// Nodes join, leave and replace each other under new ids, and groups move, during many faults: the
+/// final members of a group have its committed entries, and removed nodes that return with an old
+/// disk do no harm.
 #[test]
 fn nodes_come_and_go_under_new_ids() {
     let mut redrawn = 0;
@@ -129,8 +131,8 @@ fn nodes_come_and_go_under_new_ids() {
     assert!(redrawn > 20, "{redrawn} groups were given other voters");
 }
 
-/// Nodes are given a newer program one after the other: it reads the snapshots of the older one, which refuses those of the
-/// newer one and applies nothing of them.
+/// During a rolling upgrade, the newer version reads the snapshots of the older one. The older
+/// version refuses those of the newer one and applies no part of them.
 #[test]
 fn programs_are_exchanged_while_the_cluster_runs() {
     let (mut older, mut newer) = (0, 0);
@@ -154,10 +156,11 @@ fn programs_are_exchanged_while_the_cluster_runs() {
 #[test]
 fn every_fault_strikes_alone_and_is_survived() {
     for (seed, kind) in (100..).zip(Kind::ALL) {
-        // Three voters are the fewest: where nodes leave there are more.
+        // A group keeps at least three voters, so removing a node needs a larger cluster.
         let mut asked = asked(if kind.is_of_nodes() { 5 } else { 3 }, 8);
         asked.faults = vec![*kind];
-        // What finds nothing to strike in one run, such as too young a log, does in another.
+        // A fault may find no target in one run, for example because the log is too short, so
+        // several seeds are tried.
         let strikes = |nth: u64| {
             let numbers = check(seed + 1000 * nth, &asked).numbers;
             numbers.faults.contains_key(kind.name())
@@ -166,11 +169,12 @@ fn every_fault_strikes_alone_and_is_survived() {
     }
 }
 
-/// Seeds that failed once, each with what was wrong.
+/// Runs regression seeds. Each comment describes the bug that its seeds found.
 #[test]
 fn seeds_that_failed_once_keep_all_promises() {
-    // A sector that could not be read for a while was repaired from peers, and then read again: recovery took the
-    // entry's second copy for a committed entry that is overwritten, and the node did not start.
+    // An entry in a temporarily unreadable sector was repaired from peers, and the sector later
+    // became readable again. Recovery mistook the second copy for an overwrite of a committed
+    // entry, and the node did not start.
     let mut asked = asked(5, 15);
     asked.topology = Topology::one_site("five", 5, 4);
     asked.faults = vec![Kind::BadSector, Kind::Crash, Kind::Isolate];
@@ -178,35 +182,39 @@ fn seeds_that_failed_once_keep_all_promises() {
     for seed in [0, 2, 3] {
         check(seed, &asked);
     }
-    // A group's log was read anew at the start, met an entry that corruption had taken or a sector that could not be read, and
-    // the node did not start.
+    // A node did not start because it met a corrupt or unreadable entry while it reread a group's
+    // log.
     let campaign = Campaign::new(None).expect("the built-in maps are sound");
     for seed in [91, 171, 205] {
         check(seed, campaign.of(seed));
     }
-    // A follower asked a peer whose snapshot was older than its own state, took its fetch for done, and ignored every
-    // later offer of its leader.
+    // A follower fetched from a peer whose snapshot was older than its own state. It considered the
+    // fetch complete, and ignored all later snapshot offers of its leader.
     check(4261, campaign.of(4261));
-    // A log that was read anew seemed to end at its first loss, and voted for a candidate that lacked committed entries.
+    // A reread log appeared to end at its first lost entry, so the replica voted for a candidate
+    // that lacked committed entries.
     check(4_003_188, campaign.of(4_003_188));
-    // After a power loss the erased end began with a block without records, and was not missed.
+    // After a power loss, the erased end of a log began with a block without records, and the loss
+    // went undetected.
     check(4_004_577, campaign.of(4_004_577));
-    // Newcomers in one group of two never recorded that their logs are complete, and all of them started again.
+    // In one of two groups, the joining nodes never recorded that their logs were complete, and
+    // then all of them restarted.
     check(5_001_910, campaign.of(5_001_910));
-    // A chapter from before a restart was removed as unneeded just when it had been made again.
+    // A chapter from before a restart was deleted as unneeded just after it had been written again.
     for seed in [8_000_443, 8_001_258] {
         check(seed, campaign.of(seed));
     }
-    // All voters were new, and each had lost an entry before the configuration that names the others.
+    // All voters were new nodes, and each had lost an entry before the configuration that names the
+    // others.
     let moving = campaign.doing(Workload::Chains).always_moving();
     check(1148, moving.of(1148));
-    // A newcomer voted before it had recorded that its log is complete.
+    // A joining node voted before it had recorded that its log was complete.
     check(4_000_456, moving.of(4_000_456));
-    // A leader that heard one of two peers believed its own wrong clock.
+    // A leader that could reach only one of its two peers trusted its own wrong clock.
     check(4_001_149, moving.of(4_001_149));
 }
 
-/// Short, frequent losses of power over disks that stand still, with a core for each of three nodes.
+/// Returns a world of three single-core nodes with short, frequent power losses and stalled disks.
 fn storm() -> Asked {
     let mut asked = asked(3, 12);
     asked.topology = Topology::one_site("three", 3, 2);
@@ -216,8 +224,8 @@ fn storm() -> Asked {
     asked
 }
 
-/// Entries that were never committed were in the log before a state that a peer sent, and were taken for agreed after the next
-/// start.
+/// This is a regression test. Uncommitted entries stayed in the log below a snapshot fetched from a
+/// peer, and were treated as committed after the next start.
 #[test]
 fn what_a_fetched_state_overtook_does_not_come_back() {
     for seed in [34, 51, 124, 168, 195, 198, 211, 295] {
@@ -225,25 +233,27 @@ fn what_a_fetched_state_overtook_does_not_come_back() {
     }
 }
 
-/// Every replica is damaged in another place, and nodes end while they repair each other.
+/// Every replica has different damaged entries, and nodes crash while they repair each other.
 #[test]
 fn scattered_damage_costs_neither_the_group_nor_its_history() {
     let mut asked = storm();
     asked.cores = None;
     asked.faults = vec![Kind::Power, Kind::Crash, Kind::Partition, Kind::Scattered];
-    // The new leader ended before its repair was durable; the holes lay before a change of the term, or behind a peer's own.
+    // In these seeds the new leader crashed before its repair was durable, or the missing entries
+    // lay before a change of term or after a peer's own missing entries.
     for seed in [6_001_149, 6_001_189, 6_001_236, 6_001_294] {
         check(seed, &asked);
     }
-    // A fetched state replaced the logs with the last copies of an old entry.
+    // In this seed a fetched snapshot replaced the logs that held the last copies of an old entry.
     asked
         .faults
         .splice(3..3, [Kind::ErasedEnd, Kind::OldImage, Kind::EmptyDisk]);
     check(6_000_082, &asked);
 }
 
-/// A base that was late, since the disk stood still, settled the state it belonged to, and with it went the files of a newer
-/// state that was being fetched: after the next start the replica lacked what it had acknowledged.
+/// This is a regression test. A stalled disk delayed the log's base record for one snapshot. When
+/// the record became durable, the cleanup also deleted the files of a newer snapshot that was being
+/// fetched. After the next start, the replica lacked entries that it had acknowledged.
 #[test]
 fn a_late_base_takes_no_files_of_a_fetch() {
     for seed in [39, 142, 167, 256] {

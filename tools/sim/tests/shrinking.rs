@@ -1,4 +1,5 @@
-//! Shrinking: a failing run becomes smaller and fails in the same way; a run that keeps all promises is not shrunk.
+//! Tests that shrinking makes a failing run smaller with the same failure, and leaves a passing run
+//! alone.
 
 use sim::chronicle::Flaw;
 use sim::run;

@@ -1,4 +1,4 @@
-//! Clients pay through the production stack while operators restore clusters and change maps.
+//! Tests payments through the production stack while operators restore clusters and change maps.
 
 use std::collections::BTreeSet;
 
