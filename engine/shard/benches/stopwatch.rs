@@ -1,6 +1,6 @@
-//! What timing every stage costs: one request's stamps and records, on and off.
+//! Measures the cost of timing every stage of one request, with the histograms turned on and off.
 //!
-//! `cargo bench -p quorate-shard --bench stopwatch`
+//! Run it with `cargo bench -p quorate-shard --bench stopwatch`.
 
 use std::hint::black_box;
 use std::io::Write;
@@ -8,9 +8,9 @@ use std::io::Write;
 use shard::stopwatch::{STAGES, Stopwatch};
 
 const REQUESTS: u64 = 5_000_000;
-/// Times a turn reads the clock for one request, at most.
+/// The maximum number of times that a turn reads the clock for one request.
 const STAMPS: u32 = 4;
-/// Histograms that one request is recorded in.
+/// The number of histograms in which one request is recorded.
 const RECORDS: usize = 8;
 
 #[expect(clippy::disallowed_methods, reason = "a benchmark reads the clock")]

@@ -1,4 +1,5 @@
-//! A shard between its I/O interfaces: three of them on one thread, in virtual time, over disks that crash.
+//! Integration tests that run small clusters of shards on one thread, in virtual time, with
+//! simulated disks and a simulated network.
 
 #[path = "main/accepted_loss.rs"]
 mod accepted_loss;

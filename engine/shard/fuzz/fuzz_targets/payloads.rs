@@ -1,4 +1,4 @@
-//! Any bytes as packed rows, a receipt, and an answer about history.
+//! Fuzzes the parsers of payloads, such as packed rows, receipts and replies to history reads.
 
 #![no_main]
 

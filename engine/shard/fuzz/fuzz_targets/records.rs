@@ -1,4 +1,4 @@
-//! Any bytes as an entry's head, a hard state, a manifest behind its digest, and a packet with its bulk.
+//! Fuzzes the parsers of entry heads, hard states, manifests and packets.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! Any sessions of a snapshot, cut anywhere.
+//! Fuzzes the restore of a snapshot's session table, split into pieces of arbitrary size.
 
 #![no_main]
 

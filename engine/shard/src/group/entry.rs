@@ -99,16 +99,16 @@ pub struct Entry {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EntryHeadError {
     /// The head has the wrong length.
-    #[error("an entry head of {0} bytes; {HEAD_BYTES} expected")]
+    #[error("an entry's head has {0} bytes instead of {HEAD_BYTES}")]
     Length(usize),
     /// The head names an unknown kind of entry.
-    #[error("an entry of unknown kind {0}")]
+    #[error("an entry has the unknown kind {0}; a newer version may have written it")]
     Kind(u8),
     /// The head says that the payload is packed, but it cannot be unpacked.
-    #[error("a packed payload that cannot be read")]
+    #[error("an entry's packed payload cannot be unpacked")]
     Packing,
     /// The head has an unknown level or packing, or its reserved bytes are not zero.
-    #[error("reserved bytes of an entry head are not zero: a newer program may have written it")]
+    #[error("an entry's head has unknown fields or levels; a newer version may have written it")]
     Reserved,
 }
 

@@ -83,7 +83,7 @@ const _: () = assert!(HARD_STATE_BYTES_MAX <= wal::HEAD_BYTES_MAX);
 
 /// The error for bytes that are not a valid hard state record. It holds their length.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a hard state record of {0} bytes cannot be read")]
+#[error("the log record with the term and vote ({0} bytes) is invalid")]
 pub struct HardStateError(pub usize);
 
 impl HardStateRecord {

@@ -89,7 +89,7 @@ pub enum ManifestError {
     #[error("its checksum does not match")]
     Damaged,
     /// The manifest has a format version that this binary cannot read.
-    #[error("its version {0} is not known")]
+    #[error("this version of Quorate cannot read its format version {0}")]
     Version(u32),
     /// The checksum matches, but the fields are invalid or inconsistent.
     #[error("its fields contradict each other")]

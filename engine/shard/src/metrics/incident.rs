@@ -47,13 +47,13 @@ impl fmt::Display for Incident {
             ),
             Self::Diverged { group, commit } => write!(
                 f,
-                "group {group}: this replica has entries up to {commit}, but the group gave up some of them in an \
-                 accepted loss; the replica stays out and keeps its files"
+                "group {group}: this replica has entries up to {commit}, but the group discarded some of them in an \
+                 accepted loss; the replica stays out of the group and keeps its files"
             ),
             Self::Withheld => f.write_str(
-                "this folder may be a copy, so the node serves no clients until the cluster has taken it in",
+                "the data folder may be a copy, so this node serves no clients until the cluster has admitted it",
             ),
-            Self::Admitted => f.write_str("the cluster has taken this node in"),
+            Self::Admitted => f.write_str("the cluster has admitted this node"),
         }
     }
 }

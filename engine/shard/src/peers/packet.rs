@@ -35,7 +35,7 @@ const DESCRIPTOR_BYTES: usize = 8 + HEAD_BYTES;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum PacketError {
     /// The packet is shorter or longer than its length fields say.
-    #[error("a packet's lengths contradict each other")]
+    #[error("a packet's length fields do not match its size")]
     Length,
     /// The Raft message cannot be parsed.
     #[error(transparent)]

@@ -72,7 +72,7 @@ pub enum OpenError {
     Config(#[from] ConfigError),
     /// A group's snapshot has an unsupported format version, and the log entries that it replaces
     /// were truncated.
-    #[error("{0}; start the program that wrote it, or a newer one")]
+    #[error("{0}; start the version that wrote it, or a newer one")]
     Version(Fault),
     /// A file cannot be opened because the process lacks a resource
     /// ([`crate::group::fault::FaultKind::shortage`]), or its content has changed since it was read
@@ -83,7 +83,7 @@ pub enum OpenError {
     #[error(transparent)]
     Unreadable(#[from] ReadError),
     /// The folder of snapshots and chapters cannot be read.
-    #[error("the archive cannot be read")]
+    #[error("the folder of snapshots and chapters cannot be read")]
     Archive(#[from] ArchiveError),
 }
 

@@ -108,7 +108,7 @@ pub enum OrderError {
     #[error(transparent)]
     Target(#[from] TargetError),
     /// The target's format level is too low for membership changes, or too high for this version.
-    #[error("level {0} is not between {LEVEL_OF_MEMBERS} and {LEVEL}")]
+    #[error("the format level must be between {LEVEL_OF_MEMBERS} and {LEVEL}, but is {0}")]
     Level(u8),
 }
 

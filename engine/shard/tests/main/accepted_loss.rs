@@ -1,4 +1,5 @@
-//! An accepted loss continues from the most up-to-date log, and overwrites nothing without a copy.
+//! Tests that a group whose loss is accepted continues from the most up-to-date log, and overwrites
+//! nothing without saving a copy.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -11,7 +12,7 @@ use wal::device::memory::Crash;
 use crate::disks::{payload, place_of, whole};
 use crate::world::{SECOND, World};
 
-/// Returns a group in which every node has these many payloads.
+/// Returns a cluster with one group, in which every node has applied `count` payloads.
 pub(crate) fn filled(nodes: u32, count: u8) -> World {
     let mut world = World::new(nodes, 1);
     (0..count).for_each(|number| world.add(0, &payload(number)));
@@ -134,7 +135,8 @@ fn a_survivor_that_returns_too_late_keeps_its_entries_and_says_so() {
         world.start(3);
         world.run_for(10 * SECOND);
         assert_eq!(troubles(&world, 3), ["replica_diverged"]);
-        // The operator follows the advice, and goes back to this replica.
+        // The operator follows the status's advice, and makes the group return to this replica's
+        // history.
         replace_disks(&mut world, &[1, 2]);
         accept_on(&mut world, &[3]);
         continues_with(&mut world, 6);
@@ -151,7 +153,7 @@ fn a_needless_order_changes_nothing() {
         world.shard(1).replicas()[0].raft.term().0 < 10,
         "no era has begun"
     );
-    // The order has ended, so it does not cover a later loss.
+    // The acceptance ended when the group worked, so it does not cover a later loss.
     replace_disks(&mut world, &[1, 2]);
     world.run_for(20 * SECOND);
     assert!(!whole(&world, 1));

@@ -1,4 +1,5 @@
-//! A node that returns with an empty disk rebuilds its copy of the history from its peers' entries.
+//! Tests that a node which returns with an empty disk rebuilds its copy of the history from its
+//! peers.
 
 use raft::ids::GroupId;
 use shard::sealed_segments::History;
@@ -14,7 +15,8 @@ fn add_all(world: &mut World) {
     add_many(world, 0..ADDED, 50_000);
 }
 
-/// Three nodes that keep their history, one of which comes back with an empty disk: that one.
+/// Returns a cluster of three nodes that keep their history, and the one node whose disk was then
+/// replaced by an empty one.
 fn emptied(history: History, add: impl FnOnce(&mut World)) -> (World, u32) {
     let mut world = World::retention(3, 1, SMALL, Some(history), None);
     let leader = world.elect();
@@ -26,7 +28,8 @@ fn emptied(history: History, add: impl FnOnce(&mut World)) -> (World, u32) {
     (world, node)
 }
 
-/// The node's disk is replaced by an empty one; the others give it their state.
+/// Replaces the node's disk by an empty one, and waits until the node has fetched the state from
+/// its peers.
 fn empty(world: &mut World, node: u32) {
     let added = world.payloads(node, 0).len();
     world.kill(node, Crash::Everything);
@@ -39,7 +42,7 @@ fn empty(world: &mut World, node: u32) {
     });
 }
 
-/// The first entry of the log, and the last up to which nothing before it is missing.
+/// Returns the first index of the node's log, and the index up to which its history has no gap.
 fn log_and_reach(world: &World, node: u32) -> (u64, u64) {
     let shard = world.shard(node);
     let sealed = shard.sealed_of(GroupId(0)).expect("a group");
@@ -71,7 +74,7 @@ fn an_emptied_node_is_a_copy_of_the_history_again() {
     let other = whole_history(&world, 1 + node % 3, 0);
     assert!(other.iter().all(|number| *number < ADDED) && other[..20] == found[..20]);
 
-    // It requests nothing again, not even after a restart.
+    // The node does not fetch the entries again, not even after a restart.
     world.kill(node, Crash::Nothing);
     world.start(node);
     world.run_for(10 * SECOND);
@@ -86,7 +89,7 @@ fn its_copy_is_as_good_when_those_that_it_had_it_from_are_gone() {
     let next = 1 + node % 3;
     let found = whole_history(&world, node, 0);
     empty(&mut world, next);
-    // The third node stops: the node that fetched its entries is now their only source.
+    // Stop the third node, so that the backfilled node is the only source of the history.
     let third = 1 + next % 3;
     world.kill(third, Crash::Nothing);
     wait_for_its_history(&mut world, next);
@@ -115,7 +118,7 @@ fn what_no_peer_keeps_is_passed_over_and_no_more_is_fetched_than_there_is_room_f
     assert!(oldest.is_none(), "the oldest went everywhere");
     let (first, last) = (sealed.files()[0].first, sealed.reach(1));
     assert!(first > 100 && last > first, "{first}, {last}");
-    // A file ends behind the entry that fills it.
+    // A file ends only after the entry that fills it, so the limit can be exceeded slightly.
     assert!(sealed.bytes() <= history.bytes_max + history.file_bytes / 2);
     let backfilled = shard.maintenance_counts().entries_backfilled;
     assert!(backfilled >= last - first, "{backfilled}");

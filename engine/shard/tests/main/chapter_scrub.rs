@@ -1,4 +1,5 @@
-//! A chapter that becomes corrupt under a running replica is reported, fetched from a peer and replaced.
+//! Tests that a chapter which becomes corrupt on a running node is reported and replaced by a copy
+//! from a peer.
 
 use shard::restoring::FaultKind;
 use wal::archive::{FileKind, Name};
@@ -10,7 +11,7 @@ use crate::world::{SECOND, World};
 
 const COUNT: u32 = 60;
 
-/// Nodes that read a megabyte of their chapters again each second, and have some.
+/// Returns a cluster whose nodes have several chapters and scrub them at one megabyte per second.
 fn world(nodes: u32) -> World {
     let world = scrubbing(World::with(nodes, 2, SMALL), COUNT);
     for node in 1..=nodes {
@@ -27,7 +28,7 @@ fn chapter(number: u64) -> Name {
     }
 }
 
-/// The node's chapter is corrupted, or is gone.
+/// Flips a bit in one of the node's chapters, or deletes the chapter if `is_lost` is true.
 fn corrupt(world: &World, node: u32, number: u64, is_lost: bool) {
     let store = &world.stores[node as usize - 1];
     if is_lost {

@@ -1,4 +1,5 @@
-//! Wall clocks that were wrong once: a reservation of a minute still ends after about a minute.
+//! Tests that a reservation of one minute still ends after about a minute when wall clocks are or
+//! were wrong.
 
 use raft::ids::GroupId;
 use raft::state_machine::StateMachine;
@@ -17,7 +18,7 @@ fn is_held(world: &World) -> bool {
     machine.held_until.is_some()
 }
 
-/// Reserves something for a minute, and returns how long it was held.
+/// Makes a reservation of one minute, and returns how long it was held in nanoseconds.
 fn held_for(world: &mut World) -> u64 {
     let leader = world.elect();
     let id = world.ask(leader, 0, HOLD, &MINUTE.to_le_bytes(), false);
@@ -34,7 +35,7 @@ fn a_clock_that_was_ahead_holds_nothing_longer() {
     let mut world = World::new(3, 1);
     let near = MINUTE - SECOND..MINUTE + SECOND;
     assert!(near.contains(&held_for(&mut world)));
-    // All clocks are set ahead by 30 days, and back.
+    // Set all clocks ahead by 30 days, and later set them back.
     world.ahead.fill(30 * DAY);
     world.run_for(2 * SECOND);
     assert!(near.contains(&held_for(&mut world)));
@@ -42,7 +43,7 @@ fn a_clock_that_was_ahead_holds_nothing_longer() {
     world.run_for(2 * SECOND);
     let about = MINUTE - SECOND..MINUTE * 10 / 9 + SECOND;
     assert!(about.contains(&held_for(&mut world)));
-    // The next leader has the group's time, too.
+    // The next leader continues with the group's time too.
     let leader = world.elect();
     world.kill(leader, wal::device::memory::Crash::Everything);
     assert!(about.contains(&held_for(&mut world)));
@@ -73,7 +74,7 @@ fn a_node_whose_clock_alone_is_wrong_uses_the_others_time_and_gives_way() {
     assert_eq!(away(&world), None);
 }
 
-/// Reserves something in a group for a minute; returns the entry's time.
+/// Makes a reservation of one minute in a group, and returns the timestamp of its entry.
 fn hold(world: &mut World, group: u64) -> u64 {
     let leader = world.leader(group).expect("somebody leads");
     let id = world.ask(leader, group, HOLD, &MINUTE.to_le_bytes(), false);
@@ -82,7 +83,8 @@ fn hold(world: &mut World, group: u64) -> u64 {
     machine.expect("it is there").time()
 }
 
-/// The time by which a node's resolver judges the age of the first group's reservations.
+/// Returns the time that a node reports to its transaction resolver for group 0, by which the age
+/// of reservations is measured.
 fn resolvers_time(world: &mut World, node: u32) -> u64 {
     world.run_for(SECOND / 10);
     let id = world.ask(node, 0, UNFINISHED, &[], true);

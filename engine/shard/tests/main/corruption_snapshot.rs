@@ -1,4 +1,5 @@
-//! A snapshot covers corruption that the scrubber finds in a running node, so that a restart misses nothing.
+//! Tests that a snapshot covers corruption which the scrub finds on a running node, so that a
+//! restart loses nothing.
 
 use raft::config::Damage;
 use shard::setup::RetentionOptions;
@@ -10,7 +11,7 @@ use crate::world::{SECOND, Terms, World};
 
 pub(crate) const BYTES: usize = 3_000;
 
-/// Nodes that read a megabyte of their logs again each second, with these payloads.
+/// Returns a cluster with `count` payloads whose nodes scrub their logs at one megabyte per second.
 fn scrubbed(nodes: u32, count: u32) -> World {
     scrubbed_with(nodes, count, SMALL)
 }
@@ -19,7 +20,8 @@ fn scrubbed_with(nodes: u32, count: u32, terms: Terms) -> World {
     scrubbing(World::with(nodes, 2, terms), count)
 }
 
-/// Its nodes started again, to read a megabyte of what they have again each second, with these payloads.
+/// Restarts the cluster's nodes with a scrub rate of one megabyte per second, and adds `count`
+/// payloads.
 pub(crate) fn scrubbing(mut world: World, count: u32) -> World {
     world.scrub = 1 << 20;
     for node in 1..=world.disks.len() as u32 {
@@ -91,7 +93,7 @@ fn corruption_that_nobody_looked_for_is_missed_by_the_next_start() {
 fn a_block_without_names_has_every_group_covered() {
     let mut world = scrubbed(3, 12);
     let (slot, at) = place_of(&world.disks[2], &payload(5, BYTES));
-    // The whole neighbourhood is gone, heads included.
+    // Corrupt the three pages around the payload, including the record headers.
     for page in 0..3_u64 {
         let begin = (at as u64 & !4_095).saturating_sub(4_096) + page * 4_096;
         for byte in 0..4_096 {

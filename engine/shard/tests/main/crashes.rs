@@ -1,4 +1,4 @@
-//! Processes are killed at critical moments; everything acknowledged survives.
+//! Tests that every acknowledged write survives when processes are killed at critical moments.
 
 use wal::device::memory::{Crash, Fault};
 

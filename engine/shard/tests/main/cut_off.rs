@@ -1,5 +1,7 @@
-//! Nothing can be uploaded to the object store until every log is full: clients are told so, and writes continue as soon
-//! as possible, whatever happens meanwhile.
+//! Tests an object store that accepts no uploads until every log is full.
+//!
+//! Clients must get "storage full", and writes must resume once uploads succeed, despite restarts
+//! and leader changes in between.
 
 use net::request::Status;
 use sealed::Codec;
@@ -26,7 +28,8 @@ struct Cut {
     acknowledged: Vec<u32>,
 }
 
-/// Every step fails.
+/// Returns the numbers of all upload attempts that a test can reach, in order to make all of them
+/// fail.
 fn all_steps() -> Vec<u64> {
     (0..1_000_000).collect()
 }
@@ -43,7 +46,7 @@ impl Cut {
         }
     }
 
-    /// Sends a request once; returns its status.
+    /// Sends one write without retrying it, and returns its status if a reply arrives.
     fn ask(&mut self) -> Option<Status> {
         let leader = self.world.elect();
         let body = payload(self.sent, 30_000);
@@ -61,12 +64,13 @@ impl Cut {
         if status == Some(Status::StorageFull) {
             self.world.run_for(SECOND / 2);
         }
-        // Refused requests are repeated; the outcome of unanswered ones is unknown.
+        // A refused payload is sent again. An unanswered one is not, because its outcome is
+        // unknown.
         self.sent += u32::from(status != Some(Status::StorageFull));
         status
     }
 
-    /// Until nothing is taken any more.
+    /// Sends writes until ten of them were refused with "storage full".
     fn fill(&mut self) {
         let mut refused = 0;
         while refused < 10 {
@@ -75,7 +79,7 @@ impl Cut {
         }
     }
 
-    /// So many are acknowledged, in so many tries at most.
+    /// Checks that `count` more writes are acknowledged within `tries` attempts.
     fn goes_on(&mut self, count: usize, tries: usize) {
         let wanted = self.acknowledged.len() + count;
         for _ in 0..tries {
@@ -88,12 +92,14 @@ impl Cut {
         panic!("{} of {wanted}: {counts:?}", self.acknowledged.len());
     }
 
-    /// Everything that was acknowledged is there, on every node, and within reach.
+    /// Checks that every acknowledged payload was applied, and that every node can read its entire
+    /// history.
     fn ends_well(mut self) {
         let found = numbers(&self.world.settle(0));
         let is_there = |number: &u32| found.contains(number);
         assert!(self.acknowledged.iter().all(is_there), "{found:?}");
-        // A node that has just fetched a state fetches the entries before it within two looks.
+        // A node that has just fetched a snapshot needs up to two backfill intervals to fetch the
+        // earlier entries.
         self.world.run_for(5 * SECOND);
         for node in 1..=self.nodes {
             assert!(found.starts_with(&whole_history(&self.world, node, 0)));
@@ -179,7 +185,8 @@ fn a_restart_while_nothing_leaves_takes_nothing_more_and_loses_nothing() {
     }
 }
 
-/// The leader cannot reach the store, but others can: writes are refused until one of these leads, and then continue.
+/// Only the leader cannot reach the store. Writes are refused until another node leads, and then
+/// continue.
 #[test]
 fn a_leader_that_reaches_the_store_goes_on_where_its_predecessor_did_not() {
     let vault = Vault::default();

@@ -1,5 +1,5 @@
-//! A disk loses writes that it had reported as durable; the group repairs them from its peers and truncates nothing that
-//! was acknowledged.
+//! Tests that a group repairs durable writes which one disk has lost from its peers, and discards
+//! nothing that was acknowledged.
 
 use raft::config::Damage;
 use shard::mutants::{Mutant, plant};
@@ -11,7 +11,7 @@ use crate::world::{ELECTION_NS, SECOND, World};
 
 pub(crate) const PAGE: usize = 4096;
 
-/// Where these bytes are on a disk: slot and offset.
+/// Returns the file slot and the offset at which these bytes are on a disk.
 pub(crate) fn place_of(disk: &MemoryDisk, wanted: &[u8]) -> (u32, usize) {
     let snapshot = disk.image();
     let found = snapshot.iter().find_map(|(&slot, bytes)| {
@@ -29,7 +29,7 @@ fn payload(number: u8) -> Vec<u8> {
     bytes
 }
 
-/// Three nodes with this many payloads on each of two groups, everywhere applied.
+/// Returns a cluster of three nodes that have applied `count` payloads, spread over two groups.
 fn world(count: u8) -> World {
     let mut world = World::new(3, 2);
     world.elect();
@@ -38,7 +38,7 @@ fn world(count: u8) -> World {
     }
     world.settle(0);
     world.settle(1);
-    // An idle log records that its last records were durable.
+    // Wait for the idle log to write the end marker that shows that its last records were durable.
     world.run_for(ELECTION_NS);
     world
 }
@@ -118,7 +118,8 @@ fn a_damaged_replica_votes_only_for_who_has_what_it_had() {
     }
 }
 
-/// Node 3 alone found corruption, which is gone when it starts again after a power failure.
+/// Returns a cluster in which node 3 found a corrupt entry while it ran alone. The corruption has
+/// vanished when the node restarts after a power failure.
 fn corruption_gone() -> World {
     let mut world = world(8);
     for node in 1..=3 {
@@ -143,7 +144,7 @@ fn a_log_that_reaches_its_recorded_end_again_is_whole() {
 
 #[test]
 fn the_mark_stays_until_the_repair_is_done_even_if_the_corruption_is_gone() {
-    // As the first release wrote it.
+    // Write the hard state as the first release did, without the log's former end.
     plant(Some(Mutant::LostEndUnwritten));
     let mut world = corruption_gone();
     plant(None);

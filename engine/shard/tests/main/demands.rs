@@ -1,4 +1,5 @@
-//! Reads without the leader, and writes that wait for more copies.
+//! Tests the consistency options: reads that bypass the leader, and writes that wait for more
+//! copies.
 
 use net::demand::{Demand, Durability, Freshness};
 use net::request::Status;
@@ -7,7 +8,7 @@ use wal::device::memory::Crash;
 use crate::tally::ADD;
 use crate::world::{ELECTION_NS, SECOND, World};
 
-/// Three nodes with one payload; the first leads.
+/// Returns a cluster of three nodes with one payload, in which node 1 leads.
 fn settled() -> World {
     let mut world = World::new(3, 1);
     world.run_for(3 * SECOND);
@@ -37,7 +38,7 @@ fn a_node_that_is_cut_off_answers_until_its_state_is_too_old() {
     let mut world = settled();
     let two_seconds = Freshness::WithinMs(2_000);
     assert_eq!(read(&mut world, 3, two_seconds), Some(1));
-    // Rounds run ahead of the next read.
+    // The node keeps confirming its freshness in advance of the next read.
     world.run_for(5 * SECOND);
     world.wire.cut(3, 1);
     world.wire.cut(3, 2);

@@ -1,5 +1,8 @@
-//! Disks that are new, restored to an earlier state, or truncated, without any flag for their nodes. No order of starts
-//! forms a quorum that lacks something acknowledged, and all nodes recover without an operator.
+//! Tests nodes that start on a new, rolled-back or truncated disk without being given a flag that
+//! says so.
+//!
+//! No order of starts may form a quorum that lacks an acknowledged write, and the nodes must
+//! recover without an operator whenever an intact copy is left.
 
 use raft::config::Damage;
 use raft::ids::GroupId;
@@ -10,16 +13,17 @@ use wal::device::memory::Crash;
 use crate::snapshots::noise;
 use crate::world::{ELECTION_NS, SECOND, World};
 
-/// What happens to the disk of node 3 while nothing runs.
+/// The fault that hits the disk of node 3 while all nodes are stopped.
 #[derive(Clone, Copy, Debug)]
 enum Fate {
-    /// The end of its newest file becomes zeros.
+    /// The end of the log is overwritten with zeros.
     Erased,
-    /// The same, and the machine had lost its power some time after the last write.
+    /// The end of the log is overwritten with zeros, and the machine lost power some time after the
+    /// last write.
     ErasedWithoutPower,
-    /// Files that were copied earlier take the place of its own.
+    /// The log and its marks are replaced by earlier copies.
     PutBack,
-    /// Only the log's own files are put back, and not what is beside them.
+    /// The log is replaced by an earlier copy, but the marks beside it are not.
     LogPutBack,
     New,
 }
@@ -43,7 +47,8 @@ pub(crate) fn whole(world: &World, node: u32) -> bool {
         .all(|memory| memory == (Damage::None, false))
 }
 
-/// Node 2 lags, nodes 1 and 3 acknowledge more, all end, and the disk of node 3 meets its fate.
+/// Returns a stopped cluster in which only nodes 1 and 3 acknowledged the last writes, and the
+/// fault `fate` then hit the disk of node 3.
 fn struck(fate: Fate) -> World {
     let mut world = World::new(3, 1);
     world.elect();
@@ -98,7 +103,7 @@ fn no_quorum_forms_without_what_was_acknowledged() {
         world.run_until(10 * SECOND, "everybody is whole", |world| {
             (1..=3).all(|node| whole(world, node))
         });
-        // And counts: it is enough with either of the others.
+        // Node 3 counts in quorums again, so it can commit with node 2 alone.
         world.kill(1, Crash::Everything);
         world.add(0, b"later");
         expected.push(b"later".to_vec());
@@ -126,7 +131,8 @@ fn a_group_that_goes_on_takes_the_node_back_without_a_word() {
     }
 }
 
-/// As with a disk that acknowledges writes from its cache.
+/// The log loses its last writes unnoticed, as on a disk that acknowledges writes from a volatile
+/// cache.
 #[test]
 fn an_end_that_neither_marks_nor_peers_recorded_is_sent_again() {
     let mut world = World::new(3, 1);
@@ -135,7 +141,8 @@ fn an_end_that_neither_marks_nor_peers_recorded_is_sent_again() {
     world.run_for(SECOND);
     let disk = world.disks[2].clone();
     let mut expected = vec![payload(0)];
-    // The marks and peers record positions at intervals: some of these rounds fall between.
+    // The marks and the peers record log positions only at intervals, so some of these rounds lose
+    // a write that neither has recorded.
     for number in 1..6 {
         let earlier = disk.image();
         world.add(0, &payload(number));
@@ -185,7 +192,8 @@ fn peers_with_younger_disks_do_not_vouch_for_a_new_one() {
     assert_eq!(world.settle(0), [payload(0)]);
 }
 
-/// All idle nodes are copied to other machines: no original is left, and all copies agree.
+/// All nodes of an idle cluster are copied to other machines, so no original is left and all copies
+/// agree.
 #[test]
 fn a_cluster_that_was_moved_as_copies_goes_on() {
     let mut world = World::new(3, 1);
@@ -236,15 +244,17 @@ fn machines_that_lose_their_power_together_go_on_with_any_two() {
     assert_eq!(world.settle(0).len(), 5);
 }
 
-/// Where the bytes of an entry are on a disk: slot and offset.
+/// Returns the file slot and the offset at which the payload with this number is on a node's disk.
 pub(crate) fn place_of(world: &World, node: u32, number: u8) -> (u32, usize) {
     crate::damage::place_of(&world.disks[node as usize - 1], &payload(number))
 }
 
-/// Every replica lost something else: each entry has a good copy somewhere, and the group comes back by itself.
+/// Every replica has lost different entries. Each entry has an intact copy somewhere, so the group
+/// recovers without an operator.
 #[test]
 fn damage_in_a_different_place_on_each_replica_is_made_good() {
-    // What is damaged on nodes 1, 2 and 3, and whether it is a bit or whole pages.
+    // Each case lists the damaged payloads of nodes 1, 2 and 3, and whether entire pages are wiped
+    // instead of single bits flipped.
     let cases: [([&[u8]; 3], bool); 6] = [
         ([&[1], &[3], &[5]], false),
         ([&[5], &[3], &[1]], false),
@@ -289,7 +299,7 @@ fn damage_in_a_different_place_on_each_replica_is_made_good() {
     }
 }
 
-/// An entry without any copy left: the group halts, and reports the entry.
+/// If no intact copy of an entry is left, the group halts and reports that entry.
 #[test]
 fn an_entry_without_a_good_copy_halts_its_group() {
     let mut world = World::new(3, 2);
@@ -310,7 +320,7 @@ fn an_entry_without_a_good_copy_halts_its_group() {
     assert!(world.leader(1).is_some(), "the other group goes on");
     world.add(1, b"after");
     assert_eq!(world.settle(1).len(), 2);
-    // It names the entry: the fourth payload, after the leader's first entry.
+    // The report names entry 5, which is the fourth payload after the leader's empty first entry.
     for node in 1..=3 {
         let lacks = world.shard(node).replicas()[0].missing_entries();
         assert_eq!(lacks.map(|(first, _)| first.0), Some(5), "node {node}");
@@ -324,7 +334,8 @@ fn an_entry_without_a_good_copy_halts_its_group() {
         );
         assert!(told.what_to_do.contains("--accept-loss") && told.since_ns.is_some());
     }
-    // Once the loss is accepted on two of them, the group continues without that entry and the later ones.
+    // Once the loss is accepted on two nodes, the group continues without that entry and the later
+    // ones.
     world.accepts = Accepted::Groups(vec![GroupId(0)]);
     for node in [1, 2] {
         world.kill(node, Crash::Everything);
@@ -345,7 +356,8 @@ fn an_entry_without_a_good_copy_halts_its_group() {
     });
 }
 
-/// A single node has no peer to recover from: it continues when an operator accepts the loss.
+/// A single node has no peer to recover from, so it continues only when an operator accepts the
+/// loss.
 #[test]
 fn a_lone_node_goes_on_when_its_loss_is_accepted() {
     let mut world = World::new(1, 1);

@@ -1,12 +1,16 @@
-//! One small run with all kinds of work, and a power failure at every write and every step of it, in every way.
+//! Exhaustive crash tests, which simulate a power failure at every write and every file operation
+//! of one small run.
 //!
-//! - The run appends, rotates segments, takes snapshots, writes chapters, seals, uploads, applies receipts, deletes files
-//!   and truncates the log; a recovery follows each crash.
-//! - At each point: of the writes in flight none, all, every subset, and each torn at some sectors; of the files' pending
-//!   steps none, all, or the first; of the uploads in progress none, all, or the first.
-//! - After some of the crashes (all with `QUORATE_SEEDS_FACTOR=0`, in parts with `QUORATE_SEEDS_PART=k/n`) there is a
-//!   second power failure while the log is opened, and at every write and step until the group has a leader again.
-//! - Afterwards everything acknowledged is there, nothing that was not sent, and every entry is available.
+//! - The run appends entries, rotates log segments, takes snapshots, writes chapters, seals,
+//!   uploads, applies receipts, deletes files and truncates the log. A recovery follows each crash.
+//! - Each crash point is tried with every subset of the writes in flight, and with each write torn
+//!   at several sectors. Of the pending file operations and uploads, either none, all or only the
+//!   first take effect.
+//! - Some crashes are followed by a second power failure while the log is opened, and at every step
+//!   until the group has a leader again. `QUORATE_SEEDS_FACTOR=0` does that for all crashes, and
+//!   `QUORATE_SEEDS_PART=k/n` runs one part of them.
+//! - After each recovery, every acknowledged payload must be present, no payload that was never
+//!   sent may appear, and every entry of the history must be readable.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +26,7 @@ use crate::world::{SECOND, Terms, World};
 
 const BYTES: usize = 24_000;
 const COUNT: u32 = 36;
-/// Of so many crashes one is followed by more.
+/// By default, one in this many crashes is followed by further crashes during the recovery.
 const SECOND_ONE_OF: u64 = 48;
 
 const TERMS: Terms = Terms {
@@ -36,7 +40,8 @@ const TERMS: Terms = Terms {
     ..SMALL
 };
 
-/// Everything that is counted of what reaches disks and the store.
+/// Returns the numbers of log writes, file operations and uploads so far. A change of any of them
+/// is a new crash point.
 fn moment(world: &World) -> (u64, u64, u64) {
     let vault = world.vault.as_ref().map_or(0, Vault::steps);
     (
@@ -46,7 +51,7 @@ fn moment(world: &World) -> (u64, u64, u64) {
     )
 }
 
-/// What the disk may keep of the writes in flight.
+/// Lists the ways in which a crash can keep, drop or tear the log writes in flight.
 fn rules(world: &World) -> Vec<Crash> {
     let sectors = world.disks[0].sectors_in_flight();
     let mut rules: Vec<Crash> = (0..1_u64 << sectors.len().min(4))
@@ -63,7 +68,8 @@ fn rules(world: &World) -> Vec<Crash> {
     rules
 }
 
-/// What is acknowledged is there, in order; beyond it at most what was sent.
+/// Restarts the node, and checks that it has all acknowledged payloads in order, and none that was
+/// not sent.
 fn check(mut world: World, acknowledged: u32, sent: u32, what: &str) {
     world.start(1);
     let faults = world.shard(1).faults();
@@ -83,14 +89,16 @@ fn check(mut world: World, acknowledged: u32, sent: u32, what: &str) {
     }
 }
 
-/// A crash: its node, its kind, and what was acknowledged and sent before.
+/// The numbers of payloads that were acknowledged and sent before a crash, and its description for
+/// failure messages.
 struct Case {
     acknowledged: u32,
     sent: u32,
     what: String,
 }
 
-/// Of so many crashes one is followed by more: by default a few, by `QUORATE_SEEDS_FACTOR` more, all if that is 0.
+/// Returns `n` such that one in `n` crashes is followed by further crashes. A larger
+/// `QUORATE_SEEDS_FACTOR` selects more of them, and 0 selects all.
 fn second_one_of() -> u64 {
     let factor = std::env::var("QUORATE_SEEDS_FACTOR").ok();
     match factor.and_then(|factor| factor.parse::<u64>().ok()) {
@@ -99,8 +107,8 @@ fn second_one_of() -> u64 {
     }
 }
 
-/// Of these followed crashes this run takes each `n`-th, from the `k`-th on: `QUORATE_SEEDS_PART` is `k/n`, all if it is not
-/// given. All parts together are the whole.
+/// Parses `QUORATE_SEEDS_PART` as `k/n`. This run then repeats every `n`-th of the selected
+/// crashes, beginning with the `k`-th. Without the variable it repeats all of them.
 fn part() -> (u64, u64) {
     let part = std::env::var("QUORATE_SEEDS_PART").unwrap_or_default();
     let numbers = part.split_once('/');
@@ -113,7 +121,7 @@ fn is_followed(crash: u64) -> bool {
     crash.is_multiple_of(one_of) && (crash / one_of) % n == k
 }
 
-/// The log's files when this many sectors of this write have reached them.
+/// Returns the log's files after only the first `sectors` sectors of a write have reached them.
 fn torn(
     mut snapshot: BTreeMap<u32, Vec<u8>>,
     (slot, offset, bytes): &(u32, u64, Vec<u8>),
@@ -126,7 +134,8 @@ fn torn(
     snapshot
 }
 
-/// The power goes while the log is opened: what opening writes is there, or not, or in part; the same of removals.
+/// Simulates power failures while the log is being opened, with each of the opening's writes
+/// missing or torn, and with or without its file deletions. Returns the number of crashes.
 fn crashes_while_opening(world: &World, case: &Case) -> u64 {
     let before = (world.disks[0].image(), world.stores[0].copy());
     let mut opened = world.after_crash(Crash::Nothing, 0, 0);
@@ -162,7 +171,8 @@ fn crashes_while_opening(world: &World, case: &Case) -> u64 {
     crashes
 }
 
-/// The power goes at every write and step from the opening until the group has a leader.
+/// Simulates a power failure at every write and file operation from the opening until the group has
+/// a leader. Returns the number of crashes.
 fn crashes_until_led(world: &World, case: &Case) -> u64 {
     let mut world = world.after_crash(Crash::Nothing, 0, 0);
     world.start(1);
@@ -192,12 +202,13 @@ fn crashes_until_led(world: &World, case: &Case) -> u64 {
     crashes
 }
 
-/// Every way in which the power can go at this moment.
+/// Simulates and checks every way in which the power can fail at the current point of the run.
 fn crashes_at(world: &World, point: u64, case: &Case, counts: &mut (u64, u64)) {
     let waiting = world.stores[0].steps_waiting();
     let in_flight = world.vault.as_ref().map_or(0, Vault::in_flight);
     for (nth, rule) in rules(world).into_iter().enumerate() {
-        // Each rule with nothing else happening; then with all of it and with the first in turn.
+        // Try each rule without any pending file operation or upload taking effect. Then let all of
+        // them take effect, or for every other rule only the first.
         let some = |all: usize| [all, all.min(1)][nth % 2];
         let mut happens = vec![(0, 0), (some(waiting), 0), (0, some(in_flight))];
         happens.dedup();

@@ -1,5 +1,5 @@
-//! Corrupts one byte in every region of every kind of file beside the log, one after the other: the damage is reported,
-//! and the replica recovers from its peers.
+//! Corrupts one byte in each region of each kind of file beside the log, and tests that the damage
+//! is reported and the replica recovers.
 
 use shard::setup::RetentionOptions;
 use wal::archive::{FileKind, Name};
@@ -22,7 +22,8 @@ const TERMS: Terms = Terms {
 const BYTES: usize = 6_000;
 const REGIONS: usize = 16;
 
-/// The newest file of a kind that the third node uses; of a kind of which it needs all, the oldest.
+/// Returns the file of this kind to corrupt on node 3, which is the oldest chapter or the newest
+/// file of another kind.
 fn victim(world: &World, kind: FileKind) -> Name {
     let names = world.stores[2].names();
     let strays = &world.shard(3).replicas()[0].files.strays;
@@ -67,7 +68,8 @@ fn a_bad_byte_in_any_region_of_any_file_is_named_and_the_replica_comes_back() {
             let found = numbers(&world.settle(0));
             assert_eq!(found, (0..next).collect::<Vec<u32>>(), "{what}");
         }
-        // A sealed segment's blocks are checked when they are read; its header and footer when it is found.
+        // A start verifies only the header and footer of a sealed segment. Its blocks are verified
+        // when they are read.
         let least = if kind == FileKind::Sealed { 1 } else { REGIONS };
         assert!(named >= least, "{kind:?}: {named} of {REGIONS} named");
     }

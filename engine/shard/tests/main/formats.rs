@@ -1,4 +1,4 @@
-//! The worked examples of docs/formats-shard.md, written and read back byte for byte.
+//! Tests that the worked examples of docs/formats-shard.md are written and read back byte for byte.
 
 use std::collections::VecDeque;
 
@@ -16,7 +16,7 @@ use zerocopy::IntoBytes;
 
 const VECTORS: &str = include_str!("../vectors.txt");
 
-/// The bytes of the block of hex that follows the heading.
+/// Returns the bytes of the hexadecimal block that follows this heading in the test vectors.
 pub(crate) fn example(heading: &str) -> Vec<u8> {
     let after = VECTORS.split(heading).nth(1).expect("the heading is there");
     let block = after

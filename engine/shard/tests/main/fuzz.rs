@@ -1,8 +1,10 @@
-//! The readers of this crate under random bytes; the fuzz targets in `engine/shard/fuzz` call the same checks.
+//! Runs this crate's parsers on random bytes, with the same checks as the fuzz targets in
+//! `engine/shard/fuzz`.
 
 use shard::fuzz::{check_record, check_sessions};
 
-/// Bytes that are mostly zero or small, as accepted ones are; else nothing would get past the first rule.
+/// Returns random bytes that are mostly zero or small, like valid input. Uniform bytes would never
+/// pass a parser's first check.
 fn bytes(dice: &mut u64, length: usize) -> Vec<u8> {
     let byte = |dice: &mut u64| {
         *dice = dice
@@ -37,7 +39,8 @@ fn no_sessions_of_a_snapshot_panic() {
             check_sessions(&bytes(&mut dice, length), cut);
         }
     }
-    // Two sessions with replies of three bytes, as a snapshot has them.
+    // Build a valid encoding of two sessions with three-byte replies, and then flip each of its
+    // bits.
     let row = |client: u8, session: u8, used_at: u8| {
         let mut row = [0; 40];
         (row[0], row[16], row[20], row[24], row[32]) = (client, session, 1, used_at, 3);

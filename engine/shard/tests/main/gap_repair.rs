@@ -1,4 +1,5 @@
-//! Replicas that fill each other's gaps: a crash during the repair loses nothing, and halts nothing.
+//! Tests that replicas fill each other's gaps, and that a crash during such a repair neither loses
+//! entries nor halts the group.
 
 use raft::config::Damage;
 use raft::ids::Index;
@@ -8,7 +9,7 @@ use wal::device::memory::Crash;
 use crate::disks::{payload, place_of};
 use crate::world::{SECOND, Terms, World};
 
-/// Three replicas with so many entries.
+/// Returns a cluster of three nodes that have applied `entries` payloads.
 fn written(entries: u8, terms: Terms) -> World {
     let mut world = World::with(3, 1, terms);
     world.elect();
@@ -49,7 +50,8 @@ fn with_snapshots() -> Terms {
     }
 }
 
-/// All nodes are killed when the first one leads, and that one is started again.
+/// Damages all three logs, kills all nodes as soon as a leader is elected, and restarts only that
+/// leader.
 fn first_leader(damaged: [u8; 3]) -> (World, u32) {
     let mut world = written(200, with_snapshots());
     (1..=3).for_each(|node| world.kill(node, Crash::Everything));
@@ -61,7 +63,8 @@ fn first_leader(damaged: [u8; 3]) -> (World, u32) {
     (world, leader)
 }
 
-/// Old holes go into a snapshot, and recent ones are written again, before the others' logs are overwritten.
+/// Before the leader overwrites the other logs, its old holes must be covered by a snapshot and its
+/// recent ones rewritten.
 #[test]
 fn the_first_leader_after_damage_on_all_replicas_has_everything_on_its_disk() {
     for (damaged, snapshots) in [([1, 3, 5], true), ([199, 198, 197], false)] {
@@ -81,7 +84,7 @@ fn the_first_leader_after_damage_on_all_replicas_has_everything_on_its_disk() {
     assert_eq!(damage, Damage::Entries, "the planted fault is noticed");
 }
 
-/// The power fails so long after the start on damaged disks.
+/// Starts the nodes on damaged disks, cuts the power `nanos` nanoseconds later, and restarts them.
 fn interrupted(nanos: u64, damaged: [u8; 3]) -> World {
     let mut world = written(10, Terms::default());
     world.run_for(SECOND);
@@ -107,7 +110,8 @@ fn a_power_failure_at_any_moment_of_the_repair_halts_nothing() {
     assert_eq!(world.leader(0), None, "the planted fault is noticed");
 }
 
-/// Nobody knows that the first hole is committed, and the entries behind each hole are of other terms.
+/// No node knows that the first lost entry is committed, and the entries after each hole have other
+/// terms.
 #[test]
 fn neighbouring_holes_at_changes_of_term_are_filled() {
     let mut world = written(1, Terms::default());
@@ -122,7 +126,7 @@ fn neighbouring_holes_at_changes_of_term_are_filled() {
     world.settle(0);
     restart(&mut world);
     world.run_for(SECOND);
-    // Entry 2 is the first payload; 3, 4 and 5 are the empty entries of three leaders.
+    // Entry 2 is the first payload, and entries 3, 4 and 5 are the empty entries of three leaders.
     let term = world.shard(1).replicas()[0].raft.term_at(Index(3));
     let header = [0, 3, term.expect("it is in the log").0].map(u64::to_le_bytes);
     (1..=3).for_each(|node| world.kill(node, Crash::Everything));

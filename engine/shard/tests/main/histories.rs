@@ -1,4 +1,5 @@
-//! Reads a group's history from any index, wherever its entries are; gaps and unavailable entries are reported.
+//! Tests that a group's history can be read from any index wherever its entries are, and that gaps
+//! and unavailable entries are reported.
 
 use net::request::Status;
 use raft::ids::GroupId;
@@ -13,7 +14,7 @@ use crate::snapshots::{SMALL, add_many, noise, numbers, payload};
 use crate::vault::Vault;
 use crate::world::{SECOND, World};
 
-/// Sends one request for the history to one node; returns the status and, if successful, the answer's body.
+/// Sends one history read to a node, and returns the status and the body of the reply.
 fn ask(world: &mut World, node: u32, group: u64, index: u64, offset: u64) -> (Status, Vec<u8>) {
     let body: Vec<u8> = [index, offset]
         .iter()
@@ -27,12 +28,12 @@ fn ask(world: &mut World, node: u32, group: u64, index: u64, offset: u64) -> (St
     (head.status, body.clone())
 }
 
-/// Entries with their payloads.
+/// The index and the payload of each entry that was read.
 type Read = Vec<(u64, Vec<u8>)>;
-/// First and last entries of what is missing.
+/// The first and the last index of each gap in the history.
 type Gaps = Vec<(u64, u64)>;
 
-/// Everything that a node returns from an index on: entries with their payloads, and gaps as (from, to).
+/// Reads a node's entire history from the index `from` on, and returns its entries and its gaps.
 fn read_all(world: &mut World, node: u32, from: u64) -> (Read, Gaps) {
     let (mut found, mut gaps) = (Read::new(), Gaps::new());
     let (mut index, mut offset) = (from, 0);
@@ -71,7 +72,7 @@ fn read_all(world: &mut World, node: u32, from: u64) -> (Read, Gaps) {
     }
 }
 
-/// The numbers of the clients' payloads among what was read.
+/// Returns the numbers of the clients' payloads among the entries that were read.
 fn told(found: &[(u64, Vec<u8>)]) -> Vec<u32> {
     let payloads = found.iter().map(|(_, payload)| payload.clone());
     numbers(
@@ -143,7 +144,8 @@ fn an_entry_that_does_not_fit_an_answer_comes_in_pieces() {
 
 #[test]
 fn what_is_kept_nowhere_is_told_as_a_gap() {
-    // A history kept on this node only, with a limit; one whose store deleted the oldest entries; none at all.
+    // The cases are a local history with a size limit, a store that deleted the oldest entries, and
+    // no history at all.
     let history = History {
         bytes_max: 100 << 10,
         ..TINY
@@ -220,7 +222,7 @@ fn a_corrupt_file_is_no_gap_and_its_neighbours_are_read() {
     let mut names = names.iter().filter(|name| name.kind == FileKind::Sealed);
     let name = *names.find(|name| name.number == corrupt.first).expect("it");
     world.kill(1, Crash::Nothing);
-    // In the middle of its blocks: header and footer pass.
+    // Corrupt a block in the middle of the file, so that its header and footer stay valid.
     world.stores[0].edit(name, |bytes| {
         let at = bytes.len() / 3;
         bytes[at] ^= 1;
@@ -266,7 +268,8 @@ fn questions_that_are_none_are_refused_and_the_future_is_not_there_yet() {
         let (head, pieces) = parse(&body).expect("an answer");
         assert_eq!((status, pieces.len()), (Status::Ok, 0));
         assert_eq!(head.next.index.get(), index, "ask again for the same");
-        // The entry's beginning came from a node that is ahead.
+        // A non-zero offset means that the entry's beginning came from a node that is further
+        // ahead.
         let (status, _) = ask(&mut world, 1, 0, index, 1);
         assert_eq!(status, Status::Unavailable);
     }

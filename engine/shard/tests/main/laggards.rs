@@ -1,4 +1,5 @@
-//! A replica whose log ends before its leader's begins gets the leader's state, whatever happens meanwhile.
+//! Tests that a replica which needs truncated entries catches up from a snapshot, despite crashes,
+//! leader changes and damage.
 
 use raft::ids::GroupId;
 use shard::restoring::FaultKind;
@@ -11,7 +12,8 @@ use crate::world::{ELECTION_NS, SECOND, Terms, World};
 
 pub(crate) const BYTES: usize = 9_000;
 
-/// Three nodes; one of them is killed early and misses more than the others' logs keep. Returns it, and what was added.
+/// Creates a cluster of three nodes, one of which is killed early and misses more entries than the
+/// other logs keep. Returns the cluster, that node and the number of payloads.
 fn one_is_left_behind(terms: Terms) -> (World, u32, u32) {
     let mut world = World::with(3, 1, terms);
     let leader = world.elect();
@@ -33,7 +35,7 @@ pub(crate) fn settled(world: &mut World, end: u32) {
     assert_eq!(found, (0..end).collect::<Vec<_>>());
 }
 
-/// Adds until the node holds what the others hold.
+/// Adds payloads until the node has installed a snapshot, and returns the next payload number.
 pub(crate) fn add_until_installed(world: &mut World, node: u32, mut next: u32) -> u32 {
     for _ in 0..400 {
         if world.shard(node).maintenance_counts().installs > 0 {
@@ -110,7 +112,7 @@ fn a_crash_at_any_step_of_an_installation_is_gone_on_from() {
         world.start(away);
         let mut crashes = 0;
         while world.shard(away).maintenance_counts().installs == 0 {
-            // Every step of the archive, and moments between two steps, by turns.
+            // Vary the crash point, so that it falls on different file operations and between them.
             let steps = world.stores[away as usize - 1].steps() + crashes / 2 % 7;
             let deadline = world.now() + 20 * SECOND;
             while world.stores[away as usize - 1].steps() <= steps
@@ -181,7 +183,7 @@ fn newer_states_and_new_leaders_and_lost_connections_interrupt_it() {
     }
 }
 
-/// A file of the node, of this kind, and its group's.
+/// Returns the name of the node's first file of this kind.
 fn file(world: &World, node: u32, kind: FileKind) -> Name {
     let names = world.stores[node as usize - 1].names();
     *names
@@ -283,7 +285,8 @@ fn a_peer_whose_state_is_older_than_ones_own_ends_no_fetch() {
     add_many(&mut world, 60..300, BYTES);
     world.run_for(SECOND);
     assert_eq!(world.leader(0), Some(leader), "nobody else led meanwhile");
-    // It receives nothing newer than its own state, which is older than the lagging replica's.
+    // Isolate the node `older`, so that its snapshot stays older than the state of the node
+    // `laggard`.
     for other in [leader, third, fourth] {
         world.wire.cut(older, other);
     }
@@ -292,7 +295,7 @@ fn a_peer_whose_state_is_older_than_ones_own_ends_no_fetch() {
     world.run_until(SECOND, "a state is asked for", |world| {
         world.shard(laggard).transfers_open().0 == 1
     });
-    // The asked node is cut off, so that the next in turn is asked: the older one.
+    // Cut the link to the leader, so that the fetch moves on to the next peer, which is `older`.
     world.wire.cut(laggard, leader);
     world.run_for(10 * SECOND);
     for other in [leader, third, fourth] {
@@ -364,11 +367,11 @@ fn a_follower_counts_as_caught_up_only_when_it_has_applied_most() {
     let leader = world.elect();
     let follower = leader % 3 + 1;
     world.kill(follower, Crash::Nothing);
-    // Packed, all of them fit one append.
+    // These payloads pack so well that all of them fit into one append.
     (0..100).for_each(|_| world.add(0, &vec![7; 512 << 10]));
     world.start(follower);
     world.run_until(10 * SECOND, "its leader knows that it has all", |world| {
-        // Turns take time here.
+        // Let each turn take virtual time, so that applying the backlog is not instantaneous.
         world.wire.0.borrow_mut().now += 200_000;
         let raft = &world.shard(leader).replicas()[0].raft;
         raft.peers().all(|peer| peer.matched == raft.last_index())

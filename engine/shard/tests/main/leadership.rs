@@ -1,4 +1,4 @@
-//! Leadership: an unhealthy node hands its leaderships over, and so does one that stops.
+//! Tests that a node hands over its leaderships when it is unhealthy or stopping.
 
 use net::request::Status;
 use wal::device::memory::Crash;
@@ -8,7 +8,7 @@ use shard::notice::Notice;
 use crate::tally::ADD;
 use crate::world::{ELECTION_NS, SECOND, World};
 
-/// Three nodes; the first leads, as the layout prefers.
+/// Returns a cluster of three nodes in which node 1, the preferred leader, leads.
 fn led_by_the_first() -> World {
     let mut world = World::new(3, 1);
     world.elect();
@@ -22,7 +22,8 @@ fn transfers(world: &World) -> u64 {
     counts.sum()
 }
 
-/// While `strain` applies each second, another node soon leads, and keeps leading for a minute.
+/// Checks that another node takes over soon and keeps leading for a minute, while `strain` is run
+/// once per second.
 fn check_that_another_leads_and_stays(world: &mut World, mut strain: impl FnMut(&mut World)) {
     let from = world.now();
     while world.leader(0).is_none_or(|leader| leader == 1) {
@@ -37,7 +38,7 @@ fn check_that_another_leads_and_stays(world: &mut World, mut strain: impl FnMut(
     assert_eq!(transfers(world), moved);
 }
 
-/// A second in which a client writes ten times through the leader.
+/// Runs for one second, in which a client sends ten writes to the leader.
 fn a_second_of_writes(world: &mut World) {
     for _ in 0..10 {
         if let Some(leader) = world.leader(0) {
@@ -52,7 +53,8 @@ fn a_leader_that_hardly_gets_its_processor_gives_way_and_gets_nothing_back_at_on
     let mut world = led_by_the_first();
     world.starved.insert(1);
     check_that_another_leads_and_stays(&mut world, a_second_of_writes);
-    // Without a leader's work it looks well at once.
+    // Without a leader's load the node seems healthy at once, but must not get the leadership back
+    // yet.
     world.starved.clear();
     world.run_for(60 * SECOND);
     assert_ne!(world.leader(0), Some(1));
@@ -126,7 +128,7 @@ fn a_leader_that_stops_hands_over_first_and_clients_hardly_notice() {
     let mut is_stopping = false;
     while !is_stopping || world.is_up(1) || world.payloads(2, 0).len() < 500 {
         assert!(world.now() < answered_at + SECOND, "nobody answers");
-        // A client that uses the last node named as leader.
+        // Act as a client that sends each request to the node that was last named as the leader.
         let id = world.ask(asked, 0, ADD, b"x", false);
         world.run_until(SECOND, "an answer", |world| {
             world.reply(id).is_some() || !world.is_up(asked)
@@ -149,7 +151,8 @@ fn a_leader_that_stops_hands_over_first_and_clients_hardly_notice() {
 
 #[test]
 fn a_stop_waits_for_nobody_who_cannot_take_over() {
-    // Alone, cut off from the others, and all three at once.
+    // The cases are a single node, a node that is cut off from the others, and all three nodes
+    // stopping at once.
     let mut alone = World::new(1, 1);
     alone.elect();
     alone.stop(1);

@@ -1,4 +1,5 @@
-//! Folders that were copied to other disks count again if nothing is lost, and only then.
+//! Tests that a node whose data folder was copied to another disk counts in quorums again if, and
+//! only if, nothing is lost.
 
 use raft::mutants::Mutant;
 use wal::device::memory::Crash;
@@ -27,7 +28,8 @@ fn a_cluster_goes_on_whichever_of_its_folders_were_moved() {
     }
 }
 
-/// Peers learn each other's positions four times a second, so the short delays escape them.
+/// Peers exchange their log positions only four times a second, so after the short delays the
+/// positions do not reveal that the copies are old.
 #[test]
 fn old_copies_on_a_majority_never_win_against_a_node_that_has_more() {
     let mut has_continued = false;
@@ -55,8 +57,8 @@ fn old_copies_on_a_majority_never_win_against_a_node_that_has_more() {
     );
 }
 
-/// Returns a leader and one follower. The leader remembers what a copy of that follower has
-/// acknowledged, and the original, which has just been started again, does not have it.
+/// Lets a copy of a follower acknowledge writes, and then restarts the original, which lacks them.
+/// Stops the other follower, and returns the cluster and its leader.
 fn after_a_copy_has_stood_in() -> (World, u32) {
     let mut world = filled(3, 4);
     let leader = world.elect();

@@ -1,4 +1,4 @@
-//! An object store in memory for tests of shards: it outlives the nodes, and fails on command.
+//! An in-memory object store for tests of shards, which outlives the nodes and fails on command.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -11,31 +11,31 @@ use shard::receipt::Receipt;
 
 #[derive(Default)]
 struct Inner {
-    /// Of each group, by their first entries: last entry and bytes.
+    /// The stored files by group and first index, each with its last index and its bytes.
     files: BTreeMap<(u64, u64), (u64, Vec<u8>)>,
     number: u64,
-    /// Steps ever taken, and those that fail.
+    /// The number of upload attempts so far. `failing` lists the numbers of the attempts that fail.
     steps: u64,
     failing: Vec<u64>,
-    /// Steps after which the answer is lost although the file was stored.
+    /// The numbers of the upload attempts whose reply is lost although the file was stored.
     mute: Vec<u64>,
-    /// On their way, of all nodes.
+    /// The uploads in flight from all nodes, each with the number of its client.
     waiting: Vec<(u64, Upload)>,
     store_clients: u64,
-    /// Ways to it that are cut: what goes there fails.
+    /// The numbers of the clients that are cut off, so that their uploads fail.
     cut: Vec<u64>,
-    /// Questions are not answered; or refused.
+    /// True if lookups get no reply. If `is_down` is true, they fail instead.
     is_deaf: bool,
     is_down: bool,
-    /// Groups for which chores were requested.
+    /// The number of times that chores were requested for each group.
     tended: BTreeMap<u64, u64>,
 }
 
-/// Clones share it.
+/// A handle to the in-memory object store. All clones share the same store.
 #[derive(Clone, Default)]
 pub(crate) struct Vault(Rc<RefCell<Inner>>);
 
-/// One node's client of it; its waiting uploads are lost with the node, or arrive without a result.
+/// One node's client of the store. Its uploads in flight are dropped when the node is killed.
 pub(crate) struct VaultClient {
     vault: Vault,
     number: u64,
@@ -43,7 +43,8 @@ pub(crate) struct VaultClient {
 }
 
 impl Vault {
-    /// As it is, by itself.
+    /// Returns an independent copy of the stored files, without uploads in flight or planned
+    /// failures.
     pub(crate) fn copy(&self) -> Self {
         let inner = self.0.borrow();
         Self(Rc::new(RefCell::new(Inner {
@@ -53,17 +54,17 @@ impl Vault {
         })))
     }
 
-    /// The same after the first so many of the files on their way have arrived.
+    /// Returns an independent copy in which the first `arrived` uploads in flight have completed.
     pub(crate) fn copy_after(&self, arrived: usize) -> Self {
         let copy = self.copy();
         for (_, upload) in self.0.borrow().waiting.iter().take(arrived) {
-            // The receiver of the result is gone.
+            // The result is dropped, because the node that would receive it has crashed.
             let _ = copy.0.borrow_mut().store(upload);
         }
         copy
     }
 
-    /// Files on their way.
+    /// Returns the number of uploads in flight.
     pub(crate) fn in_flight(&self) -> usize {
         self.0.borrow().waiting.len()
     }
@@ -78,30 +79,32 @@ impl Vault {
         }
     }
 
-    /// These steps, counted from the first delivery ever, fail; of those the answer is lost.
+    /// Makes the upload attempts in `failing` fail, and those in `mute` lose their reply. Attempts
+    /// are numbered from 0.
     pub(crate) fn fail(&self, failing: &[u64], mute: &[u64]) {
         let mut inner = self.0.borrow_mut();
         inner.failing = failing.to_vec();
         inner.mute = mute.to_vec();
     }
 
-    /// These ways to it, counted from 1 in the order in which nodes started, are cut from here on, and no others.
+    /// Cuts off exactly these clients from now on. Clients are numbered from 1 in the order in
+    /// which their nodes started.
     pub(crate) fn cut(&self, ways: &[u64]) {
         self.0.borrow_mut().cut = ways.to_vec();
     }
 
-    /// From here on questions are not answered at all, or answered with "unavailable".
+    /// Makes lookups get no reply if `is_deaf` is true, or fail if `is_down` is true.
     pub(crate) fn silence(&self, is_deaf: bool, is_down: bool) {
         let mut inner = self.0.borrow_mut();
         (inner.is_deaf, inner.is_down) = (is_deaf, is_down);
     }
 
-    /// How often the group's leaders requested chores.
+    /// Returns how often the group's leaders have requested chores.
     pub(crate) fn tended(&self, group: u64) -> u64 {
         self.0.borrow().tended.get(&group).copied().unwrap_or(0)
     }
 
-    /// Deletes everything up to this entry for good, as if it had expired.
+    /// Deletes the group's files that end at or before the index `upto`, as if they had expired.
     pub(crate) fn expire(&self, group: u64, upto: u64) {
         let mut inner = self.0.borrow_mut();
         let is_kept = |of: u64, last: u64| of != group || last > upto;
@@ -112,7 +115,7 @@ impl Vault {
         self.0.borrow().steps
     }
 
-    /// The payload of an entry.
+    /// Returns the payload of a stored entry.
     pub(crate) fn entry(&self, group: u64, index: u64) -> Option<Vec<u8>> {
         let inner = self.0.borrow();
         let (_, (last, bytes)) = inner.files.range((group, 0)..=(group, index)).next_back()?;
@@ -124,7 +127,7 @@ impl Vault {
         Some(entry.expect("it is inside").payload)
     }
 
-    /// First and last entries of a group's files.
+    /// Returns the first and the last index of each of the group's stored files.
     pub(crate) fn files(&self, group: u64) -> Vec<(u64, u64)> {
         let inner = self.0.borrow();
         let files = inner.files.range((group, 0)..=(group, u64::MAX));

@@ -1,4 +1,5 @@
-//! Uncommitted entries that a fetched state supersedes do not come back after a restart.
+//! Tests that uncommitted entries which a fetched snapshot has superseded do not come back after a
+//! restart.
 
 use raft::ids::GroupId;
 use wal::device::memory::Crash;
@@ -8,7 +9,7 @@ use crate::snapshots::{SMALL, add_many, payload};
 use crate::tally::ADD;
 use crate::world::{SECOND, World};
 
-/// The first entry that the node's log holds; beyond all where it holds none.
+/// Returns the index of the first entry in the node's log, or `u64::MAX` if the log has none.
 fn begins(world: &World, node: u32) -> u64 {
     let held = world.shard(node).log_of(GroupId(0));
     held.map_or(u64::MAX, |(first, _)| first.0)
@@ -22,7 +23,8 @@ fn what_a_fetched_state_overtook_does_not_come_back() {
         let others = [leader % 3 + 1, (leader + 1) % 3 + 1];
         add_many(&mut world, 0..30, BYTES);
         world.settle(0);
-        // Its last entries reach no other node, and are behind the state that it gets later.
+        // Give the isolated leader uncommitted entries whose indexes reach beyond the snapshot that
+        // it will fetch later.
         others
             .iter()
             .for_each(|other| world.wire.cut(leader, *other));

@@ -1,4 +1,5 @@
-//! A shard reports what it refuses: wrong requests, wrong places, full disks, clients that do not read.
+//! Tests how a shard refuses invalid or misdirected requests, and how it handles full disks and
+//! clients that do not read.
 
 use net::request::Status;
 
@@ -104,11 +105,11 @@ fn a_log_that_waits_for_files_in_the_making_makes_clients_wait_and_refuses_none(
     }
     let refused = world.shard(1).log_stats().storage_full;
     assert!(refused > 0, "its log was never full");
-    // What cannot be made is not waited for.
+    // When snapshots cannot be written, clients must be refused instead of waiting.
     world.stores[0].set_full(true);
     let refused = (300..700).any(|number| {
         let id = world.ask(1, 0, ADD, &payload(number, 30_000), false);
-        // The one that found no room is in doubt, and has no answer yet.
+        // The request that filled the log gets no reply, because its outcome is still open.
         world.run_for(SECOND);
         let status = world.reply(id).map(|(head, _)| head.status);
         status == Some(Status::StorageFull)
@@ -132,7 +133,7 @@ fn requests_wait_for_a_chapter_and_are_told_when_none_comes() {
         id
     };
     let status = |world: &World, id: &u64| world.reply(*id).map(|(head, _)| head.status);
-    // The second limit is below the size of a chapter: requests that wait still get a chapter to wait for.
+    // The second limit is smaller than a chapter, and requests must still get through.
     for most in [40, 8] {
         let_wait(most);
         let ids: Vec<u64> = (0..100).map(|_| ask(&mut world)).collect();

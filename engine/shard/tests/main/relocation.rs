@@ -1,4 +1,5 @@
-//! A group that commits nothing does not keep the log of its core from recycling segments, and loses no entry by that.
+//! Tests that a group which commits nothing neither keeps its core's log from recycling segments
+//! nor loses entries.
 
 use raft::ids::GroupId;
 use wal::device::memory::Crash;
@@ -7,12 +8,14 @@ use crate::snapshots::{SMALL, add_many, numbers, payload};
 use crate::tally::ADD;
 use crate::world::{SECOND, World};
 
-/// Payloads by number and bytes: one that is small, and some that together take more than an ordinary block.
+/// A single small payload, as its number and its size. The payloads of `LARGE` together exceed an
+/// ordinary log block.
 const ONE: &[(u32, usize)] = &[(7, 3_000)];
 const LARGE: &[(u32, usize)] = &[(4, 45_000), (5, 45_000), (6, 45_000), (7, 45_000)];
 
-/// Three nodes; the leader of the returned group was killed after the others had received these payloads, and before they
-/// knew that they were committed. Then another group filled the log twice.
+/// Returns a cluster of three nodes and a group whose leader was killed after the followers had
+/// received these payloads, but before they knew them to be committed. Another group has then
+/// written twice the log's capacity.
 fn orphaned(payloads: &[(u32, usize)]) -> (World, u64) {
     let mut world = World::with(3, 3, SMALL);
     world.elect();

@@ -1,4 +1,5 @@
-//! An entry that is corrupt in the log of a running replica is requested from its peers and repaired in place.
+//! Tests that a corrupt entry in the log of a running node is fetched from its peers and repaired
+//! in place.
 
 use shard::setup::RetentionOptions;
 use wal::device::memory::{Crash, MemoryDisk};
@@ -9,12 +10,13 @@ use crate::sealed_segments::{TINY, is_without_gap, whole_history};
 use crate::snapshots::{SMALL, add_many, numbers, payload};
 use crate::world::{SECOND, Terms, World};
 
-/// Three nodes that take no snapshots and read a megabyte of their logs again each second.
+/// Returns a cluster of three nodes that take no snapshots and scrub their logs at one megabyte per
+/// second.
 fn plain() -> World {
     scrubbed(World::new(3, 2))
 }
 
-/// The same, with snapshots, chapters and small logs.
+/// Returns a cluster of scrubbing nodes with snapshots, chapters and small logs.
 fn with_snapshots(nodes: u32) -> World {
     scrubbed(World::with(nodes, 2, SMALL))
 }
@@ -23,13 +25,15 @@ fn scrubbed(world: World) -> World {
     scrubbing(world, 12)
 }
 
-/// Flips a bit of a payload, or of what lies this many bytes before it.
+/// Flips a bit inside a payload if `before` is 0, and otherwise `before` bytes ahead of the
+/// payload.
 fn corrupt(disk: &MemoryDisk, number: u32, before: u64) {
     let (slot, at) = place_of(disk, &payload(number, BYTES));
     disk.flip(slot, at as u64 + 1_500 * u64::from(before == 0) - before, 3);
 }
 
-/// Waits until the node has repaired this many entries; nothing was covered by a snapshot instead.
+/// Waits until the node has repaired this many entries, and checks that it did not fall back to a
+/// snapshot.
 fn wait_for_repair(world: &mut World, node: u32, entries: u64) {
     world.run_until(30 * SECOND, "the repair", |world| {
         world.shard(node).maintenance_counts().entries_repaired >= entries
@@ -41,13 +45,14 @@ fn wait_for_repair(world: &mut World, node: u32, entries: u64) {
     );
 }
 
-/// Every node starts again and finds nothing wrong.
+/// Restarts every node, and checks that none finds damage in its log.
 fn starts_sound(world: &mut World) {
     starts_whole(world);
     assert!(world.found.iter().all(Vec::is_empty), "{:?}", world.found);
 }
 
-/// Every node starts again and misses nothing.
+/// Restarts every node, and checks that none has lost entries and that the group still takes
+/// writes.
 fn starts_whole(world: &mut World) {
     for node in 1..=world.disks.len() as u32 {
         world.kill(node, Crash::Nothing);
@@ -61,7 +66,7 @@ fn starts_whole(world: &mut World) {
 
 #[test]
 fn an_entry_that_is_corrupt_is_asked_of_a_peer_and_written_where_it_lies() {
-    // In the payload; in the record's header; in the entry's head.
+    // The offsets hit the payload, the record's header and the entry's head.
     for before in [0, 80, 20] {
         for node in 1..=3 {
             let mut world = plain();
@@ -195,7 +200,8 @@ fn sealing_waits_for_the_repair_and_leaves_nothing_out() {
     world.settle(0);
     let (slot, at) = place_of(&world.disks[2], &payload(20, 50_000));
     world.disks[2].flip(slot, at as u64 + 1_500, 3);
-    // The log is truncated from its beginning, so the entry is sealed before the scrubber reaches it.
+    // Sealing works from the beginning of the log, so it reaches the corrupt entry before the scrub
+    // does.
     add_many(&mut world, 60..200, 50_000);
     world.settle(0);
     world.run_until(60 * SECOND, "the repair", |world| {

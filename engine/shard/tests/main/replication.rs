@@ -1,4 +1,4 @@
-//! Replication of a request, without and with faults of the network.
+//! Tests the replication of requests, with and without network faults.
 
 use net::request::Status;
 
@@ -61,7 +61,7 @@ fn a_late_node_gets_its_leaders_soon_evenly_and_not_all_at_once() {
     };
     let mut before = moved(&world);
     while world.now() < from + 5 * SECOND {
-        // In one heartbeat: a hundredth of the groups from each of the two nodes that lead.
+        // In one heartbeat, each of the two other nodes may transfer a hundredth of the groups.
         world.run_for(ELECTION_NS / 6);
         let after = moved(&world);
         assert!(

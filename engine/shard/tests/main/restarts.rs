@@ -1,4 +1,5 @@
-//! A start keeps every file that may be a last copy, fetches damaged chapters, and stops for a shortage.
+//! Tests that a start keeps every file that may be a last copy, fetches damaged chapters, and fails
+//! if the process lacks a resource.
 
 use net::request::Status;
 use raft::config::Damage;
@@ -19,7 +20,7 @@ use crate::snapshots::{SMALL, add_many, payload};
 use crate::tally::ADD;
 use crate::world::{SECOND, Terms, World};
 
-/// More payloads than the log keeps.
+/// A number of payloads that exceeds what the log keeps.
 const COUNT: u32 = 150;
 const SHORTAGES: [Shortage; 3] = [Shortage::Descriptors, Shortage::Memory, Shortage::Rights];
 

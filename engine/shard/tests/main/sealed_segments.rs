@@ -1,4 +1,5 @@
-//! Truncated entries are kept: sealed first, stored, and confirmed in the group's log before any copy is deleted.
+//! Tests that truncated entries are kept: they are sealed, uploaded and confirmed in the group's
+//! log before any copy is deleted.
 
 use net::request::Status;
 use raft::ids::GroupId;
@@ -19,9 +20,9 @@ pub(crate) const TINY: History = History {
     bytes_max: 64 << 20,
 };
 
-/// Every entry that the node has applied is in its log or being written there, in one of its files, or in the store;
-/// entries that the log confirms as stored are in the store; and all have the right content. Returns the numbers of the
-/// payloads, in order.
+/// Checks that every entry which the node has applied is in its log, in one of its sealed segments
+/// or in the object store, and that all confirmed uploads are really in the store. Returns the
+/// numbers of the sealed and stored payloads, in order.
 pub(crate) fn whole_history(world: &World, node: u32, group: u64) -> Vec<u32> {
     let shard = world.shard(node);
     let sealed = shard.sealed_of(GroupId(group)).expect("a group");
@@ -93,7 +94,8 @@ fn what_the_log_gives_up_is_in_sealed_files_that_are_the_same_after_a_restart() 
     assert_eq!(numbers(&world.settle(0)).len(), 200);
 }
 
-/// One replica writes, is killed after this many steps of its archive, and restarts, repeatedly.
+/// A single node repeatedly writes, is killed after a varying number of file operations, and
+/// restarts.
 #[test]
 fn a_crash_at_any_step_of_sealing_leaves_each_entry_in_the_log_or_in_a_file() {
     for seed in 0..2_u64 {
@@ -225,7 +227,8 @@ fn copies_go_when_the_groups_log_says_that_the_store_has_them_and_not_before() {
     }
 }
 
-/// The store takes nothing until there is no room in the log of any node: receipts have to go through that very log.
+/// The store accepts nothing until the log of every node is full, although the upload receipts need
+/// space in that same log.
 #[test]
 fn a_log_that_is_full_since_the_store_takes_nothing_goes_on_when_it_does() {
     for nodes in [1, 3] {
@@ -287,7 +290,8 @@ fn a_log_that_is_full_since_the_store_takes_nothing_goes_on_when_it_does() {
     }
 }
 
-/// Nodes die, leaders change, the store fails or loses its answers; nothing is ever out of reach.
+/// Every entry stays readable while nodes are killed, leaders change, and the store fails or loses
+/// its replies.
 #[test]
 fn a_kill_at_any_step_of_the_way_to_the_store_leaves_every_entry_within_reach() {
     for seed in 0..4_u64 {
@@ -311,7 +315,8 @@ fn a_kill_at_any_step_of_the_way_to_the_store_leaves_every_entry_within_reach() 
             while !is_over(&world) {
                 world.add(0, &payload(added, 30_000));
                 added += 1;
-                // The store pauses for seconds when it failed; entries are for it to hold, not to pile up meanwhile.
+                // Uploads pause for seconds after a failure, so slow the writes down to keep
+                // entries from piling up.
                 world.run_for(SECOND / 50);
             }
             world.kill(leader, Crash::Seeded(seed * 1000 + crash));
@@ -328,7 +333,7 @@ fn a_kill_at_any_step_of_the_way_to_the_store_leaves_every_entry_within_reach() 
             }
         }
         assert_eq!(numbers(&world.settle(0)).len(), added as usize);
-        // When the store works again, everything sealed reaches it, whichever node leads.
+        // Once the store works again, all sealed segments are uploaded, whichever node leads.
         vault.fail(&[], &[]);
         world.run_for(20 * SECOND);
         let files = vault.files(0);

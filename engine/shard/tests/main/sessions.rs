@@ -1,4 +1,5 @@
-//! Requests that arrive more than once, late, or from a forgotten session are carried out once and get the same reply.
+//! Tests that a request is executed at most once, even if it is repeated, arrives late, or belongs
+//! to an evicted session.
 
 use net::tigerbeetle::batches;
 use raft::ids::Index;
@@ -16,7 +17,7 @@ const ONCE: &[Once] = &[Once {
     result_bytes: 8,
 }];
 
-/// A group: its machine and the length of its log.
+/// A stand-in for a group, consisting of its state machine and the length of its log.
 struct Group {
     machine: Sessions<Tally>,
     index: u64,
@@ -62,7 +63,7 @@ impl Group {
         self.apply(client, number(session, request), 250, &body(&[1]))
     }
 
-    /// A request of a session with its origin; returns its outcome.
+    /// Applies a session's request that names its origin, and returns the outcome.
     fn outcome_from(&mut self, origin: u32, client: u128, session: u32, request: u32) -> Outcome {
         let payload = [&body(&[1])[..], &origin.to_le_bytes()].concat();
         let reply = self.apply(client, number(session, request), 252, &payload);
@@ -86,7 +87,8 @@ impl Group {
     }
 }
 
-/// Batches of so many elements each.
+/// Builds a request body with one batch for each element of `counts`, which gives its number of
+/// events.
 fn body(counts: &[u16]) -> Vec<u8> {
     let total: u16 = counts.iter().sum();
     let mut body = vec![7; 2 * usize::from(total)];
@@ -170,12 +172,13 @@ fn a_flood_from_one_origin_pushes_out_its_own_sessions() {
     for (client, &session) in (1..).zip(&quiet) {
         assert_eq!(group.outcome(client, session, 1), Outcome::Done, "{client}");
     }
-    // Of the flood itself the last ones are left: of 256, what the others do not have.
+    // The flooding origin keeps only its newest sessions, in the 156 of 256 rows that the others do
+    // not use.
     let last = |client: u128| (client - 1000) as u32 + 101;
     assert_eq!(group.outcome(2999, last(2999), 1), Outcome::Done);
     assert_eq!(group.outcome(2844, last(2844), 1), Outcome::Done);
     assert_eq!(group.outcome(2843, last(2843), 1), Outcome::NoSession);
-    // Two floods share what there is; an origin that has less than they loses nothing.
+    // Two flooding origins share the remaining rows, and an origin with fewer sessions loses none.
     for client in 5000..8000 {
         group.register_from(8, client);
     }
@@ -195,10 +198,12 @@ fn a_group_that_gives_no_numbers_never_revives_a_session() {
     }
     let next = SESSIONS_MAX as u32 + 1;
     assert_eq!(group.outcome(next.into(), next, 1), Outcome::Done);
-    // Session 1 made room: its request may have been carried out, so it is none of this group's any more.
+    // Session 1 was evicted. Its request may already have been executed, so the group must refuse
+    // it.
     assert_eq!(group.outcome(1, 1, 5), Outcome::NoSession);
     assert_eq!(group.outcome(2, 2, 5), Outcome::Done, "repeated");
-    // A client with a newer session: a request of the older one gets that outcome.
+    // Once a client has a newer session, a request of its older session is answered with
+    // `Superseded`.
     assert_eq!(group.outcome(3, next + 1, 1), Outcome::Done);
     assert_eq!(group.outcome(3, 3, 6), Outcome::Superseded);
 }
@@ -228,10 +233,12 @@ fn a_flood_from_one_origin_ends_nobody_elses_session_in_a_group_that_gives_no_nu
         assert_eq!(group.outcome(session.into(), session, 2), Outcome::Done);
     }
     assert_eq!(group.count(), count + 100);
-    // Older than all of the flood, and here for the first time.
+    // These sessions are older than the entire flood and new to this group, and must still be
+    // accepted.
     assert_eq!(group.outcome_from(1, 500, 500, 1), Outcome::Done);
     assert_eq!(group.outcome_from(7, 501, 501, 1), Outcome::Done);
-    // Sessions removed by the flood stay removed, and one without an origin may belong to the flood.
+    // Sessions that the flood evicted stay evicted. A session without an origin is refused too,
+    // because it may belong to the flood.
     let lost = flood.end - SESSIONS_MAX as u32 + 100 - 1;
     let count = group.count();
     for session in [flood.start, lost] {
@@ -249,7 +256,8 @@ fn a_flood_from_one_origin_ends_nobody_elses_session_in_a_group_that_gives_no_nu
 #[test]
 fn of_more_origins_than_are_remembered_the_lowest_floors_become_one() {
     let mut group = Group::new(false);
-    // Every origin forgets one session: each has two, and all rooms are taken.
+    // Each origin opens two sessions, and there are so many origins that most of the sessions are
+    // evicted.
     let origins = 3 * SESSIONS_MAX as u32;
     let mut session = 0;
     let mut done = Vec::new();
@@ -264,7 +272,7 @@ fn of_more_origins_than_are_remembered_the_lowest_floors_become_one() {
     let count = group.count();
     let mut known = 0;
     for (origin, session) in done {
-        // Known and repeated, or forgotten: never carried out again.
+        // Each request either gets its remembered reply or is refused, but is never executed again.
         let outcome = group.outcome_from(origin, session.into(), session, 1);
         known += usize::from(outcome == Outcome::Done);
     }
@@ -348,7 +356,7 @@ fn the_digest_tells_sessions_apart_and_an_empty_table_is_invisible() {
     assert_ne!(one.machine.digest(), other.machine.digest());
 }
 
-/// A tally that keeps snapshots: its count.
+/// A state machine that counts its commands, and whose snapshot is that count.
 #[derive(Debug, Default)]
 struct Kept {
     count: u64,
@@ -396,7 +404,8 @@ impl StateMachine for Kept {
     }
 }
 
-/// A machine that took this snapshot in pieces of this many bytes, and gives it back.
+/// Restores a state machine from this snapshot in pieces of `cut` bytes, and checks that it writes
+/// the same snapshot again.
 fn restored_from(whole: &[u8], cut: usize, registers: bool) -> Sessions<Kept> {
     let mut restored = Sessions::new(Kept::default(), ONCE, registers);
     restored.begin_restore();
@@ -488,7 +497,8 @@ fn a_snapshot_brings_back_what_was_forgotten() {
         assert_eq!(outcome(&mut restored, 3, 3), Outcome::NoSession);
         assert_eq!(outcome(&mut restored, 8, 4), Outcome::Done, "not forgotten");
     }
-    // Floors that do not rise, one that is below the floor for all, more than there may be.
+    // The cases are floors that are out of order, a floor below the common one, and too many
+    // floors.
     let damaged = [(24, 9), (28, 0), (21, 2)];
     for (at, byte) in damaged {
         let mut bytes = whole.clone();
@@ -519,12 +529,13 @@ fn a_snapshot_without_origins_is_read() {
     restored.begin_restore();
     restored.restore_piece(&bytes).expect("version 1");
     restored.end_restore().expect("all of it");
-    // As the program that wrote version 1 computed it, and wrote it into its manifest.
+    // This is the digest that the release with format version 1 computed and wrote into its
+    // manifest.
     let then = 0x8875_c244_64ee_f2b4_d71f_15eb_a94d_4d6b;
     assert_eq!((restored.digest(), machine.digest()), (then, then));
 }
 
-/// 258 sessions of three origins in the group that gives numbers: two were forgotten.
+/// Group 0 registers 258 sessions from three origins, so that two are evicted.
 #[test]
 fn a_snapshot_that_knew_one_floor_is_read() {
     let mut machine = Sessions::new(Kept::default(), ONCE, true);
@@ -541,7 +552,8 @@ fn a_snapshot_that_knew_one_floor_is_read() {
     }
     let mut bytes = snapshot(&mut machine, 1 << 20);
     bytes[4] = 2;
-    // Snapshot and digest as the last program that wrote version 2 made them of the same requests.
+    // These are the snapshot's hash and the digest that the last release with format version 2
+    // produced from the same requests.
     let snapshot_then = 0x497d_d5a9_df37_83c6_05c0_9c91_57c5_6cda;
     let digest_then = 0xaf82_6aeb_2b51_2c68_35c4_d6d8_10e8_da30;
     assert_eq!(xxhash_rust::xxh3::xxh3_128(&bytes), snapshot_then);
@@ -553,10 +565,11 @@ fn a_snapshot_that_knew_one_floor_is_read() {
         }
         restored.end_restore().expect("all of it");
         assert_eq!(restored.digest(), digest_then, "in pieces of {cut}");
-        // Removed sessions stay removed, and the origins are known: the next snapshot has the same content.
+        // The evicted sessions and the origins are preserved, so the next snapshot differs only in
+        // its version.
         assert_eq!(snapshot(&mut restored, 1 << 20)[5..], bytes[5..]);
     }
-    // One that claims a floor of an origin is none of that version.
+    // A snapshot of version 2 that claims a floor for a single origin is malformed.
     bytes[20] = 1;
     let mut refusing = Sessions::new(Kept::default(), ONCE, true);
     refusing.begin_restore();

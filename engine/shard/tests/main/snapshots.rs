@@ -1,4 +1,5 @@
-//! Snapshots, chapters and truncation: a restart after a crash at any moment finds a complete state.
+//! Tests snapshots, chapters and truncation, and that a restart finds a complete state after a
+//! crash at any moment.
 
 use raft::state_machine::RestoreError;
 use shard::group::manifest::chapter_name;
@@ -12,7 +13,7 @@ use wal::device::memory::Crash;
 use crate::tally::{OVERTAKING, be_older, let_wait};
 use crate::world::{SECOND, Terms, World};
 
-/// A small log, small snapshots, small chapters.
+/// The settings for a cluster with a small log, frequent snapshots and small chapters.
 pub(crate) const SMALL: Terms = Terms {
     retention: RetentionOptions {
         snapshot_bytes: 64 << 10,
@@ -26,7 +27,8 @@ pub(crate) const SMALL: Terms = Terms {
     spares: 0,
 };
 
-/// Adds payloads that contain their numbers.
+/// Adds one payload of `bytes` bytes for each of these numbers to group 0. Each payload begins with
+/// its number.
 pub(crate) fn add_many(world: &mut World, numbers: std::ops::Range<u32>, bytes: usize) {
     for number in numbers {
         world.add(0, &payload(number, bytes));
@@ -34,14 +36,14 @@ pub(crate) fn add_many(world: &mut World, numbers: std::ops::Range<u32>, bytes: 
 }
 
 pub(crate) fn payload(number: u32, bytes: usize) -> Vec<u8> {
-    // Compresses well, and has no rows that could be packed.
+    // The pattern compresses well, but its period of 131 bytes keeps the payload from being packed.
     let pattern = noise(u64::from(number) + 1, 131);
     let mut payload: Vec<u8> = pattern.into_iter().cycle().take(bytes).collect();
     payload[..4].copy_from_slice(&number.to_le_bytes());
     payload
 }
 
-/// Bytes that do not compress.
+/// Returns pseudo-random bytes that do not compress.
 pub(crate) fn noise(seed: u64, bytes: usize) -> Vec<u8> {
     let mut dice = seed;
     let roll = |_| {
@@ -53,7 +55,8 @@ pub(crate) fn noise(seed: u64, bytes: usize) -> Vec<u8> {
     (0..bytes).map(roll).collect()
 }
 
-/// The numbers of what is there; a payload that is not what was added has none.
+/// Returns the numbers of these payloads, and panics if one differs from the payload that was added
+/// under its number.
 pub(crate) fn numbers(found: &[Vec<u8>]) -> Vec<u32> {
     let number = |found: &Vec<u8>| {
         let number = u32::from_le_bytes(*found.first_chunk().expect("a number"));
@@ -139,7 +142,8 @@ fn a_restart_takes_over_the_chapters_after_the_snapshot_up_to_a_damaged_one() {
             world.shard(1).maintenance_counts().chapters,
             5 - taken as u64
         );
-        // A snapshot counts on them, and outlives the strays.
+        // A later snapshot refers to the reused chapters, so they must survive the deletion of
+        // unused files.
         add_many(&mut world, 100..200, 1_000);
         world.run_for(STRAYS_NS + SECOND);
         assert!(world.shard(1).maintenance_counts().snapshots > 0);
@@ -170,7 +174,8 @@ fn chapters_are_made_during_a_snapshot() {
     }
 }
 
-/// One replica writes, is killed after this many steps of its archive, and restarts, repeatedly.
+/// A single node repeatedly writes, is killed after a varying number of file operations, and
+/// restarts.
 #[test]
 fn a_crash_at_any_step_of_snapshots_manifests_and_removals_loses_nothing() {
     for seed in 0..2_u64 {
@@ -200,7 +205,8 @@ fn a_crash_at_any_step_of_snapshots_manifests_and_removals_loses_nothing() {
     }
 }
 
-/// An older program cannot read files of a newer one: it reports that, and leaves everything unchanged for that one.
+/// An older version cannot read the files of a newer one. It reports that, and leaves all files
+/// unchanged.
 #[test]
 fn a_state_of_another_version_is_refused_and_kept() {
     let mut world = World::with(1, 1, SMALL);

@@ -1,4 +1,5 @@
-//! Nodes with new ids: they take part only once a configuration contains them, and removed nodes do no harm.
+//! Tests that a spare node takes part only once a configuration contains it, and that removed nodes
+//! do no harm.
 
 use raft::change::Change;
 use raft::effects::Role;
@@ -19,7 +20,7 @@ fn raft(world: &World, node: u32) -> &Raft {
     &world.shard(node).replicas()[0].raft
 }
 
-/// The leader among these nodes.
+/// Waits until one of these nodes leads, and returns it.
 fn leader(world: &mut World, nodes: &[u32]) -> u32 {
     let leads = |world: &World| {
         let leads = |node: &&u32| world.is_up(**node) && raft(world, **node).role() == Role::Leader;
@@ -31,7 +32,8 @@ fn leader(world: &mut World, nodes: &[u32]) -> u32 {
     leads(world).expect("just seen")
 }
 
-/// Adds these numbers through the leader, and repeats requests until they are acknowledged.
+/// Adds the payloads with these numbers through the leader, and repeats each request until it is
+/// acknowledged.
 fn add(world: &mut World, nodes: &[u32], numbers: std::ops::Range<u32>) {
     for number in numbers {
         let is_added = (0..50).any(|_| {
@@ -45,8 +47,8 @@ fn add(world: &mut World, nodes: &[u32], numbers: std::ops::Range<u32>) {
     }
 }
 
-/// Requests a change of members from the leader until it is accepted, and waits until the new configuration is the only
-/// one and committed.
+/// Requests a membership change until the leader accepts it, and waits until the final
+/// configuration is committed.
 fn change(world: &mut World, nodes: &[u32], changes: &[Change]) {
     let is_granted = (0..50).any(|_| {
         let node = leader(world, nodes);
@@ -62,7 +64,7 @@ fn change(world: &mut World, nodes: &[u32], changes: &[Change]) {
     });
 }
 
-/// Waits until these nodes hold the numbers below this.
+/// Waits until these nodes have applied the payloads with the numbers `0..end`.
 fn settled(world: &mut World, nodes: &[u32], end: u32) {
     world.run_until(60 * SECOND, "replicas agree", |world| {
         let is_whole = |node: &u32| world.payloads(*node, 0).len() >= end as usize;
@@ -96,7 +98,8 @@ fn a_spare_node_takes_the_place_of_a_founder_that_comes_back_in_vain() {
     add(&mut world, &left, 60..120);
     settled(&mut world, &left, 120);
 
-    // By its disk it is a voter; the others know better.
+    // The removed node restarts believing that it is still a voter, and must not disturb the
+    // others.
     let term = raft(&world, left[0]).term();
     world.start(gone);
     world.run_for(20 * ELECTION_NS);
@@ -106,7 +109,7 @@ fn a_spare_node_takes_the_place_of_a_founder_that_comes_back_in_vain() {
     let back = vec![Change::learner(NodeId(gone))];
     assert!(!world.change(node, 0, back), "its id is spent");
 
-    // The newcomer remembers that it votes.
+    // The node that joined still knows after a restart that it is a voter.
     world.kill(4, Crash::Everything);
     world.start(4);
     assert!(raft(&world, 4).membership().is_voter(NodeId(4)));
@@ -140,7 +143,8 @@ fn a_group_moves_to_nodes_that_never_had_it() {
         .for_each(|node| world.kill(*node, Crash::Everything));
     add(&mut world, &new, 130..140);
     settled(&mut world, &new, 140);
-    // All of the old ones together are a quorum of what they remember, and still lead nothing.
+    // The removed nodes together form a quorum of their old configuration, but must still elect no
+    // leader.
     old.iter().for_each(|node| world.start(*node));
     world.run_for(20 * ELECTION_NS);
     let leads = |node: &u32| raft(&world, *node).role() == Role::Leader;

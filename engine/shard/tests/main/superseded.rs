@@ -1,4 +1,4 @@
-//! If the record that superseded an entry is lost, the old entry does not come back.
+//! Tests that a superseded entry does not come back when the record that superseded it is lost.
 
 use raft::config::Damage;
 use raft::ids::{GroupId, Index};
@@ -11,13 +11,13 @@ use crate::damage::{PAGE, place_of};
 use crate::tally::ADD;
 use crate::world::World;
 
-/// An entry's payload: its index and its term.
+/// Returns a payload that names the entry's index and term.
 fn payload(index: u64, term: u64) -> Vec<u8> {
     format!("entry {index} of term {term}").into_bytes()
 }
 
-/// One node whose log has these entries, each with its leader's commit index, and each in its own block. The log began
-/// anew with the entry at `anew`.
+/// Returns a stopped single node whose log has these entries, each given as index, term and commit
+/// index, and each in its own block. The group's log is restarted at the index `anew`.
 fn world(entries: &[(u64, u64, u64)], anew: u64) -> World {
     let mut world = World::new(1, 1);
     world.kill(1, Crash::Everything);
@@ -53,7 +53,8 @@ fn world(entries: &[(u64, u64, u64)], anew: u64) -> World {
 
 #[test]
 fn a_log_that_is_read_twice_ends_at_the_loss_both_times() {
-    // Written again though it was committed, entry 2 has the log read anew; the new entry 3 is what is lost.
+    // Entry 2 appears again after it was committed, which forces a second replay. The record that
+    // is lost is entry 3 of term 2.
     let mut world = world(
         &[
             (1, 1, 0),

@@ -1,4 +1,5 @@
-//! The smallest state machine that detects a lost, repeated or reordered command; with optional snapshots and chapters.
+//! A minimal state machine for tests that detects lost, repeated or reordered commands, and
+//! optionally has snapshots and chapters.
 //!
 //! ```text
 //! snapshot: count u64 | chain u128 | chapters u64 | payloads not in a chapter
@@ -12,62 +13,64 @@ use raft::state_machine::{
     Admission, ChapterBytes, ChapterWork, Command, Handover, Refusal, RestoreError, StateMachine,
 };
 
-/// Adds the payload to the digest.
+/// The operation that stores the payload and adds it to the digest.
 pub(crate) const ADD: u8 = 1;
-/// Answers the number of commands and the digest.
+/// The read operation that returns the number of stored payloads.
 pub(crate) const LOOK: u8 = 2;
-/// Holds something for this many nanoseconds.
+/// The operation that makes a reservation for the number of nanoseconds in its payload.
 pub(crate) const HOLD: u8 = 3;
 const LET_GO: u8 = 4;
 
 thread_local! {
-    /// Machines of this thread read no snapshot: it was written by another program.
+    /// True if this thread's state machines reject snapshots as written by a newer version.
     static IS_OLDER: Cell<bool> = const { Cell::new(false) };
-    /// Payloads that may wait for their chapter; 0: any number.
+    /// The number of payloads that may wait in memory for their chapter, or 0 for no limit.
     static WAITING_MAX: Cell<u64> = const { Cell::new(0) };
-    /// Chapters that this thread's machines handed over during a snapshot.
+    /// The number of chapters that this thread's state machines handed over during a snapshot.
     pub(crate) static OVERTAKING: Cell<u64> = const { Cell::new(0) };
 }
 
-/// From here on so many payloads may wait for their chapter in this thread's machines.
+/// Sets the number of payloads that may wait for their chapter in this thread's state machines.
 pub(crate) fn let_wait(payloads: u64) {
     WAITING_MAX.set(payloads);
 }
 
-/// From here on snapshots are of a version that this thread's machines do not read, or do.
+/// Sets whether this thread's state machines reject snapshots as written by a newer version.
 pub(crate) fn be_older(is_older: bool) {
     IS_OLDER.set(is_older);
 }
 
-/// Counts commands and chains their payloads.
+/// A state machine that counts its commands, stores their payloads, and hashes them in order.
 #[derive(Default)]
 pub(crate) struct Tally {
     pub(crate) count: u64,
     chain: u128,
-    /// Payloads that are in no attached chapter.
+    /// The payloads that are not in an attached chapter yet.
     payloads: Vec<Vec<u8>>,
     chapters: Vec<Arc<dyn ChapterBytes>>,
-    /// Payloads in a chapter; 0: neither chapters nor snapshots.
+    /// The number of payloads per chapter. The value 0 turns off both chapters and snapshots.
     chapter: usize,
     snapshot: Option<Vec<u8>>,
-    /// Bytes of the snapshot that were given out.
+    /// The number of bytes of the current snapshot that were handed out.
     drawn: usize,
-    /// The due chapter while it is given out, and its bytes that were.
+    /// The bytes of the chapter that is being handed out in pieces. `given` counts those handed out
+    /// so far.
     due: Vec<u8>,
     given: usize,
-    /// Chapters whose writing was begun, and whether the next one was requested.
+    /// The number of chapters that were handed to the archive's thread. `is_asked` is true after
+    /// the next one was requested once.
     handed: usize,
     is_asked: bool,
-    /// The newest time of commands that hold or release.
+    /// The latest timestamp of a command that made or released a reservation.
     newest: u64,
-    /// Until when something is held.
+    /// The time at which the current reservation expires.
     pub(crate) held_until: Option<u64>,
-    /// What was taken of a snapshot.
+    /// The bytes of the snapshot that is being restored, as far as they were received.
     taken: Option<Vec<u8>>,
 }
 
 impl Tally {
-    /// One that puts so many payloads into a chapter.
+    /// Creates a state machine that puts `chapter` payloads into each chapter.
     pub(crate) fn with_chapters_of(chapter: usize) -> Self {
         Self {
             chapter,
@@ -75,7 +78,7 @@ impl Tally {
         }
     }
 
-    /// Every payload, in order.
+    /// Returns all payloads in order.
     pub(crate) fn all(&self) -> Vec<Vec<u8>> {
         let attached = self
             .chapters
@@ -84,7 +87,7 @@ impl Tally {
         attached.chain(self.payloads.iter().cloned()).collect()
     }
 
-    /// The due chapter, or one of those behind it.
+    /// Encodes the chapter that comes `behind` chapters after the one that is due.
     fn due_bytes(&self, behind: usize) -> Vec<u8> {
         let first = behind * self.chapter;
         let mut bytes = encode(&self.payloads[first..first + self.chapter]);
@@ -93,7 +96,7 @@ impl Tally {
     }
 }
 
-/// A chapter that is made elsewhere.
+/// A chapter that was handed to the archive's thread to be written.
 struct InProgress {
     bytes: Vec<u8>,
     given: usize,
@@ -107,7 +110,7 @@ impl ChapterWork for InProgress {
     }
 }
 
-/// The payloads of a chapter, if it is sound.
+/// Returns the payloads of a chapter, or `None` if it is corrupt.
 fn chapter_of(bytes: &[u8]) -> Option<Vec<Vec<u8>>> {
     let (payloads, crc) = bytes.split_last_chunk::<4>()?;
     if crc32fast::hash(payloads) != u32::from_le_bytes(*crc) {
@@ -135,7 +138,8 @@ fn decode(mut bytes: &[u8]) -> Option<Vec<Vec<u8>>> {
     bytes.is_empty().then_some(payloads)
 }
 
-/// The next part of `bytes` behind `from`; true when it was the last.
+/// Appends the next part of `bytes` from the offset `from` to `piece`. Returns true if that was the
+/// last part.
 fn cut(bytes: &[u8], from: usize, budget: usize, piece: &mut Vec<u8>) -> bool {
     let end = bytes.len().min(from + budget.min(700));
     piece.extend_from_slice(&bytes[from..end]);
@@ -247,12 +251,13 @@ impl StateMachine for Tally {
     }
 
     fn due_chapter(&self) -> Option<u64> {
-        // Room for some payloads more, so that snapshots hold some too.
+        // Wait for half a chapter more, so that snapshots also contain some payloads.
         let is_due = self.chapter > 0 && self.payloads.len() >= self.chapter + self.chapter / 2;
         is_due.then_some(self.chapters.len() as u64)
     }
 
-    /// Chapters of an even number of payloads are made elsewhere.
+    /// Hands chapters to the archive's thread only if their size is even, so that tests can cover
+    /// both ways of writing them.
     fn hand_over_chapter(&mut self) -> Handover {
         let needed = (self.handed + 1) * self.chapter + self.chapter / 2;
         if self.chapter % 2 == 1 || self.chapter == 0 || self.payloads.len() < needed {

@@ -1,4 +1,4 @@
-//! A network of frames in virtual time: every node's core and every test client has one interface to it.
+//! A simulated network that delivers frames between the nodes and the test client in virtual time.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -8,38 +8,39 @@ use bytes::Bytes;
 use net::counters::Counters;
 use net::transport::{ConnectionId, Event, Frame, Outgoing, Remote, SendError, Transport};
 
-/// One way through the network, nanoseconds.
+/// The one-way latency of the network, in nanoseconds.
 pub(crate) const DELAY_NS: u64 = 100_000;
 
 #[derive(Default)]
 pub(crate) struct Net {
     pub(crate) now: u64,
-    /// Added to the way of every frame.
+    /// An additional one-way latency for every frame, in nanoseconds.
     pub(crate) distance: u64,
     queues: BTreeMap<u32, VecDeque<(u64, Event)>>,
-    /// Connection -> (owner, the other end's node, the other end's connection).
+    /// For each connection, its owner, the node at the other end, and that node's id for the
+    /// connection.
     ends: BTreeMap<ConnectionId, (u32, u32, ConnectionId)>,
     next: u64,
-    /// Pairs without a connection.
+    /// The pairs of sender and receiver whose frames are dropped.
     cut: BTreeSet<(u32, u32)>,
-    /// Nodes whose connections accept no more.
+    /// The nodes that do not read, so that sending to them fails with "busy".
     pub(crate) deaf: BTreeSet<u32>,
-    /// What every end reports.
+    /// The network counters that every node's transport reports.
     pub(crate) counters: Counters,
 }
 
-/// Shared by all nodes of the simulation.
+/// A handle to the simulated network, which all nodes share.
 #[derive(Clone, Default)]
 pub(crate) struct Wire(pub(crate) Rc<RefCell<Net>>);
 
-/// One node's end.
+/// One node's transport on the simulated network.
 pub(crate) struct WireEnd {
     pub(crate) wire: Wire,
     pub(crate) node: u32,
 }
 
 impl Wire {
-    /// Connects two ends; each gets the other's identity.
+    /// Opens a connection between two nodes, and informs each of the other's identity.
     pub(crate) fn connect(
         &self,
         a: (u32, Remote),
@@ -56,7 +57,7 @@ impl Wire {
         (left, right)
     }
 
-    /// Every connection of the node breaks; what is in progress to and from it is lost.
+    /// Breaks all connections of the node, and drops the events that wait for it.
     pub(crate) fn isolate(&self, node: u32) {
         let mut net = self.0.borrow_mut();
         let gone: Vec<_> = net
@@ -75,21 +76,21 @@ impl Wire {
         net.queues.remove(&node);
     }
 
-    /// Frames between the two vanish, in both directions, until healed.
+    /// Drops all frames between the two nodes, in both directions, until `heal` is called.
     pub(crate) fn cut(&self, a: u32, b: u32) {
         let mut net = self.0.borrow_mut();
         net.cut.insert((a, b));
         net.cut.insert((b, a));
     }
 
-    /// Reconnects the two.
+    /// Lets frames between the two nodes pass again.
     pub(crate) fn heal(&self, a: u32, b: u32) {
         let mut net = self.0.borrow_mut();
         net.cut.remove(&(a, b));
         net.cut.remove(&(b, a));
     }
 
-    /// When the next event of a node is due.
+    /// Returns the time at which the next network event of a node is due.
     pub(crate) fn next_event_of(&self, node: u32) -> Option<u64> {
         let net = self.0.borrow();
         let front = net.queues.get(&node).and_then(VecDeque::front);

@@ -1,4 +1,5 @@
-//! Three shards, three disks and one client, run event by event.
+//! A simulated cluster of shards with their disks and one client, which runs event by event in
+//! virtual time.
 
 use std::collections::BTreeSet;
 
@@ -25,13 +26,15 @@ const CLIENT: u32 = 1000;
 const SEGMENT_BYTES: u64 = 4 << 20;
 pub(crate) const ELECTION_NS: u64 = 300_000_000;
 pub(crate) const SECOND: u64 = 1_000_000_000;
-/// A starved node gets its processor for this part of each period.
+/// The scheduling period of a starved node, which runs only for the first `QUOTA_NS` of each
+/// period.
 const PERIOD_NS: u64 = SECOND / 10;
 const QUOTA_NS: u64 = PERIOD_NS / 20;
 
 type TestShard = Shard<MemoryDevice, WireEnd, Tally>;
 
-/// The node's monotonic clock, and how far its wall clock is ahead.
+/// A clock that consists of the node's monotonic time and the offset by which its wall clock is
+/// ahead.
 struct TestClock(u64, u64);
 
 impl Clock for TestClock {
@@ -43,15 +46,15 @@ impl Clock for TestClock {
     }
 }
 
-/// How a world is furnished.
+/// The settings of a simulated cluster.
 #[derive(Clone, Copy)]
 pub(crate) struct Terms {
     pub(crate) retention: RetentionOptions,
-    /// Payloads in a chapter; 0: neither chapters nor snapshots.
+    /// The number of payloads per chapter. The value 0 turns off both chapters and snapshots.
     pub(crate) chapter: usize,
     pub(crate) segment_bytes: u64,
     pub(crate) segments_max: u32,
-    /// So many nodes, the last ones, are in no group when it begins.
+    /// The number of nodes, counted from the last one, that are not initial members of any group.
     pub(crate) spares: usize,
 }
 
@@ -71,13 +74,13 @@ pub(crate) struct World {
     pub(crate) wire: Wire,
     pub(crate) disks: Vec<MemoryDisk>,
     pub(crate) stores: Vec<MemoryStore>,
-    /// A node whose disk was replaced.
+    /// The node that is started with the flag that says that its disk was replaced.
     pub(crate) rejoining: Option<u32>,
-    /// Losses that an operator accepts on every node that starts.
+    /// The losses that are accepted on every node that starts from now on.
     pub(crate) accepts: Accepted,
     terms: Terms,
     history: Option<History>,
-    /// Bytes per second that a log is read again by; for nodes started from here on.
+    /// The scrub rate in bytes per second for nodes that start from now on.
     pub(crate) scrub: u64,
     pub(crate) vault: Option<Vault>,
     shards: Vec<Option<TestShard>>,
@@ -88,13 +91,13 @@ pub(crate) struct World {
     next_id: u64,
     incarnation: u64,
     pub(crate) stopped: Vec<bool>,
-    /// How far each node's wall clock is ahead, ns.
+    /// The nanoseconds by which each node's wall clock is ahead.
     pub(crate) ahead: Vec<u64>,
-    /// Nodes that get a twentieth of their processor.
+    /// The nodes that get only a twentieth of their processor time.
     pub(crate) starved: BTreeSet<u32>,
-    /// Nodes that are stopping.
+    /// The nodes that are shutting down gracefully.
     leaving: BTreeSet<u32>,
-    /// What each node's last opening found wrong with its log.
+    /// The damage that each node found in its log at its last start.
     pub(crate) found: Vec<Vec<wal::Damage>>,
 }
 
@@ -107,7 +110,8 @@ impl World {
         Self::retention(nodes, groups, terms, None, None)
     }
 
-    /// Truncated entries are kept, and uploaded if there is a store.
+    /// Creates and starts a cluster that keeps truncated entries if `history` is given, and uploads
+    /// them if `vault` is given.
     pub(crate) fn retention(
         nodes: u32,
         groups: u64,
@@ -160,8 +164,9 @@ impl World {
         self.history.is_some()
     }
 
-    /// A copy of one node as after a power failure: the rule decides about writes in flight; of the files' pending steps,
-    /// and of the uploads, this many happen. Nothing runs in the copy; the original continues.
+    /// Returns a stopped copy of a single-node cluster as a power failure would leave it. `rule`
+    /// decides the fate of the log writes in flight. The first `happened` pending file operations
+    /// and the first `arrived` uploads take effect. The original is not affected.
     pub(crate) fn after_crash(&self, rule: Crash, happened: usize, arrived: usize) -> Self {
         let disks: Vec<MemoryDisk> = self
             .disks
@@ -243,7 +248,7 @@ impl World {
         self.try_start(node).expect("the log opens");
     }
 
-    /// As [`World::start`], where that may be refused.
+    /// Starts a node like [`World::start`], but returns the error if its shard cannot be opened.
     pub(crate) fn try_start(&mut self, node: u32) -> Result<(), OpenError> {
         let at = node as usize - 1;
         self.incarnation += 1;
@@ -293,7 +298,7 @@ impl World {
         self.client[node as usize - 1] = Some(client);
     }
 
-    /// Kills the process; the rule decides which writes in flight reach the disk.
+    /// Kills a node's process. `rule` decides which writes in flight reach the disk.
     pub(crate) fn kill(&mut self, node: u32, rule: Crash) {
         let at = node as usize - 1;
         self.shards[at] = None;
@@ -320,19 +325,19 @@ impl World {
         self.shards[node as usize - 1].is_some()
     }
 
-    /// Stops the node, which ends when it is ready.
+    /// Begins a graceful shutdown of the node, which exits once it has handed over its leaderships.
     pub(crate) fn stop(&mut self, node: u32) {
         self.leaving.insert(node);
         self.wake[node as usize - 1] = self.now();
     }
 
-    /// The node's connections break, and none is made.
+    /// Breaks all connections of the node without opening new ones.
     pub(crate) fn disconnect(&mut self, node: u32) {
         self.wire.isolate(node);
         self.client[node as usize - 1] = None;
     }
 
-    /// The node's connections break and are made anew.
+    /// Breaks all connections of the node and opens new ones.
     pub(crate) fn reconnect(&mut self, node: u32) {
         self.wire.isolate(node);
         self.connect_all(node);
@@ -363,7 +368,7 @@ impl World {
         }
     }
 
-    /// When something is due at a node, and it gets its processor.
+    /// Returns the next time at which a node has an event to handle and gets processor time for it.
     fn due(&self, at: usize) -> u64 {
         if self.shards[at].is_none() {
             return u64::MAX;
@@ -411,7 +416,8 @@ impl World {
         }
     }
 
-    /// Runs until `done`, at most `limit_ns` of virtual time.
+    /// Runs until `done` returns true, and panics if that takes more than `limit_ns` of virtual
+    /// time.
     pub(crate) fn run_until(
         &mut self,
         limit_ns: u64,
@@ -434,7 +440,7 @@ impl World {
         self.wire.0.borrow_mut().now = end;
     }
 
-    /// Sends a request to a node; returns its id.
+    /// Sends a request to a node, and returns the request's id.
     pub(crate) fn ask(
         &mut self,
         node: u32,
@@ -478,7 +484,8 @@ impl World {
         self.replies.iter().find(|(head, _)| head.id == id)
     }
 
-    /// An operator requests other members from the node, which leads the group; returns whether it was accepted.
+    /// Requests a membership change from a node that leads the group, and returns whether it was
+    /// accepted.
     pub(crate) fn change(&mut self, node: u32, group: u64, changes: Vec<Change>) -> bool {
         let at = node as usize - 1;
         let (now, shard) = (Time(self.now()), self.shards[at].as_mut());
@@ -493,7 +500,7 @@ impl World {
             .is_ok()
     }
 
-    /// The node that leads the group and is known as such by a majority.
+    /// Returns the group's leader if it is running and all running nodes agree on it.
     pub(crate) fn leader(&self, group: u64) -> Option<u32> {
         let alive: Vec<&TestShard> = self.shards.iter().flatten().collect();
         let leaders: Vec<u32> = alive
@@ -514,7 +521,7 @@ impl World {
         self.leader(0).expect("just elected")
     }
 
-    /// Adds a payload through the leader and waits for its acknowledgement, retrying elsewhere.
+    /// Adds a payload through the leader, and retries until it is acknowledged.
     pub(crate) fn add(&mut self, group: u64, payload: &[u8]) {
         for _ in 0..50 {
             self.run_until(10 * SECOND, "a leader", |world| {
@@ -567,7 +574,8 @@ impl World {
         shard.expect("the node runs")
     }
 
-    /// Waits until every running replica of the group has applied the same commands, and returns them.
+    /// Waits until every running replica of the group has applied the same commands, and returns
+    /// them.
     pub(crate) fn settle(&mut self, group: u64) -> Vec<Vec<u8>> {
         self.run_until(20 * SECOND, "replicas agree", |world| {
             let nodes = (1..=world.shards.len() as u32)

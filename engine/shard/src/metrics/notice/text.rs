@@ -46,7 +46,7 @@ impl fmt::Display for Notice {
             Self::LogDamaged(damage) => write_damage(f, damage),
             Self::FileDamaged(fault) => write!(f, "{fault}"),
             Self::LogRepaired { entries } => {
-                write!(f, "{entries} damaged entries of the log were repaired from sound copies")
+                write!(f, "{entries} damaged entries of the log were repaired from valid copies")
             }
             Self::ReplicaLost {
                 group,
@@ -67,7 +67,7 @@ impl fmt::Display for Notice {
             ),
             Self::ClockWrong(by) => write!(
                 f,
-                "this machine's clock is {} ms {} the other nodes': their time is used, and others lead",
+                "this machine's clock is {} ms {} the other nodes' clocks; this node uses their time and hands over its leaderships",
                 by.unsigned_abs() / 1_000_000,
                 if *by < 0 { "behind" } else { "ahead of" }
             ),
@@ -100,7 +100,7 @@ fn write_loss(
             " and no other node has a copy: restore a backup, or continue without the lost entries with `quorate start --accept-loss {group}`"
         );
     }
-    f.write_str("; it does not count until its peers have sent what is missing")
+    f.write_str("; it does not count in quorums until its peers have sent what is missing")
 }
 
 /// Writes the kind and location of damage in the log, and the affected group and entries if they
@@ -170,7 +170,7 @@ mod tests {
         );
         assert_eq!(
             shared.to_string(),
-            "group 3: this replica lost entries 5 to 9; it does not count until its peers have sent what is missing"
+            "group 3: this replica lost entries 5 to 9; it does not count in quorums until its peers have sent what is missing"
         );
         assert_eq!(
             only.to_string(),

@@ -171,12 +171,12 @@ impl<'a, T: Transport> Answering<'a, T> {
             json!({ "node": other.0, "connected": is_connected, "alive": false })
         });
         let text = format!(
-            "core {core} starts: {} MiB of its state and log are read",
+            "core {core} is starting and has read {} MiB of its state and log",
             self.read >> 20
         );
         let trouble = json!({
             "what": "starting", "is_failure": true, "since_ns": self.began, "text": text,
-            "what_to_do": "wait: its groups are served by other nodes meanwhile, where there are some",
+            "what_to_do": "wait until the start has finished; other nodes, if there are any, serve its groups meanwhile",
         });
         let status = json!({
             "schema_version": 1, "version": env!("CARGO_PKG_VERSION"), "wall_ns": wall,

@@ -10,7 +10,7 @@ pub enum RecoverError {
     #[error("the log holds a record of group {0}, which is not part of this node's layout")]
     UnknownGroup(u64),
     /// The indexes of a group's entries are not consecutive.
-    #[error("group {group}: entry {found} follows entry {last}")]
+    #[error("group {group}: the log has a gap, because entry {found} follows entry {last}")]
     Gap {
         /// The group.
         group: u64,
@@ -20,7 +20,7 @@ pub enum RecoverError {
         found: u64,
     },
     /// A later record overwrites an entry that was already committed and applied.
-    #[error("group {group}: entry {index} was committed and is overwritten")]
+    #[error("group {group}: a later record in the log overwrites the committed entry {index}")]
     CommittedOverwritten {
         /// The group.
         group: u64,
@@ -38,7 +38,7 @@ pub enum RecoverError {
         error: EntryHeadError,
     },
     /// A configuration entry cannot be read.
-    #[error("group {group}, entry {index}: unreadable configuration")]
+    #[error("group {group}, entry {index}: the membership in it cannot be read")]
     Configuration {
         /// The group.
         group: u64,

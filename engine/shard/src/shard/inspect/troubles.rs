@@ -25,14 +25,14 @@ const SET_CLOCK: &str = "set the machine's clock: check the time server with tim
 const LARGER_LIMITS: &str = "raise the limit while the cluster runs: quorate limits --accounts-max, --transfers-max or --pendings-max";
 const KEEP_PEERS: &str = "start all nodes of the cluster: they restore what is missing. If they all run and the group still has no leader, \
     `quorate status` names the node to start with --accept-loss";
-const CHOOSE_HISTORY: &str = "to follow the group, stop this node, move its folder aside, and replace its disk. To go back to this replica, \
+const CHOOSE_HISTORY: &str = "to keep the group's history, stop this node, move its folder aside, and replace its disk. To keep this replica's history, \
     do that with the other nodes, and start this one with --accept-loss";
 const FIND_STALL: &str = "look for hanging or full disks, and for nodes that lag or are damaged; if there are none, restart this node";
 const STOP_DUPLICATE: &str = "stop the process that is not meant to run. To try out copies, give each of them the addresses of all copies with --nodes";
 const NAME_ADDRESS: &str = "if the node has moved, give it and the other nodes its new address: quorate start --nodes ID=HOST:PORT. \
     To try out copies, give each of them the addresses of all copies";
 const MAKE_ROOM_ASIDE: &str = "free disk space, or make set-aside in the data folder a link to a folder on another disk; the node tries again";
-const UPGRADE_PEER: &str = "start that node with this version of the program, or stop it";
+const UPGRADE_PEER: &str = "upgrade that node to the version of this one, or stop it";
 
 /// Returns the troubles of the core and of these replicas, as many as fit on a page, and their
 /// total number.
@@ -134,7 +134,7 @@ fn of_repairs<D: Device, T: Transport, M: StateMachine>(
         found.push(failure("node_twice", text, since_ns, STOP_DUPLICATE));
     } else if own_address == OwnAddress::Unverified {
         let text = format!(
-            "the folder is a copy, and the address of node {own} does not lead to this process"
+            "the data folder is a copy, and the address of node {own} does not lead to this process"
         );
         let since_ns = since(shard.metrics.condition.opened_at);
         found.push(failure("copy_elsewhere", text, since_ns, NAME_ADDRESS));
@@ -152,7 +152,7 @@ fn of_repairs<D: Device, T: Transport, M: StateMachine>(
     }
     if let Some((_, reason)) = &shard.comparisons.failure {
         let text = format!(
-            "an accepted loss waits, because what it discards cannot be set aside: {reason}"
+            "an accepted loss waits, because the data that it discards cannot be set aside: {reason}"
         );
         found.push(failure("loss_waits", text, None, MAKE_ROOM_ASIDE));
     }
@@ -178,7 +178,7 @@ fn of_progress<D: Device, T: Transport, M: StateMachine>(
         && let Some(older) = peers.find(|peer| peer.is_up() && !can_compare(peer))
     {
         let text = format!(
-            "group {group}: an accepted loss waits, because node {} cannot say how much it has",
+            "group {group}: an accepted loss waits, because the version on node {} cannot compare logs",
             older.node
         );
         return Some(failure("loss_waits", text, None, UPGRADE_PEER));
