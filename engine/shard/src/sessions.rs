@@ -211,7 +211,8 @@ impl<M: StateMachine> Sessions<M> {
         origin.unwrap_or(known) != 0 && asker.number > number(session, request)
     }
 
-    /// Returns true for a new request whose events have to wait for unfinished work.
+    /// Returns true for a new request whose events have to wait for unfinished work in the inner
+    /// state machine.
     fn is_request_held(&self, once: Once, asker: Asker, payload: &[u8]) -> bool {
         let is_held = || {
             let batches = Batches::parse(payload, once.event_bytes);

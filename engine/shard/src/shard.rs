@@ -152,8 +152,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         let now = clock.now();
         let clock = &self.cluster.time.clock(clock, now);
         self.metrics.counts.turns += 1;
-        // Check for failure here, because a core with nothing to write would otherwise never notice
-        // it.
+        // A core with nothing to write would otherwise never notice that the log has failed.
         let progress = self.io.wal.poll(now.0);
         let has_failed = progress.failed.is_some() && !is_planted(Mutant::FailureUnnoticed);
         self.turn.activity.has_news = has_failed || progress.completed > 0;
@@ -161,8 +160,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         let mut events = std::mem::take(&mut self.turn.events);
         self.io.transport.poll(&mut events);
         let busy = !events.is_empty();
-        // The events arrived after the turn began, so read the clock again. Otherwise two stages
-        // would both count that interval.
+        // Read the clock again, or two stages would both count the time until the events arrived.
         let (began, now) = (now, if busy { clock.now() } else { now });
         for event in events.drain(..) {
             self.event(event, now, clock);
@@ -182,13 +180,12 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         self.turn.pulse(&mut self.groups, clock);
         self.persist(now);
         self.replicate(now);
-        // Send the messages to peers now, so that the peers work while this core applies entries.
+        // Flush now, so that the peers work while this core applies entries.
         self.io.transport.flush();
         let left = self.apply(clock);
         self.meet_demands(now);
         if self.io.archive.has_lost() {
-            // Replies must not be sent, because they may depend on bytes that the disk could not
-            // read.
+            // Send no replies, because they may depend on bytes that the disk could not read.
             return NextTurn::Stop;
         }
         self.turn.replies.send(&mut self.io.transport);

@@ -60,7 +60,8 @@ pub struct EntryHead {
     pub operation: u8,
     kind: u8,
     packing: u8,
-    /// The group's format level when the entry was proposed. See [`LEVEL`].
+    /// The format level that the entry announces to the state machine, or 0 if it announces none.
+    /// See [`LEVEL`].
     pub level: u8,
     guard: u8,
     zero: [u8; 3],

@@ -9,7 +9,7 @@
 
 use raft::ids::Term;
 
-/// All terms below this one belong to the era in which a group is founded.
+/// The number of terms in a group's first era, which lasts until a loss of data is first accepted.
 const FIRST_ERA_TERMS: u64 = 1_000_000_000_000;
 /// The number of terms in each later era. If a group uses them up, its replicas merely compare
 /// their logs once more than necessary.

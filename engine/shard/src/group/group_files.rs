@@ -62,7 +62,7 @@ impl GroupFiles {
         self.has_receipt = true;
     }
 
-    /// Returns true if the manifest names chapters that the machine does not have.
+    /// Returns true if the manifest names chapters that the state machine does not have.
     pub(crate) fn lacks_chapters(&self) -> bool {
         let named = self.manifest.as_ref().map_or(0, |one| one.chapters.len());
         self.chapters.len() < named

@@ -31,7 +31,7 @@ const VERSION: u32 = 1;
 const VERSION_WITH_TARGET: u32 = 2;
 const DIGEST_BYTES: usize = size_of::<u128>();
 
-/// Identifies a file's content.
+/// The length and hash that identify a file's content.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FileId {
     /// The length of the file in bytes.

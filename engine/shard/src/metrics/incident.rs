@@ -9,7 +9,8 @@ use raft::ids::{GroupId, Index, NodeId};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Incident {
-    /// The replica has accepted a loss, and the group continues from the survivor's log.
+    /// The replica has accepted a loss of data, and the group continues from the most up-to-date
+    /// surviving log.
     LossAccepted {
         /// The group.
         group: GroupId,

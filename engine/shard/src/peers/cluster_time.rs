@@ -31,7 +31,7 @@ const TOLERANCE_NS: i128 = 500_000_000;
 const ASKED_EVERY_NS: u64 = 1_000_000_000;
 /// The time after which a request for a peer's clock counts as lost, in nanoseconds.
 const ANSWERED_WITHIN_NS: u64 = 10 * ASKED_EVERY_NS;
-/// The maximum drift between two monotonic clocks: one part in this many.
+/// The assumed maximum drift between two monotonic clocks, as one part in this many.
 const DRIFT: i128 = 1_000;
 /// The time for which a reading of a peer's clock stays valid, in nanoseconds. It bridges periods
 /// in which the peer is unreachable.

@@ -55,7 +55,7 @@ use crate::turn::decide;
 use crate::turn::persist::WriteQueue;
 use crate::turn::reply::Replies;
 
-/// The reason why a shard could not be opened. The attempt changed nothing on disk.
+/// The reason why a shard could not be opened.
 #[derive(Debug, Error)]
 pub enum OpenError {
     /// The log cannot be opened.
@@ -233,7 +233,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         Ok((shard, opening))
     }
 
-    /// Prepares the first turn.
+    /// Reports the damage that was found, and starts all replicas before the first turn.
     fn prepare(&mut self, opening: &Opening, accepted: &Accepted, now: Time) {
         (opening.damage.iter()).for_each(|damage| self.lend().0.found_damage(*damage));
         (0..self.groups.replicas.len() as u32).for_each(|slot| self.start(slot, accepted, now));

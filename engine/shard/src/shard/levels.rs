@@ -119,8 +119,9 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     }
 }
 
-/// Returns true if this replica knows that its group has no level yet. Only a founder with an
-/// empty log can know that, or a leader that has applied all entries of earlier terms.
+/// Returns true if this replica knows that its group's format level was never raised. Only a
+/// founding node with an empty log can know that, or a leader that has applied all entries of
+/// earlier terms.
 fn has_never_risen<M>(replica: &Replica<M>, is_founder: bool) -> bool {
     let raft = &replica.raft;
     let next = replica.applied.next().min(raft.last_index());

@@ -220,7 +220,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
 
         let before = peer.said;
         peer.doubts = head.group & IS_SURE == 0;
-        // A report from a node that is not sure of its log must not replace an earlier one.
+        // A peer that may have lost records must not overwrite the position that it reported
+        // earlier.
         if before.is_none() || !peer.doubts {
             peer.said = Some(said);
             self.io.wal.mark_peer(place, &said);

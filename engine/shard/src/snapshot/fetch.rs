@@ -84,8 +84,8 @@ impl Gathering {
         })
     }
 
-    /// Returns true if the replica's log already continues this state, so that only its machine
-    /// has to be restored.
+    /// Returns true if this is the replica's own snapshot, from which its log already continues.
+    /// Only the state machine has to be restored then.
     fn is_own<M>(&self, replica: &Replica<M>) -> bool {
         replica.applied == self.manifest.last.index
             && replica.files.manifest.as_ref() == Some(&self.manifest)

@@ -86,7 +86,7 @@ pub(crate) fn restore<M: StateMachine>(
 }
 
 impl<M> Restored<M> {
-    /// Records why the state with this manifest could not be loaded.
+    /// Records why the snapshot with this manifest could not be loaded.
     fn pass_over(
         &mut self,
         name: Name,

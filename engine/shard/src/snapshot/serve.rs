@@ -119,7 +119,7 @@ impl Serves {
         self.pins.push(pin);
     }
 
-    /// Extends the pin of a peer that is still fetching.
+    /// Extends the time for which a snapshot is kept for a peer that is still fetching it.
     fn refresh(&mut self, node: NodeId, slot: u32, now: Time) {
         let same = |pin: &&mut Pin| pin.node == node && pin.slot == slot;
         if let Some(pin) = self.pins.iter_mut().find(same) {

@@ -85,8 +85,8 @@ impl Acceptance {
 }
 
 impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
-    /// Accepts the loss once the logs have been steady for a while, and ends the acceptance when
-    /// the group works again.
+    /// Accepts the loss once no log has grown for a while, and ends the acceptance when the group
+    /// works again.
     pub(super) fn continue_acceptance(
         &mut self,
         slot: u32,
@@ -126,7 +126,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         let survivor = survivor(&all, floor);
         let before = (acceptance.floor, acceptance.last);
         (acceptance.floor, acceptance.last) = (floor, own.last);
-        // A leader that cannot commit still appends entries, so its log never becomes steady.
+        // A leader that cannot commit still appends entries, so growing logs restart the wait only
+        // without a leader.
         if survivor.is_none() || !has_leader && before != (floor, own.last) {
             acceptance.steady_since = now;
         }

@@ -1,5 +1,4 @@
-//! Decides when a node's log counts as complete, so that later starts need no confirmation from
-//! peers.
+//! Decides when a node's log counts as complete, so that the marks beside the log can record that.
 //!
 //! No leader repairs the replica of a group that this node has not joined. Such a replica records
 //! its uncertainty as lost votes, so that it does not put the other replicas in doubt again at

@@ -136,7 +136,7 @@ impl Snapshots {
                 files.strays.remove(&name);
             }
             files.chapters.clear();
-            // The replica's own durable state stays until another one replaces it.
+            // Keep the replica's own current snapshot on disk until a newer one replaces it.
             if gathering.manifest.last.index != files.snapshot_index() {
                 context.io.remove(gathering.manifest.name(), now);
                 context.io.remove(gathering.manifest.snapshot_name(), now);
