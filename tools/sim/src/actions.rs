@@ -71,7 +71,7 @@ impl Action {
         Self::HangDisks,
     ];
 
-    /// Returns its name in reports.
+    /// Returns the name of the action in reports.
     #[must_use]
     pub const fn name(self) -> &'static str {
         self.row().0
@@ -132,7 +132,7 @@ impl Flags {
 pub(crate) struct Actions {
     /// The repairs by cluster. No other damage strikes a cluster before its repair has ended.
     repairs: BTreeMap<usize, Repair>,
-    /// The time at which the last repair ended. Entries may have waited until then.
+    /// The time at which the last repair ended. Entries may have been delayed until then.
     pub(crate) repaired_at: u64,
     twin: Option<Twin>,
     pub(crate) health: HealthJudge,
@@ -148,7 +148,7 @@ impl World {
     }
 
     /// Returns the level with which the clusters of this run were formatted. It is an older one in
-    /// half of the runs that replace disks and order no level.
+    /// half of the runs that replace disks and have no membership change that sets a level.
     pub(crate) fn founding_level(&self) -> u8 {
         let plan = &self.plan;
         let is_older = self.allows(Action::ReplaceDisks)

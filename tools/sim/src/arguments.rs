@@ -16,7 +16,7 @@ pub struct Arguments {
     /// run.
     #[arg(value_enum, requires = "target", conflicts_with_all = ["seed", "seeds", "exam"])]
     pub verb: Option<Verb>,
-    /// The seed to shrink.
+    /// Seed of the failing run to shrink.
     #[arg(value_name = "SEED")]
     pub target: Option<u64>,
     /// Run this one seed [default: 42]

@@ -117,7 +117,7 @@ impl World {
         let Some((slot, offset, bytes)) = found else {
             return false;
         };
-        // Most of a small block is unused zeros.
+        // Most of a small block is zero padding, so a nonzero byte is chosen.
         let mut byte = || offset + self.dice.below(bytes);
         let says = |byte: &u64| byte_of(&disk, slot, *byte).is_some_and(|value| value > 0);
         let Some(byte) = (0..8 * TRIES).map(|_| byte()).find(says) else {
@@ -303,7 +303,7 @@ impl World {
             return false;
         }
         if self.suspects.contains(&node) {
-            // A node that loses more during a repair counts once.
+            // The node already counts as damaged, so more damage costs no further copy.
             return true;
         }
         let cluster = self.nodes[node].cluster;

@@ -162,7 +162,7 @@ impl World {
         }
     }
 
-    /// Returns the verdict of `quorate status` with the addresses of all nodes of a cluster.
+    /// Returns what `quorate status` reports when it is given all nodes of a cluster.
     fn status(&self, cluster: usize) -> Cluster {
         let ask = |node: &Node| {
             let clock = node.clock.at(self.now);

@@ -217,7 +217,7 @@ impl Inner {
         let late = self.late.extract_if(.., |(at, _)| *at <= now);
         let late: Vec<Task> = late.map(|(_, task)| task).collect();
         for task in late {
-            // Nobody receives the result.
+            // The process that sent the operation is dead, so its result is dropped.
             let _ = self.ask(task);
         }
         self.ask(task)

@@ -23,7 +23,7 @@ const REPEAT_NS: u64 = 8 * SECOND;
 /// The state of a cluster that has not recovered from an action yet.
 #[derive(Debug)]
 pub(super) enum Repair {
-    /// The cluster needs no help.
+    /// The cluster recovers without further action by the operator.
     ByItself,
     /// A founding node starts late. Until it has met all other nodes, it cannot distinguish a
     /// replaced disk from an original one. Losing a disk in that time would amount to having two
@@ -142,7 +142,7 @@ impl World {
                     self.actions.repaired_at = self.now;
                     continue;
                 }
-                // A node that is started with `--lost-disk` again needs another acceptance.
+                // The loss must be accepted again if a node has restarted with `--lost-disk`.
                 Repair::Accepting { node, at }
                     if self.now - *at >= REPEAT_NS && self.is_acceptance_advised(cluster) =>
                 {

@@ -247,7 +247,7 @@ impl Stack {
         match (message, &payer.sent) {
             (Message::Eviction(eviction), _) if eviction.client == payer.client => {
                 payer.hang_up(world.now, &mut self.mail);
-                // The cluster may have been founded again.
+                // The cluster may have been formatted again, so the accounts are recreated.
                 payer.has_accounts = false;
             }
             (Message::Reply(reply), Some((sent, _))) if reply.request_checksum == sent.checksum => {

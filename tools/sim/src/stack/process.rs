@@ -26,7 +26,7 @@ pub(super) struct Process {
     node: usize,
     /// A random number that distinguishes this process from earlier ones of the node.
     start: u64,
-    /// The number of nodes in the own cluster.
+    /// The number of nodes in the local cluster.
     members: usize,
     /// The nodes of other regions, in the order of this process's map, each with its cluster's
     /// number.
