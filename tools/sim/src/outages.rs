@@ -3,7 +3,7 @@
 //!
 //! | fault | enabled by | effect |
 //! |---|---|---|
-//! | `region-cut` | `partition` | A cluster and its clients are cut off beyond the payment timeout. |
+//! | `region-cut` | `partition` | A cluster and its clients are cut off for 3 to 10 seconds. |
 //! | `region-lost` | `blackout` | A cluster loses its power and all links until all faults end. |
 
 use std::rc::Rc;
