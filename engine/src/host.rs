@@ -37,32 +37,32 @@ use crate::offload_thread::OffloadThread;
 use crate::security::Report;
 use crate::set_aside::set_aside;
 
-/// What is known of a core before its thread runs.
+/// Everything that is needed to build a core's shard on its thread.
 #[derive(Clone, Debug)]
 pub(crate) struct Host<F> {
     pub(crate) node: NodeId,
     pub(crate) core: u16,
     pub(crate) layout: Layout,
-    /// The layout without this node, if it has joined.
+    /// The layout with only the founding nodes. It omits this node if it joined later.
     pub(crate) founding: Layout,
-    /// The level to which groups may rise without an order.
+    /// The highest format level to which groups may rise automatically.
     pub(crate) level: u8,
-    /// Where this node's operator says that nodes are.
+    /// The node addresses that the operator has configured on this node.
     pub(crate) addresses: Addresses,
     pub(crate) options: Options,
-    /// The operator's statements about the disk.
+    /// The data losses that the operator has declared for this start.
     pub(crate) losses: Losses,
     /// The folder of the core's log; snapshots and chapters are in a folder of it.
     pub(crate) path: PathBuf,
-    /// Writes and reads them.
+    /// The handle to the threads that write and read snapshots and chapters.
     pub(crate) archive_thread: ArchiveThread,
-    /// What log and files are encrypted with.
+    /// The keys that encrypt the log and the archive files, if encryption is on.
     pub(crate) keys: Option<FolderKeys>,
-    /// Gives sealed segments to the object store.
+    /// The thread that uploads sealed segments to the object store.
     pub(crate) offload_thread: Option<OffloadThread>,
     /// Makes the empty state machine of a group.
     pub(crate) machine: F,
-    /// How connections are secured.
+    /// The TLS configuration, or `None` for plain TCP.
     pub(crate) reception: Option<Reception>,
     /// The gateway's and network's part of this core's status.
     pub(crate) report: Option<Report>,
@@ -70,15 +70,16 @@ pub(crate) struct Host<F> {
     pub(crate) reporter: Option<Reporter>,
     /// Where to report events.
     pub(crate) notices: Notices,
-    /// Where nodes are that are known by name, if there are any.
+    /// The handle to the thread that resolves the host names of peers.
     pub(crate) lookup: Lookup,
     /// The latest time in any group; all cores share it.
     pub(crate) newest_time: Arc<AtomicU64>,
-    /// The gateway's counters, through which a core closes the gateway of a possible copy.
+    /// The gateway's counters. A core uses them to keep the gateway from accepting clients while
+    /// the node may be a trial copy of another node.
     pub(crate) gateway: Arc<Counters>,
 }
 
-/// A core's shard, and where its notices go.
+/// A core's shard, together with the receivers of its notices and reports.
 struct Hosted<T, M> {
     shard: OnDisk<T, M>,
     reporter: Option<Reporter>,
@@ -183,7 +184,8 @@ fn turn<D: Device, T: Transport, M: StateMachine>(
     next
 }
 
-/// Logs an incident, and opens or closes the gateway if it says so.
+/// Logs an incident. `Withheld` also stops the gateway from accepting clients, and `Admitted` lets
+/// it accept them.
 #[cold]
 fn report(incident: Incident, notices: &Notices, gateway: &Counters) {
     let (severity, kind) = match incident {
@@ -322,8 +324,9 @@ where
         let recovery = self.notices.recovery(core);
         let nodes = self.layout.nodes.iter();
         let addresses: Vec<SocketAddr> = nodes.map(|node| node.address).collect();
-        // A copy needs another address to run beside its original. Until its log is read, nothing
-        // else tells it apart, and it must not lead its clients to the original cluster.
+        // A node with overridden addresses may be a copy running beside its original, and nothing
+        // else shows this until the log is read. It must not direct its clients to the original
+        // cluster, so it announces no addresses during recovery.
         let may_be_copy = !self.addresses.is_empty();
         let opened = Shard::open_answering(
             setup.accepting(self.losses.accepted.clone()),

@@ -1,9 +1,12 @@
-//! Encryption at rest: opens the keys of a data folder, encrypts a folder for the first time, and rotates keys.
+//! Encryption at rest: opens the keys of a data folder, encrypts a folder for the first time, and
+//! rotates keys.
 //!
-//! - The key provider is asked before a start and for stored objects, never for a request.
-//! - The keyring is durable, and the folder has a format that programs without encryption refuse, before anything is
-//!   encrypted. Every step may be interrupted.
-//! - With wrong keys a node does not start: it would take its files for damaged, and replace them.
+//! - The key provider is called before a start and for objects in the object store, but never on
+//!   the path of a request.
+//! - Before anything is encrypted, the keyring is made durable and the folder gets a format version
+//!   that binaries without encryption refuse. Every step may be interrupted safely.
+//! - A node does not start with wrong keys, because it would mistake its files for damaged and
+//!   replace them.
 
 mod error;
 mod keyring_files;
@@ -29,7 +32,7 @@ use crate::error::EngineError;
 use crate::folder::{self, Folder};
 use crate::memory;
 
-/// Decrypted parts of files take at most this part of the memory.
+/// Decrypted parts of files use at most `1 / MEMORY_SHARE` of the memory.
 const MEMORY_SHARE: u64 = 8;
 
 /// The open keys of one data folder, for [`crate::security::Security::with_keys`].
@@ -38,16 +41,17 @@ pub struct FolderKeys {
     dir: PathBuf,
     provider: Provider,
     keyring: Keyring,
-    /// Records from before encryption that the logs have shown.
+    /// The number of unencrypted records that the logs contained when they were opened.
     clear_records: Arc<AtomicU64>,
 }
 
 impl FolderKeys {
-    /// Opens the keys of a folder whose node does not run. The first time it makes them and encrypts the folder's files,
-    /// for good.
+    /// Opens the keys of a folder whose node is not running. The first call creates the keys and
+    /// encrypts the folder's files, which cannot be undone.
     ///
     /// # Errors
-    /// If [`KeysError::is_passing`], call it again later.
+    /// Fails if the keys or the folder cannot be used. If [`KeysError::is_passing`] is true, the
+    /// error is transient and the call can be retried later.
     pub fn open(
         dir: &Path,
         cluster: Option<u64>,
@@ -107,7 +111,7 @@ impl FolderKeys {
         self.keyring.keys()
     }
 
-    /// For one opening of one log.
+    /// Returns the keys for opening one log, with a fresh random salt.
     pub(crate) fn of_log(&self) -> Result<LogKeys, EngineError> {
         let salt = wal::cipher::random().map_err(EngineError::file("encrypt", &self.dir))?;
         let keys = LogKeys::new(self.keyring.keys(), salt);
@@ -117,12 +121,13 @@ impl FolderKeys {
         })
     }
 
-    /// Whether the logs had records from before encryption at the start.
+    /// Returns whether the logs still contained unencrypted records when the node started.
     pub(crate) fn has_clear_records(&self) -> bool {
         self.clear_records.load(Ordering::Relaxed) > 0
     }
 
-    /// All logs are open: if none had a clear record, later starts accept none.
+    /// Records, once all logs are open, that none of them had an unencrypted record. Later starts
+    /// then refuse such records.
     pub(crate) fn opened(&self) {
         if self.keyring.stage() == Stage::ClearRecords
             && !self.has_clear_records()
@@ -130,13 +135,13 @@ impl FolderKeys {
             && let Some(mut keyring) = files.reopen(&self.keyring)
         {
             keyring.reach(Stage::Encrypted);
-            // The next start tries again.
+            // If the write fails, the next start tries again.
             let _ = files.write(&keyring);
         }
     }
 }
 
-/// Whether a data folder was ever started with keys.
+/// Returns whether a data folder was ever started with keys.
 #[must_use]
 pub fn is_encrypted(dir: &Path) -> bool {
     keyring_files::exist(dir) || folder::is_marked_encrypted(dir)
@@ -154,19 +159,20 @@ fn open_keyring<'a>(
     Ok((files, keyring))
 }
 
-/// Checks that the provider opens all keys of a folder, whose node may run.
+/// Checks that the provider can unwrap all keys of a folder. The folder's node may be running.
 ///
 /// # Errors
-/// Why it does not.
+/// Fails if the folder is not encrypted or its keyring cannot be opened.
 pub fn check(dir: &Path, provider: &mut Provider) -> Result<(), KeysError> {
     open_keyring(dir, provider).map(drop)
 }
 
-/// Puts all keys of a folder under the provider's newest key, and adds a data key that is used from the next start on. The
-/// node may run; no data is rewritten.
+/// Puts all keys of a folder under the provider's newest key, and adds a data key that is used from
+/// the next start on. The node may run; no data is rewritten.
 ///
 /// # Errors
-/// When the keyring cannot be opened or written. The folder still opens with the provider's keys then.
+/// When the keyring cannot be opened or written. The folder still opens with the provider's keys
+/// then.
 pub fn rotate(dir: &Path, provider: &mut Provider) -> Result<(), KeysError> {
     provider.check_apart(dir)?;
     let (files, mut keyring) = open_keyring(dir, provider)?;
@@ -190,7 +196,8 @@ fn encrypt_archive(archive: &Path, keys: &DataKeys) -> Result<(), EngineError> {
     folder::sync_dir(archive)
 }
 
-/// Looks for intact files of unknown keys; damaged ones are the cores' to find and replace.
+/// Fails if an intact archive file is encrypted with a key that the keyring lacks. Damaged files
+/// are ignored, because the cores detect and replace them.
 fn check_archive(archive: &Path, keys: &DataKeys) -> Result<(), KeysError> {
     for (name, path) in encrypting::files(archive).map_err(EngineError::file("list", archive))? {
         let file = File::open(&path).and_then(|file| EncryptedFile::open(file, Some(name)));

@@ -1,4 +1,5 @@
-//! The ledger client: typed calls that block or can be awaited, combined into batches and sent to the right cores.
+//! The ledger client: typed calls that block or can be awaited, combined into batches and sent to
+//! the right cores.
 //!
 //! ```no_run
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -9,11 +10,14 @@
 //! # let _ = accounts; Ok(()) }
 //! ```
 //!
-//! - Callers share one worker thread and some sessions. Calls that arrive while requests are in flight share the next one.
-//! - A call is a batch of its own: a chain, or a run of imported events, never mixes with other calls.
-//! - An acknowledged call is durable on a quorum. One that is repeated after a lost connection or a leader's failure is
-//!   carried out once and gets the same answer.
-//! - The queue is limited: a full one returns `Busy` at once, and `room` says how much is left.
+//! - All callers share one worker thread and a few sessions. Calls that arrive while requests are
+//!   in flight are sent together in the next request.
+//! - Each call is a separate batch, so a chain or a run of imported events never mixes with other
+//!   calls.
+//! - An acknowledged write is durable on a quorum. The client retries after a lost connection or a
+//!   leader's failure, and the write is still executed exactly once.
+//! - The queue is bounded. When it is full, a call returns `Busy` at once, and `room` reports the
+//!   free capacity.
 
 mod calls;
 pub mod choices;
@@ -45,20 +49,22 @@ pub use crate::ledger_client::slot::Pending;
 use crate::ledger_client::worker::{Ask, Route, Worker};
 use crate::tls::Tls;
 
-/// Bytes of calls that may wait to be sent; beyond, the answer is `Busy`.
+/// The maximum bytes of calls that may wait to be sent. Further calls return `Busy`.
 pub const QUEUE_BYTES_MAX: usize = 64 << 20;
 
 /// Why a call has no result.
 #[derive(Debug, thiserror::Error)]
 pub enum LedgerClientError {
-    /// Too much waits to be sent: wait for earlier calls, then try again. Nothing was sent.
+    /// The send queue is full, and nothing was sent. Wait for earlier calls, then try again.
     #[error("the client's queue is full; try again later")]
     Busy,
-    /// More events, or more requested results, than fit into one request. Nothing was sent.
+    /// The call has more events, or requests more results, than fit into one request. Nothing was
+    /// sent.
     #[error("too much for one request; send less at once")]
     TooMuch,
-    /// The cluster has removed the session, which had been idle: the outcome of the call is unknown. Repeat it with the
-    /// same ids; events that were already created return that they exist.
+    /// The cluster has removed the session, which had been idle: the outcome of the call is
+    /// unknown. Repeat it with the same ids; events that were already created return that they
+    /// exist.
     #[error(
         "the cluster has forgotten the session, so the outcome is unknown; repeat the call with the same ids"
     )]
@@ -84,27 +90,29 @@ pub enum LedgerClientError {
 #[derive(Clone, Debug)]
 pub struct LedgerClient {
     worker: Arc<Worker>,
-    /// Takes the reads; mostly the same one.
+    /// The worker for reads. It is the same as `worker` unless a consistency option is set.
     reader: Arc<Worker>,
-    /// What further workers need; `None` if gateways are used.
+    /// The layout and certificates needed to start further workers, or `None` if the client uses
+    /// gateways.
     cluster: Option<Arc<(Layout, Option<Tls>)>>,
 }
 
 impl LedgerClient {
-    /// Asks the nodes at these addresses for the cluster's layout and the addresses of its other nodes: one address is
-    /// enough, and the order does not matter. Nodes that do not answer and that no other names are left out.
+    /// Connects to a cluster, and learns its layout and its other nodes from the nodes at these
+    /// addresses. One reachable address is enough, and the order does not matter. A node is left
+    /// out if it does not answer and no other node reports its address.
     ///
     /// # Errors
-    /// `NoNode`, `Thread`.
+    /// Returns `NoNode` or `Thread`.
     pub fn connect(cluster: u64, addresses: &[SocketAddr]) -> Result<Self, LedgerClientError> {
         Self::new(discovery::find(cluster, addresses, None)?)
     }
 
-    /// As [`LedgerClient::connect`], over TLS with these certificates: those of a `client`, or of an `auditor`, who can
-    /// only read.
+    /// Connects like [`LedgerClient::connect`], but over TLS. The certificates must be those of a
+    /// `client`, or of an `auditor`, who can only read.
     ///
     /// # Errors
-    /// `NoNode`, `Thread`.
+    /// Returns `NoNode` or `Thread`.
     pub fn connect_with_tls(
         cluster: u64,
         addresses: &[SocketAddr],
@@ -114,10 +122,10 @@ impl LedgerClient {
         Self::over(layout, Some(tls))
     }
 
-    /// For a layout that is known.
+    /// Creates a client for a known layout. It connects when the first call is made.
     ///
     /// # Errors
-    /// `Thread`.
+    /// Returns `Thread` if the worker thread cannot be started.
     pub fn new(layout: Layout) -> Result<Self, LedgerClientError> {
         Self::over(layout, None)
     }
@@ -133,7 +141,7 @@ impl LedgerClient {
         })
     }
 
-    /// Bytes of requests that still fit before the answer is `Busy`; each event counts with its own size.
+    /// Returns how many more bytes of events can be queued before calls return `Busy`.
     #[must_use]
     pub fn room(&self) -> usize {
         self.worker.room().min(self.reader.room())
@@ -161,7 +169,7 @@ impl LedgerClient {
         self.ask(operation::CREATE_TRANSFERS, transfers)
     }
 
-    /// The accounts of these ids, those left out that do not exist.
+    /// Looks up accounts by id. Ids that do not exist are left out of the result.
     ///
     /// # Errors
     /// `Busy`, `TooMuch`, `Closed`.
@@ -169,7 +177,7 @@ impl LedgerClient {
         self.ask(operation::LOOKUP_ACCOUNTS, &little_endian(ids))
     }
 
-    /// The transfers of these ids, those left out that do not exist.
+    /// Looks up transfers by id. Ids that do not exist are left out of the result.
     ///
     /// # Errors
     /// `Busy`, `TooMuch`, `Closed`.
@@ -177,7 +185,7 @@ impl LedgerClient {
         self.ask(operation::LOOKUP_TRANSFERS, &little_endian(ids))
     }
 
-    /// An account's transfers, in order of time.
+    /// Returns an account's transfers that match the filter, in order of time.
     ///
     /// # Errors
     /// `Busy`, `TooMuch`, `Closed`.
@@ -191,7 +199,8 @@ impl LedgerClient {
         )
     }
 
-    /// An account's balances after its transfers, if it remembers them.
+    /// Returns an account's balance after each transfer that matches the filter. Only accounts with
+    /// the flag `history` have results.
     ///
     /// # Errors
     /// `Busy`, `TooMuch`, `Closed`.
@@ -205,7 +214,8 @@ impl LedgerClient {
         )
     }
 
-    /// Balances of accounts at moments, as they were then; accounts that did not exist are left out. At most 256 at once.
+    /// Returns the balances that accounts had at given times, for at most 256 moments per call. An
+    /// account that did not exist at its moment is left out.
     ///
     /// # Errors
     /// `Busy`, `TooMuch`, `Closed`.
@@ -213,7 +223,8 @@ impl LedgerClient {
         self.ask(operation::GET_BALANCES_AT, moments)
     }
 
-    /// Sums of an account's transfers by period. If the last record has a `next`, continue with that as `timestamp_min`.
+    /// Returns the sums of an account's transfers by period. If `next` of the last record is not 0,
+    /// call again with it as `timestamp_min`.
     ///
     /// # Errors
     /// `Busy`, `TooMuch`, `Closed`.
@@ -224,8 +235,9 @@ impl LedgerClient {
         self.ask(operation::GET_ACCOUNT_SUMS, std::slice::from_ref(filter))
     }
 
-    /// Sets how far accounts may go beyond their own money; a result for each, in order. The accounts have the flag
-    /// `debits_must_not_exceed_credits` or `credits_must_not_exceed_debits`.
+    /// Sets the amounts by which accounts may be overdrawn, and returns one result per change, in
+    /// order. Each account must have the flag `debits_must_not_exceed_credits` or
+    /// `credits_must_not_exceed_debits`.
     ///
     /// # Errors
     /// `Busy`, `TooMuch`, `Closed`.
@@ -236,7 +248,7 @@ impl LedgerClient {
         self.ask(operation::SET_CREDIT_LIMITS, changes)
     }
 
-    /// Transfers by their fields and their amount, in order of time.
+    /// Finds transfers by their fields and their amount, in order of time.
     ///
     /// # Errors
     /// `Busy`, `TooMuch`, `Closed`.
@@ -247,7 +259,8 @@ impl LedgerClient {
         self.ask(operation::FIND_TRANSFERS, std::slice::from_ref(filter))
     }
 
-    /// Changes of an account's credit limit, the newest first: with a limit of 1, the one in force.
+    /// Returns the changes of an account's credit limit, newest first. The first one is the limit
+    /// in force.
     ///
     /// # Errors
     /// `Busy`, `TooMuch`, `Closed`.
@@ -258,7 +271,7 @@ impl LedgerClient {
         self.ask(operation::GET_CREDIT_LIMITS, std::slice::from_ref(filter))
     }
 
-    /// Accounts by their fields, in order of time.
+    /// Finds accounts by their fields, in order of time.
     ///
     /// # Errors
     /// `Busy`, `TooMuch`, `Closed`.
@@ -269,7 +282,7 @@ impl LedgerClient {
         self.ask(operation::QUERY_ACCOUNTS, std::slice::from_ref(filter))
     }
 
-    /// Transfers by their fields, in order of time.
+    /// Finds transfers by their fields, in order of time.
     ///
     /// # Errors
     /// `Busy`, `TooMuch`, `Closed`.
@@ -298,7 +311,8 @@ impl LedgerClient {
     }
 }
 
-/// Most events of a request, however many calls share it. Filters are counted by call: each has one.
+/// Returns the maximum number of events in one request, summed over all calls that share it. For
+/// queries it is 1, the single filter of one call.
 fn events_max(operation: u8, shape: Shape) -> usize {
     let most = match Operation::find(operation).map(|row| row.body) {
         Some(Body::Elements { elements_max, .. }) => elements_max,
@@ -321,7 +335,7 @@ fn because(cause: Option<&ClientError>) -> String {
     }
 }
 
-/// The meaning of a refusal, for the caller.
+/// Returns the text that explains a refusal to the caller.
 fn explain(reason: Reason) -> &'static str {
     match reason {
         Reason::NoSession => "the session is unknown",

@@ -1,4 +1,5 @@
-//! The public interface for embedders: starts cores, one pinned thread each, and runs one shard on each of them.
+//! The public interface for embedders: starts cores, one pinned thread each, and runs one shard on
+//! each of them.
 //!
 //! All threads and all async code of the engine are in this crate.
 

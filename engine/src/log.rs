@@ -1,4 +1,5 @@
-//! The log of a core: prepared by `format`, opened on the device that fits the driver.
+//! Creates a core's write-ahead log during `format`, and opens it on the device that matches the
+//! driver.
 
 use std::io;
 use std::path::Path;
@@ -16,23 +17,25 @@ use crate::driver::wake::Wake;
 use crate::error::EngineError;
 use crate::folder::{self, FormatOptions};
 
-/// Threads that write for one core where io_uring is barred: as many as writes may be in flight.
+/// The number of writer threads per core when io_uring is not used. It equals the number of writes
+/// that may be in flight.
 const WRITERS: usize = 4;
-/// Segments that exist before a log is used.
+/// The minimum number of segments that `format` preallocates.
 const SEGMENTS_PREWRITTEN_MIN: u64 = 2;
 
-/// Makes `dir` the data folder of a node; creates it when it is missing.
+/// Formats `dir` as the data folder of a node, and creates the directory if it is missing.
 ///
 /// # Errors
-/// `Config`, `FolderNotEmpty`, `FolderInUse`, `File`, `Log` (the disk is full, for one).
+/// Returns `Config`, `FolderNotEmpty`, `FolderInUse`, `File`, or `Log` (for example if the disk is
+/// full).
 pub fn format(dir: &Path, options: &FormatOptions) -> Result<(), EngineError> {
     format_at(dir, options, &Addresses::default())
 }
 
-/// As `format`, for a cluster in which some nodes have host names.
+/// Formats a data folder like `format`, and also stores the host names of nodes.
 ///
 /// # Errors
-/// As `format`.
+/// Returns the errors of `format`.
 pub fn format_at(
     dir: &Path,
     options: &FormatOptions,
@@ -41,7 +44,8 @@ pub fn format_at(
     format_among(dir, options, names, options.layout.nodes.len())
 }
 
-/// The same where only so many of the layout's nodes, the first ones, have founded the cluster.
+/// Formats a data folder like `format_at`, recording that only the first `founders` nodes of the
+/// layout founded the cluster.
 pub(crate) fn format_among(
     dir: &Path,
     options: &FormatOptions,
@@ -67,7 +71,7 @@ pub(crate) fn format_among(
     })
 }
 
-/// What the log of a core is opened with.
+/// Returns the options for opening a core's log.
 #[must_use]
 pub fn options(
     layout: &Layout,
@@ -93,10 +97,10 @@ pub(crate) fn identity(layout: &Layout, node: NodeId, core: u16) -> Identity {
     }
 }
 
-/// The log's own ring, for a core that sleeps on a socket.
+/// Opens the io_uring device of a log, which wakes the core through its wake socket.
 ///
 /// # Errors
-/// As `UringDevice::open`.
+/// Returns the errors of `UringDevice::open`.
 pub fn ring(path: &Path, segment_bytes: u64, wake: &Wake) -> Result<UringDevice, DeviceError> {
     const EIO: i32 = 5;
     let failed = |error: io::Error| {
@@ -105,10 +109,10 @@ pub fn ring(path: &Path, segment_bytes: u64, wake: &Wake) -> Result<UringDevice,
     UringDevice::open(path, segment_bytes, wake.socket().map_err(failed)?)
 }
 
-/// Threads that write, for a core that is woken by a function.
+/// Opens the thread-based device of a log, which wakes the core through a callback.
 ///
 /// # Errors
-/// As `FileDevice::open`.
+/// Returns the errors of `FileDevice::open`.
 pub fn threads(path: &Path, segment_bytes: u64, wake: &Wake) -> Result<FileDevice, DeviceError> {
     FileDevice::open(path, segment_bytes, WRITERS, Some(wake.function()))
 }

@@ -1,7 +1,8 @@
-//! Reads a group's log from outside: entries from any index on, as far as any node has them.
+//! Reads a group's log as a client, from any index on, as far as the cluster still has the entries.
 //!
-//! - Every payload is whole and has the checksum that its client computed.
-//! - A gap is a value: the reader returns which entries no node has, and where the log continues.
+//! - Every payload is returned complete, and is verified against the checksum that its client
+//!   computed.
+//! - A gap is not an error: the reader reports which entries are gone and where the log continues.
 
 use raft::ids::GroupId;
 use shard::entry::EntryHead;
@@ -13,33 +14,33 @@ use crate::client::{Client, ClientError};
 /// An entry of a group's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogEntry {
-    /// Its position.
+    /// The entry's index in the log.
     pub index: u64,
     /// The term in which it was proposed.
     pub term: u64,
     /// The leader's wall clock when it proposed the entry, nanoseconds since the Unix epoch.
     pub time: u64,
-    /// Its kind.
+    /// The kind of the entry.
     pub kind: EntryKind,
-    /// The client's session; 0 for what the group itself made.
+    /// The id of the client that sent the request, or 0 for an entry that the group created itself.
     pub client: u128,
-    /// The client's number of the request.
+    /// The client's request number.
     pub number: u64,
-    /// What it does; the state machine's.
+    /// The operation number, whose meaning the state machine defines.
     pub operation: u8,
-    /// Its payload.
+    /// The request's body.
     pub payload: Vec<u8>,
 }
 
 /// A part of a group's history.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogEntries {
-    /// The entries, in order and without a gap. If empty: no entry from the requested index up to `next` is kept, or the
-    /// next one does not exist yet.
+    /// The entries, in order and without a gap. If empty: no entry from the requested index up to
+    /// `next` is kept, or the next one does not exist yet.
     pub entries: Vec<LogEntry>,
     /// The index to continue at.
     pub next: u64,
-    /// The last entry that there was when it was answered.
+    /// The group's last applied index at the time of the answer.
     pub applied: u64,
 }
 
@@ -49,7 +50,7 @@ pub enum LogReadError {
     /// No node answered.
     #[error(transparent)]
     Client(#[from] ClientError),
-    /// The answer is invalid: this program and the node have different versions.
+    /// The answer cannot be parsed, because the node runs a different version than this client.
     #[error(
         "the answer about group {0} from entry {1} on cannot be read: the node and this program have different versions"
     )]
@@ -60,10 +61,10 @@ pub enum LogReadError {
 }
 
 impl Client {
-    /// Reads on in a group's history from this index, from 1.
+    /// Reads the next entries of a group's log, starting at index `from`. Indexes begin at 1.
     ///
     /// # Errors
-    /// Everything `LogReadError` names.
+    /// Returns a `LogReadError` if no node answers or an answer is invalid.
     pub fn history(&mut self, group: GroupId, from: u64) -> Result<LogEntries, LogReadError> {
         let mut reading = Reading::new(from);
         loop {
@@ -77,7 +78,8 @@ impl Client {
     }
 }
 
-/// A part of a history, while it is read: the entry that an answer ends in is read on until it is whole.
+/// The state of one read. An answer may end in the middle of an entry, and the read then continues
+/// until that entry is complete.
 struct Reading {
     told: LogEntries,
     /// The head and beginning of an entry that has not arrived completely.
@@ -102,8 +104,8 @@ impl Reading {
         let (AnswerHead { next, applied }, pieces) = parse(answer).ok_or_else(wrong)?;
         let next = (next.index.get(), next.offset.get());
         self.told.applied = applied.get();
-        // The rest of the begun entry was deleted between two answers: a gap from its beginning on, which is returned
-        // alone.
+        // The partly read entry was deleted between two answers. Return the complete entries first
+        // if there are any, and report the gap in a result of its own.
         if self.begun.is_some() && pieces.is_empty() && next.0 > index {
             self.told.next = if self.told.entries.is_empty() {
                 next.0
@@ -165,7 +167,7 @@ mod tests {
     const GROUP: GroupId = GroupId(0);
     const PAYLOAD: [u8; 10] = [7, 1, 8, 2, 8, 1, 8, 2, 8, 4];
 
-    /// A piece of the entry, as a node answers.
+    /// Builds a piece of an entry as a node would send it.
     fn piece(index: u64, from: usize, to: usize) -> Vec<u8> {
         let piece = PieceHead {
             index: index.into(),

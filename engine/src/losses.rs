@@ -1,11 +1,12 @@
-//! The losses that an operator accepts when a node starts.
+//! The data losses that an operator declares or accepts when a node starts.
 //!
-//! - Usually nothing: a node notices by itself that its disk is new, old or damaged, and recovers by itself.
-//! - Entries without any copy count as lost only if an operator says so.
+//! - Usually there are none, because a node detects a new, outdated or damaged disk and recovers by
+//!   itself.
+//! - Entries without any remaining copy count as lost only if an operator accepts the loss.
 
 pub use shard::setup::Accepted;
 
-/// Statements for one start.
+/// The losses that the operator declares for one start.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Losses {
@@ -16,7 +17,7 @@ pub struct Losses {
 }
 
 impl Losses {
-    /// The disk is new, or shows an earlier state.
+    /// Declares that the disk is new, or has an older state than this node has acknowledged.
     #[must_use]
     pub fn with_lost_disk(mut self, is_disk_lost: bool) -> Self {
         self.is_disk_lost = is_disk_lost;

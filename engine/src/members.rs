@@ -1,6 +1,8 @@
-//! The members of a running cluster: asks a core for them, gives orders, and formats the folder of a node that joins.
+//! Membership changes from the outside: queries a cluster's nodes, submits a change, and formats
+//! the folder of a joining node.
 //!
-//! - The layout of the founders stays the cluster's identity: a node that joins has it too, with itself added.
+//! The founding layout remains the cluster's identity. A joining node stores that layout with
+//! itself appended.
 
 use std::io::{Error, ErrorKind};
 use std::path::Path;
@@ -21,11 +23,13 @@ use crate::config::{Layout, NodeAddress};
 use crate::error::EngineError;
 use crate::folder::FormatOptions;
 
-/// Asks a core how far its groups are; with an order, it first gives the target to those below this number that it
-/// leads. `None`: its program is too old to know.
+/// Queries the progress of a membership change in a core's groups. If `order` is given as
+/// `(number, target)`, the core first proposes the target to each group that it leads and whose
+/// last change has a lower number. Returns `None` if the node's version does not support membership
+/// changes.
 ///
 /// # Errors
-/// If the core does not answer, or is still starting.
+/// Fails if the core does not answer or is still starting.
 pub fn progress(
     core: &mut ClientConnection,
     order: Option<(u64, &Target)>,
@@ -35,7 +39,8 @@ pub fn progress(
     ask(core, ORDER, body.unwrap_or_default().into(), timeout)
 }
 
-/// Asks a core for the nodes; otherwise as [`progress`].
+/// Queries a core for the cluster's nodes. Fails or returns `None` in the same cases as
+/// [`progress`].
 pub(crate) fn nodes(
     core: &mut ClientConnection,
     timeout: Duration,
@@ -43,7 +48,7 @@ pub(crate) fn nodes(
     ask(core, NODES, Bytes::new(), timeout)
 }
 
-/// The head of a request to a core itself.
+/// Returns the header of a request that is addressed to a core itself and not to a group.
 pub(crate) fn head(operation: u8) -> RequestHead {
     RequestHead {
         group: CORE,
@@ -70,11 +75,12 @@ fn ask<T: DeserializeOwned>(
     }
 }
 
-/// Makes `dir` the data folder of a node at `place` in a running cluster of these nodes. `options` has the layout of the
-/// founders, whether or not the node is one of them.
+/// Formats `dir` for a node that joins a running cluster at the address `place`. `nodes` lists the
+/// current members. `options` must contain the founding layout, whether or not this node is a
+/// founder.
 ///
 /// # Errors
-/// As [`crate::log::format`].
+/// Returns the errors of [`crate::log::format`].
 pub fn format_joining(
     dir: &Path,
     mut options: FormatOptions,
@@ -95,7 +101,8 @@ pub fn format_joining(
     for (rank, node) in listed.iter_mut().enumerate() {
         let known = nodes.nodes.iter().find(|known| known.id == node.id);
         let mut named = known.and_then(|known| known.place.parse::<Place>().ok());
-        // The address of a founder that is gone may be another node's by now.
+        // The joining node may reuse the ports of a founder that is gone. That founder then gets a
+        // placeholder address.
         let told = known.and_then(|known| known.address);
         let told = told.filter(|told| {
             told.ip() != address.ip() || told.port().abs_diff(address.port()) >= *cores

@@ -1,15 +1,18 @@
-//! How much memory this process may have: the machine's, or less if a control group limits it.
+//! Determines the memory available to this process: the machine's memory, or less if a control
+//! group limits it.
 //!
-//! - Both versions of control groups, also side by side, and each group above the process's own as far as it is visible.
-//! - A container may see its own group as the root; then the limit is there.
+//! - Both cgroup v1 and v2 are supported, also side by side. The limits of all visible ancestor
+//!   groups count.
+//! - A container may see its own group as the root, in which case the limit is read there.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Names of the files with a limit in bytes: the hard limit, and the one above which the group is slowed down.
+/// Names of the files with a limit in bytes: the hard limit, and the one above which the group is
+/// slowed down.
 const LIMITS: [&str; 3] = ["memory.max", "memory.high", "memory.limit_in_bytes"];
 
-/// Bytes of memory that this process may have.
+/// Returns the bytes of memory that this process may use.
 pub(crate) fn bytes() -> u64 {
     let machine = rustix::system::sysinfo();
     let all = machine.totalram.saturating_mul(u64::from(machine.mem_unit));
@@ -18,12 +21,14 @@ pub(crate) fn bytes() -> u64 {
     limit(&groups, &mounts, Path::new("/")).map_or(all, |limit| limit.min(all))
 }
 
-/// The least limit of the groups in a text like `/proc/self/cgroup`, mounted as in one like `/proc/self/mountinfo`, below `root`.
+/// Returns the lowest memory limit of the process's control groups. `groups` and `mounts` have the
+/// formats of `/proc/self/cgroup` and `/proc/self/mountinfo`, and mount points are relative to
+/// `root`.
 fn limit(groups: &str, mounts: &str, root: &Path) -> Option<u64> {
     let mounts = mounts.lines().filter_map(Mount::parse);
     let limits = mounts.filter_map(|mount| {
         let group = groups.lines().find_map(|line| mount.group_in(line))?;
-        // A group outside of what is mounted is seen as its root.
+        // If the group lies outside the mounted subtree, use the mount's root.
         let inside = Path::new(group)
             .strip_prefix(mount.root)
             .unwrap_or(Path::new(""));
@@ -50,7 +55,8 @@ struct Mount<'a> {
 }
 
 impl<'a> Mount<'a> {
-    /// `36 35 0:31 /root /point options .. - type source options`.
+    /// Parses a `mountinfo` line such as `36 35 0:31 /root /point options .. - type source
+    /// options`.
     fn parse(line: &'a str) -> Option<Self> {
         let (place, kind) = line.split_once(" - ")?;
         let mut place = place.split(' ').skip(3);
@@ -63,13 +69,14 @@ impl<'a> Mount<'a> {
         };
         Some(Self {
             root,
-            // As the kernel writes blanks.
+            // The kernel escapes spaces as `\040`.
             point: point.replace("\\040", " ").into(),
             is_second_version,
         })
     }
 
-    /// The group in a line like `0::/group` or `4:memory:/group`, if that is of this hierarchy.
+    /// Returns the group from a line such as `0::/group` or `4:memory:/group`, if the line belongs
+    /// to this hierarchy.
     fn group_in<'b>(&self, line: &'b str) -> Option<&'b str> {
         let mut parts = line.splitn(3, ':').skip(1);
         let (controllers, group) = (parts.next()?, parts.next()?);
@@ -88,7 +95,7 @@ impl<'a> Mount<'a> {
 mod tests {
     use super::*;
 
-    /// Files below a root of the test's own, with their limits.
+    /// Writes the given limit files under a temporary root, and checks the resulting limit.
     #[track_caller]
     fn check(groups: &str, mounts: &str, files: &[(&str, &str)], expected: Option<u64>) {
         let root = tempfile::tempdir().expect("a temporary folder");

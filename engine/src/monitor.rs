@@ -1,6 +1,7 @@
-//! What a running node shows to other threads: the reports of its cores, and its events.
+//! Gives other threads access to a running node's reports and events.
 //!
-//! - A core renews its report between two turns, once for each heartbeat. It never waits: while somebody reads, that renewal is left out.
+//! - A core refreshes its report between two turns, once per heartbeat. It never blocks: if a
+//!   reader holds the report, that refresh is skipped.
 //! - A [`Monitor`] changes nothing in the node. Only the [`Reloader`] does.
 
 use std::path::PathBuf;
@@ -25,7 +26,7 @@ use crate::folder::Folder;
 use crate::notices::event::Event;
 use crate::security::Report;
 
-/// One for each start of a node; clones share it.
+/// A read-only view of a running node. Each start needs a new monitor, and clones share it.
 #[derive(Clone, Debug)]
 pub struct Monitor(Arc<Inner>);
 
@@ -38,7 +39,7 @@ struct Inner {
     on_event: fn(Event),
     opened: OnceLock<Opened>,
     published: Mutex<Value>,
-    /// Changed options, and how often they were changed.
+    /// The number of reloads so far, and the options of the latest one.
     retention: Mutex<(u64, RetentionOptions)>,
 }
 
@@ -49,22 +50,23 @@ struct Opened {
     cores: Vec<Mutex<CoreReport>>,
 }
 
-/// Which node it is.
+/// The identity of the monitored node.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Identity {
-    /// Its cluster.
+    /// The cluster number.
     pub cluster: u64,
-    /// Its number.
+    /// The node's id.
     pub node: u32,
-    /// The folder of its first log.
+    /// The folder of core 0's log.
     pub log_dir: PathBuf,
     /// Nodes that are known by a host name.
     pub names: Vec<(u32, Place)>,
 }
 
 impl Monitor {
-    /// `on_event` takes the node's log lines in place of the crate `log`, on a thread beside the cores.
+    /// Creates a monitor and its reloader. `on_event` receives the node's log lines in place of the
+    /// `log` crate, and is called on a separate thread.
     #[must_use]
     pub fn new(on_event: fn(Event)) -> (Self, Reloader) {
         let inner = Arc::new(Inner {
@@ -76,7 +78,7 @@ impl Monitor {
         (Self(Arc::clone(&inner)), Reloader(inner))
     }
 
-    /// `None` until the node has opened its folder.
+    /// Returns the node's identity, or `None` until the node has opened its folder.
     #[must_use]
     pub fn identity(&self) -> Option<&Identity> {
         Some(&self.0.opened.get()?.identity)
@@ -95,7 +97,8 @@ impl Monitor {
         }
     }
 
-    /// The gateway's counters, the certificates and their troubles, as in the status of core 0.
+    /// Returns the gateway's counters, the certificates and the related troubles, as the status of
+    /// core 0 shows them.
     #[must_use]
     pub fn network(&self) -> Value {
         self.0
@@ -104,7 +107,8 @@ impl Monitor {
             .map_or(Value::Null, |opened| opened.network.to_json())
     }
 
-    /// Core 0 adds this to its status as `beside.summary`, for other nodes and `quorate status`.
+    /// Publishes a summary that core 0 adds to its status as `beside.summary`, for other nodes and
+    /// `quorate status`.
     pub fn publish(&self, summary: Value) {
         let _before = std::mem::replace(&mut *lock(&self.0.published), summary);
     }
@@ -113,7 +117,7 @@ impl Monitor {
         self.0.on_event
     }
 
-    /// The part of one core. The first call says which node it is.
+    /// Returns the reporter for one core. The first call also records the node's identity.
     pub(crate) fn of_core(
         &self,
         core: u16,
@@ -147,8 +151,8 @@ impl Monitor {
 }
 
 impl Reloader {
-    /// The cores take `fetch_bytes_per_second`, `log_keep_bytes` and `image_after_bytes` with their next heartbeat; the last
-    /// one only if it neither was nor becomes 0.
+    /// Applies `fetch_bytes_per_second`, `log_keep_bytes` and `image_after_bytes` at each core's
+    /// next heartbeat. `image_after_bytes` cannot be changed from or to 0.
     pub fn reload(&self, options: &Options) {
         let mut changed = lock(&self.0.retention);
         *changed = (changed.0 + 1, retention(options));
@@ -175,7 +179,8 @@ pub(crate) struct Reporter {
 }
 
 impl Reporter {
-    /// Costs one comparison, unless the last turn had a heartbeat.
+    /// Refreshes the core's report and applies reloaded options if the last turn had a heartbeat.
+    /// Otherwise this costs one comparison.
     pub(crate) fn between_turns<D: Device, T: Transport, M: StateMachine>(
         &mut self,
         shard: &mut Shard<D, T, M>,
@@ -205,7 +210,7 @@ impl Reporter {
         }
     }
 
-    /// What core 0 adds to its status.
+    /// Returns the network report and the published summary, which core 0 adds to its status.
     pub(crate) fn beside(&self) -> Value {
         let mut beside = self.monitor.network();
         if let Ok(summary) = self.monitor.0.published.try_lock()

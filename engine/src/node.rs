@@ -1,6 +1,7 @@
 //! One node of a cluster: its data folder, its cores, and how they end.
 //!
-//! - A node holds its folder's lock from before its first core starts until after its last one has ended.
+//! - A node holds its folder's lock from before its first core starts until after its last one has
+//!   ended.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -46,11 +47,12 @@ pub struct Node {
 }
 
 impl Node {
-    /// Opens the folder at `dir` and starts its cores; `machine` makes the empty state machine of a
-    /// group, the log is replayed into it. Returns when all cores take turns.
+    /// Opens the folder at `dir` and starts its cores. `machine` creates a group's empty state
+    /// machine, into which the snapshot and the log are then restored. Returns when all cores are
+    /// running.
     ///
     /// # Errors
-    /// As `start_with`; `Log` and `Open` when a core's log cannot be opened.
+    /// Returns the errors of `start_with`, and `Log` or `Open` if a core's log cannot be opened.
     pub fn start<M: StateMachine + 'static>(
         dir: &Path,
         options: &Options,
@@ -65,10 +67,11 @@ impl Node {
         )
     }
 
-    /// As `start`, with other addresses or host names than in the folder, and statements about the disk's losses.
+    /// Starts a node like `start`, with addresses that override those in the folder, and with
+    /// declared data losses.
     ///
     /// # Errors
-    /// As `start`, and `Addresses`.
+    /// Returns the errors of `start`, and `Addresses`.
     pub fn start_at<M: StateMachine + 'static>(
         dir: &Path,
         options: &Options,
@@ -80,10 +83,11 @@ impl Node {
         Self::start_secured(dir, options, (addresses, losses), security, machine)
     }
 
-    /// As `start_at`, with its connections secured.
+    /// Starts a node like `start_at`, with TLS, encryption at rest or a region as `security`
+    /// specifies.
     ///
     /// # Errors
-    /// As `start_at`, `TlsForgotten` and `CertificateOfAnother`.
+    /// Returns the errors of `start_at`, `TlsForgotten` and `CertificateOfAnother`.
     pub fn start_secured<M: StateMachine + 'static>(
         dir: &Path,
         options: &Options,
@@ -94,7 +98,8 @@ impl Node {
         Self::start_monitored(dir, options, known, security, None, machine)
     }
 
-    /// As `start_secured`, errors included, with reports and events for a new monitor.
+    /// Starts a node like `start_secured`, with the same errors. If a monitor is given, it must be
+    /// unused, and receives the node's reports and events.
     pub fn start_monitored<M: StateMachine + 'static>(
         dir: &Path,
         options: &Options,
@@ -150,11 +155,11 @@ impl Node {
         Ok(node)
     }
 
-    /// Opens the folder at `dir` and starts one core of the layout after the other; `build` makes what
-    /// each of them turns. Returns when all of them take turns.
+    /// Opens the folder at `dir` and starts its cores with custom work: `build` returns the builder
+    /// of what each core runs. Returns when all cores are running.
     ///
     /// # Errors
-    /// Everything that `Folder::open` and `Cores::start` return, and `Config`.
+    /// Returns the errors of `Folder::open` and `Cores::start`, and `Config`.
     pub fn start_with<B: Build>(
         dir: &Path,
         options: &Options,
@@ -173,13 +178,13 @@ impl Node {
         start.begin(|folder, _, core| build(folder, core))
     }
 
-    /// Which node this is.
+    /// Returns this node's id.
     #[must_use]
     pub fn id(&self) -> NodeId {
         self.folder.node()
     }
 
-    /// The cluster it belongs to, with the addresses of this start.
+    /// Returns the cluster's layout, with the address overrides of this start applied.
     #[must_use]
     pub fn layout(&self) -> &Layout {
         &self.layout
@@ -225,14 +230,14 @@ impl Node {
     /// Stops the node and waits until it has ended.
     ///
     /// # Errors
-    /// A fault that was there before.
+    /// Returns the error if the node had already failed.
     pub fn stop(self) -> Result<(), EngineError> {
         self.stopper().stop();
         self.wait()
     }
 }
 
-/// All that a node is started with.
+/// The arguments with which a node is started.
 struct Start<'a> {
     dir: &'a Path,
     options: &'a Options,
@@ -273,7 +278,8 @@ impl Start<'_> {
         report.tell(&notices);
         let lookup = look_up(&addresses, node, notices)?;
         let (cpus, claims) = cpus::choose(layout, node, options, dir)?;
-        // Processes of one host never start in the same nanosecond and under the same number.
+        // The incarnation is unique on this host, because no two processes share both a start time
+        // and a process id.
         let incarnation = SystemClock.wall().rotate_left(16) ^ u64::from(std::process::id());
         let mut channels = Vec::new();
         if options.tigerbeetle.is_some() {
@@ -315,7 +321,7 @@ impl Start<'_> {
     }
 }
 
-/// Finds the other nodes that are known by name, if there are any.
+/// Starts the thread that resolves the host names of the other nodes.
 fn look_up(addresses: &Addresses, node: NodeId, notices: Notices) -> Result<Lookup, EngineError> {
     let names = addresses
         .places()

@@ -1,13 +1,15 @@
-//! The node's log: cores and threads report events, and one thread writes the lines.
+//! The node's diagnostic log: cores and other threads report events, and one thread writes the
+//! lines.
 //!
 //! ```text
 //!   a core's turn --> its shard's notices --> queue --> limit --> the `log` crate
 //!   other threads ----------------------------^
 //! ```
 //!
-//! - Reporting uses a place in a bounded queue and never waits; events for a full queue are counted, and the count is
-//!   written.
-//! - Lines of one kind about one subject are limited; the rest become one line with their number.
+//! - Reporting never blocks. Events that find the bounded queue full are dropped and counted, and
+//!   the count is logged.
+//! - Lines of one kind about one subject are rate-limited. The suppressed lines are summarised in
+//!   one line.
 //! - No line contains a key, a token, an account or an amount.
 
 pub mod event;
@@ -30,12 +32,13 @@ use crate::notices::event::Event;
 use crate::notices::limit::{Key, Limit};
 use crate::notices::progress::Progress;
 
-/// What may wait to be written.
+/// The maximum number of events that may wait to be written.
 const QUEUE_MAX: usize = 1024;
-/// Origin of the lines, for loggers that show it.
+/// The `log` target of the lines.
 const TARGET: &str = "quorate";
 
-/// The node's log, as its threads see it; clones share it. The default one discards all events.
+/// A handle for reporting events to the node's log. Clones share the log, and the default handle
+/// discards all events.
 #[derive(Clone, Debug, Default)]
 pub struct Notices {
     queue: Option<SyncSender<Message>>,
@@ -44,15 +47,15 @@ pub struct Notices {
 
 #[derive(Debug)]
 enum Message {
-    /// Which node it is, once known.
+    /// The node's id, sent once it is known.
     Node(NodeId),
     /// A core's notice.
     Core(u16, Notice),
     /// A line of any other thread.
     Line(Key, Event),
-    /// A core begins to read its log, or has read it.
+    /// A core has begun (true) or finished (false) reading its log.
     Recovery(u16, bool),
-    /// Nothing follows.
+    /// The writer thread must flush and end.
     End,
 }
 
@@ -62,7 +65,8 @@ impl Notices {
         self.tell(Message::Core(core, notice));
     }
 
-    /// A core begins to read its log: long reads are logged now and then, until the result is dropped.
+    /// Reports that a core begins to read its log. Progress lines are written periodically until
+    /// the returned guard is dropped.
     pub(crate) fn recovery(&self, core: u16) -> Recovery {
         self.tell(Message::Recovery(core, true));
         Recovery {
@@ -72,8 +76,9 @@ impl Notices {
         }
     }
 
-    /// Logs a line from a thread that may format text. `kind` names the event, `subject` its object: lines with the same
-    /// two are limited together.
+    /// Logs a line from a thread that can afford to format text. `kind` names the event and
+    /// `subject` the thing that it concerns. Lines with the same kind and subject share one rate
+    /// limit.
     pub fn say(&self, severity: Severity, kind: &'static str, subject: u64, text: String) {
         if self.queue.is_some() {
             self.tell(Message::Line(
@@ -92,7 +97,7 @@ impl Notices {
     }
 }
 
-/// A core that reads its log.
+/// A guard that exists while a core is reading its log.
 #[derive(Debug)]
 pub(crate) struct Recovery {
     notices: Notices,
@@ -101,7 +106,7 @@ pub(crate) struct Recovery {
 }
 
 impl Recovery {
-    /// It has read so much.
+    /// Logs how much the core has read and how long that took.
     pub(crate) fn ends(self, records: u64, bytes: u64) {
         let (core, took) = (self.core, SystemClock.now().since(self.began));
         let text = format!(
@@ -127,10 +132,10 @@ pub(crate) struct NoticeWriter {
 }
 
 impl NoticeWriter {
-    /// Starts it.
+    /// Starts the writer thread, which passes lines to the `log` crate.
     ///
     /// # Errors
-    /// When the system has no thread left.
+    /// Fails if the system cannot start a thread.
     pub(crate) fn start() -> io::Result<Self> {
         Self::start_with(|line| {
             let level = match line.severity {
@@ -142,7 +147,8 @@ impl NoticeWriter {
         })
     }
 
-    /// Starts it for a node whose lines go to its monitor, if it has one.
+    /// Starts the writer thread, which passes lines to the monitor if there is one, and to the
+    /// `log` crate otherwise.
     pub(crate) fn start_for(monitor: Option<&Monitor>) -> io::Result<Self> {
         match monitor.map(Monitor::on_event) {
             Some(on_event) => Self::start_with(move |line| on_event(line.clone())),
@@ -172,12 +178,12 @@ impl NoticeWriter {
         })
     }
 
-    /// Where to report events.
+    /// Returns a handle for reporting events.
     pub(crate) fn notices(&self) -> Notices {
         self.notices.clone()
     }
 
-    /// Every line names this node from here on.
+    /// Sets the node id that prefixes all later lines.
     pub(crate) fn is_of(&self, node: NodeId) {
         self.notices.tell(Message::Node(node));
     }
@@ -186,8 +192,8 @@ impl NoticeWriter {
 impl Drop for NoticeWriter {
     fn drop(&mut self) {
         if let Some(queue) = &self.notices.queue {
-            // It waits for space in the queue, which the thread empties. If the thread has ended, nothing needs to be
-            // sent.
+            // This send blocks until the thread has made space in the queue. It fails only if the
+            // thread has already ended.
             let _ = queue.send(Message::End);
         }
         if let Some(thread) = self.thread.take() {
@@ -197,7 +203,7 @@ impl Drop for NoticeWriter {
     }
 }
 
-/// What the thread has in progress.
+/// The state of the writer thread.
 struct Coordinator<W> {
     node: Option<NodeId>,
     limit: Limit,

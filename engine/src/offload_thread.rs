@@ -1,11 +1,14 @@
-//! The offload thread, one per node: uploads sealed segments to the object store, reads old entries from it, and runs
-//! chores.
+//! The offload thread, one per node, which uploads sealed segments to the object store, reads old
+//! entries from it, and runs chores.
 //!
-//! - Cores submit and poll, and never wait; the results waiting for a core are limited.
-//! - A segment is read and verified whole before it is uploaded: a corrupt one must not replace a sound one.
-//! - The thread has a lower priority than those that serve clients. It reports failures, and cores repeat their requests.
-//! - It ends with the node; unfinished work is begun anew after the next start. Multipart uploads continue, because the
-//!   data folder records them.
+//! - Cores submit requests and poll for results, and never block. The outstanding requests of each
+//!   core are bounded.
+//! - A segment is verified completely before it is uploaded, so that a corrupt copy cannot replace
+//!   a valid one.
+//! - The thread has a lower priority than those that serve clients. It reports failures, and the
+//!   cores retry.
+//! - The thread ends with the node, and unfinished work starts again after a restart. Multipart
+//!   uploads resume, because the data folder records them.
 
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
@@ -40,24 +43,25 @@ use crate::keys::FolderKeys;
 use crate::notices::{Notices, Severity};
 use crate::uploads;
 
-/// Files of one core that wait for the thread.
+/// The maximum number of outstanding uploads per core.
 const WAITING_MAX: usize = 4;
-/// Entries that one core looks for at a time.
+/// The maximum number of outstanding lookups of old entries per core.
 const FINDING_MAX: usize = 8;
-/// Bytes of files that the thread has in progress at a time.
+/// The maximum total bytes of the files that the thread works on at once.
 const BYTES_MAX: u64 = 256 << 20;
-/// Bytes that jobs compute before the thread looks at its orders again.
+/// The bytes that jobs may process before the thread checks for new requests.
 const BUDGET_BYTES: usize = 8 << 20;
 /// How long the thread sleeps while tasks wait to be tried again.
 const PATIENCE: Duration = Duration::from_millis(50);
-/// How long it sleeps when only prefetching for the next hour may be due.
+/// How long the idle thread sleeps. It wakes only to check whether prefetching for the next hour is
+/// due.
 const REST: Duration = Duration::from_secs(60);
 /// The same refusal is logged once in this many seconds.
 const SAID_AGAIN: u64 = 600;
-/// A leader offers a refused file again within seconds: a core that has not done so for this many seconds no longer leads
-/// the group.
+/// The seconds after which a refused upload is no longer reported. A leader retries within seconds,
+/// so a core that has not retried for this long has stopped leading the group.
 const REFUSED_FOR: u64 = 60;
-/// Nice levels by which the thread is less urgent than those that serve clients.
+/// The thread's nice value, which gives it a lower priority than the threads that serve clients.
 const NICENESS: i32 = 10;
 
 const COUNTS: usize = size_of::<StoreCounts>() / size_of::<u64>();
@@ -66,9 +70,10 @@ const COUNTS: usize = size_of::<StoreCounts>() / size_of::<u64>();
 #[derive(Debug)]
 struct Counters {
     counts: [AtomicU64; COUNTS],
-    /// The last error, and its second. Read for status requests, without waiting.
+    /// The Unix time in seconds and the text of the last error. Cores read it for status requests,
+    /// without blocking.
     trouble: Mutex<Option<(u64, Arc<str>)>>,
-    /// Since which second the store refuses files, and its last answer; as `trouble`.
+    /// The Unix time in seconds since which the store has refused uploads, and its last answer.
     refusal: Mutex<Option<(u64, Arc<str>)>>,
 }
 
@@ -96,26 +101,27 @@ impl Counters {
 }
 
 enum Order {
-    /// A core's file.
+    /// Upload a core's sealed segment.
     Store(Arc<Core>, Upload),
-    /// A core looks for the file that holds an entry: its token, the group, the entry.
+    /// Find the file that holds an entry. The numbers are the core's token, the group and the
+    /// entry's index.
     Find(Arc<Core>, u64, u64, u64),
-    /// Groups are led here.
+    /// Run the chores of these groups, which this node leads.
     Tend(Vec<u64>),
-    /// The store has news.
+    /// A request to the store has completed.
     Woken,
-    /// The node ends.
+    /// The node is stopping.
     End,
 }
 
-/// A core that waits for results.
+/// The channels through which results are returned to a core.
 struct Core {
     answers: Sender<UploadResult>,
     found: Sender<LookupResult>,
     wake: Arc<dyn Fn() + Send + Sync>,
 }
 
-/// The thread; clones share it.
+/// A handle to the offload thread. Clones share the thread.
 #[derive(Clone, Debug)]
 pub(crate) struct OffloadThread(Arc<Coordinator>);
 
@@ -127,7 +133,8 @@ struct Coordinator {
 }
 
 impl OffloadThread {
-    /// Opens the store and starts the thread of the node that lives in `dir`. Nothing is contacted yet.
+    /// Opens the store and starts the thread of the node that lives in `dir`. Nothing is contacted
+    /// yet.
     ///
     /// # Errors
     /// `ColdAddress`, `ColdKeys`, `ColdStore`, and `Start` when the system has no thread left.
@@ -198,7 +205,7 @@ impl OffloadThread {
         })))
     }
 
-    /// A core's client of the store.
+    /// Returns the interface through which one core uses the object store.
     pub(crate) fn store_client(&self, wake: &Wake) -> Box<dyn StoreClient> {
         let (sender, answers) = channel();
         let (finder, found) = channel();
@@ -220,7 +227,7 @@ impl OffloadThread {
 
 impl Drop for Coordinator {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // The send fails if the thread has already ended, which is fine.
         let _ = self.orders.send(Order::End);
         if let Some(thread) = self.thread.take() {
             // The panic was already printed, and there is nothing to undo.
@@ -229,7 +236,8 @@ impl Drop for Coordinator {
     }
 }
 
-/// How chores are done: small files are joined into ones of the size that is sealed.
+/// Returns the configuration of chores. Small files are merged up to the normal size of a sealed
+/// segment.
 fn plan(history: &ArchiveOptions, options: &ColdOptions) -> Plan {
     let shape = history.of_core(0);
     Plan {
@@ -313,23 +321,24 @@ impl StoreClient for OffloadClient {
     }
 }
 
-/// What the thread has in progress.
+/// The state of the offload thread.
 struct Work {
     scheduler: Scheduler<Remote>,
     remembered: PathBuf,
     counters: Arc<Counters>,
     notices: Notices,
     next_token: u64,
-    /// The cores that the scheduler's uploads and lookups belong to, by their tokens there.
+    /// Maps the token of each upload in the scheduler to its core and group. `finders` does the
+    /// same for lookups, with the core's own token.
     askers: FxHashMap<u64, (Arc<Core>, u64)>,
     finders: FxHashMap<u64, (Arc<Core>, u64)>,
-    /// What the scheduler has no room for yet.
+    /// The uploads that wait for capacity in the scheduler.
     pending_uploads: VecDeque<(Arc<Core>, Upload)>,
     questions: VecDeque<(Arc<Core>, Question)>,
     last_trouble: Arc<str>,
-    /// When and why the last offered file was not stored; `None` if it was.
+    /// The time and the error of the last upload if it failed, or `None` if it succeeded.
     refused: Option<(u64, Arc<str>)>,
-    /// The last refusal in the log, and its second.
+    /// The Unix time in seconds and the text of the last refusal that was logged.
     said: (u64, Arc<str>),
 }
 
@@ -369,7 +378,7 @@ impl Work {
         }
     }
 
-    /// Gives the scheduler what it has room for.
+    /// Passes waiting uploads and lookups to the scheduler, as far as it has capacity.
     fn hand_over(&mut self) {
         while self.askers.len() < UPLOADS_MAX
             && let Some((core, upload)) = self.pending_uploads.pop_front()
@@ -381,7 +390,7 @@ impl Work {
                 );
                 self.notices.say(Severity::Error, "not stored", 0, text);
                 let receipt = None;
-                // A core that has ended does not listen.
+                // The send fails only if the core has ended.
                 let _ = core.answers.send(UploadResult { group, receipt });
                 (core.wake)();
                 continue;
@@ -446,7 +455,8 @@ impl Work {
 }
 
 impl Work {
-    /// Reports since when the store refuses files, and logs when that begins, changes, persists and ends.
+    /// Reports since when the store refuses files, and logs when that begins, changes, persists and
+    /// ends.
     fn tell_refusal(&mut self, second: u64) {
         let is_stuck = self.scheduler.offloads().tier().is_stuck();
         let stuck = || is_stuck.then(|| Arc::clone(&self.last_trouble));
@@ -499,7 +509,7 @@ fn tell_upload_result(core: &Core, group: u64, result: Result<cold::offload::Rec
             None
         }
     };
-    // A core that has ended does not listen.
+    // The send fails only if the core has ended.
     let _ = core.answers.send(UploadResult { group, receipt });
     (core.wake)();
 }
@@ -519,7 +529,7 @@ fn tell_lookup_result(
             LookupOutcome::Failed
         }
     };
-    // A core that has ended does not listen.
+    // The send fails only if the core has ended.
     let _ = core.found.send(LookupResult { token, found });
     (core.wake)();
 }

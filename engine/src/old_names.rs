@@ -1,6 +1,8 @@
-//! Former names of modules, types and functions, so that programs that use them compile and work as before.
+//! Former names of modules, types and functions, so that programs that use them compile and work as
+//! before.
 //!
-//! - Only aliases, all deprecated where the compiler supports that; new code uses the present names.
+//! - Only aliases, all deprecated where the compiler supports that; new code uses the present
+//!   names.
 
 #![allow(deprecated, reason = "an alias may stand for another one")]
 

@@ -1,12 +1,16 @@
-//! Prefaults memory for the rows of transfers, because the first touch of a page costs more than the rest of a transfer.
+//! Prefaults memory for the rows of transfers, because the first touch of a page costs more than
+//! the rest of a transfer.
 //!
-//! - One thread of a node touches the memory, a huge page at a time, while the node serves.
-//! - By default a little memory is ready, and more the more is used: an idle node takes only what its data need. The
-//!   thread works at most a quarter of the time, and prefaults at most an eighth of the memory, which nodes on one host
-//!   share.
-//! - With an expected number of transfers, memory for all of them is prefaulted without pauses, and then the thread ends.
-//! - Taking memory never waits: if none is prefaulted, or another thread holds the lock, it is mapped as usual.
-//! - The system may reclaim what was not written to yet, like any memory.
+//! - One background thread touches the memory, one huge page at a time, while the node serves
+//!   requests.
+//! - By default only a little memory is kept ready, and the amount grows with demand, so an idle
+//!   node uses only what its data need. The thread works at most a quarter of the time. It
+//!   prefaults at most an eighth of the memory, which nodes on one host share.
+//! - If an expected number of transfers is given, memory for all of them is prefaulted without
+//!   pauses, and the thread then ends.
+//! - Taking a chunk never blocks. If none is ready, or another thread holds the lock, the caller
+//!   maps memory as usual.
+//! - The system may reclaim prefaulted memory that has not been written to yet.
 
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::sync::{Arc, Mutex};
@@ -22,28 +26,30 @@ use crate::config::Layout;
 use crate::driver::slice;
 use crate::memory;
 
-/// A transfer's row and the balances after it.
+/// The bytes of one transfer's row plus the account balances stored with it.
 const TRANSFER_BYTES: u64 = 128 + 64;
 
-/// Bytes touched in one uninterrupted step: one huge page, about a millisecond if the host has to find it.
+/// Bytes touched in one uninterrupted step: one huge page, about a millisecond if the host has to
+/// find it.
 const TOUCHED_BYTES: usize = 2 << 20;
 
 /// After each step the thread rests for this many times its duration.
 const RESTS: u32 = 3;
 
-/// Part of the memory that transfers may have while they wait for their chapter.
+/// Transfers that have not been written to a chapter yet may use `1 / MEMORY_SHARE` of the memory.
 const MEMORY_SHARE: u64 = 8;
-/// The most of it by default, for each core: several times the longest pause between two chapters at full load, and
-/// little enough for a follower, which may have half as much again, to stay below a gigabyte.
+/// The default cap per core on memory for transfers that are not in a chapter yet. At full load it
+/// covers several times the longest pause between two chapters. A follower may need half as much
+/// again, and still stays below a gigabyte.
 const CORE_BYTES: u64 = 512 << 20;
 /// Memory of a transfer that waits for its chapter: its row, its balances and its index entries.
 const WAITING_TRANSFER_BYTES: u64 = 240;
 
-/// Chunks at hand at least, and at most.
+/// The minimum and the maximum number of prefaulted chunks to keep ready.
 const AHEAD_MIN: u64 = 2;
 const AHEAD_MAX: u64 = 64;
 
-/// The name of the thread: a benchmark waits until one with a fixed amount to prefault has ended.
+/// The thread's name. A benchmark uses it to wait until a fixed amount has been prefaulted.
 const THREAD: &str = "prefault";
 
 /// Default number of transfers of each group that may wait in memory for their chapter.
@@ -53,13 +59,14 @@ pub fn waiting_max(layout: &Layout, node: NodeId) -> u64 {
     waiting_within(layout, share(layout, node).min(most))
 }
 
-/// The same in this many bytes.
+/// Returns how many transfers of each group can wait for their chapter within `bytes` of memory.
 #[must_use]
 pub fn waiting_within(layout: &Layout, bytes: u64) -> u64 {
     bytes / WAITING_TRANSFER_BYTES / layout.groups.max(1)
 }
 
-/// A node's part of the memory; nodes that the layout puts on one host share it.
+/// Returns the bytes of memory that a node may use for waiting transfers. Nodes that the layout
+/// puts on one host divide the amount.
 #[must_use]
 pub fn share(layout: &Layout, node: NodeId) -> u64 {
     let host = |id: u32| layout.nodes.iter().find(|known| known.id == id);
@@ -71,19 +78,19 @@ pub fn share(layout: &Layout, node: NodeId) -> u64 {
     memory::bytes() / MEMORY_SHARE / neighbours.count().max(1) as u64
 }
 
-/// Begins to touch memory for a node on which as many transfers of each group may wait for their chapter: ahead of what is drawn.
+/// Starts prefaulting memory ahead of demand, for up to `waiting_max` transfers of each group.
 ///
 /// # Errors
-/// If the system has no thread left.
+/// Fails if the system cannot start a thread.
 pub fn begin(layout: &Layout, node: NodeId, waiting_max: u64) -> std::io::Result<ChunkSource> {
     let wanted = bytes_of(layout, waiting_max);
     of(Plan::Ahead(chunks(wanted, share(layout, node))))
 }
 
-/// Begins to touch memory for so many transfers of each group, all of it.
+/// Starts prefaulting all the memory for `transfers` transfers of each group, without pauses.
 ///
 /// # Errors
-/// If the system has no thread left.
+/// Fails if the system cannot start a thread.
 pub fn reserve(layout: &Layout, transfers: u64) -> std::io::Result<ChunkSource> {
     of(Plan::All(chunks(bytes_of(layout, transfers), u64::MAX)))
 }
@@ -94,12 +101,12 @@ const fn bytes_of(layout: &Layout, transfers: u64) -> u64 {
         .saturating_mul(layout.groups)
 }
 
-/// How many chunks are touched in all.
+/// The prefaulting strategy, with the total number of chunks to prefault.
 #[derive(Clone, Copy, Debug)]
 enum Plan {
-    /// As the load requires.
+    /// Prefault a little ahead of demand.
     Ahead(u64),
-    /// At once.
+    /// Prefault everything immediately.
     All(u64),
 }
 
@@ -131,7 +138,7 @@ struct Asked {
     got: bool,
 }
 
-/// A source of prefaulted chunks.
+/// Starts the prefault thread, and returns the source of its chunks.
 fn of(plan: Plan) -> std::io::Result<ChunkSource> {
     let (ready, prefault) = channel();
     let (drawer, asked) = channel();
@@ -152,7 +159,8 @@ fn of(plan: Plan) -> std::io::Result<ChunkSource> {
     }))
 }
 
-/// Chunks that are needed, as far as their share of the memory allows.
+/// Returns the number of chunks needed for `wanted` bytes, limited to those that fit into `share`
+/// bytes.
 const fn chunks(wanted: u64, share: u64) -> u64 {
     let (wanted, share) = (
         wanted.div_ceil(CHUNK_BYTES as u64),

@@ -67,7 +67,7 @@ pub enum RegionError {
         /// The region's cluster.
         cluster: u64,
     },
-    /// The node's own peering address is a name that leads nowhere.
+    /// The host name of the node's own peering address cannot be resolved.
     #[error("{0}")]
     Name(#[source] io::Error),
     /// The map has no peering address for the node.
@@ -83,7 +83,7 @@ pub enum RegionError {
 }
 
 impl RegionError {
-    /// What to do about it.
+    /// Returns advice on how to fix the error.
     #[must_use]
     pub fn remedy(&self) -> String {
         match self {
@@ -105,14 +105,14 @@ Self::Groups { found, .. } => format!("write  groups = {found}"),
     }
 }
 
-/// The map of all regions, and the certificates of the own one.
+/// The map of all regions, and the certificates of the local region.
 #[derive(Clone, Debug)]
 pub struct Region {
     path: PathBuf,
     map: Arc<Regions>,
     tls: Tls,
     listen: Option<SocketAddr>,
-    /// The findings of the node's watch; clones share them.
+    /// The troubles with cross-region payments that the node has detected. Clones share them.
     findings: Arc<Mutex<Vec<Trouble>>>,
 }
 
@@ -137,7 +137,8 @@ impl Region {
         })
     }
 
-    /// For `quorate status`: the parts of the map, each with its place in the file and a hash.
+    /// Returns the parts of the map for `quorate status`, each with its line in the file and a
+    /// hash.
     pub(crate) fn parts(&self) -> impl Iterator<Item = serde_json::Value> {
         self.map.parts().map(|(what, line, hash)| {
             let origin = format!("{}, line {line}", self.path.display());
@@ -152,7 +153,7 @@ impl Region {
         self
     }
 
-    /// The map.
+    /// Returns the map of regions.
     #[must_use]
     pub fn map(&self) -> &Arc<Regions> {
         &self.map
@@ -173,10 +174,11 @@ impl Region {
         &self.tls
     }
 
-    /// The position of a cluster in the map; checks that the certificate is that region's.
+    /// Returns the position of this cluster's region in the map, and checks that its groups and the
+    /// certificate match the map.
     ///
     /// # Errors
-    /// `Region`.
+    /// Returns `Region` if the map lacks the cluster or does not match it.
     pub(crate) fn place_of(&self, layout: &Layout) -> Result<usize, EngineError> {
         let told = |source| EngineError::Region {
             path: self.path.clone(),
@@ -241,7 +243,7 @@ impl Region {
         Ok(*outward.unwrap_or(&found[0]))
     }
 
-    /// The own region, for the resolver of one of its groups.
+    /// Returns the description of the local region that the transaction resolver needs.
     pub(crate) fn home(&self, layout: &Layout) -> Home {
         Home {
             cluster: layout.cluster as u32,

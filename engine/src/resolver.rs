@@ -1,10 +1,16 @@
-//! Completes abandoned chains over several groups: one thread beside the cores of each node.
+//! The transaction resolver, which completes cross-group transactions whose coordinator has
+//! disappeared.
 //!
-//! - It asks each core of this node for groups with open transactions, and other nodes only if there are any.
-//! - The node that leads a group by rank comes first, the others a while later each: two that do the same do no harm.
-//! - A client like any other: it keeps nothing, and ends with its node.
-//! - How a transfer between regions ended is asked of the region that began it, or of the cluster that decides.
-//! - In a region a second thread watches the payments with other regions (`region/watch.rs`).
+//! Each node runs the resolver on a thread of its own.
+//!
+//! - The resolver polls this node's cores for groups with open transactions, and contacts other
+//!   nodes only if there are any.
+//! - A group's preferred leader acts first, and each further node waits a little longer. It is
+//!   harmless if two nodes resolve the same transaction.
+//! - The resolver is an ordinary client without durable state, and ends with its node.
+//! - For a cross-region transaction, it gets the outcome from the originating region or from the
+//!   decision cluster.
+//! - In a region, a second thread checks the payments with other regions.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -34,7 +40,7 @@ use crate::tls::Tls;
 const EVERY: Duration = Duration::from_millis(500);
 /// Pause between two rounds of a region's watch.
 const WATCH_EVERY: Duration = Duration::from_secs(1);
-/// Timeout of one question. Unanswered ones are repeated in the next round.
+/// The timeout of one request. Unanswered requests are repeated in the next round.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 /// Resolves the transactions of a node's groups until it is dropped.
@@ -45,18 +51,19 @@ pub struct TransactionResolver {
 }
 
 impl TransactionResolver {
-    /// Starts it for a node whose groups are ledgers; `None` with one group, whose chains never leave it.
+    /// Starts the resolver for a node whose groups are ledgers. Returns `None` if the cluster has
+    /// only one group, since no transaction can then span groups.
     ///
     /// # Errors
-    /// When no thread can be started.
+    /// Fails if a thread cannot be started.
     pub fn start(layout: &Layout, node: NodeId) -> io::Result<Option<Self>> {
         Self::start_secured(layout, node, None)
     }
 
-    /// The same for a node whose connections use these certificates.
+    /// Starts the resolver like `start`, using these certificates to connect to the cores.
     ///
     /// # Errors
-    /// When no thread can be started.
+    /// Fails if a thread cannot be started.
     pub fn start_secured(
         layout: &Layout,
         node: NodeId,
@@ -65,10 +72,11 @@ impl TransactionResolver {
         Self::start_in_region(layout, node, tls, None)
     }
 
-    /// The same for a node of a region, whose payments reach others.
+    /// Starts the resolver like `start_secured`. If a region is given, the resolver also handles
+    /// cross-region transactions, and runs even with one group.
     ///
     /// # Errors
-    /// When no thread can be started.
+    /// Fails if a thread cannot be started.
     pub fn start_in_region(
         layout: &Layout,
         node: NodeId,
@@ -107,7 +115,8 @@ impl TransactionResolver {
         Ok(Some(resolver))
     }
 
-    /// Starts a thread that runs rounds with this pause between them, until the resolver is dropped.
+    /// Starts a thread that runs rounds with this pause between them, until the resolver is
+    /// dropped.
     fn repeat(
         &mut self,
         name: &str,
@@ -129,7 +138,7 @@ impl TransactionResolver {
 
 impl Drop for TransactionResolver {
     fn drop(&mut self) {
-        // Their last questions may take a while, so their end is not awaited.
+        // The threads are not joined, because their last requests may take a while.
         self.stop.store(true, Ordering::Release);
         self.threads
             .iter()
@@ -137,13 +146,14 @@ impl Drop for TransactionResolver {
     }
 }
 
-/// The groups with an open transaction, and the time of each. A core that does not answer is asked again in the next round.
+/// Returns the groups that have open transactions, each with its current time. Cores that do not
+/// answer are skipped until the next round.
 pub(crate) fn unfinished(
     client: &mut Client,
     node: NodeId,
     layout: &Layout,
 ) -> Vec<(GroupId, u64)> {
-    // The first group of each core.
+    // Each core is addressed through its first group.
     let cores = (0..layout.cores).filter_map(|core| layout.groups_of(core).next());
     let answers = cores.filter_map(|group| {
         client
@@ -158,7 +168,7 @@ pub(crate) fn unfinished(
     groups
 }
 
-/// Carries the questions of one node's rounds.
+/// Sends the requests of one node's resolver rounds.
 struct Asker {
     client: Client,
     layout: Layout,
@@ -185,7 +195,8 @@ impl Asker {
         }
     }
 
-    /// Runs one round for one group. A missing or invalid answer from this cluster ends it, and returns `None`.
+    /// Runs one round for one group. A missing or invalid answer from this cluster ends it, and
+    /// returns `None`.
     fn resolve(&mut self, group: GroupId, time: u64, rank: usize) -> Option<()> {
         let head_start = rank as u64 * PATIENCE_NS / 2;
         let now = time.saturating_sub(head_start);

@@ -1,7 +1,9 @@
-//! How a node's network is secured, and the reports about it in the log and the node's status.
+//! A node's security settings, and the reports about them in its log and its status.
 //!
-//! - A node that once had TLS does not start without it, unless the operator states that the network is trusted.
-//! - A node without certificates continues to start; if others can reach it, it reports that and what to do.
+//! - A node that once had TLS does not start without it, unless the operator declares the network
+//!   trusted.
+//! - A node that never had certificates starts without them. If other machines can reach it, it
+//!   warns and says what to do.
 
 use std::fs::File;
 use std::io::Write;
@@ -26,16 +28,17 @@ use crate::region::Region;
 use crate::region::abroad::Abroad;
 use crate::tls::Tls;
 
-/// In the data folder: the node has had TLS.
+/// The name of the marker file in the data folder that records that the node has used TLS.
 const MARK: &str = "tls";
 const MARK_TEXT: &str =
     "This node was started with --tls. Without it, it starts only with --trust-network.\n";
 const DAY: u64 = 86_400;
-/// A certificate is reported this long before its end, and is a failure this long before.
+/// The seconds before a certificate expires from which it is reported as a warning (`ENDS_SOON`)
+/// and as a failure (`ENDS_NOW`).
 const ENDS_SOON: u64 = 30 * DAY;
 const ENDS_NOW: u64 = 7 * DAY;
 
-/// How a node's network and disk are secured; not at all by default.
+/// A node's settings for TLS, encryption at rest and its region. All are off by default.
 #[derive(Clone, Debug, Default)]
 pub struct Security {
     tls: Option<Tls>,
@@ -53,16 +56,16 @@ impl Security {
         self
     }
 
-    /// Also accepts connections without TLS, and opens them to nodes that do not support it: for the time in which a
-    /// cluster changes over.
+    /// Also accepts connections without TLS, and connects without TLS to nodes that do not support
+    /// it. This is meant for a cluster's migration to TLS.
     #[must_use]
     pub fn taking_plain(mut self, takes_plain: bool) -> Self {
         self.takes_plain = takes_plain;
         self
     }
 
-    /// States that the network is trusted: the node may start without TLS although it had it before, and open ports are
-    /// not reported.
+    /// States that the network is trusted: the node may start without TLS although it had it
+    /// before, and open ports are not reported.
     #[must_use]
     pub fn trusting_network(mut self, trusts_network: bool) -> Self {
         self.trusts_network = trusts_network;
@@ -93,10 +96,10 @@ impl Security {
         self.region.as_ref()
     }
 
-    /// The other regions, as the gateway uses them.
+    /// Returns the gateway's routing state for remote regions, if the node belongs to a region.
     ///
     /// # Errors
-    /// `Region` for a cluster that the map does not have.
+    /// Returns `Region` if the map lacks the cluster.
     pub(crate) fn abroad(&self, layout: &Layout) -> Result<Option<Abroad>, EngineError> {
         let region = self.region.as_ref();
         region.map(|region| Abroad::new(region, layout)).transpose()
@@ -108,7 +111,7 @@ impl Security {
         self.tls.as_ref()
     }
 
-    /// How the cores receive connections.
+    /// Returns the TLS configuration of the cores, or `None` for plain TCP.
     pub(crate) fn reception(&self) -> Option<Reception> {
         let tls = self.tls.as_ref()?;
         Some(Reception {
@@ -117,10 +120,12 @@ impl Security {
         })
     }
 
-    /// The gateway's security: official clients on its own machine use no TLS.
+    /// Returns the gateway's TLS configuration. A gateway on the loopback also accepts plain TCP,
+    /// because TigerBeetle's clients do not support TLS.
     ///
     /// # Errors
-    /// `DoorElsewhere` if it would listen beyond the loopback without certificates and without the option that allows it.
+    /// Returns `DoorElsewhere` if the gateway would listen beyond the loopback without certificates
+    /// and without the option that allows it.
     pub(crate) fn of_gateway(
         &self,
         options: Option<&GatewayOptions>,
@@ -138,8 +143,8 @@ impl Security {
         Ok(Some(GatewaySecurity { clients, cores }))
     }
 
-    /// Checks whether the certificates belong to this node, and whether it may start without any. Records in its folder
-    /// that it had TLS.
+    /// Checks whether the certificates belong to this node, and whether it may start without any.
+    /// Records in its folder that it had TLS.
     pub(crate) fn check(
         &self,
         dir: &Path,
@@ -181,10 +186,10 @@ impl Security {
 #[derive(Clone, Debug)]
 pub(crate) struct Report {
     security: Security,
-    /// Ports that accept anybody who can connect.
+    /// The addresses on which other machines can connect without authentication.
     open: Vec<String>,
     cluster: u64,
-    /// The highest number of a node.
+    /// The highest node id, used in the suggested `quorate cert new` command.
     nodes: u32,
     gateway: Option<Arc<Counters>>,
     /// The digest of the map, which stays the same as long as the node runs.
@@ -234,7 +239,8 @@ impl Report {
         }
     }
 
-    /// False for a node without gateway, certificates or problems.
+    /// Returns whether this report has any content. It has none without a gateway, security
+    /// settings or open ports.
     pub(crate) fn has_news(&self) -> bool {
         let has_security = self.security.tls.is_some() || self.security.region.is_some();
         self.gateway.is_some()
@@ -346,7 +352,8 @@ fn of_certificate(tls: &Tls, whose: &str, found: &mut Vec<Trouble>) {
     }
 }
 
-/// A certificate that was given to the node begins in its future: then its clock is wrong, and others look wrong to it.
+/// Reports a clock that is behind if the node's own certificate is not valid yet. Such a node also
+/// rejects the valid certificates of others.
 fn clock_behind(since: u64, now: u64) -> Option<Trouble> {
     let is_behind = now < since;
     is_behind.then(|| Trouble {
@@ -361,7 +368,7 @@ fn clock_behind(since: u64, now: u64) -> Option<Trouble> {
     })
 }
 
-/// As `quorate status` reads it from a core.
+/// A problem that a core reports to `quorate status`, with advice on fixing it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Trouble {
     pub(crate) what: &'static str,

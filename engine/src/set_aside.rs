@@ -38,7 +38,7 @@ pub(crate) fn set_aside(core_dir: &Path, seconds: u64) -> io::Result<PathBuf> {
     .and_then(|()| copy_files(core_dir, &partial.join(core), copy))
     .and_then(|()| copy_files(data_dir, &partial, copy));
     if let Err(error) = filled {
-        // Half a copy would keep the disk full.
+        // Remove the incomplete copy, which could otherwise keep the disk full.
         remove_partial(&partial)?;
         return Err(error);
     }

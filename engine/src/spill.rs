@@ -1,12 +1,14 @@
-//! Storage for accounts beyond memory: unnamed, mapped files, of which the system keeps the used parts in memory.
+//! Spill storage for accounts that do not fit into memory: unnamed, memory-mapped files that the
+//! kernel pages in and out.
 //!
-//! - A file never has a name: nothing of it is left after a kill, and no other process can open it.
-//! - It is not durable, as log and snapshots are. A starting node fills new files.
-//! - Its space on the disk is allocated at once, and it is written in place if the file system guarantees that; otherwise
-//!   there must be space for it twice. Without space the chunk is in memory, and the node continues.
-//! - If there is no space for a page after all, it moves to memory, and so does every later chunk. A page that the device
-//!   cannot read is lost: the node's cores stop before any message depends on it, and restart from snapshot and log
-//!   ([`wal::mapping`]).
+//! - A spill file never has a name, so nothing remains after a kill and no other process can open
+//!   it.
+//! - Spill files are not durable. A starting node fills new ones from its snapshot and log.
+//! - A file's disk space is allocated up front. If the file system cannot preallocate, twice the
+//!   size must be free. Without space, the chunk is kept in memory and the node continues.
+//! - If a page still finds no disk space later, it moves to memory, and so does every later chunk.
+//! - A page that the device cannot read is lost. The node's cores then stop before any message
+//!   depends on it, and restart from snapshot and log ([`wal::mapping`]).
 #![expect(
     unsafe_code,
     reason = "mapping a file is unsafe because others might change it"
@@ -27,14 +29,15 @@ use rustix::fs::{
 use rustix::io::Errno;
 use wal::mapping;
 
-/// Bytes of the file that is tried first: a page.
+/// The size of the test file with which a folder is checked, which is one page.
 const TRIED_BYTES: usize = 4096;
 
-/// Chunks in this folder, once it was tried.
+/// Returns a source of file-backed chunks in this folder, after checking that the folder can hold
+/// them.
 ///
 /// # Errors
-/// If no unnamed file can be made, filled and mapped there: no such folder, no right to write to it, no room, or a file
-/// system that has no unnamed files (`O_TMPFILE`).
+/// Fails if the folder does not exist, is not writable or has no free space, or if its file system
+/// does not support unnamed files (`O_TMPFILE`).
 pub fn source(folder: &Path) -> io::Result<ChunkSource> {
     let mut tried = chunk(folder, TRIED_BYTES)?;
     tried[0] = 1;
@@ -51,7 +54,8 @@ pub fn source(folder: &Path) -> io::Result<ChunkSource> {
                 told.call_once(|| {
                     let folder = folder.display();
                     let line = format!("accounts stay in memory, because no file can be made for them in {folder}: {error}");
-                    // This is a core's turn, and a logger may block.
+                    // Log from another thread, because this runs in a core's turn and a logger may
+                    // block.
                     let _ = std::thread::Builder::new().spawn(move || log::warn!("{line}"));
                 });
             })
@@ -59,7 +63,8 @@ pub fn source(folder: &Path) -> io::Result<ChunkSource> {
     }))
 }
 
-/// Whether the kernel encrypts what is written to this folder: its device is of dm-crypt, or lies on such devices alone.
+/// Returns whether the folder is on a dm-crypt device, or on a device that is stacked only on such
+/// devices.
 #[must_use]
 pub fn is_on_encrypted_volume(folder: &Path) -> bool {
     fs::metadata(folder).is_ok_and(|about| {
@@ -72,7 +77,8 @@ pub fn is_on_encrypted_volume(folder: &Path) -> bool {
 }
 
 fn is_encrypted(device: &Path) -> bool {
-    // cryptsetup also names devices that only verify: CRYPT-INTEGRITY, CRYPT-VERITY.
+    // Match only these two prefixes, because CRYPT-INTEGRITY and CRYPT-VERITY devices verify
+    // without encrypting.
     let uuid = fs::read_to_string(device.join("dm/uuid")).unwrap_or_default();
     if uuid.starts_with("CRYPT-LUKS") || uuid.starts_with("CRYPT-PLAIN") {
         return true;
@@ -100,8 +106,8 @@ fn chunk(folder: &Path, bytes: usize) -> io::Result<MmapMut> {
         }
         Err(errno) => return Err(errno.into()),
     }
-    // SAFETY: the file never had a name and cannot get one (O_EXCL), and its only descriptor is closed below. So only this
-    // mapping can change its bytes and its length.
+    // SAFETY: the file never had a name and cannot get one (O_EXCL), and its only descriptor is
+    // closed below. So only this mapping can change its bytes and its length.
     let map = unsafe { MmapOptions::new().len(bytes).map_mut(&file) }?;
     mapping::guard(&map);
     Ok(map)

@@ -1,8 +1,8 @@
-//! Certificates in a folder: read, checked, and read again while a process runs.
+//! Loads TLS certificates from a folder, and reloads them while the process runs.
 //!
-//! - Changed files are in force within ten seconds. If they do not fit together, the old ones stay in force, and that is
-//!   reported.
-//! - The key is passed only to the TLS library.
+//! - Changed files take effect within ten seconds. If they do not match each other, the old ones
+//!   stay in force and the problem is reported.
+//! - The private key is passed only to the TLS library.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -17,10 +17,10 @@ use net::tls::credentials::{Credentials, CredentialsError, Files};
 
 use crate::clock::SystemClock;
 
-/// How often the files are checked. An error is reported when it is seen twice, because files are replaced one after the
-/// other.
+/// How often the files are checked. An error is reported when it is seen twice, because files are
+/// replaced one after the other.
 const LOOK: Duration = Duration::from_secs(4);
-/// Permissions that a key must not have: anything for others than its owner.
+/// The permission bits that a private key must not have: any access for group or others.
 const OTHERS: u32 = 0o077;
 
 /// Why a folder of certificates cannot be used.
@@ -31,10 +31,10 @@ pub enum TlsError {
     File {
         /// The file.
         path: PathBuf,
-        /// The system's answer.
+        /// The operating system's error.
         source: std::io::Error,
     },
-    /// Others than its owner may read the key.
+    /// Users other than the owner have access to the private key.
     #[error("{path} may be read by others than its owner (mode {mode:o})")]
     OpenKey {
         /// The file.
@@ -42,12 +42,12 @@ pub enum TlsError {
         /// Its permissions.
         mode: u32,
     },
-    /// The files do not make a certificate that can be shown.
+    /// The files do not form a usable certificate with its key.
     #[error("{dir}: {source}")]
     Credentials {
         /// The folder.
         dir: PathBuf,
-        /// What is wrong.
+        /// The problem with the files.
         source: CredentialsError,
     },
     /// The system has no thread left.
@@ -55,7 +55,8 @@ pub enum TlsError {
     Thread(#[source] std::io::Error),
 }
 
-/// The certificates of a folder, in force while any clone of this lives.
+/// The certificates of a folder. They are reloaded on change for as long as any clone of this value
+/// exists.
 #[derive(Clone, Debug)]
 pub struct Tls {
     watched: Arc<Watched>,
@@ -65,18 +66,18 @@ pub struct Tls {
 struct Watched {
     dir: PathBuf,
     credentials: Arc<Credentials>,
-    /// Why the present files are not in force.
+    /// The reason why the files now in the folder could not be loaded, if any.
     trouble: Mutex<Option<String>>,
-    /// Dropped with the rest: ends the thread.
+    /// Dropping this sender ends the watcher thread.
     _alive: Sender<()>,
 }
 
 impl Tls {
-    /// Reads `cert.pem`, `key.pem`, `nodes.pem` and `clients.pem` in this folder, and `revoked.txt` where there is one; whoever
-    /// is no node needs no `clients.pem`.
+    /// Reads `cert.pem`, `key.pem`, `nodes.pem` and `clients.pem` from this folder, and
+    /// `revoked.txt` if it exists. Only nodes need `clients.pem`.
     ///
     /// # Errors
-    /// All of `TlsError`.
+    /// Returns a `TlsError` if the files cannot be read or used.
     pub fn open(dir: &Path) -> Result<Self, TlsError> {
         let files = read(dir)?;
         let credentials = Credentials::new(&files).map_err(|source| TlsError::Credentials {
@@ -109,13 +110,14 @@ impl Tls {
         self.watched.credentials.certificate()
     }
 
-    /// Where the files are.
+    /// Returns the folder of the certificates.
     #[must_use]
     pub fn dir(&self) -> &Path {
         &self.watched.dir
     }
 
-    /// Why the present files are not in force, if they are not.
+    /// Returns the reason why the files now in the folder could not be loaded, or `None` if they
+    /// are in force.
     #[must_use]
     pub fn trouble(&self) -> Option<String> {
         let trouble = self.watched.trouble.lock();
@@ -123,7 +125,7 @@ impl Tls {
     }
 }
 
-/// Checks the files until the last user is gone.
+/// Checks the files periodically until the last `Tls` handle is dropped.
 fn watch(watched: &Weak<Watched>, end: &Receiver<()>, mut in_force: Files) {
     let mut seen = None;
     while end.recv_timeout(LOOK) == Err(RecvTimeoutError::Timeout) {
@@ -135,7 +137,8 @@ fn watch(watched: &Weak<Watched>, end: &Receiver<()>, mut in_force: Files) {
 }
 
 impl Watched {
-    /// `seen` is what was wrong the last time.
+    /// Reloads the files if they have changed. `seen` holds the previous check's error, because an
+    /// error is reported only when it occurs twice in a row.
     fn look(&self, in_force: &mut Files, seen: &mut Option<String>) {
         let found = match read(&self.dir) {
             Ok(files) if files == *in_force => Ok(()),

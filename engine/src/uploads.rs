@@ -1,7 +1,8 @@
-//! Unfinished multipart uploads, recorded in the data folder so that they continue after a restart.
+//! Unfinished multipart uploads, recorded in the data folder so that they resume after a restart.
 //!
-//! - Only a hint: if the file is missing, damaged or old, only the uploaded parts are lost.
-//! - Replaced as a whole, written under another name first.
+//! - The file is only a hint. If it is missing, damaged or outdated, some parts are merely uploaded
+//!   again.
+//! - The file is replaced atomically, by a rename.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -27,7 +28,7 @@ struct Line {
     parts: Vec<String>,
 }
 
-/// What the file remembers; lines that cannot be read are forgotten.
+/// Reads the recorded uploads, and ignores lines that cannot be parsed.
 pub(crate) fn read(path: &Path) -> Vec<(Segment, Resume)> {
     let text = fs::read_to_string(path).unwrap_or_default();
     let line = |line: &str| {
@@ -42,10 +43,10 @@ pub(crate) fn read(path: &Path) -> Vec<(Segment, Resume)> {
     text.lines().filter_map(line).collect()
 }
 
-/// Remembers these, and no others.
+/// Replaces the file's content with these uploads.
 ///
 /// # Errors
-/// When the file cannot be written.
+/// Fails if the file cannot be written.
 pub(crate) fn write(path: &Path, uploads: &BTreeMap<Segment, Resume>) -> io::Result<()> {
     let mut text = String::new();
     for (segment, resume) in uploads {

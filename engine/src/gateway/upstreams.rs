@@ -1,9 +1,11 @@
-//! Upstreams: the gateway's ways to all cores, an in-process channel to each core of its own node and a connection to each
-//! other one, and connections to the peering ports of other regions.
+//! The gateway's outgoing links, called upstreams.
 //!
-//! - Uses the client's side of Quorate's protocol.
-//! - Connections are opened on demand, and again after they break. Requests wait in order and are returned when a
-//!   connection breaks.
+//! There is an in-process channel to each core of the gateway's own node, a connection to each core
+//! of the other nodes, and a connection to each peering port of the remote regions.
+//!
+//! - Upstreams speak the client side of Quorate's protocol.
+//! - Connections are opened on demand, and again after they break. Requests are queued in order.
+//!   When a connection breaks, its queue is dropped and the coordinator retries.
 
 use std::collections::VecDeque;
 use std::io::{ErrorKind, Read};
@@ -33,22 +35,23 @@ use crate::gateway::limits;
 use crate::region::abroad::Abroad;
 use crate::region::host_name::HostName;
 
-/// A certificate was refused by either side, so the next connection would fail as well.
+/// The refusal to record when either side has rejected a certificate. It is permanent, because the
+/// next connection would fail as well.
 const NOT_SECURED: SessionError = SessionError::ToldOff(Refusal::NotAllowed(0));
 
-/// A question to a core.
+/// An encoded request to a core.
 #[derive(Debug)]
 pub struct Question {
-    /// Its head.
+    /// The request's header.
     pub head: RequestHead,
-    /// Its body.
+    /// The request's body.
     pub body: Bytes,
     /// The body's CRC-32.
     pub crc: u32,
 }
 
 impl Question {
-    /// As a core takes it.
+    /// Converts the request to the frame that a core would receive from a socket.
     fn frame(self, now: Time) -> Frame {
         Frame {
             kind: Kind::REQUEST,
@@ -61,19 +64,19 @@ impl Question {
     }
 }
 
-/// A connection that was made or is being made.
+/// A connection that is open or being opened.
 #[derive(Debug)]
 struct Connection {
     wire: Wire<TcpStream>,
     session: Session,
 }
 
-/// One core of one node.
+/// The link to one core of one node, or to one peering port.
 #[derive(Debug)]
 pub struct Upstream {
-    /// The node's place in the layout.
+    /// The node's index in the layout.
     pub place: usize,
-    /// The core.
+    /// The core's number.
     pub core: u16,
     node: NodeId,
     address: SocketAddr,
@@ -83,45 +86,50 @@ pub struct Upstream {
     redial_at: Time,
     waiting: VecDeque<Question>,
     in_flight: usize,
-    /// Bytes of the questions that a channel has taken and not answered, by id.
+    /// The body size of each unanswered request in the channel, by request id.
     behind: FxHashMap<u64, usize>,
-    /// No receive buffer was free: try again without an event from the kernel.
+    /// True if reading stopped because no receive buffer was free. The caller must retry, since the
+    /// kernel sends no further event.
     pub starved: bool,
-    /// The last reason for which the other end refuses connections for good.
+    /// The reason for the other end's last permanent refusal of a connection.
     refused: Option<SessionError>,
-    /// The other end does not support TLS: the next connection is without it, where that is allowed.
+    /// True if the other end does not support TLS and plain TCP is allowed, so the next connection
+    /// uses plain TCP.
     is_plain_next: bool,
-    /// For another region: its cluster, and the name that its certificate must have.
+    /// For a link to a remote region, the region's cluster number and the name that its certificate
+    /// must have.
     region: Option<(u64, Holder)>,
     /// Why the last connection could not be secured.
     fault: Option<Fault>,
-    /// Since when it owes an answer, without a word.
+    /// The time since which requests have been outstanding without any answer.
     silent_since: Option<Time>,
 }
 
-/// All of them.
+/// All upstreams of a gateway or a ledger client.
 #[derive(Debug)]
 pub struct Upstreams {
     upstreams: Vec<Upstream>,
     cluster: u64,
     base: usize,
     pool: Pool,
-    /// How connections are secured; not at all without it.
+    /// The TLS configuration for connections to nodes, or `None` for plain TCP.
     reception: Option<Reception>,
-    /// The same for connections to other regions.
+    /// The TLS configuration for connections to remote regions.
     abroad: Option<Reception>,
-    /// The hosts of their peering ports, by upstream.
+    /// The host names of the remote peering ports, by upstream index.
     hosts: FxHashMap<usize, HostName>,
 }
 
 impl Upstreams {
-    /// An upstream for each core of each node, none connected; their tokens begin at `base`.
+    /// Creates an unconnected upstream for each core of each node. Their poll tokens begin at
+    /// `base`.
     #[must_use]
     pub fn new(layout: &Layout, base: usize) -> Self {
         Self::with_channels(layout, base, 0, &[])
     }
 
-    /// The same for a gateway in the node at `here`, with channels to its cores, in order.
+    /// Creates the upstreams of a gateway in the node at index `here`. `channels` has one channel
+    /// per core of that node, in order.
     #[must_use]
     pub fn with_channels(
         layout: &Layout,
@@ -176,14 +184,16 @@ impl Upstreams {
         self
     }
 
-    /// Why another region was not reached, if it was for its certificate or ours: for the log.
+    /// Returns the remote region and the TLS fault if this upstream's last connection failed
+    /// because of a certificate. The fault is returned only once.
     pub(crate) fn take_fault(&mut self, at: usize) -> Option<(Holder, Fault)> {
         let upstream = &mut self.upstreams[at];
         let fault = upstream.fault.take()?;
         upstream.region.map(|(_, region)| (region, fault))
     }
 
-    /// Ways to other regions over which nothing comes: the kernel may take minutes to give such a connection up.
+    /// Returns the upstreams to remote regions that have not answered for too long. The kernel may
+    /// take minutes to detect such a dead connection.
     pub(crate) fn dead(&self, now: Time) -> Vec<usize> {
         let is_dead = |upstream: &Upstream| {
             let silent = upstream.silent_since;
@@ -195,8 +205,8 @@ impl Upstreams {
             .collect()
     }
 
-    /// Takes back the questions that wait for a node that does not answer the handshake: it is starting, or its machine is
-    /// gone. The connection stays.
+    /// Removes the requests that are queued for nodes whose handshake is overdue, and returns their
+    /// ids. Such a node is starting, or its machine is down. The connection stays open.
     pub(crate) fn take_unsent(&mut self, now: Time) -> Vec<u64> {
         let is_mute = |upstream: &&mut Upstream| {
             let is_opening = |connection: &Connection| connection.session.welcome().is_none();
@@ -209,18 +219,18 @@ impl Upstreams {
         unsent.map(|question| question.head.id).collect()
     }
 
-    /// Secures connections from here on.
+    /// Sets the TLS configuration for connections that are opened later.
     pub(crate) fn secure(&mut self, reception: Reception) {
         self.reception = Some(reception);
     }
 
-    /// How many tokens they use.
+    /// Returns the number of upstreams, which is also the number of poll tokens in use.
     #[must_use]
     pub fn len(&self) -> usize {
         self.upstreams.len()
     }
 
-    /// A node is found at another address from the next connection on; its core 0 is there.
+    /// Sets the address of a node's core 0 for future connections.
     pub fn moved(&mut self, node: NodeId, address: SocketAddr) {
         for upstream in self
             .upstreams
@@ -232,7 +242,8 @@ impl Upstreams {
         }
     }
 
-    /// Takes nodes that have joined or moved; false if there are none.
+    /// Adds upstreams for nodes that have joined, and updates those of nodes that have moved.
+    /// Returns false if `found` is empty.
     pub(crate) fn learn(&mut self, found: Vec<Found>) -> bool {
         for &(place, node, address) in &found {
             if self
@@ -253,20 +264,20 @@ impl Upstreams {
         !found.is_empty()
     }
 
-    /// Is there none?
+    /// Returns true if there are no upstreams.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.upstreams.is_empty()
     }
 
-    /// The upstream with this token.
+    /// Returns the index of the upstream with this poll token.
     #[must_use]
     pub fn by_token(&self, token: Token) -> Option<usize> {
         let at = token.0.checked_sub(self.base)?;
         (at < self.upstreams.len()).then_some(at)
     }
 
-    /// The upstream of a core of the node at a place.
+    /// Returns the index of the upstream to a core of the node at index `place`.
     #[must_use]
     pub fn of(&self, place: usize, core: u16) -> usize {
         let found = self
@@ -276,13 +287,14 @@ impl Upstreams {
         found.expect("every core of every node has an upstream")
     }
 
-    /// Which core of which node.
+    /// Returns the node index and the core to which an upstream leads.
     #[must_use]
     pub fn end_of(&self, at: usize) -> (usize, u16) {
         (self.upstreams[at].place, self.upstreams[at].core)
     }
 
-    /// The lower half of its cluster's number, if it leads to another region; else 0.
+    /// Returns the lower 32 bits of the cluster number if the upstream leads to a remote region,
+    /// and 0 otherwise.
     pub(crate) fn region_of(&self, at: usize) -> u32 {
         let region = self.upstreams[at].region;
         region.map_or(0, |(cluster, _)| cluster as u32)
@@ -293,7 +305,8 @@ impl Upstreams {
         (0..self.upstreams.len()).filter(|&at| self.upstreams[at].starved)
     }
 
-    /// Sends a question; `read` returns the answer. False if there is no connection and it is too early for a new one.
+    /// Queues a request on an upstream, connecting first if necessary. Returns false if there is no
+    /// connection and none can be opened yet.
     pub fn ask(&mut self, at: usize, question: Question, registry: &Registry, now: Time) -> bool {
         let token = Token(self.base + at);
         let upstream = &mut self.upstreams[at];
@@ -322,12 +335,12 @@ impl Upstreams {
         true
     }
 
-    /// Hands over what may leave now, and writes it; false when the connection is lost.
+    /// Sends as many queued requests as the limits allow. Returns false if the connection is lost.
     pub fn write(&mut self, at: usize, now: Time) -> bool {
         self.upstreams[at].write(now)
     }
 
-    /// Takes the answers that came through channels.
+    /// Appends the answers from this node's cores to `answers`.
     pub fn hear(&mut self, now: Time, answers: &mut Vec<(ReplyHead, Bytes)>) {
         for upstream in &mut self.upstreams {
             upstream.hear(answers);
@@ -335,7 +348,8 @@ impl Upstreams {
         }
     }
 
-    /// The cores of this node have ended, and their requests stay unanswered. Returns these cores.
+    /// Closes the channels after this node's cores have ended, dropping their unanswered requests.
+    /// Returns the node index and core of each.
     pub(crate) fn close_channels(&mut self) -> Vec<(usize, u16)> {
         let mut closed = Vec::new();
         for upstream in &mut self.upstreams {
@@ -348,7 +362,7 @@ impl Upstreams {
         closed
     }
 
-    /// True when no channel has news; then the first that has some wakes the gateway.
+    /// Returns true if no channel has an answer queued. The next answer then wakes the gateway.
     #[must_use]
     pub fn may_sleep(&self) -> bool {
         let mut channels = self
@@ -358,7 +372,8 @@ impl Upstreams {
         channels.all(GatewayChannel::gateway_may_sleep)
     }
 
-    /// Reads what came; answers go to `answers`. False when the connection is lost.
+    /// Reads from an upstream's connection and appends the answers to `answers`. Returns false if
+    /// the connection is lost.
     pub fn read(&mut self, at: usize, now: Time, answers: &mut Vec<(ReplyHead, Bytes)>) -> bool {
         let upstream = &mut self.upstreams[at];
         let before = answers.len();
@@ -372,9 +387,10 @@ impl Upstreams {
         lives && upstream.write(now)
     }
 
-    /// The reason of one node, if every node has refused for good. Returned once per refusal.
+    /// Returns a refusal that makes retrying pointless: either the certificate does not allow the
+    /// operation, or every node has refused permanently. Each refusal is returned only once.
     pub(crate) fn take_refusal(&mut self) -> Option<SessionError> {
-        // All nodes refuse what a certificate does not allow.
+        // If one node finds that the certificate does not allow an operation, all nodes will.
         let is_final = |refused: &SessionError| {
             matches!(refused, SessionError::ToldOff(Refusal::NotAllowed(1..)))
         };
@@ -404,7 +420,7 @@ impl Upstreams {
         Some(first)
     }
 
-    /// Forgets a connection that is lost, with what waits for it.
+    /// Drops a lost connection and its queued requests.
     pub fn lose(&mut self, at: usize, now: Time) {
         let upstream = &mut self.upstreams[at];
         upstream.connection = None;
@@ -475,7 +491,7 @@ impl Upstream {
         true
     }
 
-    /// Hands questions to a core of this node.
+    /// Passes queued requests to a core of this node, within the channel's limits.
     fn hand_over(&mut self, now: Time) {
         let Some(channel) = &self.channel else {
             return;
@@ -521,7 +537,8 @@ impl Upstream {
             return true;
         };
         if connection.session.welcome().is_some() {
-            // One region's port is no other's.
+            // Check that the certificate names the expected region, so that one region cannot pose
+            // as another.
             let holder = connection.wire.holder();
             if (self.region).is_some_and(|(_, expected)| holder != Some(expected)) {
                 self.fault = holder.map(Fault::NotANode);

@@ -1,4 +1,6 @@
-//! Why the keys of a data folder could not be used. No variant holds a key.
+//! The errors of opening and rotating a data folder's keys.
+//!
+//! No variant contains a key.
 
 use std::path::PathBuf;
 
@@ -11,13 +13,15 @@ use crate::error::EngineError;
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum KeysError {
-    /// The text names no provider. It is not repeated, since it may be a key.
+    /// The provider's specification is invalid. The error omits the text, since it may be a key
+    /// given by mistake.
     #[error("the key provider is neither file:PATH nor command:PROGRAM")]
     Provider,
-    /// The key file is wrong, or lacks the key.
+    /// The key file is invalid, or lacks the required key.
     #[error("{0}: {1}")]
     File(PathBuf, KeyError),
-    /// The key file has a key of the right name that does not open what was wrapped, or another provider wrapped it.
+    /// The key file cannot unwrap the keyring: its key of that name is a different key, or another
+    /// provider wrapped the keyring.
     #[error("{0}: none of its keys opens the node's keyring")]
     WrongKey(PathBuf),
     /// Other users may read or write the key file.
@@ -26,7 +30,7 @@ pub enum KeysError {
     /// The key file lies in the folder that it is to protect.
     #[error("{0} is in the data folder, so it would be stolen with it: move it to another disk")]
     FileInFolder(PathBuf),
-    /// The program gave no key.
+    /// The key provider's program did not return a key.
     #[error("{0}: {1}")]
     Command(PathBuf, CommandError),
     /// The folder is encrypted, and its keys were not given.
@@ -49,7 +53,8 @@ pub enum KeysError {
 }
 
 impl KeysError {
-    /// Whether the key provider is away, so that asking again later may help.
+    /// Returns whether the error is transient, because the key provider is only unavailable for the
+    /// moment.
     #[must_use]
     pub const fn is_passing(&self) -> bool {
         matches!(self, Self::Command(_, error) if error.is_passing())

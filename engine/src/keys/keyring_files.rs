@@ -1,8 +1,10 @@
 //! The two copies of a node's keyring in its data folder.
 //!
-//! - Each is replaced whole, one after the other; the sound one with the higher edition counts.
-//! - A key is used only when both copies have it.
-//! - Whoever reads or changes them locks the folder itself, which a running node does not: keys are rotated beside it.
+//! - The copies are replaced atomically, one after the other. The valid copy with the higher
+//!   edition number is authoritative.
+//! - A key is used only once both copies have it.
+//! - Readers and writers lock the directory itself. A running node does not hold that lock, so keys
+//!   can be rotated while it runs.
 
 use std::fs::{self, File};
 use std::io::{Read, Write};
@@ -18,10 +20,10 @@ use crate::keys::error::KeysError;
 use crate::keys::provider::Provider;
 
 const NAMES: [&str; 2] = ["keyring", "keyring.copy"];
-/// Enough for a rotation every hour of fifty years.
+/// The size limit of a keyring, which allows a rotation every hour for fifty years.
 const BYTES_MAX: u64 = 16 << 20;
 
-/// Whether the folder has a keyring, sound or not.
+/// Returns whether the folder has a keyring file, valid or not.
 pub(crate) fn exist(dir: &Path) -> bool {
     NAMES.iter().any(|name| dir.join(name).exists())
 }
@@ -32,7 +34,8 @@ fn read(path: &Path) -> std::io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// The copies of an encrypted folder's keyring that are missing or damaged. Needs no keys.
+/// Returns the paths of an encrypted folder's keyring copies that are missing or damaged. This
+/// needs no keys.
 #[must_use]
 pub fn damaged_keyrings(dir: &Path) -> Vec<PathBuf> {
     let is_sound =
@@ -41,10 +44,10 @@ pub fn damaged_keyrings(dir: &Path) -> Vec<PathBuf> {
     paths.filter(|path| !is_sound(path)).collect()
 }
 
-/// The copies, locked.
+/// Exclusive access to both copies of a keyring.
 pub(crate) struct KeyringFiles<'a> {
     dir: &'a Path,
-    /// The cluster and the node.
+    /// The cluster number and the node id to which the keyring must belong.
     owner: (u64, u32),
     lock: File,
 }
@@ -61,12 +64,13 @@ impl<'a> KeyringFiles<'a> {
         KeysError::Keyring(self.dir.join(NAMES[0]))
     }
 
-    /// The copy that counts.
+    /// Returns the bytes of the valid copy with the highest edition.
     fn newest(&self) -> Result<Vec<u8>, KeysError> {
         let mut copies = Vec::new();
         for path in NAMES.map(|name| self.dir.join(name)) {
             match read(&path) {
-                // The copy may be intact and the newer one, so the other must not replace it.
+                // A copy that is unreadable for lack of resources may be intact and newer, so the
+                // other copy must not replace it.
                 Err(error) if wal::Shortage::of_io(&error).is_some() => {
                     return Err(EngineError::file("open", path)(error).into());
                 }
@@ -80,7 +84,7 @@ impl<'a> KeyringFiles<'a> {
             .ok_or_else(|| self.unusable())
     }
 
-    /// Has the provider open the keyring.
+    /// Reads the keyring and decrypts it with the provider's help.
     pub(crate) fn open(&self, provider: &mut Provider) -> Result<Keyring, KeysError> {
         let bytes = self.newest()?;
         let stored = StoredKeyring::parse(&bytes).ok_or_else(|| self.unusable())?;
@@ -90,7 +94,8 @@ impl<'a> KeyringFiles<'a> {
             .ok_or_else(|| self.unusable())
     }
 
-    /// Opens it without the provider, unless it was rotated since `known` was read.
+    /// Reads the keyring again without calling the provider. Returns `None` if it was rotated since
+    /// `known` was read.
     pub(crate) fn reopen(&self, known: &Keyring) -> Option<Keyring> {
         known.reopen(&StoredKeyring::parse(&self.newest().ok()?)?, self.owner)
     }
@@ -110,13 +115,15 @@ impl<'a> KeyringFiles<'a> {
         let write = |path: &Path| {
             if !read(path).is_ok_and(|there| there == bytes) {
                 let (mut file, folder) = (File::create(&aside)?, self.lock.metadata()?);
-                // Root may rotate the keys of another user's node; others cannot give a file away, and need not.
+                // Root may rotate the keys of another user's node, so keep the folder's owner.
+                // Other users cannot change the owner and do not need to.
                 let _ = fchown(&file, Some(folder.uid()), Some(folder.gid()));
                 file.write_all(bytes)?;
                 file.sync_all()?;
                 fs::rename(&aside, path)?;
             }
-            // Also for a rename by a process that was killed behind it.
+            // Sync even if nothing changed, because an earlier process may have been killed between
+            // its rename and its sync.
             self.lock.sync_all()
         };
         for path in NAMES.map(|name| self.dir.join(name)) {

@@ -10,7 +10,7 @@ use cold::key::{DataKey, FileKeeper, KeyError, KeyKeeper, WrappedKey};
 
 use crate::keys::error::KeysError;
 
-/// How long a program may take.
+/// The timeout for one call of the provider's program.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 /// A key provider.
@@ -28,10 +28,10 @@ enum Source {
 }
 
 impl Provider {
-    /// From `file:PATH`, which is read at once, or `command:PROGRAM`.
+    /// Creates a provider from `file:PATH` or `command:PROGRAM`. A key file is read immediately.
     ///
     /// # Errors
-    /// `Provider`, `File`, `OpenFile`.
+    /// Returns `Provider`, `File` or `OpenFile`.
     pub fn new(text: &str) -> Result<Self, KeysError> {
         let parts = text.split_once(':').filter(|(_, path)| !path.is_empty());
         let (kind, path) = parts.ok_or(KeysError::Provider)?;
@@ -48,7 +48,8 @@ impl Provider {
         })
     }
 
-    /// Also opens what another provider wrapped: for a rotation from that one to this one.
+    /// Lets this provider also unwrap keys that `former` wrapped, for a rotation from `former` to
+    /// this provider.
     #[must_use]
     pub fn replacing(mut self, former: Self) -> Self {
         self.former = Some(Box::new(former));
@@ -65,7 +66,8 @@ impl Provider {
         }
     }
 
-    /// Reads the key file again, so that a running node learns of rotations. While it is away, the keys of before serve.
+    /// Reads the key file again, so that a running node sees rotations. If the file is unavailable,
+    /// the keys read earlier stay in use.
     fn refresh(&mut self) {
         if let Source::File(keeper) = &mut self.source
             && self.path.is_file()

@@ -1,4 +1,5 @@
-//! The compiler's check that every operation has the call that `ledger::operations` names, with the types of its row.
+//! A compile-time check that `LedgerClient` has every method named in the ledger's table of
+//! operations, with the right types.
 
 use ledger::operations::records::*;
 

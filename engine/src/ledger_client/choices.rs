@@ -1,7 +1,8 @@
-//! Ledger clients for other needs: payments to other regions, reads without the leader, writes with more copies.
+//! Constructors for ledger clients that pay to other regions, read from followers, or wait for more
+//! copies of a write.
 //!
-//! Each has a thread and a queue of its own, so that its calls and the others never wait for each other. Make it once
-//! and clone it.
+//! Each such client has its own thread and queue, so its calls and ordinary calls never wait for
+//! each other. Create it once and clone it.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -19,21 +20,21 @@ use crate::tls::Tls;
 /// How long connecting may take, for each gateway.
 const PATIENCE: Duration = Duration::from_secs(15);
 
-/// Why a client cannot have a demand.
+/// The reason why a consistency or durability option cannot be applied to a client.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum DemandError {
-    /// The cluster has too few nodes, or not that one.
+    /// The cluster has fewer nodes than the requested copies, or lacks the requested node.
     #[error(
         "{durability:?} cannot be met: choose among the nodes {nodes:?}, or connect again if more have joined"
     )]
     Impossible {
-        /// The demand.
+        /// The requested durability.
         durability: Durability,
         /// The ids of the nodes.
         nodes: Vec<u32>,
     },
-    /// The client uses gateways.
+    /// The client uses gateways, which do not support these options.
     #[error("gateways take no demands: use a client that is connected to the nodes")]
     Gateways,
     /// The operating system refuses a thread or a poll.
@@ -42,11 +43,11 @@ pub enum DemandError {
 }
 
 impl LedgerClient {
-    /// A client whose chains may reach other regions. It sends its calls to the gateways of its own region: the addresses
-    /// that its nodes were given with `--tigerbeetle`.
+    /// Connects a client whose chains may reach other regions. The client sends its calls to the
+    /// gateways of its own region, whose addresses are the `--tigerbeetle` addresses of the nodes.
     ///
     /// # Errors
-    /// `NoNode`, `Refused`, `Thread`; `TimedOut` while the cluster has no leader.
+    /// Returns `NoNode`, `Refused` or `Thread`, and `TimedOut` while the cluster has no leader.
     pub fn connect_to_gateways(
         cluster: u64,
         addresses: &[SocketAddr],
@@ -69,11 +70,11 @@ impl LedgerClient {
         Ok(client)
     }
 
-    /// A client whose reads are answered by the nearest node, and are this fresh. Queries over several groups in order
-    /// of time still ask the leaders.
+    /// Returns a client whose reads are answered by the nearest node, with the given bound on
+    /// staleness. Time-ordered queries over several groups still go to the leaders.
     ///
     /// # Errors
-    /// `Gateways`, `Thread`.
+    /// Returns `Gateways` or `Thread`.
     pub fn with_freshness(&self, freshness: Freshness) -> Result<Self, DemandError> {
         let reader = self.demanding(Demand::Fresh(freshness))?;
         Ok(Self {
@@ -82,11 +83,12 @@ impl LedgerClient {
         })
     }
 
-    /// A client whose writes are answered only when they have these copies. They wait while that is not possible, or
-    /// while an older program leads.
+    /// Returns a client whose writes are acknowledged only when they have the given durable copies.
+    /// Writes wait while that is impossible, or while the leader runs a version without this
+    /// option.
     ///
     /// # Errors
-    /// `Impossible`, `Gateways`, `Thread`.
+    /// Returns `Impossible`, `Gateways` or `Thread`.
     pub fn with_durability(&self, durability: Durability) -> Result<Self, DemandError> {
         let worker = self.demanding(Demand::Durable(durability))?;
         Ok(Self {

@@ -1,6 +1,8 @@
-//! Adds a client's demand to its sub-requests, and sends reads that need no leader to the nearest node.
+//! Adds a client's consistency or durability option (its `Demand`) to sub-requests, and routes
+//! follower reads to the nearest node.
 //!
-//! - Each node is tried once; then the one with the shortest round trip is used, as long as it answers.
+//! Each node is tried once. After that, the node with the shortest round trip is used for as long
+//! as it answers.
 
 use std::collections::BTreeMap;
 
@@ -11,26 +13,28 @@ use raft::ids::Time;
 use shard::sessions::{REGISTER, SESSION_OF};
 use shard::shard::orders::CORE;
 
-/// How long a node that has failed comes after all others.
+/// The time for which a node that has failed is tried only after all others.
 const SHUNNED_NS: u64 = 30_000_000_000;
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Node {
     round_trip: Option<u64>,
     failed_at: Option<Time>,
-    /// Its program knows no demands: it asks the leader, which is as fresh as can be.
+    /// True if the node's version does not support consistency options. It gets plain linearizable
+    /// reads, which satisfy any option.
     is_older: bool,
 }
 
-/// One per worker that has a demand.
+/// The routing state of a worker that has a consistency or durability option.
 #[derive(Debug)]
 pub(super) struct Demands {
     demand: Demand,
-    /// By place in the layout.
+    /// The measurements of each node, by node index.
     nodes: BTreeMap<usize, Node>,
-    /// The place of each read in flight, by id.
+    /// The node index of each read in flight, by sub-request id.
     asked: BTreeMap<u64, usize>,
-    /// By client: the last request that closed the groups' time. Its reads must see all up to that time.
+    /// For each client, the number of its last request that closed the groups' time. That request's
+    /// reads go to the leaders, because they must see everything up to the closed time.
     closing: BTreeMap<u128, u64>,
 }
 
@@ -48,7 +52,8 @@ impl Demands {
         matches!(self.demand, Demand::Fresh(_))
     }
 
-    /// Adds the demand to a sub-request for the node at `leader`; returns the place to send it to.
+    /// Encodes the option in a sub-request's header, and returns the index of the node to send it
+    /// to: `leader`, or the nearest node for a follower read.
     pub(super) fn route(&mut self, head: &mut RequestHead, leader: usize, now: Time) -> usize {
         if head.operation == CLOSE_TIME {
             self.closing.insert(head.client, head.number);
@@ -78,7 +83,8 @@ impl Demands {
         place
     }
 
-    /// Takes the demand out of a reply from the node at `place`, and learns from it.
+    /// Removes the encoded option from a reply of the node at index `place`, and records the node's
+    /// round trip or failure.
     pub(super) fn answered(&mut self, head: &mut ReplyHead, place: usize, now: Time) {
         head.group = Demand::decode(head.group).map_or(head.group, |(_, group)| group);
         if self.asked.remove(&head.id).is_none() {
@@ -96,12 +102,12 @@ impl Demands {
         }
     }
 
-    /// A node has joined or moved: it may be the nearest.
+    /// Resets the measurements of a node that has joined or moved, so that it is tried again.
     pub(super) fn found(&mut self, place: usize) {
         self.nodes.insert(place, Node::default());
     }
 
-    /// A connection to this node is lost: returns the reads that are to be sent again.
+    /// Handles a lost connection to a node, and returns the ids of the reads to send again.
     pub(super) fn lost(&mut self, place: usize) -> Vec<u64> {
         self.nodes.entry(place).or_default().is_older = false;
         let there = self.asked.iter().filter(|(_, at)| **at == place);

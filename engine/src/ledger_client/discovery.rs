@@ -1,8 +1,10 @@
-//! Finds a cluster by the addresses of some of its nodes: any node that answers names the others.
+//! Discovers a cluster's layout from the addresses of some of its nodes.
 //!
-//! - All addresses are asked at once; after the first answer, the others get a moment more.
-//! - If a caller's address differs from the node's own statement, the caller's counts: it may be in another network.
-//! - If no node is found, the most specific of the errors is returned.
+//! - All addresses are queried in parallel, and any node that answers names the others. After the
+//!   first answer, the others get a short grace period.
+//! - If the caller's address for a node differs from the one that the cluster reports, the caller's
+//!   is used, because the caller may be in a different network.
+//! - If no node is found, the most specific error is returned.
 
 use std::net::SocketAddr;
 use std::sync::mpsc::{RecvTimeoutError, channel};
@@ -19,7 +21,7 @@ use crate::config::{Layout, NodeAddress};
 use crate::ledger_client::LedgerClientError;
 use crate::tls::Tls;
 
-/// How long finding out about the cluster may take.
+/// The timeout for connecting to one node, and again for its answer.
 const PATIENCE: Duration = Duration::from_secs(5);
 /// How long further nodes are waited for when one has answered.
 const PATIENCE_MORE: Duration = Duration::from_millis(500);
@@ -36,10 +38,10 @@ struct ClusterAnswer {
     groups_total: u64,
 }
 
-/// The layout of the cluster to which the nodes at these addresses belong.
+/// Returns the layout of the cluster to which the nodes at these addresses belong.
 ///
 /// # Errors
-/// `NoNode`, `Thread`.
+/// Returns `NoNode` or `Thread`.
 pub(super) fn find(
     cluster: u64,
     addresses: &[SocketAddr],
@@ -86,7 +88,8 @@ pub(super) fn find(
     ))
 }
 
-/// The addresses of the nodes, in the order of the groups' preferred leaders; nodes without a known address are left out.
+/// The addresses of the nodes, in the order of the groups' preferred leaders; nodes without a known
+/// address are left out.
 fn places(told: &ClusterAnswer, found: &[NodeAddress]) -> Vec<NodeAddress> {
     let place = |(at, &id): (usize, &u32)| {
         let asked = found.iter().find(|node| node.id == id);
@@ -100,7 +103,7 @@ fn places(told: &ClusterAnswer, found: &[NodeAddress]) -> Vec<NodeAddress> {
     told.nodes.iter().enumerate().filter_map(place).collect()
 }
 
-/// The port of core 0, where another core has answered.
+/// Returns the address of a node's core 0, given the address at which its core `core` has answered.
 fn of_core_0(mut address: SocketAddr, core: u16) -> SocketAddr {
     address.set_port(address.port().saturating_sub(core));
     address
@@ -110,7 +113,8 @@ fn nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// A refusal is more specific than a failed connection, and that more than no answer.
+/// Returns the more specific of two errors. A refusal is more specific than a failed connection,
+/// which is more specific than a timeout.
 fn more_telling(one: Option<ClientError>, other: Option<ClientError>) -> Option<ClientError> {
     let weight = |error: &Option<ClientError>| match error {
         None => 0,

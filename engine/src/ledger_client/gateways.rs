@@ -1,8 +1,10 @@
-//! The ledger client's connection to a gateway, which carries out its requests and can reach other regions.
+//! The ledger client's connection to a gateway, which executes its requests and can reach other
+//! regions.
 //!
-//! - One gateway at a time. If it fails or is silent, the next one gets all unanswered requests.
-//! - A payment abroad may take long, so pings show whether the gateway lives. One that lives without answering is left,
-//!   too, after a time that doubles.
+//! - The client uses one gateway at a time. If that gateway fails or is silent, all unanswered
+//!   requests go to the next one.
+//! - A cross-region payment may take long, so pings check that the gateway is alive. A gateway that
+//!   answers pings but not requests is also abandoned, after a timeout that doubles each time.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Read, Write};
@@ -23,7 +25,7 @@ use crate::tls::Tls;
 
 const TOKEN: Token = Token(usize::MAX - 1);
 const PING_NS: u64 = SILENT_NS / 4;
-/// How long the first gateway may take for a request.
+/// The initial timeout for a request at one gateway.
 const PATIENCE_NS: u64 = transaction::regions::PATIENCE_NS_DEFAULT;
 
 struct Connection {
@@ -41,10 +43,10 @@ struct Open {
     sent_at: Time,
 }
 
-/// An answer: the client that it is for, the message and its body.
+/// An answer from a gateway: the id of the client that it is for, the message, and its body.
 pub(super) type Told = (u128, Message, Bytes);
 
-/// One per worker that uses gateways.
+/// The gateway connection of one worker, with its unanswered requests.
 pub(super) struct Gateways {
     envelope: Envelope,
     addresses: Vec<SocketAddr>,
@@ -54,14 +56,15 @@ pub(super) struct Gateways {
     redial_at: Time,
     was_reached: bool,
     patience: u64,
-    /// By client.
+    /// The unanswered request of each session, by client id.
     open: BTreeMap<u128, Open>,
 }
 
 impl Gateways {
     pub(super) fn new(cluster: u64, addresses: &[SocketAddr], tls: Option<Tls>) -> Self {
         Self {
-            // A gateway serves a client that does not know the leader by itself.
+            // The view stays 0, because a gateway serves a client with an outdated view itself and
+            // does not leave it to the leader's gateway.
             envelope: Envelope {
                 cluster: cluster.into(),
                 view: 0,
@@ -123,7 +126,8 @@ impl Gateways {
         self.addresses[self.failures % self.addresses.len()]
     }
 
-    /// After an error the connection is gone.
+    /// Connects if necessary, reads answers, checks timeouts and writes. An error drops the
+    /// connection.
     fn exchange(&mut self, registry: &Registry, now: Time, told: &mut Vec<Told>) -> io::Result<()> {
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
@@ -228,7 +232,7 @@ impl Connection {
     }
 }
 
-/// A socket that has to wait has not failed.
+/// Turns the errors that only mean "try again later" into success.
 fn until_blocked(outcome: io::Result<()>) -> io::Result<()> {
     outcome.or_else(|error| match error.kind() {
         ErrorKind::WouldBlock | ErrorKind::NotConnected | ErrorKind::Interrupted => Ok(()),

@@ -1,6 +1,6 @@
-//! The result of a call: a thread can wait for it, or any async runtime.
+//! The pending result of a call, which a thread can block on or any async runtime can await.
 //!
-//! - A result is put once and taken once.
+//! A result is stored once and taken once.
 
 use std::future::Future;
 use std::marker::PhantomData;
@@ -44,7 +44,7 @@ impl Slot {
     }
 }
 
-/// A call that was sent. Dropping it forgets the result, not the call.
+/// The future result of a call. Dropping it discards the result but does not cancel the call.
 #[derive(Debug)]
 #[must_use = "a call that nobody waits for may have failed"]
 pub struct Pending<R> {
@@ -53,10 +53,10 @@ pub struct Pending<R> {
 }
 
 impl<R: FromBytes + Immutable + KnownLayout + Unaligned + Clone> Pending<R> {
-    /// Waits until the result is there.
+    /// Blocks until the result arrives.
     ///
     /// # Errors
-    /// `Forgotten`, `Refused`, `Closed`.
+    /// Returns `Forgotten`, `Refused`, `NoNode` or `Closed`.
     pub fn wait(self) -> Result<Vec<R>, LedgerClientError> {
         let state = self.slot.state();
         let is_empty = |state: &mut SlotState| state.result.is_none();

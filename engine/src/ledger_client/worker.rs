@@ -1,10 +1,12 @@
-//! The ledger client's worker thread: takes calls from a queue, sends them in batches over some sessions, and returns
-//! the results.
+//! The ledger client's worker thread, which takes calls from a queue, sends them in batches, and
+//! delivers the results.
 //!
-//! - It uses the gateway's request coordinator, which splits, repeats and joins requests.
-//! - A session has one request in flight, so several sessions allow several at once.
-//! - Calls are sent in order; waiting calls of one kind share a request.
-//! - If no session can be registered, or every node refuses for good, all waiting calls fail at once.
+//! - The worker uses the gateway's request coordinator, which splits, retries and joins requests.
+//! - A session has at most one request in flight, so the worker uses several sessions, called lanes
+//!   here.
+//! - Calls are sent in order. Consecutive waiting calls of the same operation share a request.
+//! - If no session can be registered, or every node refuses permanently, all waiting calls fail at
+//!   once.
 
 use std::collections::VecDeque;
 use std::io::{self, Read};
@@ -39,18 +41,18 @@ use crate::tls::Tls;
 
 const WAKER: Token = Token(usize::MAX);
 const EVENTS: usize = 256;
-/// Sessions, and so requests in progress at once.
+/// The number of sessions, and thus the maximum number of requests in flight.
 const LANES: usize = 4;
 /// How often the worker checks whether a request in flight has to be repeated.
 const LOOK: Duration = Duration::from_millis(50);
 
 /// How a worker's requests reach their groups.
 pub(super) enum Route {
-    /// It asks the leaders.
+    /// Requests go directly to the groups' leaders.
     Leaders,
-    /// It asks the cores, with a demand.
+    /// Requests go directly to the cores, with a consistency or durability option.
     Demanding(Demands),
-    /// A gateway asks for it.
+    /// Requests go through a gateway.
     Gateways(Box<Gateways>),
 }
 
@@ -83,7 +85,7 @@ struct Queue {
     closed: bool,
 }
 
-/// What callers and the worker share.
+/// The state that callers and the worker thread share.
 #[derive(Debug, Default)]
 struct Shared {
     queue: Mutex<Queue>,
@@ -97,7 +99,8 @@ impl Shared {
     }
 }
 
-/// The callers' side. Dropping it ends the thread; calls that still wait fail with `Closed`.
+/// The callers' handle to a worker thread. Dropping it ends the thread, and calls that are still
+/// waiting fail with `Closed`.
 #[derive(Debug)]
 pub(super) struct Worker {
     shared: Arc<Shared>,
@@ -137,7 +140,8 @@ impl Worker {
         let first = queue.asks.len() == 1;
         drop(queue);
         if first {
-            // An error means that the counter in the kernel is full: then the thread wakes in any case.
+            // An error means that the counter in the kernel is full: then the thread wakes in any
+            // case.
             let _ = self.waker.wake();
         }
         Ok(())
@@ -168,7 +172,7 @@ fn close(shared: &Shared) {
     }
 }
 
-/// What no other client has.
+/// Returns a random, nonzero client id.
 fn identity() -> io::Result<u128> {
     let mut bytes = [0; 16];
     std::fs::File::open("/dev/urandom")?.read_exact(&mut bytes)?;
@@ -186,7 +190,7 @@ struct Lane {
     busy: bool,
 }
 
-/// The thread's side.
+/// The state that the worker thread owns.
 struct Work {
     poll: Poll,
     coordinator: Coordinator,
@@ -196,9 +200,9 @@ struct Work {
     cluster: u128,
     shared: Arc<Shared>,
     effects: Vec<Effect>,
-    /// For identities of lanes that have to register again.
+    /// The counter from which a lane gets a new client id when it has to register again.
     identity: u128,
-    /// Kept while it runs: then exchanged certificates are taken up.
+    /// Keeps the certificate watcher alive, so that replaced certificates are reloaded.
     _tls: Option<Tls>,
 }
 
@@ -344,7 +348,7 @@ impl Work {
         }
     }
 
-    /// What waits cannot be sent.
+    /// Fails all queued calls with the given error.
     fn fail_waiting(&mut self, error: impl Fn() -> LedgerClientError) {
         let mut queue = self.shared.queue();
         queue.bytes = 0;
@@ -355,7 +359,7 @@ impl Work {
         }
     }
 
-    /// Puts calls back to where they were taken from.
+    /// Returns calls to the front of the queue, in their original order.
     fn put_back(&mut self, asks: Vec<Ask>) {
         let mut queue = self.shared.queue();
         for ask in asks.into_iter().rev() {
@@ -364,12 +368,13 @@ impl Work {
         }
     }
 
-    /// Then its lanes have no sessions.
+    /// Returns true if this worker only serves follower reads, in which case its lanes need no
+    /// sessions.
     fn only_reads(&self) -> bool {
         matches!(&self.route, Route::Demanding(demands) if demands.only_reads())
     }
 
-    /// Gives the lanes that are free what waits.
+    /// Sends queued calls on the idle lanes. A lane without a session registers one first.
     fn send(&mut self, now: Time) {
         for at in 0..self.lanes.len() {
             if self.lanes[at].busy {
@@ -401,7 +406,8 @@ impl Work {
         }
     }
 
-    /// Calls of one kind, as many as the ledger takes at once and as fit into a request together with their results.
+    /// Takes the next calls of one operation from the queue, as many as fit into one request and
+    /// its reply.
     fn next_asks(&mut self) -> Vec<Ask> {
         let mut queue = self.shared.queue();
         let mut asks: Vec<Ask> = Vec::new();
@@ -522,7 +528,7 @@ impl Work {
         }
     }
 
-    /// A lane's request is answered.
+    /// Handles the reply or eviction for a lane's request, and delivers the results to the callers.
     fn told(&mut self, at: usize, message: Message, body: &[u8]) {
         let lane = &mut self.lanes[at];
         lane.busy = false;
@@ -534,7 +540,7 @@ impl Work {
                 let results = Batches::parse(body, shape.result_bytes);
                 let Some(results) = results.ok().filter(|results| results.len() == asks.len())
                 else {
-                    // Nothing tells what became of these calls.
+                    // The reply does not match the calls, so their outcome is unknown.
                     return asks
                         .iter()
                         .for_each(|ask| ask.slot.put(Err(LedgerClientError::Forgotten)));
@@ -544,7 +550,7 @@ impl Work {
                 }
             }
             Message::Eviction(eviction) => {
-                // Another identity: the old one is spent.
+                // An evicted client id cannot be used again, so the lane gets a new one.
                 self.identity = self.identity.wrapping_add(1).max(1);
                 let had_none = asks.is_empty();
                 let is_untouched = self.coordinator.take_untouched(lane.client);

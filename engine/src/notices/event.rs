@@ -2,30 +2,30 @@
 
 use shard::notice::{Notice, Severity};
 
-/// The name of a line that has none of its own.
+/// The event name of a line that has no specific name.
 pub const UNNAMED: &str = "message";
 
 /// One line of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Event {
-    /// How much it matters.
+    /// The severity of the event.
     pub severity: Severity,
-    /// One of [`names`].
+    /// The event's stable name, which is one of [`names`].
     pub name: &'static str,
-    /// This node, once its folder is open.
+    /// This node's id, once its folder is open.
     pub node: Option<u32>,
-    /// The core that noticed it.
+    /// The core that reported the event.
     pub core: Option<u16>,
-    /// The other node that it is about.
+    /// The id of the peer that the event concerns.
     pub peer: Option<u32>,
-    /// The group that it is about.
+    /// The group that the event concerns.
     pub group: Option<u64>,
-    /// For people.
+    /// The human-readable message.
     pub text: String,
 }
 
-/// The kinds of [`super::Notices::say`] that have a name.
+/// Maps each event name to the `kind` strings of [`super::Notices::say`] that produce it.
 const KINDS: &[(&str, &[&str])] = &[
     ("node.starting", &["start", "tls", "admission"]),
     ("node.recovering", &["recovery", "progress"]),
@@ -101,14 +101,14 @@ named! {
     "lines.dropped": LeftOut,
 }
 
-/// All names of events, some of them twice.
+/// Returns all event names. Some appear twice.
 pub fn names() -> impl Iterator<Item = &'static str> {
     let kinds = KINDS.iter().map(|(name, _)| *name);
     kinds.chain(NOTICES.iter().copied()).chain([UNNAMED])
 }
 
 impl Event {
-    /// A line of a thread beside the cores.
+    /// Creates the event for a text line, and derives its name from `kind`.
     pub(super) fn said(severity: Severity, kind: &str, text: String) -> Self {
         let named = KINDS.iter().find(|(_, kinds)| kinds.contains(&kind));
         Self {

@@ -1,7 +1,9 @@
-//! The limit of the node's log: the first lines of one kind about one subject are written, the rest are counted.
+//! Rate limiting for the node's log.
 //!
-//! - When a window ends, the suppressed lines become one: their number, and the text of the last.
-//! - The number of subjects is limited, too: lines about further ones are counted together.
+//! - The first line of one kind about one subject opens a time window. Only the first few lines in
+//!   the window are written, and the rest are counted.
+//! - When the window ends, one line gives the number of suppressed lines and the text of the last.
+//! - The number of open windows is bounded too. Lines about further subjects are counted together.
 
 use std::mem::{Discriminant, discriminant};
 
@@ -10,15 +12,15 @@ use shard::notice::{Notice, Severity};
 
 use crate::notices::event::Event;
 
-/// Lines of one kind about one subject in a window.
+/// The maximum number of lines that one window writes.
 const LINES_MAX: u32 = 5;
-/// How long a window is.
+/// The length of a window.
 const WINDOW_SECONDS: u64 = 10;
 const WINDOW_NS: u64 = WINDOW_SECONDS * 1_000_000_000;
-/// Windows that are open at a time.
+/// The maximum number of open windows.
 const WINDOWS_MAX: usize = 64;
 
-/// What lines are limited by: their kind and their subject.
+/// The key of a rate limit, which consists of a line's kind and its subject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Key {
     Notice(Discriminant<Notice>, u64),
@@ -31,7 +33,8 @@ impl Key {
     }
 }
 
-/// How many lines like this one a window writes. A lost node changes the leaders of thousands of groups, in three ways.
+/// Returns how many such lines one window writes. Leader changes get fewer, because a lost node
+/// causes three kinds of them for thousands of groups.
 fn lines_max(line: &Event) -> u32 {
     match line.name {
         "lines.dropped" => 1,
@@ -50,11 +53,11 @@ struct Window {
     last: Option<Event>,
 }
 
-/// All windows that are open, in the order of their ends.
+/// The rate limiter, which holds the open windows in the order in which they end.
 #[derive(Debug, Default)]
 pub(super) struct Limit {
     windows: Vec<Window>,
-    /// Lines about subjects that found no window.
+    /// The number of lines dropped because no window was free for their subject.
     others: u64,
 }
 
@@ -90,7 +93,7 @@ impl Limit {
         }
     }
 
-    /// When a window ends.
+    /// Returns the time at which the next window ends.
     pub(super) fn next_due(&self) -> Option<Time> {
         self.windows.first().map(|window| window.ends_at)
     }
@@ -109,7 +112,7 @@ impl Limit {
         }
     }
 
-    /// Closes all.
+    /// Closes all windows and writes their summaries.
     pub(super) fn end(&mut self, write: &mut impl FnMut(&Event)) {
         self.expire(Time(u64::MAX), write);
     }

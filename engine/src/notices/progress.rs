@@ -1,4 +1,5 @@
-//! Progress of a start: logs now and then that a core is still reading its log, so that the node does not seem to hang.
+//! Progress of a start: logs now and then that a core is still reading its log, so that the node
+//! does not seem to hang.
 
 use std::fs;
 
@@ -10,7 +11,7 @@ use crate::notices::event::Event;
 /// Interval of the progress lines.
 const EVERY_NS: u64 = 10_000_000_000;
 
-/// Cores that read their logs.
+/// Tracks the cores that are still reading their logs.
 #[derive(Debug, Default)]
 pub(super) struct Progress {
     reading: Vec<u16>,
@@ -19,7 +20,7 @@ pub(super) struct Progress {
 }
 
 impl Progress {
-    /// A core begins to read its log, or has read it.
+    /// Records that a core has begun or finished reading its log.
     pub(super) fn take(&mut self, core: u16, is_reading: bool, now: Time) {
         if self.reading.is_empty() {
             (self.since, self.next_at) = (now, now.plus(EVERY_NS));
@@ -35,7 +36,8 @@ impl Progress {
         (!self.reading.is_empty()).then_some(self.next_at)
     }
 
-    /// Logs how long it has taken so far. `read` returns what the process has read from disks.
+    /// Returns a progress line if one is due. `read` returns the bytes that the process has read
+    /// from disks so far.
     pub(super) fn tell(&mut self, now: Time, read: impl FnOnce() -> Option<u64>) -> Option<Event> {
         self.next_due().filter(|due| *due <= now)?;
         self.next_at = now.plus(EVERY_NS);

@@ -1,4 +1,5 @@
-//! Other regions, as a gateway uses them: their ledgers, the deciders, and their peering ports.
+//! A gateway's view of the remote regions: their ledgers, their peering ports, and the decision
+//! clusters.
 
 use std::sync::Arc;
 
@@ -14,7 +15,7 @@ use crate::config::Layout;
 use crate::error::EngineError;
 use crate::region::{Region, host_name, name_of};
 
-/// How often a decision cluster that did not answer is asked whether it is back.
+/// The interval at which an unresponsive decision cluster is probed.
 const PROBE_EVERY_NS: u64 = 5_000_000_000;
 
 /// A peering port of another region.
@@ -22,25 +23,25 @@ const PROBE_EVERY_NS: u64 = 5_000_000_000;
 pub(crate) struct Way {
     /// The region's cluster.
     pub(crate) cluster: u64,
-    /// Its name, which its certificate must prove.
+    /// The region's name, which its certificate must carry.
     pub(crate) region: Label,
-    /// The port.
+    /// The host and port.
     pub(crate) place: Place,
 }
 
-/// One per gateway.
+/// The routing state for remote regions. Each gateway has its own.
 #[derive(Clone, Debug)]
 pub(crate) struct Abroad {
     map: Arc<Regions>,
     /// How connections to other regions are secured; `None` if the caller makes the connections.
     reception: Option<Reception>,
-    /// The position of the own region in the map.
+    /// The position of the local region in the map.
     own: usize,
     home: u32,
-    /// The number of nodes in the own cluster; connections to other regions are numbered after them.
+    /// The number of nodes in the local cluster. The indexes of remote peering ports follow theirs.
     nodes: usize,
     ways: Vec<Way>,
-    /// Clusters that decide. One that is silent has the time at which it was last asked in vain.
+    /// The decision clusters. An unresponsive one carries the time of its last failure or probe.
     deciders: Vec<(u64, Option<Time>)>,
 }
 
@@ -53,7 +54,7 @@ impl Abroad {
         })
     }
 
-    /// Returns the other regions of the one at the position `own` in the map.
+    /// Creates the routing state for the region at position `own` in the map.
     pub(crate) fn of_map(map: Arc<Regions>, own: usize, layout: &Layout) -> Self {
         let others = map
             .all
@@ -86,12 +87,14 @@ impl Abroad {
         self.reception.clone()
     }
 
-    /// Returns `Some(true)` if the own region keeps this ledger, and `None` if no region of the map does.
+    /// Returns `Some(true)` if the own region keeps this ledger, and `None` if no region of the map
+    /// does.
     pub(crate) fn keeps(&self, ledger: u32) -> Option<bool> {
         Some(self.map.keeper_of(ledger)? == self.own)
     }
 
-    /// The group of a ledger; named with its cluster if that is another region's.
+    /// Returns the group that stores a ledger. For a remote ledger, the result is a global group
+    /// address that includes the cluster.
     pub(crate) fn group_of(&self, ledger: u32, groups: u64) -> u64 {
         match self.map.keeper_of(ledger) {
             Some(place) if place != self.own => {
@@ -102,7 +105,8 @@ impl Abroad {
         }
     }
 
-    /// The number of a group in this cluster, or the address of one in another.
+    /// Converts a global group address to a plain group number if the group is local, and leaves
+    /// other addresses unchanged.
     pub(crate) fn seen_from_here(&self, group: u64) -> u64 {
         match address::cluster(group) == self.home {
             true => address::group(group),
@@ -110,7 +114,8 @@ impl Abroad {
         }
     }
 
-    /// The address of a group, as other regions use it.
+    /// Converts a local group number to the global address that other regions use, and leaves other
+    /// addresses unchanged.
     pub(crate) fn seen_from_elsewhere(&self, group: u64) -> u64 {
         match address::cluster(group) {
             0 => address::of(self.home.into(), group),
@@ -118,7 +123,8 @@ impl Abroad {
         }
     }
 
-    /// Returns the groups that may decide, in the order of the map, the silent ones last.
+    /// Returns the addresses of the groups that may record commit decisions, in the order of the
+    /// map, with unresponsive ones last.
     pub(crate) fn deciders(&self) -> Vec<u64> {
         let mut deciders = self.deciders.clone();
         deciders.sort_by_key(|(_, silent)| silent.is_some());
@@ -128,7 +134,7 @@ impl Abroad {
             .collect()
     }
 
-    /// The regions and the decider of a chain that begins now.
+    /// Returns the local region and the preferred decision group for a new cross-region chain.
     pub(crate) fn across(&self) -> Across {
         Across {
             home: self.home,
@@ -136,7 +142,7 @@ impl Abroad {
         }
     }
 
-    /// Returns a silent decider that is due to be asked whether it is back.
+    /// Returns an unresponsive decision group whose next probe is due, and restarts its interval.
     pub(crate) fn take_probe(&mut self, now: Time) -> Option<u64> {
         let is_due =
             |silent: &Option<Time>| silent.is_some_and(|at| now.since(at) > PROBE_EVERY_NS);
@@ -160,14 +166,15 @@ impl Abroad {
         }
     }
 
-    /// Records that a region did not answer, and says which one.
+    /// Records that the region of `group` did not answer, and returns its name for the log.
     pub(crate) fn is_silent(&mut self, group: u64, now: Time) -> String {
         let cluster = address::cluster(group);
         self.set_silent(cluster, Some(now));
         name_of(&self.map, cluster)
     }
 
-    /// The number of a connection to a group's region, after those of the own nodes; each attempt uses another one.
+    /// Returns the node index of a peering port in the group's region. Successive attempts rotate
+    /// through the region's ports.
     pub(crate) fn place_of(&self, group: u64, tries: u32) -> Option<usize> {
         let cluster = address::cluster(group);
         let of_region = |way: &Way| way.cluster as u32 == cluster;
@@ -179,7 +186,8 @@ impl Abroad {
         Some(self.nodes + first + tries as usize % count)
     }
 
-    /// How long a chain waits for a region that does not answer. It must end before others count it as abandoned.
+    /// Returns how long a chain waits for an unresponsive region. This is half the map's timeout,
+    /// so that the chain ends before resolvers treat it as abandoned.
     pub(crate) fn patience_ns(&self) -> u64 {
         self.map.patience_ns / 2
     }

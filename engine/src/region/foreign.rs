@@ -19,7 +19,7 @@ use zerocopy::IntoBytes;
 use crate::clock::SystemClock;
 use crate::region::{Region, host_name};
 
-/// Timeout for one port.
+/// The timeout for one attempt at one peering port.
 const PATIENCE: Duration = Duration::from_secs(2);
 /// How long a region is skipped after none of its ports has answered.
 const PEACE_NS: u64 = 5_000_000_000;
@@ -43,11 +43,13 @@ impl Foreign {
         }
     }
 
-    /// The answer; empty if there is none.
+    /// Sends a request to a remote region and waits for the answer. Returns an empty body if there
+    /// is none.
     pub(crate) fn ask(&mut self, ask: &Ask) -> Bytes {
         let (cluster, now) = (address::cluster(ask.group), SystemClock.now());
         if self.region.map().has_lost(cluster) {
-            // As if it had come back with empty disks.
+            // A region that the map declares lost is treated as if it had come back with empty
+            // disks.
             let count = ask.body.len() / size_of::<Resolve>();
             return Answer::default().as_bytes().repeat(count).into();
         }
@@ -75,7 +77,8 @@ impl Foreign {
                 let credentials = self.region.reception().credentials;
                 let connection =
                     ClientConnection::connect_secured(address, options, &credentials).ok()?;
-                // A connection to one region must not be used for another.
+                // Check that the certificate names the expected region, so that one region cannot
+                // pose as another.
                 let connection = Some(connection).filter(|other| other.holder() == expected)?;
                 self.ask_over(connection, ask)
             })

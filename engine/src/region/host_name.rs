@@ -1,6 +1,8 @@
-//! Finds a peering port that the map gives by name, without making a gateway wait for a name server.
+//! Resolves the host name of a peering port in the background, so that the gateway never waits for
+//! a name server.
 //!
-//! - A name is looked up again when a connection is made: the port may have moved. Until then the known addresses count.
+//! Each new connection triggers another lookup, because the port may have moved. The known
+//! addresses are used until the result arrives.
 
 use std::net::SocketAddr;
 use std::sync::mpsc::{Receiver, TryRecvError, channel};
@@ -19,7 +21,7 @@ pub(crate) fn place(peering: &Peering) -> Place {
     peering.to_string().parse().expect("the map was checked")
 }
 
-/// One per gateway and peering port.
+/// The resolved addresses of one peering port, as one gateway knows them.
 #[derive(Debug)]
 pub(crate) struct HostName {
     place: Place,

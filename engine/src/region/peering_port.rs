@@ -5,11 +5,12 @@
 //!                          answers <------------------------------------------------
 //! ```
 //!
-//! - One thread handles all connections, and a few workers query the groups. Waiting requests for one group are sent
-//!   together.
-//! - [`transaction::border`] decides which requests are allowed; nothing else of the node can be reached here.
-//! - Waiting requests, their rate and open reservations are limited for each region: one that has too many gets "busy", and
-//!   others are not affected.
+//! - One thread handles all connections, and a few workers query the groups. Waiting requests for
+//!   one group are sent together.
+//! - [`transaction::border`] decides which requests are allowed; nothing else of the node can be
+//!   reached here.
+//! - Waiting requests, their rate and open reservations are limited for each region: one that has
+//!   too many gets "busy", and others are not affected.
 
 mod queue;
 mod rates;
@@ -50,18 +51,19 @@ use crate::region::peering_port::shares::Shares;
 use crate::region::peering_port::worker::{Done, Question, Worker};
 use crate::tls::Tls;
 
-/// Maximum number of connections: some for each node of each region.
+/// The maximum number of connections, which allows a few for each node of each region.
 const CONNECTIONS_MAX: usize = 1024;
-/// Requests of one region that may wait.
+/// The maximum number of unanswered requests per remote region.
 const WAITING_PER_REGION: usize = 256;
-/// Threads that query groups.
+/// The number of worker threads that forward requests to the groups.
 const WORKERS: u64 = 16;
 /// How often a thread checks whether it has to end.
 const LOOK: Duration = Duration::from_secs(1);
 /// Minimum time between two log lines about refused requests.
 const TOLD_EVERY_NS: u64 = 10_000_000_000;
 
-/// The operations that are accepted at all; the rules check the details.
+/// Returns true if a region's certificate sends `RESERVE` or `RESOLVE`. The peering policy
+/// validates the content later.
 fn allows(holder: &Holder, operation: u8) -> bool {
     matches!(holder, Holder::Region(_))
         && matches!(operation, operation::RESERVE | operation::RESOLVE)
@@ -77,10 +79,12 @@ pub struct PeeringPort {
 }
 
 impl PeeringPort {
-    /// Opens the port of a running node; `tls` are the node's own certificates, for its connections to the cores.
+    /// Opens the peering port of a running node. `tls` holds the node's own certificates, for its
+    /// connections to the cores.
     ///
     /// # Errors
-    /// `Region` for a node without a place in the map, `Listen`, `Start`.
+    /// Returns `Region` if the map has no entry for the node, and `Listen` if the port or its
+    /// threads cannot be started.
     pub fn open(
         region: &Region,
         layout: &Layout,
@@ -151,7 +155,7 @@ impl PeeringPort {
 impl Drop for PeeringPort {
     fn drop(&mut self) {
         self.queue.close();
-        // It fails only when the counter in the kernel is at its end: then the thread wakes in any case.
+        // Waking fails only if the kernel's counter is full, and then the thread wakes anyway.
         let _ = self.waker.wake();
         if let Some(thread) = self.thread.take() {
             // The thread has already reported its panic.
@@ -160,7 +164,7 @@ impl Drop for PeeringPort {
     }
 }
 
-/// The port takes connections and makes none.
+/// Returns the transport configuration of the port, which accepts connections but dials no peers.
 fn network(layout: &Layout, node: NodeId, listen: SocketAddr) -> TransportConfig {
     TransportConfig {
         cluster: layout.cluster,
@@ -185,14 +189,14 @@ fn network(layout: &Layout, node: NodeId, listen: SocketAddr) -> TransportConfig
 struct Port {
     transport: TcpTransport,
     map: Arc<Regions>,
-    /// The position of the own region in the map.
+    /// The position of the local region in the map.
     own: usize,
-    /// Where it stands in the file.
+    /// The file name and line of the local region's entry, for log lines.
     origin: String,
     groups: u64,
     queue: Arc<Queue<Question>>,
     answered: Receiver<Done>,
-    /// Waiting requests of each region, by its position.
+    /// The number of unanswered requests of each remote region, by its position in the map.
     waiting: BTreeMap<usize, usize>,
     rates: Rates,
     told_at: Option<Time>,

@@ -2,7 +2,8 @@
 //!
 //! - It asks the partners of each group whether they still have what was posted here
 //!   ([`transaction::history_check`]), and reports `region_went_back` if one does not.
-//! - It reports `transaction_stuck` if a reservation is open long after resolvers should have ended it.
+//! - It reports `transaction_stuck` if a reservation is open long after resolvers should have ended
+//!   it.
 //! - It reads the node's own replicas, so every node reports what the groups have recorded.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,19 +24,20 @@ use crate::region::{Region, name_of};
 use crate::resolver::unfinished;
 use crate::security::Trouble;
 
-/// A reservation is stuck when it is this many times older than the map's `patience`.
+/// A reservation is stuck when its age exceeds this multiple of the map's `patience` timeout.
 const STUCK_AFTER_PATIENCES: u64 = 3;
 
-/// One per node of a region.
+/// The checker of cross-region payments. Each node of a region has one.
 pub(crate) struct Watch {
     region: Region,
     layout: Layout,
     node: NodeId,
     client: Client,
-    /// Connections of its own, so that a silent partner delays no resolver.
+    /// Separate connections to remote regions, so that an unresponsive partner does not delay the
+    /// resolver.
     foreign: Foreign,
     checks: Vec<HistoryCheck>,
-    /// By group: the clusters that lack a payment, as last read.
+    /// For each group, the partner clusters that were missing a payment at the last check.
     went_back: BTreeMap<u64, BTreeSet<u32>>,
 }
 

@@ -1,4 +1,4 @@
-//! What a node reports about its ports and its clock.
+//! Tests of the troubles that a node reports about its ports and its clock.
 
 use super::*;
 use crate::config::NodeAddress;

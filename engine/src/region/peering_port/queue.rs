@@ -1,7 +1,8 @@
-//! Requests that wait for a worker.
+//! The queue of remote regions' requests that wait for a worker.
 //!
-//! - Requests of one kind leave together, in whatever order they came: a commit between countries takes tens of milliseconds.
-//! - A kind keeps only a few workers busy, so a group without a leader does not stop the others.
+//! - Requests of one kind (group and operation) are sent as one batch, even if others arrived in
+//!   between, because a commit across countries takes tens of milliseconds.
+//! - One kind may occupy only a few workers, so a group without a leader does not block the others.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
@@ -14,7 +15,7 @@ const WORKERS_PER_KIND: usize = 3;
 pub(super) type Kind = (u64, u8);
 
 struct State<T> {
-    /// Each with its bytes.
+    /// The waiting requests, each with its kind and its size in bytes.
     waiting: VecDeque<(Kind, usize, T)>,
     busy: BTreeMap<Kind, usize>,
     is_closed: bool,
@@ -25,7 +26,7 @@ pub(super) struct Queue<T> {
     has_news: Condvar,
 }
 
-/// Prints no amounts.
+/// The output omits the requests, so that no amounts are printed.
 impl<T> std::fmt::Debug for Queue<T> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Queue").finish_non_exhaustive()
@@ -62,7 +63,8 @@ impl<T> Queue<T> {
         self.state().is_closed
     }
 
-    /// Waits for a worker's next requests, after it is `done` with those of a kind; `None` once the queue is closed.
+    /// Blocks until a batch of requests is available, and returns `None` once the queue is closed.
+    /// `done` is the kind of the batch that the calling worker has just finished.
     pub(super) fn next(&self, done: Option<Kind>) -> Option<(Kind, Vec<T>)> {
         let mut state = self.state();
         if let Some(busy) = done.and_then(|kind| state.busy.get_mut(&kind)) {

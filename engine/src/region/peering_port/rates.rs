@@ -1,7 +1,9 @@
-//! Keeps each region to the map's rate: whatever it sends may become a row on the disk, for ever.
+//! Limits each remote region to the rate in the map, because every event that it sends may become a
+//! permanent row on disk.
 //!
-//! - Reservations and resolutions count separately, so that a region at its limit can still end its payments.
-//! - A request is taken whole, and a larger one is followed by a longer pause.
+//! - Reservations and resolutions are limited separately, so that a region at its limit can still
+//!   finish its payments.
+//! - A request is admitted or refused as a unit. A larger request causes a longer pause after it.
 
 use std::collections::BTreeMap;
 
@@ -10,15 +12,16 @@ use ledger::transaction::Resolve;
 use ledger::transfer::Transfer;
 use raft::ids::Time;
 
-/// Also the time for which an unused rate is saved up.
+/// One second in nanoseconds. The limit allows a burst of one second's worth of events.
 const SECOND: u64 = 1_000_000_000;
 
-/// By region and operation: the time until which its rate is used up.
+/// The rate limiter. For each region and operation, it stores the time until which the allowance is
+/// used up.
 #[derive(Debug, Default)]
 pub(super) struct Rates(BTreeMap<(usize, u8), Time>);
 
 impl Rates {
-    /// Whether a region may send a body of this many bytes now; if so, it is counted.
+    /// Returns whether a region may send a body of this many bytes now, and counts the body if so.
     pub(super) fn admits(&mut self, key: (usize, u8), bytes: usize, rate: u64, now: Time) -> bool {
         let rows = match key.1 {
             operation::RESERVE => bytes / size_of::<Transfer>(),

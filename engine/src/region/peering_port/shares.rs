@@ -1,8 +1,11 @@
-//! Keeps each region to its share of a group's space for reservations, so that one that never ends its payments stops no others.
+//! Limits each remote region to a share of a group's capacity for reservations.
 //!
-//! - The group is asked only when a region has used what it was granted at the last question.
-//! - Each node's port grants a part of the free share; all of them together take less than twice the share, besides the requests
-//!   that are under way.
+//! A region that never resolves its payments thus cannot block the others.
+//!
+//! - The port queries the group only when a region has used up the quota granted after the last
+//!   query.
+//! - Each node's port grants itself a part of the free share. All ports together admit less than
+//!   twice the share, not counting requests in flight.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -12,7 +15,7 @@ use ledger::capacity::Reserved;
 /// A group, and a region's cluster.
 type Key = (u64, u64);
 
-/// One per port.
+/// The remaining reservation quotas of one peering port.
 #[derive(Debug)]
 pub(super) struct Shares {
     regions: u64,
@@ -33,7 +36,8 @@ impl Shares {
         self.granted.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes so many reservations from what was granted; false if the group has to be asked.
+    /// Takes `events` reservations from the quota. Returns false if the quota is too small, so that
+    /// the group must be queried.
     pub(super) fn take(&self, key: Key, events: u64) -> bool {
         let mut granted = self.granted();
         let granted = granted.entry(key).or_default();
@@ -42,7 +46,8 @@ impl Shares {
         left.is_some()
     }
 
-    /// The group has answered: whether they fit. One request does where the region has nothing open.
+    /// Renews the quota from the group's answer, and returns whether `events` reservations fit. A
+    /// region without open reservations may always send one request.
     pub(super) fn grant(&self, key: Key, events: u64, Reserved { open, most }: Reserved) -> bool {
         let free = (most.get() / (2 * self.regions)).saturating_sub(open.get());
         self.granted()

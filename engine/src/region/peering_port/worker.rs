@@ -25,7 +25,7 @@ use crate::region::peering_port::queue::Queue;
 use crate::region::peering_port::shares::Shares;
 use crate::tls::Tls;
 
-/// Timeout of a group. The other region repeats its request.
+/// The timeout for a request to a local group. After it, the remote region retries.
 const PATIENCE: Duration = Duration::from_secs(2);
 const LOOK: Duration = Duration::from_secs(1);
 
@@ -37,13 +37,13 @@ pub(super) struct Question {
     pub(super) cluster: u64,
     pub(super) head: RequestHead,
     pub(super) verdicts: Vec<Verdict>,
-    /// The body for the group.
+    /// The part of the body that passed the peering policy and goes to the group.
     pub(super) passed: Vec<u8>,
-    /// This cluster records decisions.
+    /// True if the local cluster is a decision cluster.
     pub(super) decides: bool,
 }
 
-/// Its answer.
+/// The answer to a remote region's request.
 pub(super) struct Done {
     pub(super) connection: ConnectionId,
     pub(super) from: usize,
@@ -55,7 +55,8 @@ pub(super) struct Done {
 
 pub(super) struct Worker {
     client: Client,
-    /// If this cluster decides for other regions: the map, to create their accounts first.
+    /// The map, while this decision cluster still has to create the accounts in which it records
+    /// the regions' decisions.
     founds: Option<Arc<Regions>>,
     shares: Arc<Shares>,
     answers: SyncSender<Done>,
@@ -127,7 +128,8 @@ impl Worker {
             false => self.client.request(group, operation, body.clone()),
         };
         let answered = match answered {
-            // A leader of an older version does not know the read, and takes the request as it came.
+            // A leader of an older version does not know the read-only operation that was
+            // substituted, so send the original operation.
             Err(ClientError::Refused(Status::UnknownOperation)) if operation != head.operation => {
                 self.client.request(group, head.operation, body)
             }
@@ -146,11 +148,12 @@ impl Worker {
             };
             self.answer(&question, status, body, false);
         }
-        // It fails only when the counter in the kernel is at its end: then the port wakes in any case.
+        // Waking fails only if the kernel's counter is full, and then the port wakes anyway.
         let _ = self.waker.wake();
     }
 
-    /// Whether a group has room for so many more reservations of a cluster.
+    /// Returns whether `events` more reservations of a remote cluster fit into its share of a
+    /// group.
     fn fits(&mut self, key @ (group, cluster): (u64, u64), events: u64) -> Result<bool, Status> {
         if self.shares.take(key, events) {
             return Ok(true);
@@ -165,14 +168,15 @@ impl Worker {
                     Reserved::read_from_bytes(&answer).map_err(|_| Status::Unavailable)?;
                 Ok(self.shares.grant(key, events, reserved))
             }
-            // An older program leads, which does not count.
+            // The leader runs an older version that does not count reservations, so no limit
+            // applies.
             Err(ClientError::Refused(Status::UnknownOperation)) => Ok(true),
             Err(_) => Err(Status::Unavailable),
         }
     }
 
     fn answer(&self, question: &Question, status: Status, body: Vec<u8>, is_beyond_share: bool) {
-        // A port that has closed does not listen.
+        // The send fails only if the port has closed.
         let _ = self.answers.send(Done {
             connection: question.connection,
             from: question.from,
@@ -184,7 +188,7 @@ impl Worker {
     }
 }
 
-/// By cluster: the reservations that these requests ask for.
+/// Returns the number of reservations that these requests ask for, by cluster.
 fn reservations(questions: &[Question]) -> BTreeMap<u64, u64> {
     let mut counts = BTreeMap::new();
     for question in questions {
