@@ -1,4 +1,4 @@
-//! The status of a core.
+//! A test helper that fetches the status of a core.
 
 use std::time::Duration;
 
@@ -7,10 +7,10 @@ use engine::{Layout, NodeId};
 use net::client::{ClientConnection, ClientError};
 use net::inspect::{InspectHead, Topic};
 
-/// Longer than any core that runs takes.
+/// A timeout that a running core never reaches.
 const PATIENCE: Duration = Duration::from_secs(100);
 
-/// Its state, JSON.
+/// Returns a core's status as JSON.
 pub(crate) fn status(layout: &Layout, node: NodeId, core: u16) -> Result<Bytes, ClientError> {
     let address = layout.address_of(node, core).expect("a node of the layout");
     let mut connection = ClientConnection::connect(address, layout.cluster, PATIENCE)?;

@@ -1,5 +1,7 @@
-//! Invalid bytes sent to a whole node under each driver: refused with a reason, counted by reason, and without effect on
-//! others.
+//! Tests that a node refuses invalid bytes with a reason, counts them by reason, and keeps serving
+//! other clients.
+//!
+//! The tests run under both drivers.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
@@ -21,7 +23,7 @@ use raft::ids::NodeId;
 use crate::full_disks::status;
 use crate::refusals::{Cluster, add};
 
-/// Of the clusters that these tests make.
+/// The cluster number that these tests use.
 const CLUSTER: u64 = 77;
 
 fn bytes_of(frame: Outgoing) -> Vec<u8> {
@@ -36,7 +38,7 @@ fn bytes_of(frame: Outgoing) -> Vec<u8> {
     bytes
 }
 
-/// A request of 5,000 bytes after a client's greeting.
+/// Returns a client's handshake followed by a request of 5,000 bytes, to which `change` is applied.
 fn session(change: impl Fn(&mut Vec<u8>)) -> Vec<u8> {
     let bulk = Bytes::from(vec![7; 5000]);
     let mut request = bytes_of(Outgoing {
@@ -52,7 +54,8 @@ fn session(change: impl Fn(&mut Vec<u8>)) -> Vec<u8> {
     bytes
 }
 
-/// The header's own checksum, after a change that is no damage but a lie.
+/// Recomputes the header's checksum, so that a changed field is seen as invalid and not as
+/// corruption.
 fn sign(frame: &mut [u8]) {
     let sum = crc(&frame[..HEADER_CRC_AT]);
     frame[HEADER_CRC_AT..HEADER_CRC_AT + 4].copy_from_slice(&sum.to_le_bytes());
@@ -99,7 +102,7 @@ fn cases() -> Vec<(Vec<u8>, FrameError)> {
     ]
 }
 
-/// The node's last frame before it closes.
+/// Sends the bytes, and returns the refusal with which the node closes the connection.
 fn told(cluster: &Cluster, bytes: &[u8]) -> Refusal {
     let address = cluster
         .layout

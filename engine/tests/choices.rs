@@ -1,4 +1,5 @@
-//! Ledger clients that use gateways, read without the leader, or want more copies, against whole nodes.
+//! Tests of ledger clients that use gateways, read from followers, or wait for more copies, against
+//! real nodes.
 
 use std::time::Duration;
 

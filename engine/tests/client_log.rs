@@ -1,4 +1,5 @@
-//! A ledger client that is connected to the nodes says in its own program's log why a chain is refused.
+//! Tests that a directly connected ledger client writes the reason for a refused chain to the
+//! application's log.
 
 use std::sync::Mutex;
 
@@ -11,7 +12,8 @@ use crate::gateway::caller::transfer;
 
 static LOG: Lines = Lines(Mutex::new(Vec::new()));
 
-/// Of all tests in this process, so it keeps only what this one looks for.
+/// A logger that keeps only the lines that this test expects, because all tests of the process
+/// share it.
 struct Lines(Mutex<Vec<String>>);
 
 impl log::Log for Lines {

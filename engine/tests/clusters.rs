@@ -1,4 +1,5 @@
-//! Whole nodes in one process, over loopback: what was acknowledged is there after restarts, on every node, under both drivers.
+//! Tests of complete clusters in one process: acknowledged writes survive restarts on every node,
+//! under both drivers.
 
 use std::path::PathBuf;
 use std::thread;
@@ -19,7 +20,7 @@ use crate::ports::free_address;
 const CORES: u16 = 2;
 const GROUPS: u64 = 5;
 
-/// What the log of a core may take.
+/// The size limit of each core's log.
 const LOG_BYTES_MAX: u64 = 10 * engine::config::SEGMENT_BYTES_MIN;
 
 struct Cluster {
@@ -90,7 +91,7 @@ impl Cluster {
         client
     }
 
-    /// The status of every running core, for error messages.
+    /// Returns the status of every running core, for failure messages.
     fn states(&self) -> String {
         let mut states = String::new();
         for node in self.nodes.iter().flatten() {
@@ -102,7 +103,7 @@ impl Cluster {
         states
     }
 
-    /// Waits until a node has applied as much as is expected of a group.
+    /// Waits until a node's replica of a group has the expected sum.
     fn await_sum(&self, client: &mut Client, id: u32, group: u64, expected: u64) {
         let until = SystemClock.now().plus(100_000_000_000);
         loop {
@@ -181,7 +182,7 @@ mod threads {
     }
 }
 
-/// The log does not depend on the driver: what one wrote the other reads.
+/// Alternates the drivers between restarts, to show that each reads the log that the other wrote.
 fn acknowledged_writes_survive_restarts_on_every_node(first: Io, second: Io) {
     let mut cluster = Cluster::format(3);
     let mut expected = [0; GROUPS as usize];
@@ -216,7 +217,7 @@ fn a_node_that_was_away_catches_up(io: Io) {
     cluster.start_all(io);
     let mut client = cluster.client(1);
     let mut expected = 0;
-    // Each node leads some group, and is away once.
+    // Each node leads some group, and is stopped once.
     for away in 1..=3 {
         cluster.stop(away);
         for amount in 1..=10 {
@@ -234,7 +235,8 @@ fn a_node_that_was_away_catches_up(io: Io) {
     cluster.stop_all();
 }
 
-/// More is written than the log of a core may take, so what the node missed is nowhere in a log.
+/// Writes more than a log can hold while a node is down, so that the node can catch up only from a
+/// snapshot.
 fn a_node_that_missed_more_than_the_log_keeps_is_given_the_state(io: Io) {
     const BODY_BYTES: usize = 900_000;
     let mut cluster = Cluster::format(3);
@@ -265,7 +267,7 @@ fn a_node_that_missed_more_than_the_log_keeps_is_given_the_state(io: Io) {
     assert_eq!(much(&cluster, &mut client, 5), expected);
     let until = SystemClock.now().plus(100_000_000_000);
     loop {
-        // While it takes the state it answers nothing.
+        // The node answers no reads while it installs the snapshot.
         let sum = client.read_local(NodeId(away), GroupId(0), READ, Vec::new());
         if sum.is_ok_and(|sum| number(&sum) == expected) {
             break;

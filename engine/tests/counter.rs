@@ -1,4 +1,4 @@
-//! A machine for tests: counts what is added, and how often.
+//! A state machine for tests, which keeps a sum and the number of additions.
 
 use std::collections::BTreeMap;
 
@@ -6,10 +6,10 @@ use engine::{Admission, Asker, Command, Refusal, RestoreError, StateMachine};
 
 pub(crate) const ADD: u8 = 1;
 pub(crate) const READ: u8 = 2;
-/// As `ADD`, with anything behind the number.
+/// Like `ADD`, but allows arbitrary padding after the number.
 pub(crate) const ADD_MUCH: u8 = 3;
 
-/// A body that adds this, of this many bytes that do not compress.
+/// Returns an incompressible body of `bytes` bytes that adds `amount`.
 pub(crate) fn much(amount: u64, bytes: usize) -> Vec<u8> {
     let mut dice = amount | 1;
     let noise = std::iter::repeat_with(|| {
@@ -23,12 +23,13 @@ pub(crate) fn much(amount: u64, bytes: usize) -> Vec<u8> {
     body
 }
 
-/// Counts what is added, and how often: once for each number of a client, however often that arrives.
+/// Keeps a sum and the number of additions. It applies each client request once, however often it
+/// arrives.
 #[derive(Default)]
 pub(crate) struct Counter {
     sum: u64,
     entries: u64,
-    /// The highest number of each client.
+    /// The highest request number applied for each client.
     numbers: BTreeMap<u128, u64>,
     image: Vec<u8>,
 }
@@ -51,7 +52,7 @@ impl StateMachine for Counter {
         self.query(READ, &[], reply);
     }
 
-    /// A client repeats a request that a leader took and could not answer.
+    /// Skips duplicates, which occur when a leader logs a request but fails before it answers.
     fn apply_for(&mut self, asker: Asker, command: Command<'_>, reply: &mut Vec<u8>) {
         let highest = self.numbers.entry(asker.client).or_default();
         if asker.number > *highest {

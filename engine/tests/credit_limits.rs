@@ -1,4 +1,4 @@
-//! Credit limits and searches by amount, by our own client over several groups.
+//! Tests of credit limits and searches by amount, through `LedgerClient` and over several groups.
 
 use engine::{Io, LedgerClient};
 use ledger::account::AccountFlags;

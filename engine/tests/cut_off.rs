@@ -1,8 +1,10 @@
-//! An unreachable object store, until the disk or the log is full: writes are refused with the reason, nothing is lost,
-//! and the node continues by itself when the store is back.
+//! Tests of an object store that stays unreachable until the disk or the log is full.
 //!
-//! - The disk is a small file system of the test's own (`full_disks.rs`). The store is another folder; a file in place of
-//!   its objects' folder makes every request fail.
+//! Writes must be refused with the reason, nothing may be lost, and the node must continue by
+//! itself when the store is back.
+//!
+//! The disk is a small private file system (`full_disks.rs`). The store is a folder elsewhere, and
+//! a plain file in place of its objects' folder makes every request fail.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -28,11 +30,11 @@ use crate::gateway::caller::{account, transfer};
 use crate::machines::bank;
 use crate::ports::free_address;
 
-/// Transfers of a request: most of a mebibyte.
+/// The number of transfers per request, which makes almost a mebibyte.
 const BATCH: u128 = 7_000;
 const DISK_MIB: usize = 240;
 const BALLAST_MIB: u64 = 100;
-/// Longer than anything takes that happens at all.
+/// A timeout that only a hanging test reaches.
 const PATIENCE_NS: u64 = 200_000_000_000;
 
 struct Alone {
@@ -109,7 +111,8 @@ impl Alone {
     }
 }
 
-/// The batch with this number: its first transfer moves 1, the others are noise, which is refused and fills the log.
+/// Writes the batch with this number. Its first transfer moves the amount 1. The others are random
+/// bytes, which the ledger refuses but which fill the log.
 fn write(client: &mut Client, nth: u128) -> Result<(), ClientError> {
     let first = transfer(1 + nth * BATCH, 1, 1, 2);
     let mut body = much(nth as u64, BATCH as usize * size_of_val(&first));
@@ -126,7 +129,8 @@ fn is_full(error: &ClientError) -> bool {
     )
 }
 
-/// How many of these batches are in the ledger: by the first transfer of each.
+/// Returns how many of the first `batches` batches are in the ledger, by looking up the first
+/// transfer of each.
 fn found(client: &mut Client, batches: u128) -> usize {
     let ids: Vec<u8> = (0..batches)
         .flat_map(|nth| (1 + nth * BATCH).to_le_bytes())
@@ -135,7 +139,7 @@ fn found(client: &mut Client, batches: u128) -> usize {
     found.expect("a read").len() / size_of::<ledger::transfer::Transfer>()
 }
 
-/// The whole log, from its first entry on, has every batch once, and no gap.
+/// Checks that the log has no gap from its first entry on, and contains every batch.
 fn read_back(client: &mut Client, batches: u128) {
     let (mut next, mut seen) = (1, BTreeSet::new());
     loop {
@@ -156,7 +160,8 @@ fn read_back(client: &mut Client, batches: u128) {
     assert!(seen.into_iter().eq(0..batches), "every batch is in the log");
 }
 
-/// The store is out of reach until nothing can be written any more; `come_back` makes room besides.
+/// Writes with an unreachable store until writes are refused, then restores the store and checks
+/// the recovery. `come_back` is called at that moment to free disk space.
 fn comes_back(io: Io, place: TempDir, history_bytes: u64, come_back: impl FnOnce()) {
     let store = tempfile::tempdir().expect("a folder elsewhere");
     let barrier = store.path().join("v1");
@@ -167,7 +172,7 @@ fn comes_back(io: Io, place: TempDir, history_bytes: u64, come_back: impl FnOnce
     let accounts = [account(1, 1), account(2, 1)].as_bytes().to_vec();
     let made = client.request(GroupId(0), operation::CREATE_ACCOUNTS, accounts);
     made.expect("acknowledged");
-    // Until there is no room: what is sealed cannot leave.
+    // Write until storage is full. Sealed segments cannot be uploaded, so they pile up.
     let mut client = alone.client(Duration::from_secs(6));
     let (mut acknowledged, mut tries) = (0, 0);
     let mut is_refused = false;
@@ -217,7 +222,7 @@ fn comes_back(io: Io, place: TempDir, history_bytes: u64, come_back: impl FnOnce
     });
     assert_eq!(said["counters"]["history_gaps"], 0, "{said:#}");
     node.stop().expect("it stops in order");
-    // And nothing is lost by a restart either.
+    // A restart must not lose anything either.
     let node = alone.start();
     assert_eq!(found(&mut reader, acknowledged), acknowledged as usize);
     read_back(&mut reader, acknowledged);
@@ -237,8 +242,8 @@ fn both_come_back(io: Io, test: &str) {
     });
 }
 
-/// The history may use no more of the disk, so the log is not truncated and becomes full. The receipts that would free it
-/// must be written to that very log.
+/// The archive has reached its size limit, so the log is not truncated and fills up. The upload
+/// receipts that would allow truncation must be written to that same full log.
 #[test]
 fn a_log_that_is_full_since_its_history_cannot_leave_goes_on_when_the_store_is_back() {
     for io in [Io::Threads, Io::Glommio] {

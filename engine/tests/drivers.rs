@@ -1,4 +1,5 @@
-//! Both drivers under the echoing shard: nothing is lost, nothing sleeps through news, nothing is left behind.
+//! Tests of both drivers with an echo shard: no message is lost, no wake-up is missed, and no
+//! resource is leaked.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -54,14 +55,14 @@ on_both_drivers! {
     what_is_no_frame_ends_its_connection_only
 }
 
-/// Tests end in minutes even when something is lost.
+/// The timeout that ends a test if a message is lost.
 const PATIENCE: Duration = Duration::from_secs(120);
 
 fn deadline() -> Time {
     SystemClock.now().plus(120_000_000_000)
 }
 
-/// The node's last frame before it closed the connection.
+/// Matches the error for a connection that the node has closed with this refusal.
 macro_rules! refused {
     ($refusal:pat) => {
         ClientError::Session(SessionError::ToldOff($refusal))
@@ -103,7 +104,7 @@ fn config(
     }
 }
 
-/// One echoing core, alone.
+/// A single core that runs the echo shard.
 pub(crate) struct Alone {
     cores: Cores,
     address: SocketAddr,
@@ -144,7 +145,7 @@ impl Alone {
     }
 }
 
-/// Connects with a patience that outlasts every test.
+/// Connects with a timeout that no passing test reaches.
 fn connect(address: SocketAddr, cluster: u64) -> Result<ClientConnection, ClientError> {
     let options = ClientOptions {
         timeout: PATIENCE,
@@ -185,7 +186,7 @@ pub(crate) fn reply(wire: &mut ClientConnection, id: u64) -> Bytes {
     frame.bulk
 }
 
-/// The ids of the next replies, in order of number.
+/// Receives the next `count` replies, and returns their ids sorted.
 fn reply_ids(wire: &mut ClientConnection, count: usize) -> Vec<u64> {
     let next = |_| {
         let frame = wire.receive(PATIENCE).expect("a reply");
@@ -216,7 +217,7 @@ fn a_burst_of_small_requests_is_echoed(io: Io) {
     let mut wire = alone.wire();
     let bulk = content(128, 3);
     for first in (0..REQUESTS).step_by(WINDOW as usize) {
-        // The queue of a wire is bounded in frames.
+        // Flush regularly, because a connection queues only a limited number of frames.
         for id in first..first + WINDOW {
             queue(&mut wire, ECHO, 0, id, bulk.clone());
             if id % 50 == 49 {
@@ -268,7 +269,7 @@ fn many_connections_are_served_side_by_side(io: Io) {
     alone.stop();
 }
 
-/// One write at a time: between request and completion the core has nothing to do and sleeps.
+/// Sends one write at a time, so that the core sleeps between the request and its completion.
 fn a_finished_write_wakes_an_idle_core(io: Io) {
     let alone = Alone::start(io, Limits::default());
     let mut wire = alone.wire();
@@ -276,7 +277,7 @@ fn a_finished_write_wakes_an_idle_core(io: Io) {
         let bulk = content(64, salt);
         assert_eq!(ask(&mut wire, WRITE, 0, bulk.clone()), bulk);
     }
-    // Many at once: completions come together and out of step with the wake-ups.
+    // With many writes at once, several completions share one wake-up.
     for id in 0..50 {
         queue(&mut wire, WRITE, 0, id, content(64, id));
     }
@@ -293,7 +294,7 @@ fn an_instant_wakes_an_idle_core(io: Io) {
         ask(&mut wire, LATER, milliseconds, Bytes::new());
         assert!(SystemClock.now().since(before) >= milliseconds * 1_000_000);
     }
-    // The later of two is not forgotten when the earlier one fires.
+    // The later of two timers must survive when the earlier one fires.
     queue(&mut wire, LATER, 6, 6, Bytes::new());
     queue(&mut wire, LATER, 2, 2, Bytes::new());
     wire.flush().expect("the node reads");
@@ -357,7 +358,7 @@ fn a_stopped_core_leaves_its_port_at_once(io: Io) {
         for wire in &mut wires {
             ask(wire, ECHO, 0, content(128, 1));
         }
-        // Connections are open, one request is in the middle of nothing: none of it holds the port.
+        // Neither open connections nor an unanswered request may keep the port in use.
         queue(&mut wires[0], LATER, 1_000_000, 1, Bytes::new());
         wires[0].flush().expect("the node reads");
         alone.stop();
@@ -365,7 +366,7 @@ fn a_stopped_core_leaves_its_port_at_once(io: Io) {
     }
 }
 
-/// A node of two cores, some of which cannot be built.
+/// Returns the configurations of two cores. Building a core fails if `fails` returns true for it.
 fn two_configs(
     io: Io,
     addresses: [SocketAddr; 2],
@@ -447,7 +448,7 @@ fn a_flood_of_connections_is_refused_by_name(io: Io) {
     for wire in &mut kept {
         ask(wire, ECHO, 0, content(128, 1));
     }
-    // A place that becomes free is given away again.
+    // A connection slot that becomes free is reused.
     drop(kept.pop());
     let until = deadline();
     while let Err(error) = connect(alone.address, CLUSTER) {
@@ -475,13 +476,13 @@ fn those_who_do_not_shake_hands_are_shown_out(io: Io) {
             .set_read_timeout(Some(Duration::from_secs(120)))
             .expect("a socket");
         let mut said = Vec::new();
-        // It ends, with a last word or without; what counts is that it ends.
+        // The node must close the connection, with or without a goodbye frame.
         if let Err(error) = stream.read_to_end(&mut said) {
             assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset);
         }
     }
-    // Places become free again. On a loaded machine even an honest client may be too slow for so short
-    // a timeout, and tries again.
+    // The handshake slots become free again. On a loaded machine even a correct client may miss so
+    // short a timeout, so it retries.
     let until = deadline();
     let mut wire = loop {
         match connect(alone.address, CLUSTER) {
@@ -497,7 +498,8 @@ fn a_client_that_stops_reading_does_not_hurt_others(io: Io) {
     let alone = Alone::start(io, Limits::default());
     let mut deaf = alone.wire();
     let bulk = content(CLIENT_BULK_BYTES_MAX, 5);
-    // Far more than kernel buffers and queues hold; it ends with an error when the node has had enough.
+    // Send far more than the kernel's buffers and the queues hold, until the node closes the
+    // connection.
     let limit = Duration::from_secs(120);
     deaf.stream()
         .set_write_timeout(Some(limit))
@@ -540,7 +542,7 @@ fn what_is_no_frame_ends_its_connection_only(io: Io) {
     if let Err(error) = stranger.read_to_end(&mut said) {
         assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset);
     }
-    // Damaged in the middle of a session: one wrong bit in a bulk.
+    // Corrupt an established connection with a body whose checksum is off by one bit.
     let mut damaged = alone.wire();
     let bulk = content(100, 1);
     let wrong = net::checksum::crc(&bulk) ^ 1;

@@ -1,4 +1,5 @@
-//! A shard that echoes: the smallest user of all I/O interfaces, to try drivers with.
+//! An echo shard for testing drivers, which uses every I/O interface with as little logic as
+//! possible.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
@@ -19,14 +20,15 @@ use wal::device::{ALIGNMENT, Completion, Device, Operation};
 pub(crate) const ECHO: u8 = 0;
 /// Reply with the same bytes when one block was durably written.
 pub(crate) const WRITE: u8 = 1;
-/// Reply with the number of envelopes that peers sent, one each.
+/// Reply with the number of envelopes received from peers. A peer sends one per connection.
 pub(crate) const PEERS: u8 = 2;
-/// Reply after the milliseconds in the group number, without any news in between.
+/// Reply after as many milliseconds as the request's group field says, woken only by the timer.
 pub(crate) const LATER: u8 = 3;
 pub(crate) const PANIC: u8 = 4;
 /// Reply with the number of turns so far.
 pub(crate) const TURNS: u8 = 5;
-/// Request as many turns as the group number says, and reply with how often the thread slept meanwhile.
+/// Run as many busy turns as the request's group field says, and reply with how often the thread
+/// slept meanwhile.
 pub(crate) const SPIN: u8 = 6;
 
 /// Requests taken in one turn; the rest wait for the next one, which follows at once.
@@ -40,7 +42,7 @@ const MILLISECOND: u64 = 1_000_000;
 pub(crate) struct EchoBuild {
     pub(crate) io: Io,
     pub(crate) dir: Option<PathBuf>,
-    /// The shard cannot be built.
+    /// True if building the shard should fail.
     pub(crate) fails: bool,
 }
 
@@ -65,7 +67,7 @@ struct Echo<T> {
     spinning: Option<Spin>,
 }
 
-/// A core that has work in each turn.
+/// The state of a `SPIN` request, which keeps the core busy for a number of turns.
 struct Spin {
     left: u64,
     slept_before: u64,
@@ -73,7 +75,7 @@ struct Spin {
     frame: Frame,
 }
 
-/// How often this thread yielded its processor voluntarily.
+/// Returns the number of this thread's voluntary context switches.
 fn sleeps() -> u64 {
     let status = std::fs::read_to_string("/proc/thread-self/status").expect("proc is mounted");
     let line = status
@@ -261,7 +263,7 @@ impl<T: Transport> Echo<T> {
             .extend_from_slice(&request.reply(Status::Ok).encode());
         outgoing.bulk.push(bulk);
         outgoing.bulk_crc = bulk_crc;
-        // Only a test that fills the queue needs to know when it is empty.
+        // Only large replies can fill the send queue, so only they request a `Sent` event.
         outgoing.token = u64::from(frame.bulk.len() > ALIGNMENT);
         self.held.entry(connection).or_default().push_back(outgoing);
         self.send_held(connection);

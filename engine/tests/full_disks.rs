@@ -1,6 +1,7 @@
-//! A real full disk: a small file system in a private mount namespace, under both drivers.
+//! Tests with a real full disk, which is a small file system in a private mount namespace.
 //!
-//! - Each test runs itself again inside the namespace; where none can be made it is skipped with a notice.
+//! Each test runs itself again inside the namespace, under both drivers. If no namespace can be
+//! created, the test is skipped with a notice.
 
 use std::fs::File;
 use std::io::{ErrorKind, Write};
@@ -16,16 +17,18 @@ use crate::asking;
 use crate::counter;
 use crate::refusals::{ADD, Cluster, READ, number, read};
 
-/// Names the small file system to the process that runs inside the namespace.
+/// The environment variable that passes the small file system's path to the process inside the
+/// namespace.
 const PLACE: &str = "QUORATE_SMALL_DISK";
 const DISK_MIB: usize = 96;
-/// What is left when the nodes have started: a segment or two.
+/// The free space that the ballast leaves, which is enough for one or two log segments.
 const ROOM_BYTES: usize = 6 << 20;
 const WRITE_BYTES: usize = 900_000;
-/// Longer than anything takes that happens at all.
+/// A timeout that only a hanging test reaches.
 const PATIENCE_NS: u64 = 100_000_000_000;
 
-/// Runs the named test in a namespace of its own with a disk of so many MiB; inside, returns its place.
+/// Runs the named test again in a new mount namespace with a disk of `mib` MiB. Returns the disk's
+/// path inside the namespace, and `None` in the outer process.
 #[expect(clippy::print_stdout, reason = "a skipped test says so")]
 pub(crate) fn small_disk(test: &str, mib: usize) -> Option<PathBuf> {
     if let Some(place) = std::env::var_os(PLACE) {
@@ -52,7 +55,8 @@ pub(crate) fn small_disk(test: &str, mib: usize) -> Option<PathBuf> {
     if said.contains("1 passed") && output.status.success() {
         return None;
     }
-    // 99 or no harness at all: this process may make no namespace, or no mount in it.
+    // The test never started, so this process lacks the right to create a namespace or to mount in
+    // it.
     if !said.contains("running 1 test") {
         println!("SKIPPED: no full disk was tried: {}", complaint.trim());
         return None;
@@ -60,7 +64,7 @@ pub(crate) fn small_disk(test: &str, mib: usize) -> Option<PathBuf> {
     panic!("inside the namespace: {said}\n{complaint}");
 }
 
-/// Fills the disk but for some room; dropping it gives the space back.
+/// A file that fills the disk except for `ROOM_BYTES`. Dropping it frees the space.
 struct Ballast(PathBuf);
 
 impl Ballast {
@@ -102,7 +106,7 @@ fn is_full(error: &ClientError) -> bool {
     )
 }
 
-/// The node's status of its log.
+/// Returns the status of a node's core 0 as JSON text.
 pub(crate) fn status(cluster: &Cluster, node: u32) -> String {
     let said = asking::status(&cluster.layout, NodeId(node), 0);
     let said = said.expect("a node with a full disk answers");
@@ -136,7 +140,7 @@ fn alone(io: Io, test: &str) {
         match write(&mut client) {
             Ok(_) => acknowledged += 1,
             Err(error) if is_full(&error) => break,
-            // It found the log full itself: it waits in there.
+            // The write that first finds the log full stays queued, so its outcome is unknown.
             Err(_) => doubtful += 1,
         }
         assert!(
@@ -158,7 +162,7 @@ fn alone(io: Io, test: &str) {
 
     drop(ballast);
     let until = SystemClock.now().plus(PATIENCE_NS);
-    // A machine that is slow enough leaves more in doubt, and nothing else.
+    // On a slow machine further writes may time out, and their outcome is unknown too.
     let mut late = 0;
     while let Err(error) = write(&mut client) {
         late += u64::from(!is_full(&error));
@@ -188,7 +192,7 @@ fn restarted(io: Io, test: &str) {
     let acknowledged = (0..3).filter(|_| write(&mut client).is_ok()).count() as u64;
     cluster.stop(1);
     let ballast = Ballast::load(&place);
-    // Not a byte is left.
+    // Fill the remaining space completely.
     let rest = place.join("rest");
     let mut file = File::create(&rest).expect("a name needs no room here");
     let filled = std::iter::repeat_with(|| file.write_all(&[1; 4096])).find(Result::is_err);
@@ -220,13 +224,15 @@ fn leading(io: Io, test: &str) {
     await_status(&cluster, |said| said.contains("\"role\":\"leader\""));
     let ballast = Ballast::load(&place);
     let (mut acknowledged, mut tries) = (0, 0);
-    // Far beyond the room on the first node's disk: others must have taken the lead.
+    // Write far more than the first node's disk holds, which succeeds only if another node takes
+    // over as leader.
     while acknowledged < 40 {
         acknowledged += u64::from(write(&mut client).is_ok());
         tries += 1;
         assert!(tries < 100_000, "nobody takes over: {acknowledged} written");
     }
-    // It tries again now and then, and is busy with that meanwhile.
+    // Poll, because the node retries its write periodically and does not report a full disk
+    // meanwhile.
     await_status(&cluster, |said| {
         said.contains("\"role\":\"follower\"") && said.contains("\"storage\":\"full\"")
     });
@@ -251,7 +257,8 @@ fn leading(io: Io, test: &str) {
     }
 }
 
-/// A file system that reserves no room for files: like those that copy on write it finds out when a page is written.
+/// Mounts a file system that cannot preallocate, and returns its path. Like a copy-on-write file
+/// system, it runs out of space only when a page is written.
 #[expect(clippy::print_stdout, reason = "a skipped test says so")]
 fn unreserved(place: &Path) -> Option<PathBuf> {
     let made = "cd \"$0\" && truncate -s 48M disk && mkfs.ext4 -q -F -O ^extent,^64bit disk && mkdir accounts && mount -o loop disk accounts";

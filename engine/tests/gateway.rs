@@ -1,4 +1,5 @@
-//! The gateway for TigerBeetle's clients, from outside: sessions, leaders, groups, and those that mean no good.
+//! Black-box tests of the gateway for TigerBeetle clients: sessions, leaders, groups and
+//! misbehaving clients.
 
 pub(crate) mod caller;
 mod changes;
@@ -18,7 +19,7 @@ use crate::gateway::caller::CLUSTER;
 use crate::machines::bank;
 use crate::ports::free_address;
 
-/// Nodes in this process, each with a gateway.
+/// A test cluster in this process, in which every node has a gateway.
 pub(crate) struct Bank {
     layout: Layout,
     folders: Vec<TempDir>,
@@ -33,7 +34,7 @@ impl Bank {
         Self::electing(300, io, nodes, cores, groups)
     }
 
-    /// With this election timeout, in milliseconds.
+    /// Starts a cluster with this election timeout in milliseconds.
     pub(crate) fn electing(
         election_timeout_ms: u64,
         io: Io,
@@ -105,12 +106,12 @@ impl Bank {
         self.layout.cluster
     }
 
-    /// Where core 0 of each node listens.
+    /// Returns the address of each node's core 0.
     pub(crate) fn addresses(&self) -> Vec<SocketAddr> {
         self.layout.nodes.iter().map(|node| node.address).collect()
     }
 
-    /// A counter of a node's gateway.
+    /// Returns a counter of a node's gateway, by name.
     pub(crate) fn count(&self, place: usize, name: &str) -> u64 {
         let node = self.nodes[place].as_ref().expect("it runs");
         let report = node

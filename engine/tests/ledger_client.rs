@@ -1,4 +1,5 @@
-//! Our own client against whole nodes: waited for and awaited, from many threads, over leaders that stop.
+//! Tests of `LedgerClient` against real nodes: blocking and async calls, many threads, and leaders
+//! that stop.
 
 use std::time::Duration;
 
@@ -253,7 +254,7 @@ fn one_address_is_enough_whoever_it_is() {
     }
 }
 
-/// The error if no node is found.
+/// Returns the refusal and the error text of a connection attempt that must fail with `NoNode`.
 fn cause(result: Result<LedgerClient, LedgerClientError>) -> (SessionError, String) {
     let error = result.expect_err("it is refused");
     let text = error.to_string();
@@ -273,7 +274,7 @@ fn who_comes_to_the_wrong_place_is_told_which() {
     let wrong = SessionError::ToldOff(Refusal::WrongCluster(bank.cluster()));
     let (refusal, _) = cause(LedgerClient::connect(other, &bank.addresses()));
     assert_eq!(refusal, wrong);
-    // With a given layout, the first call reports it.
+    // A client that was given its layout reports the refusal at its first call.
     let node = engine::NodeAddress {
         id: 1,
         address: bank.addresses()[0],
@@ -342,7 +343,7 @@ fn a_quiet_client_finds_its_way_back() {
         create_accounts(&client, &[account(1, 1), account(2, 1)]),
         [CREATED; 2]
     );
-    // Others like it take its sessions' places: each has some.
+    // Other clients register enough sessions to evict those of the idle client.
     for _ in 0..shard::limits::SESSIONS_MAX / 4 + 4 {
         let other = LedgerClient::connect(bank.cluster(), &bank.addresses()).expect("it answers");
         let found = other.lookup_accounts(&[1]).expect("room").wait();

@@ -1,11 +1,11 @@
-//! The ledger behind its gateway, with the smallest limits of a node.
+//! The state machine for tests that need a ledger with client sessions.
 
 use engine::gateway::with_sessions;
 use engine::{GroupId, Limits};
 use ledger::ledger::Ledger;
 use shard::sessions::Sessions;
 
-/// The machine of a group.
+/// Creates a group's ledger with sessions, using the limits of the layout.
 pub(crate) fn bank(group: GroupId, limits: Limits) -> Sessions<Ledger> {
     let limits = ledger::limits::Limits {
         accounts_max: limits.accounts_max as usize,

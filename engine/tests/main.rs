@@ -1,4 +1,5 @@
-//! The engine from outside: both drivers under an echoing shard, folders, and whole clusters in one process.
+//! Integration tests of the engine: both drivers with an echo shard, data folders, and complete
+//! clusters in one process.
 
 mod asking;
 mod bad_streams;

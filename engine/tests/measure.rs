@@ -1,4 +1,7 @@
-//! What a message costs under each driver: run by hand, `cargo test --release -p quorate-engine --test main -- --ignored --nocapture measure`.
+//! Measures the cost of a message under each driver.
+//!
+//! Run it by hand with `cargo test --release -p quorate-engine --test main -- --ignored --nocapture
+//! measure`.
 #![expect(clippy::print_stdout, reason = "a measurement is printed")]
 
 use std::fs;
@@ -11,7 +14,7 @@ use crate::echo::ECHO;
 use engine::clock::SystemClock;
 use net::limits::{CLIENT_BULK_BYTES_MAX, Limits};
 
-/// Nanoseconds that the threads of cores have run so far.
+/// Returns the CPU time in nanoseconds that the core threads have used so far.
 fn cpu_ns() -> u64 {
     let tasks = fs::read_dir("/proc/self/task").expect("proc is mounted");
     let of_core = |path: &std::path::Path| {
@@ -26,7 +29,8 @@ fn cpu_ns() -> u64 {
         .sum()
 }
 
-/// `threads` clients with `wires` connections each, `window` requests at a time on each of them.
+/// Measures `threads` clients with `wires` connections each, and `window` requests in flight per
+/// connection.
 fn measure(io: Io, threads: usize, wires: usize, window: u64, bytes: usize, rounds: u64) {
     let alone = Alone::start(io, Limits::default());
     let (began, cpu) = (SystemClock.now(), cpu_ns());
@@ -78,7 +82,7 @@ fn measure_both_drivers() {
     }
 }
 
-/// An idle core with an idle connection.
+/// Measures the CPU use of an idle core with an idle connection.
 #[test]
 #[ignore = "a measurement"]
 fn measure_idle_cores() {

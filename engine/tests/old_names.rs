@@ -1,6 +1,8 @@
-//! Programs as users wrote them for the first public version, with the names of that time: they compile and work.
+//! Tests that programs written against the first public version, with its names, still compile and
+//! work.
 //!
-//! - `old_names/engine.rs` and `old_names/ledger.rs` name everything that was public then (commit 3cd7a42).
+//! `old_names/engine.rs` and `old_names/ledger.rs` name everything that was public in that version
+//! (commit 3cd7a42).
 
 #![allow(deprecated, reason = "old names are what this is about")]
 #![allow(
@@ -9,7 +11,7 @@
     reason = "names are only named"
 )]
 
-/// Functions and constants of types.
+/// Checks at compile time that types have these functions and constants.
 macro_rules! names {
     ($($($part:ident)::+: $($name:ident)*;)*) => {$(
         const _: () = {
@@ -21,7 +23,7 @@ macro_rules! names {
     )*};
 }
 
-/// Public fields.
+/// Checks at compile time that structs have these public fields.
 macro_rules! fields {
     ($($($part:ident)::+: $($name:ident)*;)*) => {$(
         const _: () = {
@@ -33,7 +35,7 @@ macro_rules! fields {
     )*};
 }
 
-/// Variants with their fields.
+/// Checks at compile time that enums have these variants and fields.
 macro_rules! variants {
     ($($($part:ident)::+: $($name:ident($($field:ident)*))*;)*) => {$(
         const _: () = {
@@ -74,7 +76,7 @@ use crate::ports::free_address;
 
 const ADD: u8 = 1;
 
-/// A state machine with every method that it could have.
+/// A state machine that implements the trait with the method names of the first version.
 #[derive(Default)]
 struct Counter {
     sum: u64,
@@ -148,7 +150,7 @@ impl StateMachine for Counter {
     }
 }
 
-/// A machine around another one, which passes every call on.
+/// A wrapper that calls another state machine by the method names of the first version.
 struct Around<M>(M);
 
 impl<M: StateMachine> Around<M> {

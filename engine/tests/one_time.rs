@@ -1,4 +1,5 @@
-//! A cluster has one time: groups follow one that was written to while clocks were ahead, on whichever core or node it is.
+//! Tests that all groups share one time: if one group's time is ahead, the groups on other cores
+//! and nodes follow it.
 
 use engine::clock::SystemClock;
 use engine::{
@@ -10,7 +11,8 @@ use crate::ports::free_address;
 
 const MONTH_NS: u64 = 30 * 86_400 * 1_000_000_000;
 
-/// Answers each command with its time. Its own is the first field.
+/// A state machine that answers each command with the command's timestamp. The field is the
+/// machine's current time.
 struct Stamper(u64);
 
 impl StateMachine for Stamper {
@@ -43,7 +45,7 @@ fn groups_of_other_cores_and_nodes_follow_one_that_is_ahead() {
     });
     let layout = Layout::new(9, addresses.collect(), 2, 2);
     let ahead = SystemClock.wall() + MONTH_NS;
-    // Only the last node knows of it, and only on the core of group 0.
+    // Only node 3's replica of group 0 starts with a time in the future.
     let start = |id: u32| {
         let path = dir.path().join(id.to_string());
         format(&path, &FormatOptions::new(layout.clone(), id)).expect("a new folder");

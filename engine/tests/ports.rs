@@ -1,4 +1,7 @@
-//! Ports for nodes: below those that the kernel gives to clients, so that a stopped node finds its own free again.
+//! Allocates ports for test nodes.
+//!
+//! The ports lie below the kernel's ephemeral range, so a restarted node finds its ports still
+//! free.
 
 use std::net::{SocketAddr, TcpListener};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -8,9 +11,10 @@ const COUNT: u32 = 20_000;
 
 static NEXT: AtomicU32 = AtomicU32::new(0);
 
-/// An address with this many free ports from its own on, which no other test of this process is given.
+/// Returns an address with `ports` consecutive free ports, which no other test of this process
+/// gets.
 pub(crate) fn free_address(ports: u16) -> SocketAddr {
-    // Test processes that run at the same time begin at different places.
+    // Test processes that run at the same time start at different offsets.
     let place = std::process::id().wrapping_mul(257);
     for _ in 0..COUNT {
         let taken = NEXT.fetch_add(u32::from(ports), Ordering::Relaxed);

@@ -1,5 +1,5 @@
-//! Whole nodes on the loopback: foreign ones are refused with the reason, a full log is reported, and a lagging node
-//! catches up.
+//! Tests with real nodes on the loopback: other clusters are refused with the reason, a full log is
+//! reported, and a lagging node catches up.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -18,7 +18,8 @@ use crate::ports::free_address;
 pub(crate) const ADD: u8 = 1;
 pub(crate) const READ: u8 = 2;
 
-/// Adds up the first eight bytes of what it is given; the rest is ballast.
+/// A state machine that sums the number in the first eight bytes of each command, and ignores the
+/// rest.
 #[derive(Default)]
 struct Sum(u64);
 
@@ -63,7 +64,7 @@ impl Cluster {
         Self::on(io, nodes, cores, groups, None)
     }
 
-    /// The first node's folder is made in `first`.
+    /// Formats a cluster. If `first` is given, the first node's folder is created in it.
     pub(crate) fn on(io: Io, nodes: u32, cores: u16, groups: u64, first: Option<&Path>) -> Self {
         let nodes = (1..=nodes)
             .map(|id| NodeAddress {
@@ -158,7 +159,8 @@ fn a_node_that_was_away_catches_up(io: Io) {
     add(&mut client, 0, 1).expect("acknowledged");
     cluster.stop(1);
     for _ in 0..50 {
-        // Large enough that they leave the others' memory.
+        // The entries are so large that the other nodes cannot keep them in memory, and must read
+        // them from disk.
         let body = counter::much(2, 900_000);
         client
             .request(GroupId(0), ADD, body)
@@ -197,7 +199,8 @@ fn a_log_that_may_not_grow_says_storage_full(io: Io) {
         }
         assert!(acknowledged < 100, "16 MB hold no more than this");
     };
-    // The one that found the log full is in doubt; everything after it is refused by name.
+    // The outcome of the write that first found the log full is unknown. Later writes are refused
+    // with `StorageFull`.
     let said_full = |error: &ClientError| {
         matches!(
             error,

@@ -1,4 +1,4 @@
-//! An idle core takes no turns, and a core that has work does not sleep.
+//! Tests that an idle core takes no turns, and that a busy core does not sleep.
 
 use bytes::Bytes;
 use engine::config::Io;
@@ -8,7 +8,7 @@ use net::limits::Limits;
 use crate::drivers::{Alone, ask};
 use crate::echo::{LATER, SPIN, TURNS};
 
-/// What the core has to do beside: timeouts of its connections, and the news of the test itself.
+/// The turns allowed for an idle core, which cover connection timeouts and the test's own requests.
 const TURNS_BESIDE: u64 = 20;
 
 fn number(wire: &mut ClientConnection, operation: u8, argument: u64) -> u64 {

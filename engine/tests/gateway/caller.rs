@@ -1,4 +1,5 @@
-//! A client of TigerBeetle, as plain as can be: one connection, one message at a time, every byte in the test's hands.
+//! A minimal TigerBeetle client for tests, which uses one connection and lets the test control
+//! every byte.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -17,9 +18,9 @@ use raft::ids::Time;
 use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
 pub(crate) const CLUSTER: u64 = 77;
-/// Longer than anything takes that happens at all.
+/// A timeout that only a hanging test reaches.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// A request that is not answered in this time is sent again, as every client of theirs does.
+/// The time after which an unanswered request is sent again, as TigerBeetle's clients do.
 const REPEAT: Duration = Duration::from_secs(2);
 
 pub(crate) struct Caller {
@@ -52,7 +53,7 @@ impl Caller {
         }
     }
 
-    /// The same session over a new connection.
+    /// Returns a client that continues this session over a new connection.
     pub(crate) fn reconnect(&self, address: SocketAddr) -> Self {
         let mut other = Self::connect(address, self.client);
         other.envelope.view = self.envelope.view;
@@ -60,7 +61,7 @@ impl Caller {
         other
     }
 
-    /// The bytes of a request with this number.
+    /// Encodes a request with this number.
     pub(crate) fn bytes_of(&self, number: u32, operation: u8, body: &[u8]) -> Vec<u8> {
         let request = Message::Request(Request {
             parent: if operation == REGISTER {
@@ -89,13 +90,13 @@ impl Caller {
         self.stream.write_all(bytes).expect("the gateway takes it");
     }
 
-    /// The next message; `None` when the gateway closed the connection.
+    /// Returns the next message, or `None` if the gateway has closed the connection.
     pub(crate) fn receive(&mut self) -> Option<Frame> {
         let deadline = SystemClock.now().plus(PATIENCE.as_nanos() as u64);
         self.receive_until(deadline).expect("an answer in time")
     }
 
-    /// Whether the gateway sends nothing for this long.
+    /// Returns true if the gateway sends nothing for this long.
     pub(crate) fn hears_nothing_for(&mut self, time: Duration) -> bool {
         let deadline = SystemClock.now().plus(time.as_nanos() as u64);
         self.receive_until(deadline).is_none()
@@ -124,8 +125,8 @@ impl Caller {
         }
     }
 
-    /// Repeats a request with this number until it is answered, and stores the reply's context. The first gateway may
-    /// leave it to a leader that is gone.
+    /// Repeats a request with this number until it is answered, and stores the reply's context. The
+    /// first gateway may leave it to a leader that is gone.
     pub(crate) fn ask(&mut self, bytes: &[u8], number: u32) -> (Reply, Bytes) {
         let deadline = SystemClock.now().plus(PATIENCE.as_nanos() as u64);
         while SystemClock.now() < deadline {
@@ -218,7 +219,7 @@ impl Caller {
         statuses(&body)
     }
 
-    /// Debits and credits posted of an account.
+    /// Returns the posted debits and credits of an account.
     pub(crate) fn balance(&mut self, id: u128) -> (u128, u128) {
         let body = self.request(LOOKUP_ACCOUNTS, &batch(&id.to_le_bytes(), 16));
         let (elements, _) = body.split_at(128);
@@ -227,7 +228,7 @@ impl Caller {
     }
 }
 
-/// One batch of these elements.
+/// Encodes the elements as a body with a single batch.
 pub(crate) fn batch(elements: &[u8], element_bytes: usize) -> Vec<u8> {
     let mut body = elements.to_vec();
     let count = (elements.len() / element_bytes) as u16;

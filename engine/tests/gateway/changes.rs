@@ -1,6 +1,8 @@
-//! The stream of changes through the gateway: every kind of event, with both accounts as they were right after it.
+//! Tests of change events through the gateway: every kind of event appears, with both accounts as
+//! they were right after it.
 //!
-//! The official clients have no public call for it, so the test builds the bytes itself.
+//! The official clients have no public call for change events, so the tests build the requests
+//! themselves.
 
 use engine::Io;
 use ledger::change::{ChangeEvent, ChangeEventsFilter};
@@ -33,7 +35,8 @@ fn resolve(id: u128, pending_id: u128, flags: TransferFlags, amount: u128) -> Tr
     event
 }
 
-/// Three groups on one core with two accounts each, at the newest level.
+/// Starts a cluster with three groups on one core, creates two accounts in each, and waits until
+/// the groups can close their time.
 fn three_groups() -> (Bank, Caller) {
     let bank = Bank::open(Io::Threads, 3, 1, 3);
     let mut caller = Caller::registered(bank.gateway(0), 1);
@@ -41,7 +44,7 @@ fn three_groups() -> (Bank, Caller) {
         .map(|id| account(id, (id as u32).div_ceil(2)))
         .collect();
     assert_eq!(caller.create_accounts(&accounts), [CREATED; 6]);
-    // Groups advance their time together once all nodes have confirmed that they can.
+    // A group accepts `CLOSE_TIME` only once all nodes have confirmed that they support it.
     let mut client = engine::Client::new(bank.layout.clone(), 9);
     for group in (0..3).map(engine::GroupId) {
         while client.request(group, CLOSE_TIME, vec![0; 8]).is_err() {
@@ -57,7 +60,7 @@ fn in_turn(number: u128) -> Transfer {
     transfer(number, ledger, debit, debit + 1)
 }
 
-/// The parts of a request reach their groups at the same moment.
+/// The parts of one request reach their groups at the same time, so their timestamps interleave.
 #[test]
 fn pages_of_one_row_skip_nothing() {
     let (_bank, mut caller) = three_groups();
@@ -77,7 +80,8 @@ fn pages_of_one_row_skip_nothing() {
     }
 }
 
-/// Several writers, and a reader that pages through all groups meanwhile, as change data capture does: it sees each change once.
+/// A reader pages through all groups while several clients write, as change data capture does. It
+/// must see each change exactly once.
 #[test]
 fn whoever_pages_through_several_groups_sees_every_change_once() {
     const WRITERS: u128 = 3;
@@ -160,7 +164,7 @@ fn every_kind_of_change_is_told_in_order_with_the_balances_after_it() {
     let expected = [(0, 1), (10, 1), (20, 1), (30, 1), (20, 8), (10, 8), (0, 8)];
     assert_eq!(balances, expected);
     assert!(told.is_sorted_by_key(|change| change.timestamp.get()));
-    // Page by page it is the same stream.
+    // Reading page by page must give the same events.
     let mut paged = Vec::new();
     let mut from = 0;
     loop {

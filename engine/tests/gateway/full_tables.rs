@@ -1,4 +1,4 @@
-//! Clients of a gateway wait at a full table; others are told its status.
+//! Tests that a gateway's clients wait when a table is full, while native clients get the status.
 
 use engine::gateway::once::CREATE_ACCOUNTS_ONCE;
 use engine::gateway::with_sessions;
@@ -22,7 +22,7 @@ const CREATED: u32 = u32::MAX;
 fn requests_wait_whole_at_a_full_table_until_its_limit_is_raised() {
     let bank = Bank::open(Io::Threads, 1, 1, 1);
     let mut callers = [1, 2].map(|client| Caller::registered(bank.gateway(0), client));
-    // Either of them fits, so both may enter the log.
+    // Each request fits alone but not both together, so both may be admitted to the log.
     for (caller, first) in callers.iter_mut().zip([1, 10_001]) {
         let accounts: Vec<_> = (first..first + 8000).map(|id| account(id, 1)).collect();
         caller.send(&caller.bytes_of(1, CREATE_ACCOUNTS, &batch(accounts.as_bytes(), 128)));

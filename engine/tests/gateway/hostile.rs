@@ -1,4 +1,5 @@
-//! Those that mean no good: whatever one connection does, another one's requests are answered.
+//! Tests with misbehaving clients: whatever one connection does, the requests of others are
+//! answered.
 
 use std::io::Write;
 use std::net::{SocketAddr, TcpStream};
@@ -19,7 +20,8 @@ use crate::gateway::caller::{Caller, account, batch, transfer};
 
 const CREATED: u32 = u32::MAX;
 
-/// A bank and a client of it with two accounts.
+/// Starts a one-node cluster, and returns it with a registered client that has created two
+/// accounts.
 fn bank_with_customer() -> (Bank, Caller) {
     let bank = Bank::open(Io::Threads, 1, 1, 1);
     let mut customer = Caller::registered(bank.gateway(0), 1);
@@ -30,7 +32,7 @@ fn bank_with_customer() -> (Bank, Caller) {
     (bank, customer)
 }
 
-/// Waits for facts, for minutes if need be: machines differ.
+/// Pauses between the polls of a condition, and fails the test after two minutes.
 #[derive(Default)]
 struct Patience {
     looks: u32,
@@ -115,7 +117,7 @@ fn sizes_and_counts_that_lie_are_refused() {
         lying[at] = before;
         is_served(&mut customer, 200 + at as u128);
     }
-    // As many empty batches as fit, with as much behind them as fits: the longest answer there can be.
+    // A valid request with a very large number of empty batches must be answered batch for batch.
     let counts = vec![0_u16; 60_000];
     let mut body = Vec::new();
     batches::close(&mut body, 0, &counts, 128);
@@ -132,7 +134,7 @@ fn sizes_and_counts_that_lie_are_refused() {
 fn half_messages_and_crowds_take_nobodys_place() {
     let (bank, mut customer) = bank_with_customer();
     let bytes = Caller::connect(bank.gateway(0), 50).bytes_of(0, REGISTER, &[0; 256]);
-    // More of them than there are places, each with a half message.
+    // Open more connections than the limit, each with an incomplete message.
     let mut crowd = Vec::new();
     for at in 0..CLIENT_CONNECTIONS_MAX + 50 {
         let mut stream = TcpStream::connect(bank.gateway(0)).expect("the gateway is open");
@@ -148,7 +150,8 @@ fn half_messages_and_crowds_take_nobodys_place() {
     assert!(bank.count(0, "connections") <= CLIENT_CONNECTIONS_MAX as u64);
 }
 
-/// A client with another address of the loopback than 127.0.0.1, which the others have.
+/// Returns a client that connects from 127.0.0.`host`, so that its origin differs from the usual
+/// 127.0.0.1.
 fn caller_from(host: u8, bank: &Bank, client: u128) -> Caller {
     let mut caller = Caller::connect(bank.gateway(0), client);
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a socket");
@@ -168,7 +171,7 @@ fn a_crowd_that_speaks_well_takes_nobody_elses_place() {
     let mut crowd = Vec::new();
     for client in 0..CLIENT_CONNECTIONS_MAX as u128 + 50 {
         let mut caller = caller_from(2, &bank, 1000 + client);
-        // A connection without a place is closed.
+        // Connections beyond the limit are closed, so only the earlier ones can ping.
         if client < CLIENT_CONNECTIONS_MAX as u128 - 1 {
             caller.ping();
         }
@@ -186,7 +189,7 @@ fn a_crowd_that_speaks_well_takes_nobody_elses_place() {
 fn a_flood_of_sessions_from_one_address_ends_nobody_elses() {
     let (bank, mut customer) = bank_with_customer();
     let mut crowd = Vec::new();
-    // Over many connections, each with as many as it may have.
+    // Use many connections, each with the maximum number of registrations.
     for connection in 0..40 {
         let mut hostile = caller_from(2, &bank, 0);
         for client in 0..u128::from(REGISTERS_PER_CONNECTION) {
@@ -196,12 +199,14 @@ fn a_flood_of_sessions_from_one_address_ends_nobody_elses() {
         }
         crowd.push(hostile);
     }
-    // All accepted clients are answered: more than a group remembers.
+    // Wait until the admitted registrations are answered. They are more than a group's session
+    // table holds.
     let mut patience = Patience::default();
     while bank.count(0, "replies") < 1 + REGISTERS_PER_ORIGIN || bank.count(0, "flooded") == 0 {
         patience.wait("the flood was let in up to its bound");
     }
-    // The customer has been quiet for longer than all of them.
+    // The customer's session must survive, although it has been idle for longer than all the new
+    // ones.
     is_served(&mut customer, 1);
     assert_eq!(customer.balance(1), (1, 0));
     let mut late = Caller::registered(bank.gateway(0), 70);
@@ -211,12 +216,13 @@ fn a_flood_of_sessions_from_one_address_ends_nobody_elses() {
 #[test]
 fn a_flood_that_writes_to_another_group_ends_nobody_elses_session_there() {
     let bank = Bank::open(Io::Threads, 1, 1, 2);
-    // Ledger 1 is in group 1, which gives no sessions their numbers.
+    // Ledger 1 is in group 1, whereas sessions are registered in group 0.
     let mut customer = Caller::registered(bank.gateway(0), 1);
     let opened = customer.create_accounts(&[account(1, 1), account(2, 1)]);
     assert_eq!(opened, [CREATED; 2]);
     let mut quiet = Caller::registered(bank.gateway(0), 2);
-    // Half as many sessions again as the group remembers, each of which writes there.
+    // Register one and a half times as many sessions as the group stores, and write to the group
+    // with each.
     let count = SESSIONS_MAX as u128 * 3 / 2;
     let mut hostile = caller_from(2, &bank, 0);
     for client in 0..count {
@@ -231,9 +237,9 @@ fn a_flood_that_writes_to_another_group_ends_nobody_elses_session_there() {
         );
     }
     is_served(&mut customer, 1);
-    // Older than all of them, and there for the first time.
+    // This session is older than all of those, and writes to group 1 for the first time.
     is_served(&mut quiet, 2);
-    // Through another gateway, or from another address, the session is the same.
+    // The session stays valid when the client connects from another address.
     let mut moved = caller_from(3, &bank, 2);
     (moved.session, moved.number) = (quiet.session, quiet.number);
     is_served(&mut moved, 3);
@@ -256,7 +262,7 @@ fn a_client_that_reads_nothing_loses_its_connection() {
     let body = batch(filter.as_bytes(), 64);
     let mut hostile = Caller::registered(bank.gateway(0), 80);
     let mut patience = Patience::default();
-    // A megabyte a request, and none is read.
+    // Each reply has a megabyte, and none is read.
     for number in 1.. {
         if bank.count(0, "slow") > 0 {
             break;
@@ -279,7 +285,7 @@ fn a_client_that_reads_nothing_loses_its_connection() {
 fn a_flood_is_answered_or_dropped_and_bounded() {
     let (bank, mut customer) = bank_with_customer();
     let mut hostile = Caller::connect(bank.gateway(0), 90);
-    // More sessions than one connection may have.
+    // Register more sessions than one connection may have.
     for client in 0..2 * u128::from(REGISTERS_PER_CONNECTION) {
         hostile.client = 5000 + client;
         let bytes = hostile.bytes_of(0, REGISTER, &[0; 256]);
@@ -294,7 +300,7 @@ fn a_flood_is_answered_or_dropped_and_bounded() {
         bank.count(0, "ignored"),
         u64::from(REGISTERS_PER_CONNECTION)
     );
-    // The same request a thousand times: carried out once.
+    // A request that is sent a thousand times must be executed once.
     let mut hostile = Caller::registered(bank.gateway(0), 91);
     let bytes = hostile.bytes_of(
         1,

@@ -1,4 +1,5 @@
-//! Three nodes: which one answers, which one redirects the client, and what happens to money when a leader stops.
+//! Tests with three nodes: which gateway answers a request, and that no transfer is lost or doubled
+//! when a leader stops.
 
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use crate::gateway::caller::{Caller, account, batch, statuses, transfer};
 const CREATED: u32 = u32::MAX;
 const EXISTS: u32 = 46;
 
-/// The place of the node that leads group 0, from a gateway's pong.
+/// Returns the index of the node that leads group 0, according to the view in a gateway's pong.
 fn leader(bank: &Bank, asked: usize) -> usize {
     let mut caller = Caller::connect(bank.gateway(asked), 1);
     let deadline = SystemClock.now().plus(60_000_000_000);
@@ -52,7 +53,7 @@ fn a_follower_leaves_a_request_to_the_leader_and_takes_up_what_comes_twice() {
     let mut lost = caller.reconnect(bank.gateway(follower));
     lost.number = 1;
     assert_eq!(lost.create_accounts(&[account(2, 1)]), [CREATED]);
-    // So is one that has heard of a later leader than the gateway.
+    // A client whose view is newer than the gateway's is also served at once.
     let ahead = Caller::registered(bank.gateway(leads), 8);
     let mut ahead = ahead.reconnect(bank.gateway(follower));
     ahead.envelope.view += 300;
@@ -78,7 +79,8 @@ fn a_client_that_knows_a_follower_alone_never_has_to_ask_twice() {
 }
 
 fn a_leader_that_stops_hands_over_first(io: Io) {
-    // With elections, requests would take longer than the caller waits.
+    // The election timeout is so long that the test passes only if the leader hands over without an
+    // election.
     let mut bank = Bank::electing(60_000, io, 3, 1, 1);
     let leads = leader(&bank, 0);
     let mut caller = Caller::registered(bank.gateway((leads + 1) % 3), 7);
@@ -111,7 +113,8 @@ fn a_leader_that_stops_loses_and_doubles_nothing(io: Io) {
     let bytes = caller.bytes_of(3, CREATE_TRANSFERS, &batch(pair(3).as_bytes(), 128));
     let (_, first) = caller.ask(&bytes, 3);
     bank.stop(leads);
-    // The reply is taken for lost: the next leader gives the same one, and the money moved once.
+    // Retry as if the reply had been lost. The next leader must give the same reply, and the money
+    // must have moved once.
     let mut caller = caller.reconnect(bank.gateway((leads + 1) % 3));
     caller.envelope.view = 0;
     assert_eq!(caller.ask(&bytes, 3).1, first);

@@ -1,4 +1,4 @@
-//! One node: what a session may do, what is answered twice, and what ends it.
+//! Tests of client sessions on one node: normal requests, retries, and the reasons for eviction.
 
 use std::time::Duration;
 
@@ -156,7 +156,7 @@ fn what_is_sent_again_is_answered_again() {
     assert_eq!(fresh.session, session);
     other.number = 2;
     assert_eq!(other.balance(1), (1, 0));
-    // A number from the past gets no answer, and hurts nothing.
+    // An outdated request number gets no answer and has no effect.
     other.send(&bytes);
     assert!(other.hears_nothing_for(Duration::from_millis(200)));
     assert_eq!(other.balance(3), (1, 0));
@@ -186,7 +186,7 @@ fn a_session_outlives_its_node() {
     assert_eq!(caller.balance(1), (1, 0));
 }
 
-/// What a client does that ends its session.
+/// Builds a request that causes its session to be evicted.
 type Ask<'a> = &'a dyn Fn(&mut Caller) -> Vec<u8>;
 
 fn evicted(bank: &Bank, client: u128, ask: impl FnOnce(&mut Caller) -> Vec<u8>) -> Reason {
@@ -282,7 +282,7 @@ fn who_is_gone_is_forgotten_and_told_and_who_is_quiet_is_not() {
     gone.stream
         .shutdown(std::net::Shutdown::Both)
         .expect("it was open");
-    // More short-lived ones than a group remembers.
+    // Register more short-lived sessions than a group stores.
     let most = shard::limits::SESSIONS_MAX as u128;
     for client in 0..most + 44 {
         Caller::registered(place, 1000 + client);
@@ -290,7 +290,7 @@ fn who_is_gone_is_forgotten_and_told_and_who_is_quiet_is_not() {
             assert_eq!(reader.balance(1), (0, 0), "reads leave no trace");
         }
     }
-    // What the gateway itself remembers of it is one second old at most.
+    // Wait until the gateway's cache of the session, which lasts one second, has expired.
     std::thread::park_timeout(Duration::from_millis(1100));
     let ids = batch(&1_u128.to_le_bytes(), 16);
     let mut gone = gone.reconnect(place);

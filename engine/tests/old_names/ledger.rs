@@ -1,6 +1,6 @@
-//! Everything of the crate `ledger` that a program outside could name in the first public version (commit 3cd7a42).
+//! Names every public item of the crate `ledger` in the first public version (commit 3cd7a42).
 //!
-//! - Written from the documentation that rustdoc makes as JSON of that commit; it only has to compile.
+//! The list was derived from rustdoc's JSON output for that commit, and only has to compile.
 
 use ledger::account::{Account as _, AccountBalance as _, AccountFlags as _};
 use ledger::audit::{Audit as _, LedgerTotals as _, Sum as _, Totals as _};

@@ -1,6 +1,7 @@
-//! Everything of the crate `raft` that a program outside could name in the first public version (commit 3cd7a42).
+//! Names the items of the crate `raft` that embedders could use in the first public version (commit
+//! 3cd7a42).
 //!
-//! - Written from the documentation that rustdoc makes as JSON of that commit; it only has to compile.
+//! The list was derived from rustdoc's JSON output for that commit, and only has to compile.
 
 use raft::ids::{
     EntryId as _, GroupId as _, Index as _, NodeId as _, PersistSeq as _, ReadId as _, Term as _,
