@@ -97,7 +97,7 @@ impl Addresses {
         let text = match fs::metadata(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Self::default()),
             Ok(found) if found.len() > FILE_BYTES_MAX => {
-                let source = io::Error::other("it is larger than any list of nodes");
+                let source = io::Error::other("it is too large for a list of node addresses");
                 return Err(EngineError::file("read", &path)(source));
             }
             _ => fs::read_to_string(&path).map_err(|error| match error.kind() {

@@ -240,7 +240,7 @@ pub enum ConfigError {
         max: u64,
     },
     /// The segment size is not a multiple of the block size.
-    #[error("segment size {bytes} is no multiple of {step} bytes")]
+    #[error("segment size {bytes} is not a multiple of {step} bytes")]
     UnalignedSegment {
         /// The requested size.
         bytes: u64,
@@ -254,7 +254,7 @@ pub enum ConfigError {
         id: u32,
     },
     /// Two nodes on one host would listen on one port.
-    #[error("nodes {left} and {right} need the same port: each uses {cores} ports from its own on")]
+    #[error("nodes {left} and {right} need the same port: each uses {cores} consecutive ports")]
     PortsOverlap {
         /// The id of the first node.
         left: u32,
@@ -266,7 +266,7 @@ pub enum ConfigError {
     /// The archive is enabled but snapshots are disabled. Only entries that a snapshot covers are
     /// archived.
     #[error(
-        "the history is to be kept, but snapshot_after is 0: without snapshots the log is never truncated and nothing is sealed"
+        "the history is enabled, but snapshot_after is 0: without snapshots the log is never truncated and nothing is sealed"
     )]
     HistoryWithoutImages,
     /// A node's highest core would listen beyond port 65535, or its base port is 0.

@@ -44,7 +44,7 @@ pub enum EngineError {
         source: cold::store::remote::OpenError,
     },
     /// The node was started with TLS before, and is now being started without it.
-    #[error("{dir} belongs to a node that was started with --tls before, and now it is missing")]
+    #[error("{dir} belongs to a node that was started with --tls before, but --tls is missing now")]
     TlsForgotten {
         /// The node's data folder.
         dir: PathBuf,
@@ -109,7 +109,7 @@ pub enum EngineError {
         pid: Option<u32>,
     },
     /// The folder was written by a newer version of Quorate.
-    #[error("{dir} has format {found}; this program reads up to {supported}")]
+    #[error("{dir} has format {found}; this version reads formats up to {supported}")]
     FolderNewer {
         /// The path of the data folder.
         dir: PathBuf,

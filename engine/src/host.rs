@@ -207,7 +207,7 @@ fn setting_aside(core_dir: PathBuf, notices: Notices) -> SetAside {
         let (severity, text) = match &result {
             Ok(copy) => (
                 Severity::Warning,
-                format!("{from} is kept as it was in {}", copy.display()),
+                format!("a copy of {from} is kept in {}", copy.display()),
             ),
             Err(error) => (
                 Severity::Error,

@@ -52,7 +52,7 @@ pub enum LogReadError {
     Client(#[from] ClientError),
     /// The answer cannot be parsed, because the node runs a different version than this client.
     #[error(
-        "the answer about group {0} from entry {1} on cannot be read: the node and this program have different versions"
+        "the answer about group {0} from entry {1} on cannot be read: the node and this client have different versions"
     )]
     Answer(u64, u64),
     /// The payload is not what its client sent.

@@ -434,7 +434,7 @@ impl Work {
         {
             let place = self.remembered.display();
             let text =
-                format!("unfinished uploads would begin anew after a restart, {place}: {error}");
+                format!("cannot write {place}, so a restart repeats unfinished uploads: {error}");
             self.notices.say(Severity::Warning, "uploads", 0, text);
         }
         self.counters.tell(&counts(&self.scheduler.counts()));

@@ -40,7 +40,7 @@ pub enum RegionError {
     #[error(transparent)]
     Map(#[from] MapError),
     /// The map has no region with the node's cluster.
-    #[error("no region has cluster = {cluster}, that of this node")]
+    #[error("no region has cluster = {cluster}, which is this node's cluster")]
     NotThere {
         /// The node's cluster.
         cluster: u64,
@@ -71,7 +71,9 @@ pub enum RegionError {
     #[error("{0}")]
     Name(#[source] io::Error),
     /// The map has no peering address for the node.
-    #[error("region {region} has {count} peering addresses, and this is its node in place {place}")]
+    #[error(
+        "region {region} has {count} peering addresses, but this node needs address number {place}"
+    )]
     NoAddress {
         /// The region.
         region: String,
@@ -87,7 +89,7 @@ impl RegionError {
     #[must_use]
     pub fn remedy(&self) -> String {
         match self {
-            Self::File(_) => "check the path behind --map".to_owned(),
+            Self::File(_) => "check the path given with --map".to_owned(),
             Self::Map(error) => error.fault.remedy(),
             Self::NotThere { cluster } => {
                 format!("add a [[region]] with  cluster = {cluster} , or start without --map")

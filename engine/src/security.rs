@@ -289,7 +289,7 @@ impl Report {
                 what: "open_port",
                 is_failure: false,
                 text: format!(
-                    "whoever reaches {} can read the ledger and move money: the port takes anybody, without certificates",
+                    "whoever reaches {} can read the ledger and move money: the port accepts anybody, without certificates",
                     self.open.join(" and ")
                 ),
                 what_to_do: match self.security.tls {
@@ -364,7 +364,7 @@ fn clock_behind(since: u64, now: u64) -> Option<Trouble> {
             Date(now),
             Date(since)
         ),
-        what_to_do: "set the clock, as by NTP; connections then come about by themselves".to_owned(),
+        what_to_do: "set the clock, for example with NTP; the node then connects by itself".to_owned(),
     })
 }
 

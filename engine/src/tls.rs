@@ -35,7 +35,7 @@ pub enum TlsError {
         source: std::io::Error,
     },
     /// Users other than the owner have access to the private key.
-    #[error("{path} may be read by others than its owner (mode {mode:o})")]
+    #[error("{path} is accessible to users other than its owner (mode {mode:o})")]
     OpenKey {
         /// The file.
         path: PathBuf,
@@ -148,7 +148,7 @@ impl Watched {
                 exchanged.map_err(|source| source.to_string()).map(|()| {
                     if files.revoked != in_force.revoked {
                         let count = self.credentials.revoked();
-                        log::info!("revoked certificates: {count}; whoever shows one is refused");
+                        log::info!("revoked certificates: {count}; connections that present one are refused");
                     }
                     if files.certificate != in_force.certificate {
                         let certificate = self.credentials.certificate();

@@ -107,7 +107,7 @@ unsafe fn choose(
 ) -> QuorateStatus {
     // SAFETY: the caller guarantees that `client` is null or not closed yet.
     let Some(client) = unsafe { client.as_ref() }.filter(|_| !chosen.is_null()) else {
-        return invalid("a pointer is null: the client, or where to write the other one");
+        return invalid("a pointer is null: `client` or `chosen`");
     };
     match make(&client.0) {
         Ok(made) => {

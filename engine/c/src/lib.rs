@@ -105,7 +105,7 @@ unsafe fn connect(
     connect: impl FnOnce(&[SocketAddr]) -> Result<LedgerClient, LedgerClientError>,
 ) -> QuorateStatus {
     if addresses.is_null() || client.is_null() {
-        return invalid("a pointer is null: the addresses, or where to write the client");
+        return invalid("a pointer is null: `addresses` or `client`");
     }
     // SAFETY: `addresses` is not null, and the caller guarantees a zero-terminated string.
     let text = unsafe { CStr::from_ptr(addresses) };
@@ -670,7 +670,9 @@ where
     // SAFETY: the caller guarantees that `client` is null or not closed yet.
     let client = unsafe { client.as_ref() };
     let (Some(client), Some(events)) = (client, events) else {
-        return Err(invalid("a pointer is null: the client, or what to send"));
+        return Err(invalid(
+            "a pointer is null: the client, the input array or the filter",
+        ));
     };
     let pending = ask(&client.0, events).map_err(status_of)?;
     let timeout = Duration::from_millis(timeout_ms);
@@ -694,7 +696,7 @@ unsafe fn into_array<C, R: IntoBytes + Immutable>(
         Err(status) => return status,
     };
     if array.is_null() && !rows.is_empty() || found.is_some_and(<*mut usize>::is_null) {
-        return invalid("a pointer is null: where to write the results, or their number");
+        return invalid("a pointer is null: the array for the results, or `found`");
     }
     let count = rows.len().min(capacity);
     if count > 0 {

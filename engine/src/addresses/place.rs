@@ -27,7 +27,7 @@ enum Host {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PlaceError {
     /// The text is empty, for example after the last comma of a list.
-    #[error("an address is missing here: is there a comma too many?")]
+    #[error("an address is missing here: check for an extra comma")]
     Empty,
     /// The text has no port.
     #[error("the port is missing, as in 10.0.0.1:4000 or db1:4000")]
@@ -36,7 +36,7 @@ pub enum PlaceError {
     #[error("a port is a number from 1 to 65535, as in db1:4000")]
     Port,
     /// An IPv6 address without its brackets.
-    #[error("an IPv6 address stands in brackets, as in [::1]:4000")]
+    #[error("an IPv6 address must be in brackets, as in [::1]:4000")]
     Brackets,
     /// The host is neither an IP address nor a valid host name.
     #[error(

@@ -320,7 +320,7 @@ impl ClientConnections {
             .collect();
         for id in slow {
             let what =
-                "disconnected, because it neither finished a message nor read its answers in time";
+                "disconnected, because it did not finish a message or read its replies in time";
             self.remark(id, "client disconnected", what);
             self.counters.slow.add(1);
             self.close(id);

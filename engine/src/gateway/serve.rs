@@ -363,7 +363,7 @@ impl EventLoop {
     fn lose(&mut self, upstream: usize, now: Time) {
         let (place, core) = self.upstreams.end_of(upstream);
         if let Some((region, fault)) = self.upstreams.take_fault(upstream) {
-            let text = format!("{region} cannot be asked for its part of payments: {fault}");
+            let text = format!("{region} cannot be reached for cross-region payments: {fault}");
             self.coordinator.say("region refused", text);
         }
         self.upstreams.lose(upstream, now);

@@ -25,7 +25,7 @@ pub enum KeysError {
     #[error("{0}: none of its keys opens the node's keyring")]
     WrongKey(PathBuf),
     /// Other users may read or write the key file.
-    #[error("{0} is open to others than its owner (mode {1:03o}): chmod 600 it")]
+    #[error("{0} is accessible to other users (mode {1:03o}): chmod 600 it")]
     OpenFile(PathBuf, u32),
     /// The key file lies in the folder that it is to protect.
     #[error("{0} is in the data folder, so it would be stolen with it: move it to another disk")]
@@ -40,7 +40,7 @@ pub enum KeysError {
     #[error("{0} is not encrypted: start its node with --keys")]
     NotEncrypted(PathBuf),
     /// Neither copy of the keyring can be used.
-    #[error("{0} and its copy are missing, damaged, or those of another node")]
+    #[error("{0} and its copy are missing, damaged, or belong to another node")]
     Keyring(PathBuf),
     /// An intact file needs a data key that the keyring lacks.
     #[error(

@@ -35,7 +35,7 @@ pub enum DemandError {
         nodes: Vec<u32>,
     },
     /// The client uses gateways, which do not support these options.
-    #[error("gateways take no demands: use a client that is connected to the nodes")]
+    #[error("gateways support no freshness or durability options: connect to the nodes")]
     Gateways,
     /// The operating system refuses a thread or a poll.
     #[error("the client's thread cannot be started")]

@@ -129,7 +129,7 @@ impl Watch {
             is_failure: true,
             text: format!(
                 "{partner} no longer has a payment that was posted here: it, or the cluster that \
-                 decided the payment, was put back from a copy or founded again, so the books disagree"
+                 decided the payment, was restored from a backup or formatted again, so the books disagree"
             ),
             what_to_do: format!(
                 "quorate transactions shows since when; settle the difference between the regions, \
@@ -144,7 +144,7 @@ impl Watch {
             what: "transaction_stuck",
             is_failure: false,
             text: format!(
-                "money stays reserved because {decider} does not tell how a payment ended"
+                "money stays reserved because {decider} does not report how a payment ended"
             ),
             what_to_do:
                 "quorate transactions lists the payments; start that cluster, or add it to \

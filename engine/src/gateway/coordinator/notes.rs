@@ -100,7 +100,7 @@ impl Note {
             Self::WrongCluster(asked) => format!(
                 "it asks for cluster {asked}, and this is cluster {cluster}; start it with that number"
             ),
-            Self::NotAClient => "it is not a client: it sends messages of replicas".to_owned(),
+            Self::NotAClient => "it is not a client: it sends replica messages".to_owned(),
             Self::ChainTooEarly => {
                 "a chain over several groups is refused: their level is too low; run `quorate upgrade`".to_owned()
             }
@@ -126,7 +126,7 @@ impl Note {
             } => {
                 let why = match reason {
                     Reason::NoSession => {
-                        "its session is unknown, or was removed for newer ones of the same address".to_owned()
+                        "its session is unknown, or was evicted by newer sessions from the same address".to_owned()
                     }
                     Reason::ReleaseTooLow => {
                         format!("its release {release} is too old; use {oldest} or later")

@@ -402,7 +402,7 @@ impl Coordinator {
             }
             if let Some(abroad) = &mut self.abroad {
                 let region = abroad.is_silent(sub_request.group, now);
-                let text = format!("{region} does not answer: payments there are given up");
+                let text = format!("{region} does not answer: payments stop waiting for it");
                 self.say("region silent", text);
             }
             let SubRequest {
