@@ -40,12 +40,12 @@ pub const CONNECTIONS_MAX: u32 = 15_000;
 pub const CLUSTER_MAX: u64 = i64::MAX as u64;
 /// Shortest election timeout; the heartbeat interval is an eighth of it.
 pub const ELECTION_TIMEOUT_MS_MIN: u64 = 40;
-/// Longest election timeout.
+/// The longest allowed election timeout, in milliseconds.
 pub const ELECTION_TIMEOUT_MS_MAX: u64 = 60_000;
 const ELECTION_TIMEOUT_MS_DEFAULT: u64 = 1_000;
-/// Smallest segment of the log.
+/// The smallest allowed size of a log segment, in bytes.
 pub const SEGMENT_BYTES_MIN: u64 = 4 << 20;
-/// Largest log segment.
+/// The largest allowed size of a log segment, in bytes.
 pub const SEGMENT_BYTES_MAX: u64 = 1 << 30;
 const _: () = assert!(SEGMENT_BYTES_MIN >= 2 * wal::limits::BLOCK_BYTES_MAX as u64);
 const _: () = assert!(SEGMENT_BYTES_MAX <= wal::limits::SEGMENT_BYTES_MAX);
@@ -208,9 +208,9 @@ pub enum ConfigError {
     /// The text is not valid TOML, or a value has the wrong type.
     #[error("line {line}, column {column}: {message}")]
     Syntax {
-        /// Line, from 1.
+        /// The line number, counted from 1.
         line: usize,
-        /// Column, from 1.
+        /// The column number, counted from 1.
         column: usize,
         /// The TOML parser's message.
         message: String,
@@ -220,9 +220,9 @@ pub enum ConfigError {
     UnknownKey {
         /// The key as written.
         key: String,
-        /// Line, from 1.
+        /// The line number, counted from 1.
         line: usize,
-        /// Column, from 1.
+        /// The column number, counted from 1.
         column: usize,
         /// The key that was probably meant.
         suggestion: Option<&'static str>,
@@ -250,7 +250,7 @@ pub enum ConfigError {
     /// Two nodes have the same id.
     #[error("node id {id} appears twice")]
     DuplicateNode {
-        /// The id.
+        /// The duplicated node id.
         id: u32,
     },
     /// Two nodes on one host would listen on one port.
@@ -272,7 +272,7 @@ pub enum ConfigError {
     /// A node's highest core would listen beyond port 65535, or its base port is 0.
     #[error("node {id}: ports {port} to {port} + {cores} - 1 are not all between 1 and 65535")]
     PortOutOfRange {
-        /// The node.
+        /// The node's id.
         id: u32,
         /// The node's base port.
         port: u16,

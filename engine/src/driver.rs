@@ -160,7 +160,7 @@ pub(crate) fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     let (socket, address) = socket_for(address)?;
     // A restart may listen while connections of the former process linger.
     socket.set_reuse_address(true)?;
-    // Accepted sockets inherit these.
+    // Accepted sockets inherit the listener's options.
     socket_options(&socket)?;
     socket.bind(&address.into())?;
     socket.listen(BACKLOG)?;

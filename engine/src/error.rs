@@ -13,7 +13,7 @@ use wal::{DeviceError, ReadError, WalError};
 use crate::config::ConfigError;
 use crate::region::RegionError;
 
-/// Why a node could not be formatted, started, or kept running.
+/// The reason why a node could not be formatted, started, or kept running.
 #[derive(Debug, thiserror::Error)]
 pub enum EngineError {
     /// The layout or the options are invalid.
@@ -83,7 +83,7 @@ pub enum EngineError {
     Door {
         /// The gateway's listening address.
         address: SocketAddr,
-        /// The cause.
+        /// The operating system's error.
         source: io::Error,
     },
     /// `format` found a folder that is not empty.

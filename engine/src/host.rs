@@ -66,9 +66,9 @@ pub(crate) struct Host<F> {
     pub(crate) reception: Option<Reception>,
     /// The gateway's and network's part of this core's status.
     pub(crate) report: Option<Report>,
-    /// Where to leave reports, if the node has a monitor.
+    /// The handle through which the core publishes its reports, if the node has a monitor.
     pub(crate) reporter: Option<Reporter>,
-    /// Where to report events.
+    /// The handle for reporting events to the node's log.
     pub(crate) notices: Notices,
     /// The handle to the thread that resolves the host names of peers.
     pub(crate) lookup: Lookup,

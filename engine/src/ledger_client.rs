@@ -52,7 +52,7 @@ use crate::tls::Tls;
 /// The maximum bytes of calls that may wait to be sent. Further calls return `Busy`.
 pub const QUEUE_BYTES_MAX: usize = 64 << 20;
 
-/// Why a call has no result.
+/// The reason why a call has no result.
 #[derive(Debug, thiserror::Error)]
 pub enum LedgerClientError {
     /// The send queue is full, and nothing was sent. Wait for earlier calls, then try again.

@@ -88,7 +88,7 @@ pub fn options(
     }
 }
 
-/// The identity of a core's log.
+/// Returns the identity of a core's log: its cluster, node and core.
 pub(crate) fn identity(layout: &Layout, node: NodeId, core: u16) -> Identity {
     Identity {
         cluster: layout.cluster.into(),

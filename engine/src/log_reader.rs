@@ -32,19 +32,19 @@ pub struct LogEntry {
     pub payload: Vec<u8>,
 }
 
-/// A part of a group's history.
+/// A run of consecutive entries from a group's log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogEntries {
     /// The entries, in order and without a gap. If empty: no entry from the requested index up to
     /// `next` is kept, or the next one does not exist yet.
     pub entries: Vec<LogEntry>,
-    /// The index to continue at.
+    /// The index from which the next read should continue.
     pub next: u64,
     /// The group's last applied index at the time of the answer.
     pub applied: u64,
 }
 
-/// Why the history could not be read.
+/// The reason why a group's log could not be read.
 #[derive(Debug, thiserror::Error)]
 pub enum LogReadError {
     /// No node answered.

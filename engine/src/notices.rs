@@ -51,7 +51,7 @@ enum Message {
     Node(NodeId),
     /// A core's notice.
     Core(u16, Notice),
-    /// A line of any other thread.
+    /// A text line from a thread other than a core, with its rate limit key.
     Line(Key, Event),
     /// A core has begun (true) or finished (false) reading its log.
     Recovery(u16, bool),

@@ -164,7 +164,7 @@ impl OffloadThread {
         let (orders, inbox) = channel();
         let woken = orders.clone();
         let wake = Arc::new(move || {
-            // The thread may have ended.
+            // The send fails only if the offload thread has ended.
             let _ = woken.send(Order::Woken);
         });
         let store = Remote::open(&location, keeper, wake)

@@ -111,7 +111,7 @@ enum Plan {
 }
 
 impl Plan {
-    /// How many chunks may be ready after this many were requested.
+    /// Returns how many prefaulted chunks to keep ready after `asked` chunks have been requested.
     fn at_hand(self, asked: u64) -> u64 {
         match self {
             Self::Ahead(_) => asked.clamp(AHEAD_MIN, AHEAD_MAX),

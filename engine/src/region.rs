@@ -48,9 +48,9 @@ pub enum RegionError {
     /// The cluster was formatted with another number of groups.
     #[error("region {region} has groups = {told}, and its cluster has {found}")]
     Groups {
-        /// The region.
+        /// The region's name.
         region: String,
-        /// The number in the map.
+        /// The number of groups according to the map.
         told: u64,
         /// The number with which the cluster was formatted.
         found: u64,
@@ -75,7 +75,7 @@ pub enum RegionError {
         "region {region} has {count} peering addresses, but this node needs address number {place}"
     )]
     NoAddress {
-        /// The region.
+        /// The region's name.
         region: String,
         /// Number of the region's addresses.
         count: usize,
@@ -171,7 +171,7 @@ impl Region {
         self.findings.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The region's certificates.
+    /// Returns the region's certificates.
     pub(crate) fn tls(&self) -> &Tls {
         &self.tls
     }

@@ -189,7 +189,7 @@ impl Asker {
                 .ranks_of(group)
                 .position(|ranked| ranked == self.node);
             if let Some(rank) = rank.filter(|_| !stop.load(Ordering::Acquire)) {
-                // What fails is tried again in the next round.
+                // A group that fails is tried again in the next round.
                 let _ = self.resolve(group, time, rank);
             }
         }

@@ -23,13 +23,13 @@ const LOOK: Duration = Duration::from_secs(4);
 /// The permission bits that a private key must not have: any access for group or others.
 const OTHERS: u32 = 0o077;
 
-/// Why a folder of certificates cannot be used.
+/// The reason why a folder of certificates cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
     /// A file cannot be read.
     #[error("cannot read {path}: {source}")]
     File {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
         /// The operating system's error.
         source: std::io::Error,
@@ -37,20 +37,20 @@ pub enum TlsError {
     /// Users other than the owner have access to the private key.
     #[error("{path} is accessible to users other than its owner (mode {mode:o})")]
     OpenKey {
-        /// The file.
+        /// The path of the key file.
         path: PathBuf,
-        /// Its permissions.
+        /// The key file's permission bits.
         mode: u32,
     },
     /// The files do not form a usable certificate with its key.
     #[error("{dir}: {source}")]
     Credentials {
-        /// The folder.
+        /// The folder of the certificates.
         dir: PathBuf,
         /// The problem with the files.
         source: CredentialsError,
     },
-    /// The system has no thread left.
+    /// The system cannot start the thread that watches the files.
     #[error("the certificates cannot be watched: {0}")]
     Thread(#[source] std::io::Error),
 }
@@ -104,7 +104,7 @@ impl Tls {
         &self.watched.credentials
     }
 
-    /// The certificate in force.
+    /// Returns the certificate that is currently in force.
     #[must_use]
     pub fn certificate(&self) -> Certificate {
         self.watched.credentials.certificate()

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 /// The file's name in the data folder.
 pub(crate) const NAME: &str = "cold-uploads";
 
-/// One upload: a line of JSON.
+/// The record of one unfinished upload, stored as one line of JSON.
 #[derive(Serialize, Deserialize)]
 struct Line {
     #[serde(flatten)]

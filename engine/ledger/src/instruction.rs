@@ -20,7 +20,7 @@ macro_rules! view {
     ($life:lifetime {$framed:ident}) => { $framed<$life> };
 }
 
-/// Parses a body in place.
+/// Parses a body without copying it.
 macro_rules! parse {
     ($body:ident ()) => {
         elements::<u8>($body, 0).map(|_| ())
@@ -197,7 +197,7 @@ pub enum InstructionError {
     /// No operation has this number.
     #[error("the ledger has no operation {0}")]
     UnknownOperation(u8),
-    /// The body is not a whole number of elements.
+    /// The body's size is not a multiple of the element size.
     #[error("a body of {bytes} bytes is not a whole number of elements of {element} bytes")]
     UnevenBody {
         /// The size of the body in bytes.

@@ -15,7 +15,7 @@ pub(crate) struct Key {
 }
 
 impl Key {
-    /// A key with a plain value.
+    /// Returns a key whose value contains no further keys.
     pub(crate) const fn plain(name: &'static str) -> Self {
         Self { name, within: &[] }
     }

@@ -87,9 +87,9 @@ pub enum Effect {
     Say {
         /// The client's connection.
         guest: ClientConnectionId,
-        /// The header.
+        /// The encoded TigerBeetle message header.
         header: [u8; 256],
-        /// The body.
+        /// The message's body.
         body: Bytes,
     },
     /// Close a client's connection because it violates the protocol.
@@ -293,7 +293,7 @@ impl Coordinator {
             Message::Request(request) => {
                 self.request(connection, envelope, request, frame.body, now, out);
             }
-            // Only replicas send these.
+            // Only TigerBeetle replicas send these messages, never clients.
             Message::Pong(_) | Message::Reply(_) | Message::Eviction(_) => {
                 self.note(connection, Note::NotAClient);
                 out.push(Effect::Close(connection));

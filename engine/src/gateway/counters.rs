@@ -89,7 +89,7 @@ counters! {
     slow,
     /// The number of requests accepted.
     requests,
-    /// Requests answered.
+    /// The number of requests answered.
     replies,
     /// The number of requests dropped because they were duplicates of a request in flight, were
     /// outdated, or exceeded a connection's limits.

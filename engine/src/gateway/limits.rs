@@ -58,7 +58,7 @@ pub const UPSTREAM_POOL_BYTES: usize = 256 * MESSAGE_BYTES_MAX;
 /// The maximum number of sessions that the gateway caches, to avoid checking each request with
 /// group 0.
 pub const KNOWN_MAX: usize = 4096;
-/// How long a session counts as known without asking the group again.
+/// The time for which a cached session is trusted before group 0 is asked again.
 pub const KNOWN_NS: u64 = SECOND;
 /// The time that a sub-request waits for an answer before it is sent to another node.
 pub const PATIENCE_NS: u64 = 2 * SECOND;
@@ -69,7 +69,7 @@ pub(crate) const WELCOME_NS: u64 = 200 * MILLISECOND;
 pub const PAUSE_NS_MIN: u64 = 2 * MILLISECOND;
 /// The longest pause before a sub-request is retried.
 pub const PAUSE_NS_MAX: u64 = 100 * MILLISECOND;
-/// How often the gateway checks who leads, while clients are connected.
+/// The interval at which the gateway polls for the leader of group 0 while clients are connected.
 pub const LOOK_NS: u64 = 50 * MILLISECOND;
 /// A follower's gateway serves a request if it arrives again at least this long after its first
 /// copy.

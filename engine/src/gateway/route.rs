@@ -104,7 +104,7 @@ pub struct Spread {
     places: Vec<Source>,
     /// The number of events in each batch.
     counts: Vec<u16>,
-    /// Chains over several groups.
+    /// The request's cross-group chains, which run as transactions.
     pub(crate) crossings: Vec<Crossing>,
 }
 

@@ -99,7 +99,7 @@ pub struct Upstream {
     /// For a link to a remote region, the region's cluster number and the name that its certificate
     /// must have.
     region: Option<(u64, Holder)>,
-    /// Why the last connection could not be secured.
+    /// The TLS fault that ended the last connection, if any.
     fault: Option<Fault>,
     /// The time since which requests have been outstanding without any answer.
     silent_since: Option<Time>,
@@ -503,7 +503,7 @@ impl Upstream {
             if is_full || self.behind.len() >= limits::IN_FLIGHT_PER_UPSTREAM {
                 break;
             }
-            // A repeated question replaces the earlier one.
+            // A retried request has the same id, so its bytes are counted only once.
             bytes += body.len() - self.behind.insert(head.id, body.len()).unwrap_or(0);
             count += 1;
         }

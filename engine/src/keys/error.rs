@@ -9,7 +9,7 @@ use cold::key::command::CommandError;
 
 use crate::error::EngineError;
 
-/// Why the keys of a data folder could not be used.
+/// The reason why the keys of a data folder could not be used.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum KeysError {

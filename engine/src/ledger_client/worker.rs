@@ -56,7 +56,7 @@ pub(super) enum Route {
     Gateways(Box<Gateways>),
 }
 
-/// One call.
+/// One call of the ledger client, with the slot that receives its result.
 #[derive(Debug)]
 pub(super) struct Ask {
     operation: u8,
@@ -179,7 +179,7 @@ fn identity() -> io::Result<u128> {
     Ok(u128::from_le_bytes(bytes).max(1))
 }
 
-/// One session and its request.
+/// One session of the worker, with the calls of its request in flight.
 #[derive(Debug)]
 struct Lane {
     id: ClientConnectionId,

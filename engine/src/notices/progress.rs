@@ -31,7 +31,7 @@ impl Progress {
         }
     }
 
-    /// When the next line is due.
+    /// Returns the time at which the next progress line is due.
     pub(super) fn next_due(&self) -> Option<Time> {
         (!self.reading.is_empty()).then_some(self.next_at)
     }

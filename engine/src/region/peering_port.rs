@@ -145,7 +145,7 @@ impl PeeringPort {
         Ok(open)
     }
 
-    /// The listening address.
+    /// Returns the address on which the port listens.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.address

@@ -66,7 +66,7 @@ pub(super) struct ClientRequest {
     shape: Option<Shape>,
     /// The origin from which the client's session was registered.
     origin: Origin,
-    /// See [`Known::level`].
+    /// The format level of group 0, copied from the cached session ([`Known::level`]).
     pub(super) level: Option<u32>,
     pub(super) phase: Phase,
     answers: Vec<Option<Bytes>>,

@@ -7,7 +7,7 @@ use net::tigerbeetle::message::{Eviction, Message, Reason};
 
 use crate::gateway::coordinator::{ClientConnectionId, Coordinator, Effect};
 
-/// Why a client was refused, for the node's log.
+/// The reason why a client was refused, for the node's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Note {
     /// The client has requested this cluster number, which is not ours.

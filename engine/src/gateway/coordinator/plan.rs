@@ -38,7 +38,7 @@ pub(super) enum Phase {
     Cross(Box<Crossings>),
     /// Groups advance their time before they are read.
     Close(Closing),
-    /// Groups are read.
+    /// The groups are answering a lookup or a query.
     Read(Reading),
 }
 

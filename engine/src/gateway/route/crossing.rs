@@ -5,7 +5,7 @@ use ledger::transfer::{Transfer, TransferFlags};
 
 use crate::gateway::route::CHAIN_ACROSS_GROUPS;
 
-/// A chain over several groups.
+/// A chain of linked transfers that spans several groups.
 #[derive(Clone, Debug)]
 pub struct Crossing {
     /// The index of the chain's first event in the request.

@@ -11,7 +11,7 @@ use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 const TOGETHER_BYTES_MAX: usize = 256 << 10;
 const WORKERS_PER_KIND: usize = 3;
 
-/// A group and an operation.
+/// The key by which requests are batched: their group and their operation.
 pub(super) type Kind = (u64, u8);
 
 struct State<T> {
