@@ -40,7 +40,7 @@ pub enum RegionError {
     #[error(transparent)]
     Map(#[from] MapError),
     /// The map has no region with the node's cluster.
-    #[error("no region has cluster = {cluster}, that of this node")]
+    #[error("no region has cluster = {cluster}, which is this node's cluster")]
     NotThere {
         /// The node's cluster.
         cluster: u64,
@@ -48,9 +48,9 @@ pub enum RegionError {
     /// The cluster was formatted with another number of groups.
     #[error("region {region} has groups = {told}, and its cluster has {found}")]
     Groups {
-        /// The region.
+        /// The region's name.
         region: String,
-        /// The number in the map.
+        /// The number of groups according to the map.
         told: u64,
         /// The number with which the cluster was formatted.
         found: u64,
@@ -67,13 +67,15 @@ pub enum RegionError {
         /// The region's cluster.
         cluster: u64,
     },
-    /// The node's own peering address is a name that leads nowhere.
+    /// The host name of the node's own peering address cannot be resolved.
     #[error("{0}")]
     Name(#[source] io::Error),
     /// The map has no peering address for the node.
-    #[error("region {region} has {count} peering addresses, and this is its node in place {place}")]
+    #[error(
+        "region {region} has {count} peering addresses, but this node needs address number {place}"
+    )]
     NoAddress {
-        /// The region.
+        /// The region's name.
         region: String,
         /// Number of the region's addresses.
         count: usize,
@@ -83,11 +85,11 @@ pub enum RegionError {
 }
 
 impl RegionError {
-    /// What to do about it.
+    /// Returns advice on how to fix the error.
     #[must_use]
     pub fn remedy(&self) -> String {
         match self {
-            Self::File(_) => "check the path behind --map".to_owned(),
+            Self::File(_) => "check the path given with --map".to_owned(),
             Self::Map(error) => error.fault.remedy(),
             Self::NotThere { cluster } => {
                 format!("add a [[region]] with  cluster = {cluster} , or start without --map")
@@ -105,14 +107,14 @@ Self::Groups { found, .. } => format!("write  groups = {found}"),
     }
 }
 
-/// The map of all regions, and the certificates of the own one.
+/// The map of all regions, and the certificates of the local region.
 #[derive(Clone, Debug)]
 pub struct Region {
     path: PathBuf,
     map: Arc<Regions>,
     tls: Tls,
     listen: Option<SocketAddr>,
-    /// The findings of the node's watch; clones share them.
+    /// The troubles with cross-region payments that the node has detected. Clones share them.
     findings: Arc<Mutex<Vec<Trouble>>>,
 }
 
@@ -137,7 +139,8 @@ impl Region {
         })
     }
 
-    /// For `quorate status`: the parts of the map, each with its place in the file and a hash.
+    /// Returns the parts of the map for `quorate status`, each with its line in the file and a
+    /// hash.
     pub(crate) fn parts(&self) -> impl Iterator<Item = serde_json::Value> {
         self.map.parts().map(|(what, line, hash)| {
             let origin = format!("{}, line {line}", self.path.display());
@@ -152,7 +155,7 @@ impl Region {
         self
     }
 
-    /// The map.
+    /// Returns the map of regions.
     #[must_use]
     pub fn map(&self) -> &Arc<Regions> {
         &self.map
@@ -168,15 +171,16 @@ impl Region {
         self.findings.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The region's certificates.
+    /// Returns the region's certificates.
     pub(crate) fn tls(&self) -> &Tls {
         &self.tls
     }
 
-    /// The position of a cluster in the map; checks that the certificate is that region's.
+    /// Returns the position of this cluster's region in the map, and checks that its groups and the
+    /// certificate match the map.
     ///
     /// # Errors
-    /// `Region`.
+    /// Returns `Region` if the map lacks the cluster or does not match it.
     pub(crate) fn place_of(&self, layout: &Layout) -> Result<usize, EngineError> {
         let told = |source| EngineError::Region {
             path: self.path.clone(),
@@ -241,7 +245,7 @@ impl Region {
         Ok(*outward.unwrap_or(&found[0]))
     }
 
-    /// The own region, for the resolver of one of its groups.
+    /// Returns the description of the local region that the transaction resolver needs.
     pub(crate) fn home(&self, layout: &Layout) -> Home {
         Home {
             cluster: layout.cluster as u32,

@@ -4,10 +4,10 @@
 //! [`crate::limits::SAFE_RETRIES_LEVEL`] on, an event without the flag `imported` is therefore
 //! compared with the stored one as the import would have stored it:
 //!
-//! | stored event | the request may differ in |
-//! |---|---|
-//! | has the flag `imported` | lacking that flag, having `linked`, and the timeout of a pending transfer |
-//! | a pending transfer that was still open | `linked` and the timeout, if [`witness_id`] confirms both |
+//! - If the stored event has the flag `imported`, the request may lack that flag, may have
+//!   `linked`, and may have a different timeout for a pending transfer.
+//! - If the stored event is a pending transfer that was still open, the request may differ in
+//!   `linked` and in the timeout, provided that [`witness_id`] confirms both.
 
 use crate::account::AccountFlags;
 use crate::books::Books;
@@ -65,8 +65,8 @@ pub(crate) fn account_flags_as_stored(
     sent.with(AccountFlags::IMPORTED).without(removed)
 }
 
-/// Returns true if this transfer came from an import, and has no flags that a chain over several
-/// groups cannot have.
+/// Returns true if this transfer came from an import, and has only flags that a cross-group
+/// transaction allows.
 pub(crate) fn is_plain_import(books: &Books, existing: &Transfer) -> bool {
     let flags = TransferFlags(existing.flags().0 & !TransferFlags::LINKED.0);
     books.has_safe_retries && flags == TransferFlags::IMPORTED

@@ -1,4 +1,6 @@
-//! Why the keys of a data folder could not be used. No variant holds a key.
+//! The errors of opening and rotating a data folder's keys.
+//!
+//! No variant contains a key.
 
 use std::path::PathBuf;
 
@@ -7,26 +9,28 @@ use cold::key::command::CommandError;
 
 use crate::error::EngineError;
 
-/// Why the keys of a data folder could not be used.
+/// The reason why the keys of a data folder could not be used.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum KeysError {
-    /// The text names no provider. It is not repeated, since it may be a key.
+    /// The provider's specification is invalid. The error omits the text, since it may be a key
+    /// given by mistake.
     #[error("the key provider is neither file:PATH nor command:PROGRAM")]
     Provider,
-    /// The key file is wrong, or lacks the key.
+    /// The key file is invalid, or lacks the required key.
     #[error("{0}: {1}")]
     File(PathBuf, KeyError),
-    /// The key file has a key of the right name that does not open what was wrapped, or another provider wrapped it.
+    /// The key file cannot unwrap the keyring: its key of that name is a different key, or another
+    /// provider wrapped the keyring.
     #[error("{0}: none of its keys opens the node's keyring")]
     WrongKey(PathBuf),
     /// Other users may read or write the key file.
-    #[error("{0} is open to others than its owner (mode {1:03o}): chmod 600 it")]
+    #[error("{0} is accessible to other users (mode {1:03o}): chmod 600 it")]
     OpenFile(PathBuf, u32),
     /// The key file lies in the folder that it is to protect.
     #[error("{0} is in the data folder, so it would be stolen with it: move it to another disk")]
     FileInFolder(PathBuf),
-    /// The program gave no key.
+    /// The key provider's program did not return a key.
     #[error("{0}: {1}")]
     Command(PathBuf, CommandError),
     /// The folder is encrypted, and its keys were not given.
@@ -36,7 +40,7 @@ pub enum KeysError {
     #[error("{0} is not encrypted: start its node with --keys")]
     NotEncrypted(PathBuf),
     /// Neither copy of the keyring can be used.
-    #[error("{0} and its copy are missing, damaged, or those of another node")]
+    #[error("{0} and its copy are missing, damaged, or belong to another node")]
     Keyring(PathBuf),
     /// An intact file needs a data key that the keyring lacks.
     #[error(
@@ -49,7 +53,8 @@ pub enum KeysError {
 }
 
 impl KeysError {
-    /// Whether the key provider is away, so that asking again later may help.
+    /// Returns whether the error is transient, because the key provider is only unavailable for the
+    /// moment.
     #[must_use]
     pub const fn is_passing(&self) -> bool {
         matches!(self, Self::Command(_, error) if error.is_passing())

@@ -24,7 +24,7 @@ use crate::trace::{What, Who};
 use crate::verdict::Broken;
 use crate::world::World;
 
-/// The lowest seed whose runs have actions, and the judges of health and levels.
+/// The lowest seed whose runs have operator actions and the checks of health and levels.
 pub const FIRST_SEED: u64 = 9_000_000;
 
 const MILLISECOND: u64 = 1_000_000;
@@ -52,14 +52,15 @@ pub enum Action {
     StartShort,
     /// All nodes of a cluster die, and each finds a different chapter of one group damaged.
     BadChapters,
-    /// The disks of all nodes of a cluster are replaced in turn, formatted by the newest program.
+    /// The disks of all nodes of a cluster are replaced in turn, and formatted by the newest
+    /// version.
     ReplaceDisks,
     /// The disks of all nodes of a cluster hang for longer than a stall may go unreported.
     HangDisks,
 }
 
 impl Action {
-    /// All of them.
+    /// All actions.
     pub const ALL: &[Self] = &[
         Self::MoveFolders,
         Self::AcceptLoss,
@@ -70,7 +71,7 @@ impl Action {
         Self::HangDisks,
     ];
 
-    /// Returns its name in reports.
+    /// Returns the name of the action in reports.
     #[must_use]
     pub const fn name(self) -> &'static str {
         self.row().0
@@ -95,14 +96,14 @@ impl Action {
     }
 }
 
-/// The circumstances of a node's next start.
+/// The command-line flags and resource limits of a node's next start.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Flags {
     pub(crate) is_disk_lost: bool,
     accepts_loss: bool,
-    /// The level of the program that formatted its folder.
+    /// The level of the version that formatted the node's folder.
     pub(crate) level: u8,
-    /// The resource that runs out, and the number of files that can be opened before.
+    /// The resource that runs out, and the number of files that can be opened before it does.
     shortage: Option<(Shortage, u64)>,
 }
 
@@ -131,7 +132,7 @@ impl Flags {
 pub(crate) struct Actions {
     /// The repairs by cluster. No other damage strikes a cluster before its repair has ended.
     repairs: BTreeMap<usize, Repair>,
-    /// The time at which the last repair ended. Entries may have waited until then.
+    /// The time at which the last repair ended. Entries may have been delayed until then.
     pub(crate) repaired_at: u64,
     twin: Option<Twin>,
     pub(crate) health: HealthJudge,
@@ -147,7 +148,7 @@ impl World {
     }
 
     /// Returns the level with which the clusters of this run were formatted. It is an older one in
-    /// half of the runs that replace disks and order no level.
+    /// half of the runs that replace disks and have no membership change that sets a level.
     pub(crate) fn founding_level(&self) -> u8 {
         let plan = &self.plan;
         let is_older = self.allows(Action::ReplaceDisks)
@@ -157,8 +158,8 @@ impl World {
         LEVEL - u8::from(is_older)
     }
 
-    /// Starts the nodes of a new world. In some runs the last founder starts after the first election,
-    /// while the clients are idle.
+    /// Starts the nodes of a new world. In some runs the last founder starts after the first
+    /// election, while the clients are idle.
     pub(crate) fn start_founders(&mut self) -> Result<(), Broken> {
         let mut chance = Chance::named(self.plan.seed, "late founder");
         let topology = &self.plan.asked.topology;
@@ -204,7 +205,7 @@ impl World {
         has_begun
     }
 
-    /// Takes the next step of the actions in progress, and lets the judges look.
+    /// Takes the next step of the actions in progress, and runs the health check.
     pub(crate) fn step_actions(&mut self) -> Result<(), Broken> {
         self.step_repairs();
         self.step_twin()?;
@@ -238,7 +239,8 @@ impl World {
         true
     }
 
-    /// Holds the disks of a cluster. It is rare, because the cluster does nothing else meanwhile.
+    /// Stalls all disks of a cluster. This action is rare, because the cluster does nothing else
+    /// meanwhile.
     fn hang_disks(&mut self, node: usize) -> bool {
         if self.faults.contains_key(Action::HangDisks.name()) || !self.dice.permille(300) {
             return false;

@@ -1,4 +1,5 @@
-//! Rare events of a shard that follow from an operator's actions, for the node's log.
+//! Incidents, which are rare events that follow from an operator's repairs and are written to the
+//! node's log output.
 
 use std::fmt;
 
@@ -8,25 +9,29 @@ use raft::ids::{GroupId, Index, NodeId};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Incident {
-    /// The replica has accepted a loss, and the group continues from the survivor's log.
+    /// The replica has accepted a loss of data, and the group continues from the most up-to-date
+    /// surviving log.
     LossAccepted {
         /// The group.
         group: GroupId,
-        /// The node with the most up-to-date log.
+        /// The node with the most up-to-date log, from which the group continues.
         survivor: NodeId,
-        /// The last entry of that log.
+        /// The index of the last entry in the surviving log.
         last: Index,
     },
-    /// The replica has committed entries that the group gave up while the replica was away.
+    /// The replica has committed entries that the group discarded in an accepted loss while the
+    /// replica was offline.
     Diverged {
         /// The group.
         group: GroupId,
         /// The last entry that the replica knows to be committed.
         commit: Index,
     },
-    /// The node may be a copy that does not belong to the cluster. It must not pass on requests.
+    /// The node's data folder may be a copy that does not belong to the running cluster, so the
+    /// node must not forward client requests.
     Withheld,
-    /// The cluster has taken the node in.
+    /// The node has seen a leader, which shows that it belongs to the cluster, and may forward
+    /// client requests again.
     Admitted,
 }
 
@@ -43,13 +48,13 @@ impl fmt::Display for Incident {
             ),
             Self::Diverged { group, commit } => write!(
                 f,
-                "group {group}: this replica has entries up to {commit}, but the group gave up some of them in an \
-                 accepted loss; the replica stays out and keeps its files"
+                "group {group}: this replica has entries up to {commit}, but the group discarded some of them in an \
+                 accepted loss; the replica stays out of the group and keeps its files"
             ),
             Self::Withheld => f.write_str(
-                "this folder may be a copy, so the node serves no clients until the cluster has taken it in",
+                "the data folder may be a copy, so this node serves no clients until the cluster has admitted it",
             ),
-            Self::Admitted => f.write_str("the cluster has taken this node in"),
+            Self::Admitted => f.write_str("the cluster has admitted this node"),
         }
     }
 }

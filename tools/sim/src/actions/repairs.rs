@@ -17,19 +17,20 @@ use crate::sealed_judges;
 use crate::verdict::Scope;
 use crate::world::World;
 
-/// The number of election timeouts, of a second at least, after which the operator repeats an
-/// acceptance that has not helped. Replicas compare their logs for four of them.
+/// The number of election timeouts, each counted as at least a second, after which the operator
+/// accepts a loss again if the cluster has not recovered. Comparing the logs takes four of them.
 const REPEAT_TIMEOUTS: u64 = 8;
 
 /// The state of a cluster that has not recovered from an action yet.
 #[derive(Debug)]
 pub(super) enum Repair {
-    /// The cluster needs no help.
+    /// The cluster recovers without further action by the operator.
     ByItself,
-    /// A founder starts late. Until it has met all others, it would take their new disks for the
-    /// first ones, so the loss of a disk would be one of two new disks.
+    /// A founding node starts late. Until it has met all other nodes, it cannot distinguish a
+    /// replaced disk from an original one. Losing a disk in that time would amount to having two
+    /// new disks.
     Founding,
-    /// The operator accepts the loss on a node, and did so last at this time.
+    /// The operator accepts the loss on `node`, and last did so at the time `at`.
     Accepting { node: usize, at: u64 },
     /// These nodes get new disks next, each when the one before has recovered.
     Replacing(Vec<usize>),
@@ -53,7 +54,8 @@ impl World {
         self.begin_repair(node, Repair::ByItself)
     }
 
-    /// Gives new disks to all nodes but one that has everything, and accepts the loss on `node`.
+    /// Gives new disks to all nodes except one that has every committed entry, and accepts the loss
+    /// on `node`.
     pub(super) fn lose_all_but_one(&mut self, node: usize) -> bool {
         let members = self.nodes[node].members.clone();
         let survivor = members
@@ -72,7 +74,7 @@ impl World {
         self.begin_repair(node, Repair::Accepting { node, at: self.now })
     }
 
-    /// Damages another chapter of one group on each node. Every chapter keeps a good copy.
+    /// Damages a different chapter of one group on each node. Every chapter keeps a good copy.
     pub(super) fn damage_chapters(&mut self, node: usize) -> bool {
         let (cluster, members) = (self.nodes[node].cluster, self.nodes[node].members.clone());
         let group = self.dice.below(self.nodes[node].groups);
@@ -120,7 +122,8 @@ impl World {
                 .collect();
             for &member in &members {
                 let node = &mut self.nodes[member];
-                // The loss is on the disk before any entry is.
+                // A node records the loss before it stores any entry, so it can then start without
+                // `--lost-disk`.
                 let mut replicas = node.cores.iter().flat_map(|core| core.shard.replicas());
                 if node.is_up() && replicas.all(|replica| replica.raft.durable().0 > 0) {
                     node.flags.is_disk_lost = false;
@@ -140,7 +143,7 @@ impl World {
                     self.actions.repaired_at = self.now;
                     continue;
                 }
-                // A node that is started with `--lost-disk` again needs another acceptance.
+                // The loss must be accepted again if a node has restarted with `--lost-disk`.
                 Repair::Accepting { node, at }
                     if self.now - *at
                         >= REPEAT_TIMEOUTS * self.nodes[*node].election_ns.max(SECOND)
@@ -198,7 +201,8 @@ impl World {
         true
     }
 
-    /// Returns whether all nodes of the cluster run and are complete, with settled members.
+    /// Returns whether all nodes of the cluster are running and undamaged, and no membership change
+    /// is in progress.
     fn is_undamaged(&mut self, node: usize) -> bool {
         self.clear_suspects();
         let cluster = self.nodes[node].cluster;
