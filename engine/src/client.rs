@@ -7,6 +7,8 @@
 //! - The client remembers each group's leader. An unresponsive node uses up only a part of the
 //!   timeout before another is tried.
 
+pub mod log_reader;
+pub mod members;
 mod nodes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,9 +25,9 @@ use net::request::{Consistency, ReplyHead, RequestHead, Status};
 use net::session::SessionError;
 use raft::ids::{GroupId, NodeId, Time};
 
-use crate::clock::SystemClock;
 use crate::config::Layout;
-use crate::tls::Tls;
+use crate::config::clock::SystemClock;
+use crate::network::tls::Tls;
 
 const PATIENCE_DEFAULT: Duration = Duration::from_secs(10);
 const PAUSE_MIN: Duration = Duration::from_millis(1);

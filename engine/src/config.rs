@@ -10,8 +10,14 @@
 //! - Unknown keys, bad units and overlapping port ranges are errors. Errors in the text report
 //!   their line and column.
 
+pub mod archive;
+pub mod clock;
 mod cluster;
+pub mod error;
+pub(crate) mod files;
+pub(crate) mod gateway;
 pub(crate) mod keys;
+pub mod losses;
 pub mod size;
 
 use std::net::SocketAddr;
@@ -21,11 +27,11 @@ use raft::ids::{GroupId, NodeId};
 use serde::Deserialize;
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::archive::ArchiveOptions;
+use crate::config::archive::ArchiveOptions;
 pub use crate::config::cluster::cluster_number;
+use crate::config::gateway::GatewayOptions;
 use crate::config::keys::Key;
 use crate::config::size::ByteSize;
-use crate::gateway::GatewayOptions;
 
 /// The maximum number of nodes in a cluster.
 pub const NODES_MAX: usize = 128;

@@ -3,40 +3,24 @@
 //!
 //! All threads and all async code of the engine are in this crate.
 
-pub mod access;
-pub mod addresses;
-pub mod archive;
 pub mod client;
-pub mod clock;
 pub mod config;
-pub mod core;
-mod cpus;
-mod descriptors;
-pub mod driver;
-pub mod error;
-pub mod folder;
-pub mod gateway;
-mod host;
-pub mod keys;
-pub mod ledger_client;
-pub mod log;
-pub mod log_reader;
-pub mod losses;
-pub mod members;
-mod memory;
-pub mod monitor;
+mod network;
 pub mod node;
-pub mod notices;
-mod offload_thread;
 mod old_names;
-pub mod prefault;
-pub mod region;
-pub mod resolver;
-pub mod security;
-mod set_aside;
-pub mod spill;
-pub mod tls;
-mod uploads;
+mod runtime;
+mod service;
+mod storage;
+mod telemetry;
+
+pub use crate::client::{log_reader, members};
+pub use crate::config::{archive, clock, error, losses};
+pub use crate::network::{access, addresses, tls};
+pub use crate::node::{monitor, security};
+pub use crate::runtime::{core, driver};
+pub use crate::service::{gateway, ledger_client, prefault, region, resolver, spill};
+pub use crate::storage::{folder, keys, log};
+pub use crate::telemetry::notices;
 
 pub use net::demand::{Durability, Freshness};
 pub use raft::ids::{GroupId, NodeId};

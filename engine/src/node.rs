@@ -3,6 +3,10 @@
 //! - A node holds its folder's lock from before its first core starts until after its last one has
 //!   ended.
 
+mod host;
+pub mod monitor;
+pub mod security;
+
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
@@ -13,25 +17,25 @@ use raft::ids::{GroupId, NodeId};
 use raft::state_machine::StateMachine;
 use wal::archive::folder::ArchiveThread;
 
-use crate::addresses::Addresses;
-use crate::addresses::lookup::Lookup;
-use crate::clock::SystemClock;
+use crate::config::clock::SystemClock;
+use crate::config::error::EngineError;
+use crate::config::losses::Losses;
 use crate::config::{Layout, Limits, Options};
-use crate::core::{Cores, Stopper};
-use crate::cpus::{self, claims::Claims};
-use crate::descriptors;
-use crate::driver::gateway_channel::GatewayChannel;
-use crate::driver::{Build, CoreConfig, slice};
-use crate::error::EngineError;
-use crate::folder::Folder;
-use crate::gateway::Gateway;
-use crate::gateway::counters::Counters;
-use crate::host::Host;
-use crate::losses::Losses;
-use crate::monitor::Monitor;
-use crate::notices::{NoticeWriter, Notices, Severity};
-use crate::offload_thread::OffloadThread;
-use crate::security::{Report, Security};
+use crate::network::addresses::Addresses;
+use crate::network::addresses::lookup::Lookup;
+use crate::node::host::Host;
+use crate::node::monitor::Monitor;
+use crate::node::security::{Report, Security};
+use crate::runtime::core::{Cores, Stopper};
+use crate::runtime::cpus::{self, claims::Claims};
+use crate::runtime::descriptors;
+use crate::runtime::driver::gateway_channel::GatewayChannel;
+use crate::runtime::driver::{Build, CoreConfig, slice};
+use crate::service::gateway::Gateway;
+use crate::service::gateway::counters::Counters;
+use crate::storage::folder::Folder;
+use crate::storage::offload_thread::OffloadThread;
+use crate::telemetry::notices::{NoticeWriter, Notices, Severity};
 
 /// A running node. Dropping it stops it; `stop` and `wait` also return how it ended.
 #[derive(Debug)]
@@ -109,7 +113,7 @@ impl Node {
         machine: impl Fn(GroupId, Limits) -> M + Clone + Send + 'static,
     ) -> Result<Self, EngineError> {
         let failed = |source| EngineError::Start { core: 0, source };
-        let writer = NoticeWriter::start_for(monitor).map_err(failed)?;
+        let writer = NoticeWriter::start_for(monitor.map(Monitor::on_event)).map_err(failed)?;
         let notices = writer.notices();
         let archive_thread = ArchiveThread::start(slice::ask).map_err(failed)?;
         let cold = options.history.as_ref();

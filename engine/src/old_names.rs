@@ -6,16 +6,16 @@
 
 #![allow(deprecated, reason = "an alias may stand for another one")]
 
-use crate::driver::gateway_channel::GatewayChannel;
-use crate::gateway::Gateway;
-use crate::gateway::coordinator::Coordinator;
-use crate::gateway::upstreams::Upstreams;
-use crate::{config::Layout, ledger_client::LedgerClient, node::Node};
+use crate::runtime::driver::gateway_channel::GatewayChannel;
+use crate::service::gateway::Gateway;
+use crate::service::gateway::coordinator::Coordinator;
+use crate::service::gateway::upstreams::Upstreams;
+use crate::{config::Layout, node::Node, service::ledger_client::LedgerClient};
 
 /// Former name of `gateway`.
 #[deprecated(since = "0.1.0", note = "renamed to `engine::gateway`")]
 pub mod door {
-    pub use crate::gateway::*;
+    pub use crate::service::gateway::*;
 
     /// Former name of `GatewayOptions`.
     #[deprecated(since = "0.1.0", note = "renamed to `GatewayOptions`")]
@@ -26,7 +26,7 @@ pub mod door {
 
     /// Former name of `gateway::coordinator`.
     pub mod desk {
-        pub use crate::gateway::coordinator::*;
+        pub use crate::service::gateway::coordinator::*;
 
         /// Former name of `Coordinator`.
         #[deprecated(since = "0.1.0", note = "renamed to `Coordinator`")]
@@ -38,7 +38,7 @@ pub mod door {
 
     /// Former name of `gateway::client_connections`.
     pub mod guests {
-        pub use crate::gateway::client_connections::*;
+        pub use crate::service::gateway::client_connections::*;
 
         /// Former name of `ClientConnections`.
         #[deprecated(since = "0.1.0", note = "renamed to `ClientConnections`")]
@@ -47,7 +47,7 @@ pub mod door {
 
     /// Former name of `gateway::upstreams`.
     pub mod lines {
-        pub use crate::gateway::upstreams::*;
+        pub use crate::service::gateway::upstreams::*;
 
         /// Former name of `Upstream`.
         #[deprecated(since = "0.1.0", note = "renamed to `Upstream`")]
@@ -59,8 +59,8 @@ pub mod door {
 
     /// The gateway's limits, with their former names.
     pub mod limits {
-        pub use crate::gateway::limits::*;
-        pub use crate::gateway::limits::{
+        pub use crate::service::gateway::limits::*;
+        pub use crate::service::gateway::limits::{
             CHANNEL_BYTES_MAX as HATCH_BYTES_MAX, CLIENT_CONNECTIONS_MAX as GUESTS_MAX,
             CLIENT_POOL_BYTES as GUEST_POOL_BYTES, IN_FLIGHT_PER_UPSTREAM as IN_FLIGHT_PER_LINE,
             REGISTERS_PER_CONNECTION as REGISTERS_PER_GUEST, REQUEST_BYTES_MAX as ORDER_BYTES_MAX,
@@ -72,8 +72,8 @@ pub mod door {
 /// Former name of `archive`.
 #[deprecated(since = "0.1.0", note = "renamed to `engine::archive`")]
 pub mod history {
-    pub use crate::archive::Retention as Stay;
-    pub use crate::archive::*;
+    pub use crate::config::archive::Retention as Stay;
+    pub use crate::config::archive::*;
 
     /// Former name of `ArchiveOptions`.
     #[deprecated(since = "0.1.0", note = "renamed to `ArchiveOptions`")]
@@ -83,8 +83,8 @@ pub mod history {
 /// Former name of `log_reader`.
 #[deprecated(since = "0.1.0", note = "renamed to `engine::log_reader`")]
 pub mod past {
-    pub use crate::log_reader::LogReadError as PastError;
-    pub use crate::log_reader::*;
+    pub use crate::client::log_reader::LogReadError as PastError;
+    pub use crate::client::log_reader::*;
 
     /// Former name of `LogEntry`.
     #[deprecated(since = "0.1.0", note = "renamed to `LogEntry`")]
@@ -97,40 +97,20 @@ pub mod past {
 /// Former name of `prefault`.
 #[deprecated(since = "0.1.0", note = "renamed to `engine::prefault`")]
 pub mod stock {
-    pub use crate::prefault::*;
+    pub use crate::service::prefault::*;
 }
 
 /// Former name of `ledger_client`.
 #[deprecated(since = "0.1.0", note = "renamed to `engine::ledger_client`")]
 pub mod teller {
     pub use super::Teller;
-    pub use crate::ledger_client::LedgerClientError as TellerError;
-    pub use crate::ledger_client::*;
+    pub use crate::service::ledger_client::LedgerClientError as TellerError;
+    pub use crate::service::ledger_client::*;
 }
 
 /// Former name of `LedgerClient`.
 #[deprecated(since = "0.1.0", note = "renamed to `LedgerClient`")]
 pub type Teller = LedgerClient;
-
-/// Former names in `driver`.
-pub(crate) mod driver {
-    use crate::driver::{CoreConfig, CoreIo};
-
-    /// Former name of `CoreConfig`.
-    #[deprecated(since = "0.1.0", note = "renamed to `CoreConfig`")]
-    pub type Seat = CoreConfig;
-    /// Former name of `CoreIo`.
-    #[deprecated(since = "0.1.0", note = "renamed to `CoreIo`")]
-    pub type Doors<T> = CoreIo<T>;
-
-    /// Former name of `driver::gateway_channel`.
-    #[deprecated(since = "0.1.0", note = "renamed to `gateway_channel`")]
-    pub mod hatch {
-        /// Former name of `GatewayChannel`.
-        #[deprecated(since = "0.1.0", note = "renamed to `GatewayChannel`")]
-        pub type Hatch = crate::driver::gateway_channel::GatewayChannel;
-    }
-}
 
 impl Node {
     /// Former name of [`Node::gateway`].

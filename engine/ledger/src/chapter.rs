@@ -20,6 +20,19 @@
 //!   history.
 //! - Corrupt content never causes a read out of bounds.
 
+pub(crate) mod balance_stream;
+pub(crate) mod balances;
+pub(crate) mod chapter_order;
+pub(crate) mod chapter_set;
+pub(crate) mod collisions;
+pub(crate) mod event_row;
+pub(crate) mod find_blocks;
+pub(crate) mod hash_index;
+pub(crate) mod index_slice;
+pub(crate) mod packed_rows;
+pub(crate) mod sieve;
+pub(crate) mod sparse_index;
+
 use std::sync::Arc;
 
 use core::ops::Range;
@@ -29,13 +42,12 @@ use xxhash_rust::xxh3::xxh3_128;
 use zerocopy::little_endian::{U32, U64, U128};
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use crate::balance_stream;
-use crate::balances::Both;
-use crate::event_row::EventRow;
-use crate::find_blocks::{Field, Key};
-use crate::hash_index::{HashIndex, Shape};
-use crate::limits::{CHAPTER_ROW_BITS, EVENT_ROWS_MAX, FANOUT_BITS, PART, PARTS, TIERS};
-use crate::packed_rows::PackedRows;
+use crate::chapter::balances::Both;
+use crate::chapter::event_row::EventRow;
+use crate::chapter::find_blocks::{Field, Key};
+use crate::chapter::hash_index::{HashIndex, Shape};
+use crate::chapter::packed_rows::PackedRows;
+use crate::records::limits::{CHAPTER_ROW_BITS, EVENT_ROWS_MAX, FANOUT_BITS, PART, PARTS, TIERS};
 
 /// The first bytes of a footer.
 pub(crate) const MAGIC: [u8; 8] = *b"QLCHAPTR";
@@ -104,7 +116,7 @@ pub(crate) struct Footer {
     /// The base-2 logarithm of the number of rows in a tier-0 chapter.
     pub(crate) row_bits: U32,
     /// 1 if the `fields` index also records which blocks contain each ledger, code and amount
-    /// magnitude; see [`crate::common_values`].
+    /// magnitude; see [`crate::tables::common_values`].
     pub(crate) common_values: U32,
     /// The smallest and the largest id in the chapter. If it has no ids, `id_min` is greater than
     /// `id_max`.
@@ -259,7 +271,7 @@ impl Chapter {
         self.footer.common_values.get() != 0
     }
 
-    /// Returns whether this chapter is a sparse index; see [`crate::sparse_index`].
+    /// Returns whether this chapter is a sparse index; see [`crate::chapter::sparse_index`].
     pub(crate) const fn is_sparse(&self) -> bool {
         self.footer.version.get() == CHAPTER_VERSION_SPARSE
     }

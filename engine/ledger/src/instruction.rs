@@ -9,8 +9,8 @@ use zerocopy::{FromBytes, Immutable, KnownLayout, Unaligned};
 
 use crate::operations::records::*;
 use crate::operations::{Body, Operation};
-use crate::selection::{Selects, Timed};
-use crate::transaction::{Framed, Open, Reserves, Resolves, Seen};
+use crate::records::selection::{Selects, Timed};
+use crate::records::transaction::{Framed, Open, Reserves, Resolves, Seen};
 
 /// The type of a parsed body.
 macro_rules! view {
@@ -280,7 +280,7 @@ where
 #[cfg(test)]
 mod tests {
     use super::{Instruction, InstructionError, operation};
-    use crate::limits::EVENTS_MAX;
+    use crate::records::limits::EVENTS_MAX;
 
     fn check(operation: u8, bytes: usize, expected: Result<(), InstructionError>) {
         let body = vec![0; bytes];

@@ -19,36 +19,36 @@ use raft::state_machine::{
 use rows::widest;
 use zerocopy::{FromBytes, IntoBytes};
 
-use crate::account::Account;
-use crate::audit::{Audit, Totals};
-use crate::batch;
-use crate::books::Books;
-use crate::capacity::TableRows;
-use crate::changes;
 use crate::chapter::{Chapter, Footer, Name};
-use crate::chapter_writer::ChapterWriter;
-use crate::create_accounts::AccountCreation;
-use crate::create_transfers::TransferCreation;
-use crate::digest::Digest;
-use crate::expiry;
-use crate::gathering::{Gathered, Pool, Previous};
-use crate::id_index::IdHasher;
+use crate::execute::batch;
+use crate::execute::capacity::TableRows;
+use crate::execute::create_accounts::AccountCreation;
+use crate::execute::create_transfers::TransferCreation;
+use crate::execute::expiry;
+use crate::execute::transactions::{self, Transacting};
+use crate::execute::undo_log::UndoLog;
 use crate::instruction::{InstructionError, Read, Request, Write, operation};
-use crate::lane::{Lane, Timestamps};
-use crate::limits::{
+use crate::memory::id_index::IdHasher;
+pub use crate::memory::pages::{CHUNK_BYTES, ChunkSource};
+use crate::persist::chapter_writer::ChapterWriter;
+use crate::persist::gathering::{Gathered, Pool, Previous};
+use crate::persist::restore::Restore;
+use crate::persist::snapshot::{Clock, Snapshot};
+use crate::query;
+use crate::query::audit::{Audit, Totals};
+use crate::query::changes;
+use crate::query::periods;
+use crate::records::account::Account;
+use crate::records::limits::{
     AHEAD_MAX, COMMAND_TIME_MAX, CREDIT_LIMITS_LEVEL, LANES_LEVEL, LONG_BOOKS_LEVEL, Limits,
     LimitsError, PACKING_LEVEL, SAFE_RETRIES_LEVEL, SPARSE_LEVEL, TRANSACTIONS_LEVEL,
 };
-use crate::mutants::{Mutant, is_planted};
-pub use crate::pages::{CHUNK_BYTES, ChunkSource};
-use crate::periods;
-use crate::query;
-use crate::restore::Restore;
-use crate::snapshot::{Clock, Snapshot};
-use crate::transaction::addresses_a_gate;
-use crate::transactions::{self, Transacting};
-use crate::transfer::Transfer;
-use crate::undo_log::UndoLog;
+use crate::records::mutants::{Mutant, is_planted};
+use crate::records::transaction::addresses_a_gate;
+use crate::records::transfer::Transfer;
+use crate::tables::books::Books;
+use crate::tables::digest::Digest;
+use crate::tables::lane::{Lane, Timestamps};
 
 /// The ledger of one group. Each replica of the group has its own instance, which its shard owns.
 pub struct Ledger {
@@ -496,7 +496,12 @@ impl StateMachine for Ledger {
     fn has_room(&self, operation: u8, events: &[u8]) -> bool {
         // Below that level a replica with an older version would execute the request, so this one
         // must too.
-        self.level() < LONG_BOOKS_LEVEL || self.books.has_room_for(operation, events)
+        match operation {
+            _ if self.level() < LONG_BOOKS_LEVEL => true,
+            operation::CREATE_ACCOUNTS => self.books.has_room_for_accounts(events),
+            operation::CREATE_TRANSFERS => self.books.has_room_for_transfers(events),
+            _ => true,
+        }
     }
 
     fn is_held(&self, operation: u8, events: &[u8]) -> bool {

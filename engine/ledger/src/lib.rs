@@ -12,81 +12,34 @@
 //! - [`limits::Limits`] bounds every table. An event that finds a table full is refused with a
 //!   status.
 //! - An invalid event gets a status in the reply, and never causes an error or a panic.
+//!
+//! Each folder imports only from those before it: `records`, `memory`, `chapter`, `tables`,
+//! `execute`, `query`, `persist`. The table of operations and the state machine are on top.
 
-pub mod account;
-mod account_blocks;
-mod account_state;
-mod account_table;
-pub mod audit;
-mod balance_stream;
-mod balances;
-mod batch;
-mod books;
-mod buckets;
-pub mod capacity;
-pub mod change;
-mod changes;
 pub mod chapter;
-mod chapter_order;
-mod chapter_set;
-mod chapter_writer;
-mod collisions;
-mod common_values;
-mod create_accounts;
-mod create_transfers;
-pub mod credit_limit;
-mod credit_limits;
-mod digest;
-mod event_row;
-mod event_rows;
-mod expiry;
-pub mod filter;
-mod find_blocks;
-mod freezing;
-mod gap;
-mod gathering;
-mod hash_index;
-pub mod id_index;
-mod id_runs;
-pub mod imported;
-mod index_slice;
+mod execute;
 pub mod instruction;
-mod lane;
 pub mod ledger;
-pub mod limits;
 #[cfg(test)]
 mod long_books;
-#[cfg(feature = "mutants")]
-pub mod mutants;
-#[cfg(not(feature = "mutants"))]
-mod mutants;
-mod new_transfer;
+mod memory;
 mod old_names;
 pub mod operations;
-mod outcomes;
-mod packed_rows;
-mod pages;
-pub mod partners;
-mod pending;
-pub mod period;
-mod periods;
-mod prefetch;
+mod persist;
 mod query;
-mod resolution;
-mod restore;
-mod rows;
-pub mod selection;
-mod sieve;
-pub mod snapshot;
-mod sparse_index;
-pub mod status;
-mod stray_rows;
-mod touched;
-pub mod transaction;
-mod transactions;
-pub mod transfer;
-mod transfer_table;
-mod undo_log;
+mod records;
+mod tables;
+
+pub use crate::execute::{capacity, imported};
+pub use crate::memory::id_index;
+pub use crate::persist::snapshot;
+pub use crate::query::audit;
+#[cfg(feature = "mutants")]
+pub use crate::records::mutants;
+pub use crate::records::{
+    account, change, credit_limit, filter, limits, period, selection, status, transaction, transfer,
+};
+pub use crate::tables::partners;
 
 #[doc(hidden)]
 #[allow(deprecated, reason = "for programs that use former names")]

@@ -9,16 +9,16 @@ use raft::state_machine::{Command, StateMachine};
 use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
 use crate::Ledger;
-use crate::account::AccountFlags;
+use crate::chapter::chapter_order::Shape;
+use crate::chapter::packed_rows::PackedRows;
 use crate::chapter::{CHAPTER_VERSION, Footer, MAGIC, Section};
-use crate::chapter_order::Shape;
-use crate::digest::Digest;
 use crate::instruction::operation;
-use crate::limits::{LONG_BOOKS_LEVEL, Limits, TRANSFERS_MAX_UNSAID};
 use crate::operations::records::*;
-use crate::packed_rows::PackedRows;
-use crate::snapshot::{End, FrameHead, Head, frame_checksum};
-use crate::transfer::TransferFlags;
+use crate::persist::snapshot::{End, FrameHead, Head, frame_checksum};
+use crate::records::account::AccountFlags;
+use crate::records::limits::{LONG_BOOKS_LEVEL, Limits, TRANSFERS_MAX_UNSAID};
+use crate::records::transfer::TransferFlags;
+use crate::tables::digest::Digest;
 
 const ROW_BITS: u32 = 16;
 const OLD_ROWS: u64 = (1 << 32) - (1 << ROW_BITS);

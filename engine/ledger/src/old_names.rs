@@ -5,8 +5,8 @@ use crate::ledger::Ledger;
 /// Former name of `snapshot`.
 #[deprecated(since = "0.1.0", note = "renamed to `ledger::snapshot`")]
 pub mod image {
-    pub use crate::snapshot::SNAPSHOT_VERSION as IMAGE_VERSION;
-    pub use crate::snapshot::*;
+    pub use crate::persist::snapshot::SNAPSHOT_VERSION as IMAGE_VERSION;
+    pub use crate::persist::snapshot::*;
 }
 
 impl Ledger {

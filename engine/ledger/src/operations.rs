@@ -19,7 +19,7 @@
 //! - Numbers from 240 on belong to sessions, the gateway and the history. The gateway checks that
 //!   all numbers are unique.
 pub use crate::instruction::OPERATIONS;
-use crate::selection::Selection;
+use crate::records::selection::Selection;
 
 /// Invokes the macro `$to` with the table of operations as its input.
 #[macro_export]
@@ -109,18 +109,18 @@ macro_rules! operations {
 pub mod records {
     pub use zerocopy::little_endian::{U64, U128};
 
-    pub use crate::account::{Account, AccountBalance};
-    pub use crate::audit::Audit;
-    pub use crate::capacity::{Capacity, Reserved, TableRows};
-    pub use crate::change::{Change, ChangeEvent, ChangeEventsFilter, ChangesFilter};
-    pub use crate::credit_limit::{CreditLimit, CreditLimitFilter};
-    pub use crate::filter::{AccountFilter, QueryFilter, TransferFilter};
-    pub use crate::limits::{EVENTS_MAX, MOMENTS_MAX, RAISES_MAX};
-    pub use crate::partners::PartnerPayment;
-    pub use crate::period::{AccountSums, BalanceAt, Moment, SumsFilter};
-    pub use crate::status::CreateResult;
-    pub use crate::transaction::{Answer, OpenTransaction};
-    pub use crate::transfer::Transfer;
+    pub use crate::execute::capacity::{Capacity, Reserved, TableRows};
+    pub use crate::query::audit::Audit;
+    pub use crate::records::account::{Account, AccountBalance};
+    pub use crate::records::change::{Change, ChangeEvent, ChangeEventsFilter, ChangesFilter};
+    pub use crate::records::credit_limit::{CreditLimit, CreditLimitFilter};
+    pub use crate::records::filter::{AccountFilter, QueryFilter, TransferFilter};
+    pub use crate::records::limits::{EVENTS_MAX, MOMENTS_MAX, RAISES_MAX};
+    pub use crate::records::period::{AccountSums, BalanceAt, Moment, SumsFilter};
+    pub use crate::records::status::CreateResult;
+    pub use crate::records::transaction::{Answer, OpenTransaction};
+    pub use crate::records::transfer::Transfer;
+    pub use crate::tables::partners::PartnerPayment;
 }
 
 /// The description of an operation, for code that forwards requests without executing them.

@@ -3,22 +3,26 @@
 //! - A read changes nothing, and never sees a partly executed command.
 //! - A query returns at most [`RESULTS_MAX`] results, in ascending or descending order of time.
 
+pub mod audit;
+pub(crate) mod changes;
+pub(crate) mod periods;
+
 use core::ops::{ControlFlow, RangeInclusive};
 
 use zerocopy::IntoBytes;
 use zerocopy::little_endian::U128;
 
-use crate::account::AccountFlags;
-use crate::account_state::AccountState;
-use crate::balances::Side;
-use crate::books::Books;
-use crate::common_values::Wanted;
-use crate::event_row::RowKind;
-use crate::filter::{AccountFilter, Period, QueryFilter, TransferFilter};
-use crate::find_blocks::{Field, Key};
-use crate::limits::RESULTS_MAX;
-use crate::transfer::Transfer;
-use crate::transfer_table::TransferRow;
+use crate::chapter::balances::Side;
+use crate::chapter::event_row::RowKind;
+use crate::chapter::find_blocks::{Field, Key};
+use crate::memory::account_state::AccountState;
+use crate::records::account::AccountFlags;
+use crate::records::filter::{AccountFilter, Period, QueryFilter, TransferFilter};
+use crate::records::limits::RESULTS_MAX;
+use crate::records::row::TransferRow;
+use crate::records::transfer::Transfer;
+use crate::tables::books::Books;
+use crate::tables::common_values::Wanted;
 
 /// Appends the accounts with these ids to `reply`. Unknown ids are skipped.
 pub(crate) fn lookup_accounts(books: &Books, ids: &[U128], reply: &mut Vec<u8>) {
@@ -210,5 +214,28 @@ impl Search {
         };
         let range = books.transfers.range_within(self.period);
         _ = books.visit(range, self.key, self.reversed, visit);
+    }
+}
+
+impl QueryFilter {
+    /// Returns the index key for the first user-data field that the filter sets, or `None` if it
+    /// sets none.
+    fn key(&self) -> Option<Key> {
+        let user_data = [
+            (Field::UserData128, self.user_data_128.get()),
+            (Field::UserData64, self.user_data_64.get().into()),
+            (Field::UserData32, self.user_data_32.get().into()),
+        ];
+        let (field, value) = user_data.into_iter().find(|(_, value)| *value != 0)?;
+        Some(Key::new(field, value))
+    }
+
+    /// Returns whether the account matches every condition other than the time range.
+    fn selects_account(&self, account: &AccountState) -> bool {
+        (self.user_data_128.get() == 0 || self.user_data_128.get() == account.user_data_128)
+            && (self.user_data_64.get() == 0 || self.user_data_64.get() == account.user_data_64)
+            && (self.user_data_32.get() == 0 || self.user_data_32.get() == account.user_data_32)
+            && (self.ledger.get() == 0 || self.ledger.get() == account.ledger)
+            && (self.code.get() == 0 || self.code.get() == account.code)
     }
 }

@@ -5,9 +5,9 @@ use std::time::Duration;
 use net::client::ClientOptions;
 use raft::ids::NodeId;
 
+use crate::client::members;
 use crate::client::{Client, REDIRECTS_MAX, connect};
 use crate::config::NodeAddress;
-use crate::members;
 
 /// The timeout for fetching the list of nodes. It is short because the node has just answered.
 const PATIENCE: Duration = Duration::from_millis(500);

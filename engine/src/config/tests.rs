@@ -235,7 +235,7 @@ fn options_are_read_and_checked_against_the_layout() {
     );
     let unsealed = Options {
         image_after_bytes: ByteSize(0),
-        history: Some(crate::archive::ArchiveOptions::default()),
+        history: Some(crate::config::archive::ArchiveOptions::default()),
         ..Options::default()
     };
     assert_eq!(

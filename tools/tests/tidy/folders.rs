@@ -1,59 +1,69 @@
-//! Rule: within the shard, a folder imports only from folders below its own.
+//! Checks that within the three large crates a folder imports only from the folders below it.
 //!
-//! [`ORDER`] is the order, from the lowest folder up; a file without a folder counts as one.
+//! A file outside any folder counts as a folder of its own.
 
 use std::collections::BTreeSet;
 
 use syn::visit::Visit;
-use syn::{ItemUse, Path, UseTree};
+use syn::{Attribute, Item, ItemUse, Path, UseTree};
 
 use super::tree::{Finding, Tree};
 
-const ROOT: &str = "engine/shard/src/";
+/// The layers of one crate.
+struct Layers {
+    root: &'static str,
+    /// The folders, from the lowest to the highest, with spaces between them.
+    order: &'static str,
+    /// True if unit tests may import from any folder, for example to build a complete ledger.
+    exempts_tests: bool,
+}
 
-/// From the ground up.
-const ORDER: [&str; 18] = [
-    "limits",
-    "bucket",
-    "clock",
-    "setup",
-    "mutants",
-    "io",
-    "sessions",
-    "group",
-    "metrics",
-    "peers",
-    "turn",
-    "context",
-    "history",
-    "snapshot",
-    "log_space",
-    "shard",
-    "recovery",
-    "fuzz",
+const CRATES: [Layers; 3] = [
+    Layers {
+        root: "engine/shard/src/",
+        order: "limits bucket clock setup mutants io sessions group metrics peers turn context \
+                history snapshot log_space shard recovery fuzz",
+        exempts_tests: false,
+    },
+    Layers {
+        root: "engine/ledger/src/",
+        order: "records memory chapter tables execute query persist operations instruction \
+                ledger long_books old_names",
+        exempts_tests: true,
+    },
+    Layers {
+        root: "engine/src/",
+        order: "config telemetry network runtime storage client service node server old_names",
+        exempts_tests: true,
+    },
 ];
 
 pub(crate) fn check(tree: &Tree) -> Vec<Finding> {
-    check_against(tree, &ORDER)
+    let findings = CRATES.iter().map(|layers| check_against(tree, layers));
+    findings.flatten().collect()
 }
 
-fn check_against(tree: &Tree, order: &[&str]) -> Vec<Finding> {
+fn check_against(tree: &Tree, layers: &Layers) -> Vec<Finding> {
     let mut findings = Vec::new();
+    let position = |folder: &str| layers.order.split(' ').position(|one| one == folder);
     for source in tree.rust() {
-        let Some(within) = source.path.strip_prefix(ROOT) else {
+        let Some(within) = source.path.strip_prefix(layers.root) else {
             continue;
         };
         let folder = folder_of(within);
         if folder == "lib" {
             continue;
         }
-        let floor = order.iter().position(|one| *one == folder);
-        let mut imports = Imports::default();
+        let mut imports = Imports {
+            folders: BTreeSet::new(),
+            skips_tests: layers.exempts_tests,
+        };
         if let Ok(file) = syn::parse_file(&source.text) {
             imports.visit_file(&file);
         }
+        let floor = position(folder);
         for import in &imports.folders {
-            let below = order.iter().position(|one| one == import);
+            let below = position(import);
             if floor.is_none() || below.is_none() || below > floor {
                 let what = format!("imports upward: {import} (tidy/folders.rs)");
                 findings.push(Finding::new(&source.path, 0, what));
@@ -70,9 +80,9 @@ fn folder_of(path: &str) -> &str {
 }
 
 /// What follows `crate::`, in imports and elsewhere.
-#[derive(Default)]
 struct Imports {
     folders: BTreeSet<String>,
+    skips_tests: bool,
 }
 
 impl Imports {
@@ -88,6 +98,21 @@ impl Imports {
 }
 
 impl<'ast> Visit<'ast> for Imports {
+    fn visit_item(&mut self, item: &'ast Item) {
+        let is_test = |attribute: &Attribute| {
+            let condition = attribute.parse_args::<Path>();
+            attribute.path().is_ident("test") || condition.is_ok_and(|path| path.is_ident("test"))
+        };
+        let attributes = match item {
+            Item::Mod(module) => &module.attrs[..],
+            Item::Fn(function) => &function.attrs,
+            _ => &[],
+        };
+        if !(self.skips_tests && attributes.iter().any(is_test)) {
+            syn::visit::visit_item(self, item);
+        }
+    }
+
     fn visit_item_use(&mut self, item: &'ast ItemUse) {
         if let UseTree::Path(path) = &item.tree
             && path.ident == "crate"
@@ -112,8 +137,12 @@ mod tests {
     use super::*;
 
     fn findings(path: &str, text: &str) -> usize {
-        let tree = Tree::of(&[(&format!("{ROOT}{path}"), text)]);
-        check_against(&tree, &["ground", "upper"]).len()
+        let layers = Layers {
+            root: "",
+            order: "ground upper",
+            exempts_tests: true,
+        };
+        check_against(&Tree::of(&[(path, text)]), &layers).len()
     }
 
     #[test]
@@ -125,6 +154,11 @@ mod tests {
         assert_eq!(findings("upper/a.rs", "use crate::ground::{A, B};"), 0);
         assert_eq!(findings("ground.rs", "fn a() { crate::upper::a() }"), 1);
         assert_eq!(findings("ground.rs", "use crate::{ground, upper};"), 1);
+        assert_eq!(findings("ground.rs", "mod a { use crate::upper; }"), 1);
+        assert_eq!(
+            findings("ground.rs", "#[cfg(test)] mod a { use crate::upper; }"),
+            0
+        );
     }
 
     #[test]

@@ -1,0 +1,212 @@
+//! A row of the transfer table, which holds a transfer, an expiry or a spent id.
+//!
+//! A *spent id* is an id that is used up without being a transfer. It belongs to a permanently
+//! failed transfer, to the record of a cross-group transaction, or to a change of a credit limit.
+//!
+//! Every row has the 128-byte layout of a [`Transfer`]. Flag bits that no transfer uses give the
+//! kind of the row.
+//!
+//! - A transfer's row is the transfer as stored.
+//! - An expiry's row has the time of the expiry, and the pending transfer's accounts, amount,
+//!   ledger and code. `pending_id` is that transfer's id, and `timeout` and `user_data_32` are the
+//!   halves of its row number.
+//! - A spent id's row has the id and the timestamp of the previous row. A transaction's row also
+//!   holds its [`Record`].
+//! - A change of a credit limit is stored like a spent id. The account is on the debit side,
+//!   `amount` is the limit, `user_data_64` is the time, and `pending_id` is 1 + the row of the
+//!   previous change.
+
+use zerocopy::little_endian::U32;
+use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
+
+use crate::records::credit_limit::CreditLimit;
+use crate::records::row::{Record, TransferRow};
+use crate::records::transfer::{Transfer, TransferFlags};
+
+/// The kind of a row in the transfer table.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RowKind {
+    Transfer,
+    Expiry,
+    Spent,
+}
+
+/// A row that is either borrowed from memory or copied out of a chapter.
+pub(crate) enum RowRef<'a> {
+    InMemory(&'a EventRow),
+    Read(EventRow),
+}
+
+impl core::ops::Deref for RowRef<'_> {
+    type Target = EventRow;
+
+    #[inline]
+    fn deref(&self) -> &EventRow {
+        match self {
+            Self::InMemory(row) => row,
+            Self::Read(row) => row,
+        }
+    }
+}
+
+/// A row of the transfer table as it is stored, both in memory and in chapters.
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned,
+)]
+#[repr(transparent)]
+pub(crate) struct EventRow(Transfer);
+
+const _: () = assert!(size_of::<EventRow>() == 128);
+
+impl EventRow {
+    /// Builds the row for a transfer.
+    #[inline]
+    pub(crate) const fn of(transfer: &Transfer) -> Self {
+        Self(*transfer)
+    }
+
+    /// Builds the row for an id that is used up without being a transfer.
+    pub(crate) fn spent(id: u128, timestamp: u64) -> Self {
+        Self(Transfer {
+            id: id.into(),
+            flags: TransferFlags::SPENT.0.into(),
+            timestamp: timestamp.into(),
+            ..Transfer::default()
+        })
+    }
+
+    /// Builds the row that stores this group's record of a cross-group transaction.
+    pub(crate) fn record(id: u128, timestamp: u64, record: &Record) -> Self {
+        let (event, status) = record.refusal.unwrap_or_default();
+        let mut row = Self::spent(id, timestamp);
+        let joined = |low: u64, high: u64| u128::from(high) << 64 | u128::from(low);
+        row.0.user_data_128 = joined(record.first_group, record.fingerprint).into();
+        row.0.amount = joined(record.gate, record.partner).into();
+        row.0.user_data_64 = u64::from(event).into();
+        row.0.user_data_32 = status.into();
+        row.0.timeout = record.events.into();
+        row
+    }
+
+    /// Builds the row for a change of a credit limit. `before` is the row of the account's previous
+    /// change.
+    pub(crate) fn credit_limit(
+        change: &CreditLimit,
+        before: Option<TransferRow>,
+        timestamp: u64,
+    ) -> Self {
+        let mut row = Self::spent(change.id.get(), timestamp);
+        row.0.debit_account_id = change.account_id;
+        row.0.amount = change.amount;
+        row.0.ledger = change.ledger;
+        row.0.user_data_64 = change.timestamp;
+        row.0.pending_id = before.map_or(0, |before| u128::from(before.0) + 1).into();
+        row
+    }
+
+    /// Returns the change of a credit limit that this row stores, or `None` for any other row.
+    pub(crate) fn as_limit(&self) -> Option<CreditLimit> {
+        let is_limit = self.kind() == RowKind::Spent && self.0.debit_account_id.get() != 0;
+        is_limit.then_some(CreditLimit {
+            id: self.0.id,
+            account_id: self.0.debit_account_id,
+            amount: self.0.amount,
+            timestamp: self.0.user_data_64,
+            ledger: self.0.ledger,
+            reserved: U32::ZERO,
+        })
+    }
+
+    /// Returns the row of the previous change to the same account's credit limit.
+    pub(crate) fn limit_before(&self) -> Option<TransferRow> {
+        let before = self.0.pending_id.get().checked_sub(1)?;
+        u64::try_from(before).ok().map(TransferRow)
+    }
+
+    /// Returns the transaction record that this row stores, or `None` for any other row.
+    pub(crate) fn as_record(&self) -> Option<Record> {
+        let (status, events) = (self.0.user_data_32.get(), self.0.timeout.get());
+        let is_record = self.kind() == RowKind::Spent && (status != 0 || events != 0);
+        is_record.then(|| Record {
+            refusal: (status != 0).then_some((self.0.user_data_64.get() as u32, status)),
+            first_group: self.0.user_data_128.get() as u64,
+            events,
+            fingerprint: (self.0.user_data_128.get() >> 64) as u64,
+            gate: self.0.amount.get() as u64,
+            partner: (self.0.amount.get() >> 64) as u64,
+        })
+    }
+
+    /// Builds the row for the expiry of the pending transfer that is stored at `row`.
+    pub(crate) fn expiry(pending: &Transfer, row: TransferRow, timestamp: u64) -> Self {
+        Self(Transfer {
+            debit_account_id: pending.debit_account_id,
+            credit_account_id: pending.credit_account_id,
+            amount: pending.amount,
+            pending_id: pending.id,
+            timeout: row.halves().0.into(),
+            user_data_32: row.halves().1.into(),
+            ledger: pending.ledger,
+            code: pending.code,
+            flags: TransferFlags::EXPIRY.0.into(),
+            timestamp: timestamp.into(),
+            ..Transfer::default()
+        })
+    }
+
+    #[inline]
+    pub(crate) fn kind(&self) -> RowKind {
+        let flags = self.0.flags();
+        if !flags.has(TransferFlags::EXPIRY.with(TransferFlags::SPENT)) {
+            RowKind::Transfer
+        } else if flags.has(TransferFlags::EXPIRY) {
+            RowKind::Expiry
+        } else {
+            RowKind::Spent
+        }
+    }
+
+    /// Returns the row as a transfer, without the internal flags. For other kinds of rows, only
+    /// some fields are meaningful.
+    #[inline]
+    pub(crate) fn transfer(&self) -> Transfer {
+        let mut transfer = self.0;
+        transfer.flags = (transfer.flags.get() & !TransferFlags::OF_ROW.0).into();
+        transfer
+    }
+
+    /// Reinterprets 128 stored bytes as a row.
+    #[inline]
+    pub(crate) fn of_bytes(bytes: [u8; 128]) -> Self {
+        zerocopy::transmute!(bytes)
+    }
+
+    /// Returns the row's bytes as they are stored.
+    #[inline]
+    pub(crate) fn to_bytes(self) -> [u8; 128] {
+        zerocopy::transmute!(self)
+    }
+
+    /// Returns the row's raw fields, including the internal flags.
+    #[inline]
+    pub(crate) const fn fields(&self) -> &Transfer {
+        &self.0
+    }
+
+    /// Returns whether the row has any of `flags`, which may be internal flags.
+    #[inline]
+    pub(crate) fn has(&self, flags: TransferFlags) -> bool {
+        self.0.flags().has(flags)
+    }
+
+    /// Sets internal flags on the row.
+    #[inline]
+    pub(crate) fn mark(&mut self, flags: TransferFlags) {
+        self.0.flags = (self.0.flags.get() | flags.0).into();
+    }
+
+    /// Returns the row of the pending transfer that this expiry row refers to.
+    pub(crate) fn ended(&self) -> TransferRow {
+        TransferRow::of_halves(self.0.timeout.get(), self.0.user_data_32.get())
+    }
+}

@@ -1,0 +1,381 @@
+//! The secondary index that finds in-memory transfers by account or by user data.
+//!
+//! Rows are numbered in time order, and every 4,096 rows form a block with its own index. That
+//! index has a 32-bit entry for each account and each user-data value of each transfer or expiry.
+//! An entry consists of 20 bits of a hash of the field and its value, and the row's 12-bit position
+//! in the block. The first 10 bits of the hash divide the entries into 1,024 groups, each of which
+//! is in row order.
+//!
+//! A search checks every block in its time range, and reads two or three cache lines for a block
+//! without a match. The newest rows, which do not fill a block yet, are scanned.
+//!
+//! - A block's index never changes. Blocks are added only after a command, so a rollback never
+//!   affects one.
+//! - The index is built lazily at the first search, because under load most rows move to a chapter
+//!   before anybody searches them.
+//! - Hashes can collide, so the caller compares the row.
+//! - The index takes about 20 bytes for a transfer that has all three user-data fields.
+
+use core::cell::OnceCell;
+use core::ops::{ControlFlow, Range};
+
+use crate::chapter::event_row::{EventRow, RowKind, RowRef};
+use crate::chapter::hash_index::HASH_BITS;
+use crate::memory::id_index;
+
+/// The number of rows in a block.
+const BLOCK: usize = 1 << PLACE_BITS;
+
+/// The number of bits in an entry that hold the row's position in the block. The other bits come
+/// from the hash.
+const PLACE_BITS: u32 = 12;
+
+/// The number of leading hash bits that select an entry's group within a block.
+const GROUP_BITS: u32 = 10;
+const GROUPS: usize = 1 << GROUP_BITS;
+
+/// The fields by which transfers are indexed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Field {
+    /// The id of the debit account or of the credit account.
+    Account,
+    UserData128,
+    UserData64,
+    UserData32,
+    /// The id of a transfer, or a spent id. Only chapters index this field.
+    Id,
+    /// The ledger. Like `Code` and `AmountSize`, it is indexed only in chapters and only per block;
+    /// see [`crate::tables::common_values`].
+    Ledger,
+    Code,
+    /// The number of significant bits in the amount.
+    AmountSize,
+}
+
+/// A search key: the 30-bit hash of a field and its value. The hash function is part of the chapter
+/// format.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Key(u32);
+
+/// The number of low bits of a key that do not fit into a block's entry.
+const REST_BITS: u32 = HASH_BITS - (u32::BITS - PLACE_BITS);
+
+impl Key {
+    #[inline(always)]
+    pub(crate) fn new(field: Field, value: u128) -> Self {
+        const SALTS: [u64; 8] = [
+            0x9E37_79B9_7F4A_7C15,
+            0xC2B2_AE3D_27D4_EB4F,
+            0x1656_67B1_9E37_79F9,
+            0x27D4_EB2F_1656_67C5,
+            0x8546_6DC3_94AA_21A3,
+            0xA076_1D64_78BD_642F,
+            0xE703_7ED1_A0B4_28DB,
+            0x8EBC_6AF0_9C88_C6E3,
+        ];
+        #[expect(clippy::cast_possible_truncation, reason = "the two halves")]
+        let (low, high) = (value as u64, (value >> 64) as u64);
+        let salt = SALTS[field as usize];
+        let mixed = id_index::fold(low ^ salt, high ^ 0xD6E8_FEB8_6659_FD93);
+        let hash = (mixed >> (u64::BITS - HASH_BITS)) as u32;
+        Self(hash)
+    }
+
+    /// Returns the 30-bit hash.
+    #[inline]
+    pub(crate) const fn hash(self) -> u32 {
+        self.0
+    }
+
+    /// Returns the upper 20 bits of the hash, which a block's entry stores.
+    #[inline]
+    const fn short(self) -> u32 {
+        self.0 >> REST_BITS
+    }
+
+    #[inline]
+    fn entry(self, place: u32) -> u32 {
+        self.short() << PLACE_BITS | place
+    }
+}
+
+/// Returns the group of an entry, which its leading hash bits select.
+#[inline]
+fn group(entry: u32) -> usize {
+    (entry >> (32 - GROUP_BITS)) as usize
+}
+
+/// The index of one block: its entries sorted by group, and the offset at which each group starts.
+struct Block {
+    entries: Box<[u32]>,
+    starts: Box<[u16]>,
+}
+
+impl Block {
+    /// Sorts entries into their groups with a stable counting sort. `counts` has the number of
+    /// entries in each group.
+    fn deal(entries: &[u32], counts: &[u16; GROUPS]) -> Self {
+        let mut next = [0_u16; GROUPS];
+        let mut sum = 0;
+        for (start, count) in next.iter_mut().zip(counts) {
+            *start = sum;
+            sum += count;
+        }
+        let starts = next.into();
+        let mut dealt = vec![0; entries.len()].into_boxed_slice();
+        for entry in entries {
+            let place = &mut next[group(*entry)];
+            dealt[usize::from(*place)] = *entry;
+            *place += 1;
+        }
+        Self {
+            entries: dealt,
+            starts,
+        }
+    }
+
+    /// Returns, in order, the positions of the block's rows that may match this key.
+    fn places(&self, key: Key) -> impl DoubleEndedIterator<Item = usize> {
+        let group = group(key.entry(0));
+        let end = self
+            .starts
+            .get(group + 1)
+            .map_or(self.entries.len(), |end| usize::from(*end));
+        let entries = &self.entries[usize::from(self.starts[group])..end];
+        entries
+            .iter()
+            .filter(move |entry| **entry >> PLACE_BITS == key.short())
+            .map(|entry| (entry & ((1 << PLACE_BITS) - 1)) as usize)
+    }
+}
+
+/// The block indexes for the in-memory rows of a transfer table.
+#[derive(Default)]
+pub(crate) struct FindBlocks {
+    blocks: Vec<OnceCell<Block>>,
+    /// The number of blocks that have been freed at the front.
+    given_up: usize,
+}
+
+impl FindBlocks {
+    /// Adds the blocks that have become full. If `stay` is true, the rows never move to chapters,
+    /// and the blocks' indexes are built immediately.
+    pub(crate) fn extend<'a>(
+        &mut self,
+        transfers: usize,
+        stay: bool,
+        row: impl Fn(usize) -> RowRef<'a>,
+    ) {
+        while (self.given_up + self.blocks.len() + 1) * BLOCK <= transfers {
+            self.blocks.push(OnceCell::new());
+            if stay {
+                self.built(self.given_up + self.blocks.len() - 1, &row);
+            }
+        }
+    }
+
+    fn built<'a>(&self, block: usize, row: &impl Fn(usize) -> RowRef<'a>) -> &Block {
+        self.blocks[block - self.given_up].get_or_init(|| {
+            let (mut entries, mut counts) = (Vec::with_capacity(3 * BLOCK), [0; GROUPS]);
+            for place in 0..BLOCK {
+                gather(
+                    &row(block * BLOCK + place),
+                    place,
+                    &mut entries,
+                    &mut counts,
+                );
+            }
+            Block::deal(&entries, &counts)
+        })
+    }
+
+    /// Discards all blocks and restarts at the block that contains `row`.
+    pub(crate) fn start_at(&mut self, row: usize) {
+        self.blocks.clear();
+        self.given_up = row / BLOCK;
+    }
+
+    /// Frees the blocks that lie entirely before `row`.
+    pub(crate) fn release_before(&mut self, row: usize) {
+        let blocks = (row / BLOCK).saturating_sub(self.given_up);
+        self.blocks.drain(..blocks.min(self.blocks.len()));
+        self.given_up += blocks;
+    }
+
+    /// Calls `visit` for each row in `range` that may match the key, forwards or backwards, until
+    /// `visit` breaks. The same row may be visited twice in succession. The range must not start in
+    /// a block that was freed.
+    pub(crate) fn visit<'a>(
+        &self,
+        range: Range<usize>,
+        key: Key,
+        reversed: bool,
+        row: impl Fn(usize) -> RowRef<'a>,
+        visit: impl FnMut(usize) -> ControlFlow<()>,
+    ) -> ControlFlow<()> {
+        if range.is_empty() {
+            return ControlFlow::Continue(());
+        }
+        let end = self.given_up + self.blocks.len();
+        let blocks_end = (end * BLOCK).clamp(range.start, range.end);
+        let blocks = range.start / BLOCK..blocks_end.div_ceil(BLOCK).min(end);
+        let newest = blocks_end..range.end;
+        let in_blocks = blocks.flat_map(|block| {
+            let rows = self
+                .built(block, &row)
+                .places(key)
+                .map(move |place| block * BLOCK + place);
+            rows.filter(|row| range.contains(row))
+        });
+        each(in_blocks.chain(newest), reversed, visit)
+    }
+
+    /// Returns the bytes of memory that the block indexes use.
+    pub(crate) fn bytes(&self) -> usize {
+        self.blocks
+            .iter()
+            .filter_map(OnceCell::get)
+            .map(|block| block.entries.len() * 4 + block.starts.len() * 2)
+            .sum()
+    }
+}
+
+/// Calls `visit` for each row number, forwards or backwards, until `visit` breaks.
+pub(crate) fn each(
+    mut rows: impl DoubleEndedIterator<Item = usize>,
+    reversed: bool,
+    visit: impl FnMut(usize) -> ControlFlow<()>,
+) -> ControlFlow<()> {
+    if reversed {
+        rows.rev().try_for_each(visit)
+    } else {
+        rows.try_for_each(visit)
+    }
+}
+
+/// Passes a row's search keys to `add`: both accounts and each non-zero user-data field. A spent id
+/// has no keys.
+#[inline(always)]
+pub(crate) fn keys(row: &EventRow, mut add: impl FnMut(Key)) {
+    if row.kind() == RowKind::Spent {
+        return;
+    }
+    let fields = row.fields();
+    add(Key::new(Field::Account, fields.debit_account_id.get()));
+    add(Key::new(Field::Account, fields.credit_account_id.get()));
+    for (field, value) in [
+        (Field::UserData128, fields.user_data_128.get()),
+        (Field::UserData64, fields.user_data_64.get().into()),
+        (Field::UserData32, fields.user_data_32.get().into()),
+    ] {
+        if value != 0 {
+            add(Key::new(field, value));
+        }
+    }
+}
+
+/// Appends the index entries of one row, and counts them per group.
+#[inline]
+fn gather(row: &EventRow, place: usize, entries: &mut Vec<u32>, counts: &mut [u16; GROUPS]) {
+    let place = u32::try_from(place).expect("a place has 12 bits");
+    keys(row, |key| {
+        let entry = key.entry(place);
+        entries.push(entry);
+        counts[group(entry)] += 1;
+    });
+}
+
+#[cfg(test)]
+mod tests {
+    use core::ops::ControlFlow;
+
+    use super::{Field, FindBlocks, Key};
+    use crate::chapter::event_row::{EventRow, RowRef};
+    use crate::records::transfer::Transfer;
+
+    fn transfers(count: u64) -> Vec<Transfer> {
+        let transfer = |n: u64| Transfer {
+            debit_account_id: u128::from(n % 7).into(),
+            credit_account_id: u128::from(n % 500).into(),
+            user_data_128: u128::from(n / 3).into(),
+            user_data_64: (n % 2 * 9).into(),
+            user_data_32: 0.into(),
+            ..Transfer::default()
+        };
+        (0..count).map(transfer).collect()
+    }
+
+    #[test]
+    fn a_search_visits_all_that_match_in_order_within_its_range() {
+        let rows = transfers(20_000);
+        let events: Vec<EventRow> = rows.iter().map(EventRow::of).collect();
+        let event = |row: usize| RowRef::InMemory(&events[row]);
+        let mut blocks = FindBlocks::default();
+        for transfers in [1_000, 4_095, 4_096, 13_000, 20_000] {
+            blocks.extend(transfers, transfers < 5_000, event);
+        }
+        let by_account =
+            |id: u128| move |t: &Transfer| t.debit_account_id == id || t.credit_account_id == id;
+        type Matches = Box<dyn Fn(&Transfer) -> bool>;
+        let cases: [(Key, Matches); 5] = [
+            (Key::new(Field::Account, 3), Box::new(by_account(3))),
+            (Key::new(Field::Account, 499), Box::new(by_account(499))),
+            (
+                Key::new(Field::UserData128, 77),
+                Box::new(|t| t.user_data_128 == 77),
+            ),
+            (
+                Key::new(Field::UserData64, 9),
+                Box::new(|t| t.user_data_64 == 9),
+            ),
+            (Key::new(Field::UserData32, 5), Box::new(|_| false)),
+        ];
+        for range in [
+            0..20_000,
+            0..1,
+            4_000..4_100,
+            4_096..8_192,
+            9_000..19_999,
+            17_000..18_000,
+            5..5,
+        ] {
+            for (key, matches) in &cases {
+                let expected: Vec<usize> =
+                    range.clone().filter(|row| matches(&rows[*row])).collect();
+                for reversed in [false, true] {
+                    let mut found = Vec::new();
+                    _ = blocks.visit(range.clone(), *key, reversed, event, |row| {
+                        if matches(&rows[row]) && found.last() != Some(&row) {
+                            found.push(row);
+                        }
+                        ControlFlow::Continue(())
+                    });
+                    if reversed {
+                        found.reverse();
+                    }
+                    assert_eq!(found, expected, "{key:?} in {range:?}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn a_search_for_what_is_rare_skips_nearly_all() {
+        let rows: Vec<EventRow> = transfers(16_384).iter().map(EventRow::of).collect();
+        let mut blocks = FindBlocks::default();
+        let event = |row: usize| RowRef::InMemory(&rows[row]);
+        blocks.extend(rows.len(), false, event);
+        let mut visited = 0;
+        _ = blocks.visit(
+            0..rows.len(),
+            Key::new(Field::UserData128, 5_000),
+            false,
+            event,
+            |_| {
+                visited += 1;
+                ControlFlow::Continue(())
+            },
+        );
+        assert!((3..20).contains(&visited), "{visited} rows for 3 matches");
+    }
+}

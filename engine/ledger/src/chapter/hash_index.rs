@@ -1,0 +1,287 @@
+//! The immutable hash index inside a chapter, which maps a 30-bit hash to row positions and is read
+//! in place.
+//!
+//! The leading bits of a hash select a *group*, which is a hash bucket. An entry has 32 bits: the
+//! rest of the hash, followed by the row's position within the rows that the chapter covers
+//! (`place` in the code). The entries of a group are adjacent and sorted. Up to 1,024 groups form a
+//! *slice*, which starts with a table of their offsets.
+//!
+//! ```text
+//! slice 0 | slice 1 | ...      each: group offsets and their end (u32), then the entries (u32)
+//! directory                    the start of each slice and the end (u64)
+//! ```
+//!
+//! - The same entries always produce the same bytes. Slices are written one at a time, in small
+//!   steps.
+//! - A lookup of an absent key reads the directory and two offsets, and usually no entry.
+//! - Corrupt content never causes a read out of bounds. The lookup then finds nothing.
+
+use core::ops::Range;
+
+use zerocopy::FromBytes;
+use zerocopy::little_endian::{U32, U64};
+
+use crate::chapter::find_blocks::Key;
+use crate::memory::prefetch::prefetch;
+use crate::records::limits::PARTS;
+
+pub(crate) const HASH_BITS: u32 = 30;
+
+/// The maximum number of hash groups in a slice.
+const SLICE_GROUPS: usize = 1 << 10;
+
+/// The largest hash group that is scanned linearly. Larger groups use binary search.
+const SCANNED_MAX: usize = 16;
+
+/// The layout of an index, which follows from the number of bits that a row position needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Shape {
+    /// The base-2 logarithm of the number of rows that the index covers, from 2 to 28.
+    pub(crate) place_bits: u32,
+}
+
+impl Shape {
+    pub(crate) const fn rest_bits(self) -> u32 {
+        u32::BITS - self.place_bits
+    }
+
+    const fn groups(self) -> usize {
+        1 << (HASH_BITS - self.rest_bits())
+    }
+
+    pub(crate) const fn slice_groups(self) -> usize {
+        if self.groups() < SLICE_GROUPS {
+            self.groups()
+        } else {
+            SLICE_GROUPS
+        }
+    }
+
+    /// Returns the number of slices in the index.
+    pub(crate) const fn slices(self) -> usize {
+        self.groups() / self.slice_groups()
+    }
+
+    const fn group(self, hash: u32) -> usize {
+        (hash >> self.rest_bits()) as usize
+    }
+
+    /// Returns the slice that a hash belongs to.
+    #[inline]
+    pub(crate) const fn slice_of(self, hash: u32) -> usize {
+        // An index with fewer than `SLICE_GROUPS` groups has a single slice, so the quotient is 0.
+        self.group(hash) / SLICE_GROUPS
+    }
+
+    /// Returns which part of a split index holds this slice.
+    pub(crate) const fn part_of(self, slice: usize) -> usize {
+        slice / self.slices().div_ceil(PARTS)
+    }
+
+    /// Extracts the row position from the low bits of an entry.
+    pub(crate) const fn place(self, entry: u64) -> usize {
+        entry as usize & ((1 << self.place_bits) - 1)
+    }
+
+    const fn entry(self, hash: u32, place: u32) -> u32 {
+        // The shift drops the leading bits of the hash, which the entry's group already implies.
+        hash << self.place_bits | place
+    }
+}
+
+/// Combines a hash and a row position into one number that sorts by hash first and by position
+/// second.
+#[inline]
+pub(crate) const fn joined(hash: u32, place: u32) -> u64 {
+    (hash as u64) << 32 | place as u64
+}
+
+/// Writes the directory of an index, which lists the offsets of its slices.
+pub(crate) fn write_directory(starts: &[u64], out: &mut Vec<u8>) {
+    for start in starts {
+        out.extend_from_slice(&start.to_le_bytes());
+    }
+}
+
+/// A view of a hash index in a chapter's bytes.
+#[derive(Clone, Copy)]
+pub(crate) struct HashIndex<'a> {
+    pub(crate) shape: Shape,
+    /// The bytes of the index: its slices, followed by the directory.
+    pub(crate) bytes: &'a [u8],
+}
+
+impl<'a> HashIndex<'a> {
+    /// Returns the slice that contains a hash group, as its offset table followed by its entries.
+    fn slice(&self, group: usize) -> Option<&'a [U32]> {
+        let shape = self.shape;
+        let directory_bytes = (shape.slices() + 1) * size_of::<u64>();
+        let slices_bytes = self.bytes.len().checked_sub(directory_bytes)?;
+        let (slices, directory) = self.bytes.split_at(slices_bytes);
+        let directory = <[U64]>::ref_from_bytes(directory).ok()?;
+        let slice = group / SLICE_GROUPS;
+        let offset = |slice: usize| usize::try_from(directory.get(slice)?.get()).ok();
+        let slice_bytes = slices.get(offset(slice)?..offset(slice + 1)?)?;
+        <[U32]>::ref_from_bytes(slice_bytes).ok()
+    }
+
+    /// Returns the entries of a hash group, or `None` if the index is corrupt.
+    fn entries(&self, group: usize) -> Option<&'a [U32]> {
+        let shape = self.shape;
+        let numbers = self.slice(group)?;
+        let in_slice = group % SLICE_GROUPS;
+        let start = numbers.get(in_slice)?.get() as usize;
+        let end = numbers.get(in_slice + 1)?.get() as usize;
+        numbers.get(shape.slice_groups() + 1..)?.get(start..end)
+    }
+
+    /// Prefetches the offset of the key's hash group, as the first step of a lookup.
+    #[inline]
+    pub(crate) fn prefetch_group(&self, key: Key) {
+        let group = self.shape.group(key.hash());
+        let numbers = self.slice(group);
+        if let Some(start) = numbers.and_then(|all| all.get(group % SLICE_GROUPS)) {
+            prefetch(start);
+        }
+    }
+
+    /// Prefetches the entries of the key's hash group. Call it after `prefetch_group` has had time
+    /// to complete.
+    #[inline]
+    pub(crate) fn prefetch_entries(&self, key: Key) {
+        let entries = self.entries(self.shape.group(key.hash()));
+        if let Some(first) = entries.and_then(<[U32]>::first) {
+            prefetch(first);
+        }
+    }
+
+    /// Returns whether the index has an entry with the key's hash.
+    #[inline]
+    pub(crate) fn has(&self, key: Key) -> bool {
+        let (hash, shape) = (key.hash(), self.shape);
+        let entries = self.entries(shape.group(hash)).unwrap_or(&[]);
+        let is_it = |entry: &U32| (entry.get() ^ shape.entry(hash, 0)) >> shape.place_bits == 0;
+        // A client can choose ids that all fall into one group, so a large group needs binary
+        // search.
+        match entries.len() {
+            0..=SCANNED_MAX => entries.iter().any(is_it),
+            _ => !self.find(key, 0..u32::MAX).is_empty(),
+        }
+    }
+
+    /// Returns the key's entries whose row positions lie in `places`, in row order. Entries for
+    /// `Field::Id` are sorted by id instead, so a search for an id must pass the full range.
+    pub(crate) fn find(&self, key: Key, places: Range<u32>) -> &'a [U32] {
+        let hash = key.hash();
+        let Some(entries) = self.entries(self.shape.group(hash)) else {
+            return &[];
+        };
+        let whole = (1_u64 << self.shape.place_bits) as u32;
+        let base = u64::from(self.shape.entry(hash, 0));
+        let bound = |place: u32| base + u64::from(place.min(whole));
+        let (low, high) = (bound(places.start), bound(places.end));
+        let start = entries.partition_point(|entry| u64::from(entry.get()) < low);
+        let end = entries.partition_point(|entry| u64::from(entry.get()) < high);
+        entries.get(start..end).unwrap_or(&[])
+    }
+
+    /// Extracts the row position from an entry.
+    #[inline]
+    pub(crate) const fn place(&self, entry: u32) -> u32 {
+        entry & ((1 << self.shape.place_bits) - 1)
+    }
+
+    /// Returns the entries of each hash group in the range. The groups must belong to one slice.
+    pub(crate) fn groups(&self, groups: Range<usize>) -> impl Iterator<Item = &'a [U32]> {
+        let in_slice = self.shape.slice_groups();
+        let numbers = self.slice(groups.start).unwrap_or(&[]);
+        let (starts, entries) = numbers.split_at_checked(in_slice + 1).unwrap_or_default();
+        let first = groups.start % in_slice;
+        let starts = starts.get(first..=first + groups.len()).unwrap_or(&[]);
+        starts.windows(2).map(|bounds| {
+            let (start, end) = (bounds[0].get() as usize, bounds[1].get() as usize);
+            entries.get(start..end).unwrap_or(&[])
+        })
+    }
+}
+
+/// Builds a complete index in one call, for tests.
+#[cfg(test)]
+pub(crate) fn write_all(shape: Shape, entries: &[u64]) -> Vec<u8> {
+    let (mut out, mut starts) = (Vec::new(), vec![0_u64]);
+    let mut writing = crate::chapter::index_slice::IndexSlice::default();
+    for slice in 0..shape.slices() {
+        let here = |entry: &u64| shape.slice_of((entry >> 32) as u32) == slice;
+        let of_slice: Vec<u64> = entries.iter().copied().filter(here).collect();
+        writing.gather(shape, slice, &of_slice);
+        writing.sort(shape);
+        writing.write(&mut out);
+        starts.push(out.len() as u64);
+    }
+    write_directory(&starts, &mut out);
+    out
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{HashIndex, Shape, joined, write_all};
+    use crate::chapter::find_blocks::{Field, Key};
+
+    fn key(n: u64) -> Key {
+        Key::new(Field::Account, u128::from(n))
+    }
+
+    #[test]
+    fn every_entry_is_found_in_order_and_no_other() {
+        for place_bits in [4, 8, 16] {
+            let shape = Shape { place_bits };
+            let rows = 1_u32 << place_bits;
+            // A tenth of the rows share one key.
+            let of = |place: u32| u64::from(if place % 10 == 3 { 7 } else { place / 2 });
+            let entries = (0..rows).map(|place| joined(key(of(place)).hash(), place));
+            let bytes = write_all(shape, &entries.collect::<Vec<u64>>());
+            let index = HashIndex {
+                shape,
+                bytes: &bytes,
+            };
+            for n in 0..u64::from(rows) / 2 + 40 {
+                let (from, to) = (n as u32 / 3, rows - n as u32 / 5);
+                let expected: Vec<u32> = (from..to).filter(|place| of(*place) == n).collect();
+                let found = index.find(key(n), from..to);
+                let found: Vec<u32> = found.iter().map(|e| index.place(e.get())).collect();
+                assert_eq!(found, expected, "key {n} of {rows}");
+                assert_eq!(index.has(key(n)), (0..rows).any(|place| of(place) == n));
+            }
+            let (mut entries, mut is_sorted) = (0, true);
+            for slice in 0..shape.slices() {
+                let in_slice = shape.slice_groups();
+                for group in index.groups(slice * in_slice..(slice + 1) * in_slice) {
+                    entries += group.len();
+                    is_sorted &= group.is_sorted_by_key(|entry| entry.get());
+                }
+            }
+            assert_eq!((entries, is_sorted), (rows as usize, true));
+        }
+    }
+
+    #[test]
+    fn damaged_bytes_lead_nowhere_outside() {
+        let shape = Shape { place_bits: 6 };
+        let entries = (0..64).map(|place| joined(key(u64::from(place)).hash(), place));
+        let bytes = write_all(shape, &entries.collect::<Vec<u64>>());
+        for at in 0..bytes.len() {
+            let mut damaged = bytes.clone();
+            damaged[at] ^= 0x80;
+            for cut in [at, damaged.len()] {
+                let index = HashIndex {
+                    shape,
+                    bytes: &damaged[..cut],
+                };
+                for n in 0..64 {
+                    let _ = index.find(key(n), 0..64);
+                }
+                let _ = index.groups(0..shape.groups()).flatten().count();
+            }
+        }
+    }
+}

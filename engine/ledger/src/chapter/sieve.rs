@@ -1,0 +1,84 @@
+//! A batched id filter that checks all ids of a command against the chapter indexes at once, in
+//! hash order.
+//!
+//! An out-of-order id must be looked up in dozens of indexes, and is nearly always in none. If ids
+//! are looked up one at a time, every probe hits a different page of a different file. In hash
+//! order, neighbouring probes share pages, and many memory reads overlap.
+//!
+//! - Chapters do not change during a command.
+//! - The filter only skips searches that would find nothing, so no result depends on it.
+
+use crate::chapter::chapter_set::ChapterSet;
+use crate::chapter::find_blocks::{Field, Key};
+use crate::records::limits::EVENTS_MAX;
+use crate::records::transfer::Transfer;
+
+/// The smallest number of events for which the batched filter pays off.
+const EVENTS_MIN: usize = 32;
+
+/// The number of keys whose index groups are prefetched together.
+const TOGETHER: usize = 64;
+
+/// The filter's result for one event: its id is certainly in no chapter, or it may be in one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Sifted {
+    No,
+    Maybe,
+}
+
+/// A bitmap with one bit for each event of a command. A set bit means that no chapter contains the
+/// event's id.
+pub(crate) struct Sieve([u64; EVENTS_MAX.div_ceil(64)]);
+
+impl Sieve {
+    pub(crate) const UNSIFTED: Self = Self([0; _]);
+
+    #[inline(always)]
+    pub(crate) fn of(&self, place: usize) -> Sifted {
+        match self.0.get(place / 64) {
+            Some(word) if word >> (place % 64) & 1 == 1 => Sifted::No,
+            _ => Sifted::Maybe,
+        }
+    }
+
+    /// Checks the events' ids against the chapters that hold the rows before `end`. It does nothing
+    /// for a small batch, or if the first and last ids are both greater than every id in the
+    /// chapters.
+    #[inline]
+    pub(crate) fn sift(&mut self, chapters: &ChapterSet, end: usize, events: &[Transfer]) {
+        if end == 0 || !(EVENTS_MIN..=EVENTS_MAX).contains(&events.len()) {
+            return;
+        }
+        let ends = [&events[0], &events[events.len() - 1]];
+        if ends.iter().any(|event| event.id.get() <= chapters.id_max()) {
+            self.sift_all(chapters, end, events);
+        }
+    }
+
+    #[inline(never)]
+    fn sift_all(&mut self, chapters: &ChapterSet, end: usize, events: &[Transfer]) {
+        let mut keys = [(Key::default(), 0_u32); EVENTS_MAX];
+        let keys = &mut keys[..events.len()];
+        for ((event, place), key) in events.iter().zip(0..).zip(&mut *keys) {
+            let id = event.id.get();
+            *key = (Key::new(Field::Id, id), place);
+            if chapters.rising_around(id, end).next().is_none() {
+                self.0[place as usize / 64] |= 1 << (place % 64);
+            }
+        }
+        keys.sort_unstable_by_key(|(key, _)| key.hash());
+        for part in keys.chunk_by(|one, next| chapters.part_of(one.0) == chapters.part_of(next.0)) {
+            for chapter in chapters.indexing(part[0].0, end) {
+                let index = chapter.ids();
+                for keys in part.chunks(TOGETHER) {
+                    keys.iter().for_each(|(key, _)| index.prefetch_group(*key));
+                    keys.iter()
+                        .for_each(|(key, _)| index.prefetch_entries(*key));
+                    for (_, place) in keys.iter().filter(|(key, _)| index.has(*key)) {
+                        self.0[*place as usize / 64] &= !(1 << (place % 64));
+                    }
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,13 @@
+//! The rules of the operations that write: each validates an event and applies it to the tables.
+
+pub(crate) mod batch;
+pub mod capacity;
+pub(crate) mod create_accounts;
+pub(crate) mod create_transfers;
+pub(crate) mod credit_limits;
+pub(crate) mod expiry;
+pub mod imported;
+pub(crate) mod new_transfer;
+pub(crate) mod resolution;
+pub(crate) mod transactions;
+pub(crate) mod undo_log;

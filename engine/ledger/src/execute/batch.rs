@@ -1,0 +1,194 @@
+//! The loop that executes the events of one command in order and writes a result for each.
+//!
+//! It handles linked chains, imported events and timestamps. Accounts and transfers share the loop,
+//! and a [`Creation`] supplies the parts that differ.
+//!
+//! - Event i uses the command's i-th timestamp, whether it succeeds or not.
+//! - A chain is a sequence of linked events plus the event after them, and it is atomic. The event
+//!   that fails gets its own status, and all other events of the chain get `linked_event_failed`.
+//! - Either all events of a command are imported or none is. The first event decides which.
+
+use zerocopy::IntoBytes;
+
+use crate::records::limits::TIMESTAMP_MAX;
+use crate::records::status::{CreateAccountStatus, CreateResult, CreateTransferStatus};
+use crate::tables::lane::Timestamps;
+
+/// The fields of an event that the rules for chains and imports need.
+#[derive(Clone, Copy)]
+pub(crate) struct Head {
+    pub(crate) linked: bool,
+    pub(crate) imported: bool,
+    pub(crate) timestamp: u64,
+}
+
+/// The result of an event.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Outcome<S> {
+    pub(crate) status: S,
+    /// The timestamp for the reply. If the status is `created` or `exists`, it is the timestamp of
+    /// the stored account or transfer.
+    pub(crate) timestamp: u64,
+}
+
+/// A status type that includes the statuses of chains and imports.
+pub(crate) trait Status: Copy + PartialEq {
+    const CREATED: Self;
+    const LINKED_EVENT_FAILED: Self;
+    const LINKED_EVENT_CHAIN_OPEN: Self;
+    const IMPORTED_EVENT_EXPECTED: Self;
+    const IMPORTED_EVENT_NOT_EXPECTED: Self;
+    const TIMESTAMP_MUST_BE_ZERO: Self;
+    const IMPORTED_EVENT_TIMESTAMP_OUT_OF_RANGE: Self;
+    const IMPORTED_EVENT_TIMESTAMP_MUST_NOT_ADVANCE: Self;
+
+    fn number(self) -> u32;
+}
+
+macro_rules! status {
+    ($name:ident) => {
+        impl Status for $name {
+            const CREATED: Self = Self::Created;
+            const LINKED_EVENT_FAILED: Self = Self::LinkedEventFailed;
+            const LINKED_EVENT_CHAIN_OPEN: Self = Self::LinkedEventChainOpen;
+            const IMPORTED_EVENT_EXPECTED: Self = Self::ImportedEventExpected;
+            const IMPORTED_EVENT_NOT_EXPECTED: Self = Self::ImportedEventNotExpected;
+            const TIMESTAMP_MUST_BE_ZERO: Self = Self::TimestampMustBeZero;
+            const IMPORTED_EVENT_TIMESTAMP_OUT_OF_RANGE: Self =
+                Self::ImportedEventTimestampOutOfRange;
+            const IMPORTED_EVENT_TIMESTAMP_MUST_NOT_ADVANCE: Self =
+                Self::ImportedEventTimestampMustNotAdvance;
+
+            fn number(self) -> u32 {
+                Self::number(self)
+            }
+        }
+    };
+}
+
+status!(CreateAccountStatus);
+status!(CreateTransferStatus);
+
+/// The steps of the event loop that differ between accounts and transfers.
+pub(crate) trait Creation {
+    type Event;
+    type Status: Status;
+
+    fn head(event: &Self::Event) -> Head;
+
+    /// Runs before the event at index `place`, so that the implementation can prefetch data for
+    /// later events.
+    fn look_ahead(&mut self, place: usize);
+
+    /// Validates the event against all rules except those for chains and imports, and executes it
+    /// if it is valid.
+    fn create(&mut self, place: usize, event: &Self::Event, at: u64) -> Outcome<Self::Status>;
+
+    /// Starts a chain. All changes from here on must be reversible until the chain ends.
+    fn chain_begins(&mut self);
+
+    /// Ends a chain. It rolls back the chain's changes if `broken` is true, and commits them
+    /// otherwise.
+    fn chain_ends(&mut self, broken: bool);
+
+    /// Handles a refused event. It is called after the event's chain has been rolled back.
+    fn refused(&mut self, event: &Self::Event, status: Self::Status);
+}
+
+/// The state of the linked chain that the event loop is currently executing.
+#[derive(Clone, Copy)]
+enum Chain {
+    None,
+    /// A chain began at the event with index `first`, and none of its events has failed so far.
+    Whole {
+        first: usize,
+    },
+    Broken,
+}
+
+/// Executes all events and appends one result for each to `reply`.
+#[inline(always)]
+pub(crate) fn run<C: Creation>(
+    creation: &mut C,
+    events: &[C::Event],
+    times: Timestamps,
+    reply: &mut Vec<u8>,
+) {
+    let records_start = reply.len();
+    reply.reserve(events.len() * size_of::<CreateResult>());
+    let imports = events.first().is_some_and(|event| C::head(event).imported);
+    let now = times.at(events.len().saturating_sub(1));
+    let mut chain = Chain::None;
+    for (place, event) in events.iter().enumerate() {
+        creation.look_ahead(place);
+        let at = times.at(place);
+        let head = C::head(event);
+        if head.linked && matches!(chain, Chain::None) {
+            chain = Chain::Whole { first: place };
+            creation.chain_begins();
+        }
+        let last = place + 1 == events.len();
+        let outcome = match envelope::<C::Status>(head, chain, last, imports, now) {
+            Some(status) => Outcome {
+                status,
+                timestamp: at,
+            },
+            None => creation.create(place, event, at),
+        };
+        if outcome.status != C::Status::CREATED {
+            if let Chain::Whole { first } = chain {
+                creation.chain_ends(true);
+                let records = &mut reply[records_start..];
+                fail_records(
+                    &mut records[first * size_of::<CreateResult>()..],
+                    C::Status::LINKED_EVENT_FAILED,
+                );
+                chain = Chain::Broken;
+            }
+            creation.refused(event, outcome.status);
+        }
+        let record = CreateResult::new(outcome.timestamp, outcome.status.number());
+        reply.extend_from_slice(record.as_bytes());
+        if !head.linked || last {
+            if let Chain::Whole { .. } = chain {
+                creation.chain_ends(false);
+            }
+            chain = Chain::None;
+        }
+    }
+}
+
+/// Checks the rules for chains, imports and timestamps in order of precedence. Returns the status
+/// of the first rule that is violated.
+#[inline(always)]
+fn envelope<S: Status>(head: Head, chain: Chain, last: bool, imports: bool, now: u64) -> Option<S> {
+    if head.linked && last {
+        return Some(S::LINKED_EVENT_CHAIN_OPEN);
+    }
+    if matches!(chain, Chain::Broken) {
+        return Some(S::LINKED_EVENT_FAILED);
+    }
+    if head.imported != imports {
+        let unexpected = if imports {
+            S::IMPORTED_EVENT_EXPECTED
+        } else {
+            S::IMPORTED_EVENT_NOT_EXPECTED
+        };
+        return Some(unexpected);
+    }
+    if !head.imported {
+        return (head.timestamp != 0).then_some(S::TIMESTAMP_MUST_BE_ZERO);
+    }
+    if head.timestamp == 0 || head.timestamp > TIMESTAMP_MAX {
+        return Some(S::IMPORTED_EVENT_TIMESTAMP_OUT_OF_RANGE);
+    }
+    (head.timestamp >= now).then_some(S::IMPORTED_EVENT_TIMESTAMP_MUST_NOT_ADVANCE)
+}
+
+/// Overwrites the status in the results of a failed chain's earlier events.
+#[cold]
+fn fail_records<S: Status>(records: &mut [u8], status: S) {
+    for record in records.chunks_exact_mut(size_of::<CreateResult>()) {
+        record[8..12].copy_from_slice(&status.number().to_le_bytes());
+    }
+}

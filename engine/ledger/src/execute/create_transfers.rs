@@ -1,0 +1,408 @@
+//! The execution of `create_transfers`, which is the hot loop of the product.
+//!
+//! A transfer accesses one index bucket for its id, one for each account, and both account rows.
+//! These are scattered in memory, so the loop is a software pipeline whose three stages run
+//! [`AHEAD`] events apart:
+//!
+//! 1. Hash the ids and prefetch their buckets.
+//! 2. Guess the accounts' rows from the buckets and prefetch the rows.
+//! 3. Validate the transfer and execute it.
+//!
+//! An id that is not greater than all earlier ids must also be looked up in the chapters, unless
+//! the [`Sieve`] has ruled that out. Stages 1 and 2 prefetch for that lookup too. The loop does not
+//! allocate, log or lock.
+//!
+//! - Guesses stay valid because this command does not change the account index. Reads from the
+//!   transfer indexes in stages 1 and 2 are only hints.
+//! - A transfer that passes validation cannot fail during execution.
+
+mod ahead;
+mod promises;
+
+use rows::widest;
+
+use self::ahead::{AHEAD, Ahead};
+use crate::chapter::sieve::Sieve;
+use crate::execute::batch::{Creation, Head, Outcome};
+use crate::execute::imported;
+use crate::execute::new_transfer::{self, Movement};
+use crate::execute::resolution::{self, Resolution};
+use crate::execute::undo_log::{UndoLog, UndoStep};
+use crate::memory::account_state::AccountState;
+use crate::memory::prefetch::prefetch;
+use crate::records::account::AccountFlags;
+use crate::records::mutants::{Mutant, is_planted};
+use crate::records::row::TransferRow;
+use crate::records::status::CreateTransferStatus;
+use crate::records::transfer::{Transfer, TransferFlags};
+use crate::tables::account_table::AccountRow;
+use crate::tables::books::Books;
+use crate::tables::digest::Digest;
+use crate::tables::outcomes::Ended;
+use crate::tables::pending::Reservation;
+use crate::tables::transfer_table::Known;
+
+/// The size of the ring buffer that holds the pipeline's state for each event. It is a power of two
+/// and covers all three stages.
+const PLACES: usize = 64;
+
+const _: () = assert!(PLACES.is_power_of_two() && PLACES >= 3 * AHEAD);
+
+/// The status of an event whose outcome depends on an open transaction. It does not use up the id.
+/// Requests of a session never get it, because they wait (`StateMachine::is_held`).
+const TRY_AGAIN: CreateTransferStatus = CreateTransferStatus::PendingsFull;
+
+/// Creates the transfers of one command.
+pub(crate) struct TransferCreation<'a> {
+    books: &'a mut Books,
+    digest: &'a mut Digest,
+    undo_log: &'a mut UndoLog,
+    events: &'a [Transfer],
+    ahead: [Ahead; PLACES],
+    sieve: Sieve,
+    /// True if the events are the reservations of a cross-group transaction.
+    promises: bool,
+}
+
+impl<'a> TransferCreation<'a> {
+    pub(crate) fn new(
+        books: &'a mut Books,
+        digest: &'a mut Digest,
+        undo_log: &'a mut UndoLog,
+        events: &'a [Transfer],
+    ) -> Self {
+        if books.accounts.is_elsewhere() {
+            books.fetch_accounts(events);
+        }
+        let mut creation = Self {
+            books,
+            digest,
+            undo_log,
+            events,
+            ahead: [Ahead::NOTHING; PLACES],
+            sieve: Sieve::UNSIFTED,
+            promises: false,
+        };
+        creation.books.transfers.sift(events, &mut creation.sieve);
+        creation.hash(0);
+        creation.hash(AHEAD);
+        creation.guess(0);
+        creation
+    }
+
+    /// Runs the first pipeline stage: hashes the ids of [`AHEAD`] events and prefetches their index
+    /// buckets.
+    fn hash(&mut self, first: usize) {
+        let books = &*self.books;
+        for event in step(self.events, first + AHEAD) {
+            prefetch(event);
+        }
+        widest!({
+            let events = step(self.events, first).iter().zip(first..);
+            for ((event, place), ahead) in events.zip(&mut self.ahead[first % PLACES..]) {
+                ahead.hash(books, event, self.sieve.of(place));
+            }
+        });
+    }
+
+    /// Runs the second pipeline stage: guesses the rows that [`AHEAD`] events refer to and
+    /// prefetches them.
+    fn guess(&mut self, first: usize) {
+        let books = &*self.books;
+        widest!({
+            for (event, ahead) in step(self.events, first)
+                .iter()
+                .zip(&mut self.ahead[first % PLACES..])
+            {
+                ahead.guess(books, event);
+            }
+        });
+    }
+}
+
+/// Returns the up to `AHEAD` events that start at index `first`.
+#[inline(always)]
+fn step(events: &[Transfer], first: usize) -> &[Transfer] {
+    &events[first.min(events.len())..(first + AHEAD).min(events.len())]
+}
+
+impl Creation for TransferCreation<'_> {
+    type Event = Transfer;
+    type Status = CreateTransferStatus;
+
+    #[inline]
+    fn head(event: &Transfer) -> Head {
+        let flags = event.flags();
+        Head {
+            linked: flags.has(TransferFlags::LINKED),
+            imported: flags.has(TransferFlags::IMPORTED),
+            timestamp: event.timestamp.get(),
+        }
+    }
+
+    #[inline(always)]
+    fn look_ahead(&mut self, place: usize) {
+        if place.is_multiple_of(AHEAD) && place + AHEAD < self.events.len() {
+            self.hash(place + 2 * AHEAD);
+            self.guess(place + AHEAD);
+        }
+    }
+
+    #[inline(always)]
+    fn create(&mut self, place: usize, event: &Transfer, at: u64) -> Outcome<CreateTransferStatus> {
+        let ahead = self.ahead[place % PLACES];
+        match self.settle(event, &ahead, at) {
+            Ok(timestamp) => Outcome {
+                status: CreateTransferStatus::Created,
+                timestamp,
+            },
+            Err(status) => Outcome {
+                status,
+                timestamp: self.reported(event, status, at),
+            },
+        }
+    }
+
+    fn chain_begins(&mut self) {
+        self.undo_log.open();
+    }
+
+    fn chain_ends(&mut self, broken: bool) {
+        if broken && !is_planted(Mutant::ChainNotRolledBack) {
+            self.undo_log.roll_back(self.books, self.digest);
+        } else {
+            self.undo_log.commit();
+        }
+    }
+
+    fn refused(&mut self, event: &Transfer, status: CreateTransferStatus) {
+        if status.spends_id() {
+            let id = self.own_id(event);
+            let hash = self.books.hasher.hash(id);
+            self.books.transfers.spend(id, hash, None);
+        }
+    }
+}
+
+impl TransferCreation<'_> {
+    /// Validates an event and executes it. Returns its timestamp, or the status of the first rule
+    /// that it violates.
+    #[inline(always)]
+    fn settle(
+        &mut self,
+        event: &Transfer,
+        ahead: &Ahead,
+        at: u64,
+    ) -> Result<u64, CreateTransferStatus> {
+        use CreateTransferStatus as S;
+        let flags = event.flags();
+        if flags.has(TransferFlags::RESERVED) {
+            self.may_promise(event)?;
+        }
+        let id = event.id.get();
+        if id == 0 {
+            return Err(S::IdMustNotBeZero);
+        }
+        if id == u128::MAX {
+            return Err(S::IdMustNotBeIntMax);
+        }
+        match self
+            .books
+            .transfers
+            .find_hashed(id, ahead.id_hash, ahead.sifted)
+        {
+            None if self.books.transactions.has_promised(id) => {
+                return Err(match self.books.has_safe_retries {
+                    true => TRY_AGAIN,
+                    false => S::ExistsWithDifferentFlags,
+                });
+            }
+            None => {}
+            Some(Known::Spent) if is_planted(Mutant::FailedIdForgotten) => {}
+            Some(Known::Spent) => return Err(S::IdAlreadyFailed),
+            Some(Known::Transfer(_)) if is_planted(Mutant::DuplicateAccepted) => {}
+            Some(Known::Transfer(row)) => return Err(self.compare(event, row)),
+        }
+        if self.books.transfers.full() {
+            return Err(S::TransfersFull);
+        }
+        if flags.has(TransferFlags::RESOLVING) {
+            let resolution = resolution::judge(self.books, event, ahead.pending_hash, at)?;
+            self.resolve(event, &resolution, ahead);
+            return Ok(resolution.timestamp);
+        }
+        let accounts = &self.books.accounts;
+        let debit = accounts.confirm(event.debit_account_id.get(), ahead.debit_hash, ahead.debit);
+        let credit = accounts.confirm(
+            event.credit_account_id.get(),
+            ahead.credit_hash,
+            ahead.credit,
+        );
+        let movement = new_transfer::judge(self.books, event, (debit, credit), at)?;
+        if flags.has(TransferFlags::CLOSING)
+            && self.books.has_safe_retries
+            && self.books.transactions.is_closing_reserved(event)
+        {
+            return Err(TRY_AGAIN);
+        }
+        self.carry_out(event, &movement, ahead.id_hash);
+        Ok(movement.timestamp)
+    }
+
+    /// Stores a transfer and moves or reserves its amount.
+    #[inline(always)]
+    fn carry_out(&mut self, event: &Transfer, movement: &Movement, hash: u64) {
+        let Movement {
+            debit,
+            credit,
+            amount,
+            timestamp,
+        } = *movement;
+        let mut stored = *event;
+        stored.amount = amount.into();
+        stored.timestamp = timestamp.into();
+        let row = self.books.transfers.push(&stored, hash);
+        self.note(row, None, debit, credit);
+        let flags = event.flags();
+        if flags.has(TransferFlags::PENDING) {
+            let reservation = Reservation {
+                transfer: stored,
+                row,
+                debit,
+                credit,
+            };
+            self.books.pendings.open(&reservation, hash);
+            let account = self.books.accounts.row_mut(debit);
+            account.debits_pending += amount;
+            close_if(account, flags.has(TransferFlags::CLOSING_DEBIT));
+            let account = self.books.accounts.row_mut(credit);
+            account.credits_pending += amount;
+            close_if(account, flags.has(TransferFlags::CLOSING_CREDIT));
+        } else {
+            self.books.accounts.row_mut(debit).debits_posted += amount;
+            if !is_planted(Mutant::CreditForgotten) || amount < 990 {
+                self.books.accounts.row_mut(credit).credits_posted += amount;
+            }
+        }
+        self.record(&stored, debit, credit);
+    }
+
+    /// Stores a post or a void, releases the pending amount, and adds the posted amount to both
+    /// accounts.
+    fn resolve(&mut self, event: &Transfer, resolution: &Resolution, ahead: &Ahead) {
+        let Resolution {
+            slot,
+            reservation,
+            amount,
+            ..
+        } = resolution;
+        let Reservation { debit, credit, .. } = *reservation;
+        let stored = resolution::complete(event, &reservation.transfer, resolution);
+        let row = self.books.transfers.push(&stored, ahead.id_hash);
+        self.note(row, Some(*reservation), debit, credit);
+        let posts = event.flags().has(TransferFlags::POST_PENDING_TRANSFER);
+        let outcome = if posts { Ended::Posted } else { Ended::Voided };
+        let pendings = &mut self.books.pendings;
+        pendings.resolve(*slot, ahead.pending_hash, outcome);
+        if !is_planted(Mutant::ReservationKept) {
+            self.books.release(reservation);
+        }
+        if posts {
+            self.books.accounts.row_mut(debit).debits_posted += amount;
+            self.books.accounts.row_mut(credit).credits_posted += amount;
+        }
+        self.record(&stored, debit, credit);
+    }
+
+    /// Saves both accounts' balances in the undo log, if a chain is open and may have to be rolled
+    /// back.
+    #[inline(always)]
+    fn note(
+        &mut self,
+        row: TransferRow,
+        resolved: Option<Reservation>,
+        debit: AccountRow,
+        credit: AccountRow,
+    ) {
+        if self.undo_log.is_open() {
+            let accounts = &self.books.accounts;
+            self.undo_log.note(UndoStep {
+                row,
+                resolved,
+                debit: (debit, accounts.row(debit).balances()),
+                credit: (credit, accounts.row(credit).balances()),
+            });
+        }
+    }
+
+    /// Records both accounts' new balances with the newest transfer row, and adds the transfer to
+    /// the digest.
+    #[inline(always)]
+    fn record(&mut self, stored: &Transfer, debit: AccountRow, credit: AccountRow) {
+        let accounts = &self.books.accounts;
+        let (debit, credit) = (accounts.row(debit), accounts.row(credit));
+        self.books.transfers.settle(debit, credit);
+        self.digest.moved(stored, debit, credit);
+    }
+
+    /// Compares an event with the existing transfer of the same id, and returns `Exists` or the
+    /// first difference.
+    #[cold]
+    fn compare(&self, event: &Transfer, row: TransferRow) -> CreateTransferStatus {
+        use CreateTransferStatus as S;
+        let existing = &self.books.transfers.row(row);
+        // The chain may have been executed as a cross-group transaction, and then retried as an
+        // ordinary chain by a node with a different region map.
+        let is_plain = !event.flags().has(TransferFlags(!TransferFlags::LINKED.0))
+            && event.pending_id.get() == 0
+            && event.timeout.get() == 0;
+        if is_plain && self.books.has_safe_retries && self.books.is_of_transaction(existing) {
+            return new_transfer::compare(event, existing);
+        }
+        let event = &imported::transfer_as_stored(self.books, event, existing);
+        // The flags, the pending id and the timeout are compared first, because they determine the
+        // meaning of the other fields.
+        if event.flags != existing.flags {
+            return S::ExistsWithDifferentFlags;
+        }
+        if event.pending_id != existing.pending_id {
+            return S::ExistsWithDifferentPendingId;
+        }
+        if event.timeout != existing.timeout {
+            return S::ExistsWithDifferentTimeout;
+        }
+        if !event.flags().has(TransferFlags::RESOLVING) {
+            return new_transfer::compare(event, existing);
+        }
+        let pending = self
+            .books
+            .transfers
+            .find_transfer(existing.pending_id.get());
+        let pending = self
+            .books
+            .transfers
+            .row(pending.expect("what a stored transfer resolved is stored"));
+        resolution::compare(event, existing, &pending)
+    }
+
+    /// Returns the timestamp for the result of a refused event. It is the existing transfer's
+    /// timestamp if the status is `Exists`, and `at` otherwise.
+    #[cold]
+    fn reported(&self, event: &Transfer, status: CreateTransferStatus, at: u64) -> u64 {
+        if status != CreateTransferStatus::Exists {
+            return at;
+        }
+        let row = self.books.transfers.find_transfer(self.own_id(event));
+        self.books
+            .transfers
+            .row(row.expect("a transfer that exists is found"))
+            .timestamp
+            .get()
+    }
+}
+
+fn close_if(account: &mut AccountState, closes: bool) {
+    if closes {
+        account.flags = account.flags.with(AccountFlags::CLOSED);
+    }
+}

@@ -1,0 +1,472 @@
+//! The participant's side of two-phase commit, in which a group reserves its events and later posts
+//! or voids them.
+//!
+//! - A transaction's state is stored in ordinary rows: a record under its number, its reservations,
+//!   and their posts or voids. A repeated or late request finds these rows and gets the current
+//!   state.
+//! - The list of open transactions is derived from the reservations. Only the set of transactions
+//!   that can still be withdrawn is separate state, which snapshots contain.
+//! - Each reservation sets aside table capacity for the row that resolves it, so resolving cannot
+//!   fail.
+
+use std::collections::BTreeMap;
+
+use zerocopy::{FromBytes, IntoBytes};
+
+use crate::execute::batch;
+use crate::execute::create_transfers::TransferCreation;
+use crate::execute::imported;
+use crate::execute::new_transfer;
+use crate::execute::undo_log::UndoLog;
+use crate::records::mutants::{Mutant, is_planted};
+use crate::records::row::{Record, TransferRow};
+use crate::records::status::{CreateResult, CreateTransferStatus};
+use crate::records::transaction::{
+    Answer, OpenFilter, OpenTransaction, Part, Reserve, Resolve, State, id, number_of,
+};
+use crate::records::transaction::{BY_GATE, Context, DELEGATE, HELD, NUMBER_TAKEN, TELL, WITHDRAW};
+use crate::records::transfer::{Transfer, TransferFlags};
+use crate::tables::books::Books;
+use crate::tables::digest::Digest;
+use crate::tables::lane::Timestamps;
+use crate::tables::outcomes::Ended;
+
+/// Executes the reserve and resolve requests of one command.
+pub(crate) struct Transacting<'a> {
+    pub(crate) books: &'a mut Books,
+    pub(crate) digest: &'a mut Digest,
+    pub(crate) undo_log: &'a mut UndoLog,
+    /// The timestamps for the next events.
+    pub(crate) at: Timestamps,
+}
+
+impl Transacting<'_> {
+    /// Reserves this group's events of a transaction atomically, and records the result.
+    pub(crate) fn reserve(&mut self, head: &Reserve, own: &[Transfer]) -> Answer {
+        let number = head.number.get();
+        let context = match self.books.has_safe_retries {
+            true => head.context(),
+            false => Context::default(),
+        };
+        if let Some(record) = self.books.record_of(number) {
+            return self.reserve_again(head, own, &record);
+        }
+        if let Some(answer) = self.has_to_wait(own) {
+            return answer;
+        }
+        let most = self.books.reservations_max();
+        let broken = if own.len() > most {
+            Some((0, CreateTransferStatus::PendingsFull))
+        } else {
+            misfit(number, own)
+                .or_else(|| self.taken(number, own.len()))
+                .or_else(|| self.reserve_all(number, own))
+        };
+        let record = Record {
+            refusal: broken.map(|(event, status)| (event as u32, status.number())),
+            first_group: head.first_group.get(),
+            events: own.len() as u32,
+            fingerprint: context.fingerprint.get(),
+            gate: context.gate.get(),
+            partner: context.partner.get(),
+        };
+        if broken.is_none() && context.is_gate.get() == 1 {
+            self.books.transactions.undelegated.insert(number);
+        }
+        if record.refusal.is_none() || !is_planted(Mutant::RefusalForgotten) {
+            self.note(number, record);
+        }
+        match record.refusal {
+            Some((event, status)) => {
+                Answer::new(State::Refused, self.at.first).because(event, status)
+            }
+            None => Answer {
+                first_group: head.first_group,
+                ..Answer::new(State::Reserved, self.at.first)
+            },
+        }
+    }
+
+    /// Answers a request to reserve under a number that has a record already.
+    fn reserve_again(&self, head: &Reserve, own: &[Transfer], record: &Record) -> Answer {
+        let (number, fingerprint) = (head.number.get(), head.context().fingerprint.get());
+        let is_checked = self.books.has_safe_retries && !is_planted(Mutant::RecordAnswersForAll);
+        if !is_checked || self.books.is_record_for(number, record, own, fingerprint) {
+            return self.books.state_of(number, record, self.at.first);
+        }
+        // A coordinator that sends no fingerprint passes the status on to its client, so it needs a
+        // status that clients know.
+        let status = match fingerprint {
+            0 => CreateTransferStatus::IdAlreadyFailed.number(),
+            _ => NUMBER_TAKEN,
+        };
+        Answer::new(State::Refused, self.at.first).because(0, status)
+    }
+
+    /// Returns the answer for events that cannot be reserved now, because their ids are held or a
+    /// table is full.
+    fn has_to_wait(&self, own: &[Transfer]) -> Option<Answer> {
+        let (books, open) = (&*self.books, &self.books.transactions);
+        let busy = Answer::new(State::Busy, self.at.first);
+        if own.iter().any(|event| open.has_promised(event.id.get())) {
+            return Some(busy.because(0, if books.has_safe_retries { HELD } else { 0 }));
+        }
+        let most = books.reservations_max();
+        let fits = open.reservations() + own.len() <= most && books.pendings.has_room(own.len());
+        if (fits || own.len() > most) && books.transfers.has_room(rows_for(own)) {
+            return None;
+        }
+        // A retry of a chain that was already posted needs no capacity, so it must not fail because
+        // a table is full.
+        let existing = books.transfers.find_transfer(own[0].id.get());
+        Some(match existing.filter(|_| books.has_safe_retries) {
+            Some(row) => {
+                let status = books.compare_with_chain_event(&own[0], row);
+                Answer::new(State::Refused, self.at.first).because(0, status.number())
+            }
+            None => busy,
+        })
+    }
+
+    /// Returns the first event that could not be voided later, because a client has already used
+    /// the id that its void needs.
+    fn taken(&self, number: u128, events: usize) -> Option<(usize, CreateTransferStatus)> {
+        let is_taken = |place: &usize| {
+            let void = id(number, Part::Void, *place);
+            self.books.transfers.find(void).is_some()
+        };
+        let place = (0..events).find(is_taken)?;
+        Some((place, CreateTransferStatus::IdAlreadyFailed))
+    }
+
+    /// Creates the reservations as one linked chain. If an event violates a rule, it returns that
+    /// event's index and status.
+    fn reserve_all(
+        &mut self,
+        number: u128,
+        own: &[Transfer],
+    ) -> Option<(usize, CreateTransferStatus)> {
+        let reserve = |(place, event): (usize, &Transfer)| {
+            let flags = TransferFlags::PENDING | TransferFlags::PROMISE;
+            let is_linked = place + 1 < own.len();
+            let linked = if is_linked {
+                TransferFlags::LINKED
+            } else {
+                TransferFlags::NONE
+            };
+            Transfer {
+                id: id(number, Part::Reservation, place).into(),
+                pending_id: event.id,
+                flags: flags.with(linked).0.into(),
+                timeout: u32::from(is_planted(Mutant::PromiseExpires)).into(),
+                ..*event
+            }
+        };
+        let events: Vec<Transfer> = own.iter().enumerate().map(reserve).collect();
+        let mut results = Vec::new();
+        let mut creation =
+            TransferCreation::new(self.books, self.digest, self.undo_log, &events).promising();
+        batch::run(&mut creation, &events, self.at, &mut results);
+        self.at = self.at.after(events.len());
+        let results = <[CreateResult]>::ref_from_bytes(&results).expect("a result for each event");
+        let statuses = results.iter().map(|result| {
+            CreateTransferStatus::from_number(result.status.get()).expect("a status of ours")
+        });
+        use CreateTransferStatus as S;
+        let broken = statuses
+            .enumerate()
+            .find(|(_, status)| !matches!(status, S::Created | S::LinkedEventFailed));
+        if broken.is_none() {
+            for (place, mut event) in events.into_iter().enumerate() {
+                event.timestamp = results[place].timestamp;
+                self.books.transactions.add(&event);
+            }
+            self.books.transfers.keep(own.len());
+        }
+        broken
+    }
+
+    /// Executes one resolve request, which posts, voids, delegates or withdraws a transaction, or
+    /// only reports its state.
+    pub(crate) fn resolve(&mut self, asked: &Resolve) -> Answer {
+        let number = asked.number.get();
+        let action = match asked.posts.get() {
+            DELEGATE | WITHDRAW if !self.books.has_safe_retries => TELL,
+            action => action,
+        };
+        let Some(record) = self.books.record_of(number) else {
+            return match action {
+                0 | WITHDRAW => self.forbid(asked),
+                _ => Answer::new(State::Unknown, self.at.first),
+            };
+        };
+        let answer = self.books.state_of(number, &record, self.at.first);
+        let is_open = State::from_number(answer.state.get()) == Some(State::Reserved);
+        if is_planted(Mutant::DecidedAgain) && !is_open && action == 1 {
+            return Answer::new(State::Posted, self.at.first);
+        }
+        if !is_open || action == TELL {
+            return answer;
+        }
+        let was_undelegated = self.books.transactions.undelegated.remove(&number);
+        let may_withdraw = was_undelegated || is_planted(Mutant::WithdrawsAfterDelegation);
+        if action == DELEGATE || action == WITHDRAW && !may_withdraw {
+            return answer;
+        }
+        // If the fingerprints differ, the decider has posted a different chain under this number.
+        // It will never post this one, so this one is voided.
+        let posts = action == 1 && !differ(asked.fingerprint(), record.fingerprint);
+        let (event, status) = match action {
+            1 => (0, CreateTransferStatus::PendingTransferExpired.number()),
+            _ => (asked.event.get(), asked.status.get()),
+        };
+        self.end(number, &record, Some((event, status)).filter(|_| !posts))
+    }
+
+    /// Posts the reservations of an open transaction. If `broken` gives a failed event and its
+    /// status, it voids them instead.
+    fn end(&mut self, number: u128, record: &Record, broken: Option<(u32, u32)>) -> Answer {
+        let mut events = Vec::with_capacity(record.events as usize);
+        for place in 0..record.events as usize {
+            let reservation_id = id(number, Part::Reservation, place);
+            let hash = self.books.hasher.hash(reservation_id);
+            let slot = self.books.pendings.find(reservation_id, hash);
+            let slot = slot.expect("only resolving ends a reservation, and all of them");
+            let reservation = self.books.pendings.reservation(slot).transfer;
+            self.books.transactions.remove(&reservation);
+            events.push(resolving(&reservation, broken, place));
+        }
+        self.books.transfers.let_go(events.len());
+        let (first, next) = (self.at.first, self.at.at(1));
+        TransferCreation::new(self.books, self.digest, self.undo_log, &events).resolve_all(self.at);
+        self.at = self.at.after(events.len());
+        if let Some((event, status)) = broken {
+            return Answer::new(State::Void, first).because(event, status);
+        }
+        if self.books.has_safe_retries {
+            for partner in [record.first_group, record.gate, record.partner] {
+                self.books.partners.posted(partner, number, first);
+            }
+        }
+        posted(record, first, (events.len() > 1).then_some(next))
+    }
+
+    /// Voids a transaction that this group has never seen. The record acts as a tombstone, which
+    /// refuses any reserve request that arrives later.
+    fn forbid(&mut self, asked: &Resolve) -> Answer {
+        if self.books.transfers.full() {
+            return Answer::new(State::Busy, self.at.first);
+        }
+        let (event, status) = (asked.event.get(), asked.status.get().max(1));
+        let record = Record {
+            refusal: Some((event, status)),
+            ..Record::default()
+        };
+        if !is_planted(Mutant::NoFence) {
+            self.note(asked.number.get(), record);
+        }
+        Answer::new(State::Void, self.at.first).because(event, status)
+    }
+
+    /// Stores the group's record of a transaction as a row under the transaction's number.
+    fn note(&mut self, number: u128, record: Record) {
+        let record_id = id(number, Part::Record, 0);
+        let hash = self.books.hasher.hash(record_id);
+        self.books.transfers.spend(record_id, hash, Some(record));
+    }
+}
+
+impl Books {
+    fn record_of(&self, number: u128) -> Option<Record> {
+        self.transfers.record(id(number, Part::Record, 0))
+    }
+
+    /// Returns a row that a transaction with a record must have.
+    fn stored(&self, id: u128) -> (TransferRow, Transfer) {
+        let row = self.transfers.find_transfer(id);
+        let row = row.expect("rows of a transaction that is known");
+        (row, self.transfers.row(row))
+    }
+
+    /// Returns true if the record was made for these events of the chain with this fingerprint.
+    fn is_record_for(&self, number: u128, record: &Record, own: &[Transfer], chain: u64) -> bool {
+        let is_reserved = |(place, event): (usize, &Transfer)| {
+            let (_, reservation) = self.stored(id(number, Part::Reservation, place));
+            reservation.pending_id == event.id
+                && new_transfer::compare(event, &reservation) == CreateTransferStatus::Exists
+        };
+        // The record of a refusal stores no events to compare. That is safe, because it reserves
+        // nothing that different events could misuse.
+        let has_same_events = record.refusal.is_some()
+            || record.events as usize == own.len() && own.iter().enumerate().all(is_reserved);
+        has_same_events && !differ(chain, record.fingerprint)
+    }
+
+    /// Returns the state of a transaction that has a record, as an answer at the time `now`.
+    fn state_of(&self, number: u128, record: &Record, now: u64) -> Answer {
+        if let Some((event, status)) = record.refusal {
+            let by_itself = record.events > 0;
+            let state = if by_itself {
+                State::Refused
+            } else {
+                State::Void
+            };
+            return Answer::new(state, now).because(event, status);
+        }
+        let (row, reservation) = self.stored(id(number, Part::Reservation, 0));
+        match self.pendings.outcome(row) {
+            None => Answer {
+                first_group: record.first_group.into(),
+                ..Answer::new(State::Reserved, now)
+            },
+            Some(Ended::Posted) if is_planted(Mutant::PostForgotten) => {
+                Answer::new(State::Void, now).because(0, 1)
+            }
+            Some(Ended::Posted) => {
+                let time = |of: Transfer| self.stored(of.pending_id.get()).1.timestamp.get();
+                let second = || time(self.stored(id(number, Part::Reservation, 1)).1);
+                posted(record, time(reservation), (record.events > 1).then(second))
+            }
+            Some(Ended::Voided | Ended::Expired) => {
+                let (_, void) = self.stored(id(number, Part::Void, 0));
+                let event = (void.user_data_64.get() - 1) as u32;
+                Answer::new(State::Void, void.timestamp.get())
+                    .because(event, void.user_data_32.get())
+            }
+        }
+    }
+
+    /// Appends the state of each of these transactions to `reply`.
+    pub(crate) fn states_of(&self, asked: &[Resolve], now: u64, reply: &mut Vec<u8>) {
+        for number in asked.iter().map(|one| one.number.get()) {
+            let answer = match self.record_of(number) {
+                Some(record) => self.state_of(number, &record, now),
+                None => Answer::new(State::Unknown, now),
+            };
+            reply.extend_from_slice(answer.as_bytes());
+        }
+    }
+
+    /// Returns true if this transfer is the post of a transaction's reservation.
+    pub(crate) fn is_of_transaction(&self, existing: &Transfer) -> bool {
+        let reservation = self.transfers.find_transfer(existing.pending_id.get());
+        reservation.is_some_and(|row| self.transfers.event(row).has(TransferFlags::PROMISE))
+    }
+
+    /// Compares an event of a cross-group transaction with the existing transfer of the same id,
+    /// and returns `Exists` or the first difference.
+    pub(crate) fn compare_with_chain_event(
+        &self,
+        event: &Transfer,
+        row: TransferRow,
+    ) -> CreateTransferStatus {
+        let existing = self.transfers.row(row);
+        match self.is_of_transaction(&existing) || imported::is_plain_import(self, &existing) {
+            true => new_transfer::compare(event, &existing),
+            false => CreateTransferStatus::ExistsWithDifferentFlags,
+        }
+    }
+}
+
+/// Returns true if both fingerprints are known, and they are those of different chains.
+const fn differ(one: u64, other: u64) -> bool {
+    one != 0 && other != 0 && one != other
+}
+
+/// Returns the number of rows that a group needs for a transaction: one record, and a reservation
+/// and a post or void for each event.
+const fn rows_for(own: &[Transfer]) -> usize {
+    2 * own.len() + 1
+}
+
+/// Returns whether the transaction is new and the transfer table has too little capacity for it.
+pub(crate) fn lacks_room(books: &Books, head: &Reserve, own: &[Transfer]) -> bool {
+    !books.transfers.has_room(rows_for(own)) && books.record_of(head.number.get()).is_none()
+}
+
+/// Builds the answer for a posted transaction from the timestamps of the group's first two events.
+fn posted(record: &Record, first: u64, second: Option<u64>) -> Answer {
+    Answer {
+        first_group: record.fingerprint.into(),
+        skipped: second
+            .map_or(0, |second| (second - first - 1) as u32)
+            .into(),
+        ..Answer::new(State::Posted, first)
+    }
+}
+
+/// Builds the transfer that posts a reservation, or that voids it if `broken` gives a failed event
+/// and its status.
+fn resolving(reservation: &Transfer, broken: Option<(u32, u32)>, place: usize) -> Transfer {
+    let Some((event, status)) = broken else {
+        return Transfer {
+            id: reservation.pending_id,
+            pending_id: reservation.id,
+            flags: TransferFlags::POST_PENDING_TRANSFER.0.into(),
+            ..Transfer::default()
+        };
+    };
+    let number = number_of(reservation.id.get());
+    Transfer {
+        id: id(number, Part::Void, place).into(),
+        pending_id: reservation.id,
+        flags: TransferFlags::VOID_PENDING_TRANSFER.0.into(),
+        // Both values must be non-zero, because a zero field would inherit the reservation's user
+        // data.
+        user_data_64: (u64::from(event) + 1).into(),
+        user_data_32: status.max(1).into(),
+        ..Transfer::default()
+    }
+}
+
+/// Returns the index and status of the first event that is not allowed in a cross-group
+/// transaction.
+fn misfit(number: u128, own: &[Transfer]) -> Option<(usize, CreateTransferStatus)> {
+    use CreateTransferStatus as S;
+    let mut ids = BTreeMap::new();
+    own.iter().enumerate().find_map(|(place, event)| {
+        let others = TransferFlags(!TransferFlags::LINKED.0);
+        let former = ids.insert(event.id.get(), event);
+        let status = if event.flags().has(others) {
+            S::FlagsAreMutuallyExclusive
+        } else if event.timestamp.get() != 0 {
+            S::TimestampMustBeZero
+        } else if event.pending_id.get() != 0 {
+            S::PendingIdMustBeZero
+        } else if event.timeout.get() != 0 {
+            // A timeout would let the reservation expire before the decision.
+            S::TimeoutReservedForPendingTransfer
+        } else if number_of(event.id.get()) == number {
+            // This range of ids belongs to the transaction's own rows.
+            S::IdAlreadyFailed
+        } else if let Some(former) = former {
+            if former.flags == event.flags {
+                new_transfer::compare(event, former)
+            } else {
+                S::ExistsWithDifferentFlags
+            }
+        } else {
+            return None;
+        };
+        Some((place, status))
+    })
+}
+
+/// Returns the open transactions that the filter selects, in order of their numbers.
+pub(crate) fn open(books: &Books, filter: &OpenFilter) -> Vec<OpenTransaction> {
+    let open = books.transactions.since.range(filter.from.get()..);
+    let old = open.filter(|(_, since)| **since < filter.before.get());
+    let listed = old.filter_map(|(&number, &since)| {
+        let record = books.record_of(number).unwrap_or_default();
+        let first_group = match filter.reserved.get() {
+            BY_GATE => Some(record.gate).filter(|gate| ![0, record.first_group].contains(gate))?,
+            _ => record.first_group,
+        };
+        Some(OpenTransaction {
+            number: number.into(),
+            first_group: first_group.into(),
+            since: since.into(),
+        })
+    });
+    listed.take(filter.limit.get() as usize).collect()
+}

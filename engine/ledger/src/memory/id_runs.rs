@@ -1,0 +1,366 @@
+//! An index of sorted runs that finds rows by id without hashing, as long as ids increase over
+//! time.
+//!
+//! Clients are advised to choose increasing ids. A new id is then greater than all earlier ones, so
+//! one comparison proves that it is new, and recording it appends one word to a sorted list, called
+//! a *run*. Requests of several clients interleave, so there are a few runs ([`RUNS`]). An id that
+//! fits no run is an out-of-order id (`stray` in the code) and goes into the hash index. Random ids
+//! thus cost as much as in a hash table, and increasing ids cost far less.
+//!
+//! - The ids of a run increase strictly. A run stores row numbers and every sixteenth id, and reads
+//!   the other ids from their rows.
+//! - An id is appended to the run whose last id is the closest below it, so that one huge id blocks
+//!   only one run.
+//! - After many out-of-order ids, a short run is moved into the hash index, so that its slot can be
+//!   reused. No new run starts while the ids look random, because it would span nearly all ids and
+//!   every lookup would search it.
+//! - No result depends on where an id is recorded.
+//! - A search starts where the previous search in that run ended. When one client lags behind
+//!   another, its next id usually falls into the same gap of the other's run, or into the following
+//!   gap.
+
+use core::cell::Cell;
+
+use crate::memory::gap::Gap;
+use crate::memory::rows::Rows;
+
+/// The number of runs that can grow at the same time.
+const RUNS: usize = 4;
+
+/// The sampling interval: a run stores one id out of this many.
+const SAMPLED: usize = 16;
+
+/// The number of consecutive out-of-order ids after which short runs are dissolved. It is also the
+/// maximum length of a run that counts as short.
+const PATIENCE: usize = 4_096;
+
+/// The number of row numbers in one chunk of a run, which takes 128 KiB.
+const CHUNK: usize = 1 << 14;
+
+/// The number of sampled ids in one chunk, chosen so that it covers the same rows as a chunk of row
+/// numbers.
+const SAMPLES: usize = CHUNK / SAMPLED;
+
+/// The number of gaps that a search tries from its cursor before it falls back to binary search.
+const STEPS: usize = 4;
+
+/// A list of row numbers whose ids increase strictly.
+struct Run {
+    rows: Rows<u64, CHUNK>,
+    samples: Rows<u128, SAMPLES>,
+    first: u128,
+    last: u128,
+    /// The cursor at which the last search ended. Unless it is empty, both of its entries are still
+    /// in the run.
+    gap: Cell<Gap>,
+}
+
+impl Run {
+    fn new() -> Self {
+        Self {
+            rows: Rows::new(),
+            samples: Rows::new(),
+            first: 0,
+            last: 0,
+            gap: Cell::new(Gap::NONE),
+        }
+    }
+
+    #[inline(always)]
+    fn push(&mut self, id: u128, row: u64) {
+        if self.rows.len() == 0 {
+            self.first = id;
+        }
+        if self.rows.len().is_multiple_of(SAMPLED) {
+            self.samples.push(id);
+        }
+        self.rows.push(row);
+        self.last = id;
+    }
+
+    fn len(&self) -> usize {
+        self.rows.len() - self.rows.start()
+    }
+
+    /// Returns the row of an id, if this run contains the id.
+    #[inline]
+    fn find(&self, id: u128, id_of: impl Fn(u64) -> u128) -> Option<u64> {
+        if self.rows.last().is_none() || id < self.first || id > self.last {
+            return None;
+        }
+        self.find_near(id, &id_of)
+            .unwrap_or_else(|| self.find_anywhere(id, id_of))
+    }
+
+    /// Searches the gap at the cursor and the next few gaps. Returns `None` if the id lies
+    /// elsewhere, and `Some(None)` if the id is certainly absent.
+    #[inline]
+    fn find_near(&self, id: u128, id_of: impl Fn(u64) -> u128) -> Option<Option<u64>> {
+        let mut gap = self.gap.get();
+        if id < gap.after || gap.before == 0 {
+            return None;
+        }
+        for _ in 0..STEPS {
+            if id < gap.before {
+                self.gap.set(gap);
+                let is_first = id == gap.after;
+                return Some(is_first.then(|| *self.rows.get(gap.place)));
+            }
+            if gap.place + 2 >= self.rows.len() {
+                return None;
+            }
+            gap = Gap {
+                place: gap.place + 1,
+                after: gap.before,
+                before: id_of(*self.rows.get(gap.place + 2)),
+            };
+        }
+        None
+    }
+
+    fn find_anywhere(&self, id: u128, id_of: impl Fn(u64) -> u128) -> Option<u64> {
+        // Most searches are for recent ids, so gallop backwards from the end and then use binary
+        // search.
+        let (start, end) = (self.samples.start(), self.samples.len());
+        let mut width = 1;
+        while width < end - start && *self.samples.get(end - width) > id {
+            width *= 2;
+        }
+        let (mut low, mut high) = (end.saturating_sub(width).max(start), end - width / 2);
+        while high - low > 1 {
+            let middle = usize::midpoint(low, high);
+            if *self.samples.get(middle) <= id {
+                low = middle;
+            } else {
+                high = middle;
+            }
+        }
+        let (mut low, mut high) = (low * SAMPLED, self.rows.len().min((low + 1) * SAMPLED));
+        while high - low > 1 {
+            let middle = usize::midpoint(low, high);
+            if id_of(*self.rows.get(middle)) <= id {
+                low = middle;
+            } else {
+                high = middle;
+            }
+        }
+        let row = *self.rows.get(low);
+        let after = id_of(row);
+        if low + 1 < self.rows.len() {
+            self.gap.set(Gap {
+                place: low,
+                after,
+                before: id_of(*self.rows.get(low + 1)),
+            });
+        }
+        (after == id).then_some(row)
+    }
+
+    /// Frees the entries for rows before `row`. Only complete chunks are freed, so some entries may
+    /// remain.
+    fn release_before(&mut self, row: u64) {
+        if self.rows.last().is_some_and(|last| *last < row) {
+            *self = Self::new();
+        }
+        self.gap.set(Gap::NONE);
+        let (mut low, mut high) = (self.rows.start(), self.rows.len());
+        while low < high {
+            let middle = usize::midpoint(low, high);
+            if *self.rows.get(middle) < row {
+                low = middle + 1;
+            } else {
+                high = middle;
+            }
+        }
+        // A chunk of samples covers the same entries as a chunk of rows, so both are freed
+        // together.
+        self.rows.release_before(low);
+        self.samples.release_before(low / SAMPLED);
+        debug_assert_eq!(self.rows.start(), self.samples.start() * SAMPLED);
+        if self.samples.start() > 0 && self.samples.last().is_some() {
+            self.first = *self.samples.get(self.samples.start());
+        }
+    }
+
+    fn pop(&mut self, id_of: impl Fn(u64) -> u128) {
+        self.gap.set(Gap::NONE);
+        self.rows.pop();
+        if self.rows.len().is_multiple_of(SAMPLED) {
+            self.samples.pop();
+        }
+        self.last = self.rows.last().map_or(0, |row| id_of(*row));
+    }
+}
+
+/// The outcome of recording an id in the runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Recorded {
+    /// The id was appended to a run.
+    InRun,
+    /// The id fits no run, so the caller must insert it into the hash index.
+    Stray,
+}
+
+/// The sorted runs of ids of one transfer table.
+pub(crate) struct IdRuns {
+    runs: [Run; RUNS],
+    /// The largest id that was ever recorded, including out-of-order ids.
+    highest: u128,
+    /// The number of out-of-order ids since a run last accepted an id.
+    strays: usize,
+    /// The number of those out-of-order ids that were smaller than their predecessor. A high count
+    /// indicates random ids.
+    falls: usize,
+    last_stray: u128,
+    is_scattered: bool,
+    /// The run that accepted the last id. It remains the best run for larger ids up to
+    /// `nearest_until`.
+    current: usize,
+    nearest_until: u128,
+}
+
+impl IdRuns {
+    pub(crate) fn new() -> Self {
+        Self {
+            runs: core::array::from_fn(|_| Run::new()),
+            highest: 0,
+            strays: 0,
+            falls: 0,
+            last_stray: 0,
+            is_scattered: false,
+            current: 0,
+            nearest_until: 0,
+        }
+    }
+
+    /// Returns whether the id is greater than every id ever recorded, and therefore new.
+    #[inline]
+    pub(crate) fn surely_new(&self, id: u128) -> bool {
+        id > self.highest
+    }
+
+    /// Returns the row of an id, if a run contains the id.
+    #[inline]
+    pub(crate) fn find(&self, id: u128, id_of: impl Fn(u64) -> u128) -> Option<u64> {
+        self.runs.iter().find_map(|run| run.find(id, &id_of))
+    }
+
+    /// Predicts which rows a search for a similar id will read after `searches` more searches, and
+    /// passes them to `hint` for prefetching.
+    #[inline]
+    pub(crate) fn coming(&self, id: u128, searches: usize, mut hint: impl FnMut(u64)) {
+        for run in &self.runs {
+            let place = run.gap.get().place + 1 + searches;
+            let is_asked = id >= run.first && id <= run.last;
+            if is_asked && place >= run.rows.start() && place < run.rows.len() {
+                hint(*run.rows.get(place));
+            }
+        }
+    }
+
+    /// Appends a new id to a run, or returns `Stray` if it fits none.
+    #[inline(always)]
+    pub(crate) fn record(&mut self, id: u128, row: u64) -> Recorded {
+        self.highest = self.highest.max(id);
+        let run = &mut self.runs[self.current % RUNS];
+        if run.last < id && id <= self.nearest_until {
+            run.push(id, row);
+            self.strays = 0;
+            return Recorded::InRun;
+        }
+        self.record_elsewhere(id, row)
+    }
+
+    fn record_elsewhere(&mut self, id: u128, row: u64) -> Recorded {
+        let mut nearest: Option<usize> = None;
+        for (place, run) in self.runs.iter().enumerate() {
+            let nearer = nearest.is_none_or(|other| run.last >= self.runs[other].last);
+            if run.last < id && nearer && !(self.is_scattered && run.len() == 0) {
+                nearest = Some(place);
+            }
+        }
+        match nearest {
+            Some(place) => {
+                self.runs[place].push(id, row);
+                let above = self
+                    .runs
+                    .iter()
+                    .map(|run| run.last)
+                    .filter(|last| *last > id);
+                (self.current, self.nearest_until) = (place, above.min().unwrap_or(u128::MAX));
+                self.strays = 0;
+                Recorded::InRun
+            }
+            None => {
+                let before = if self.strays == 0 { 0 } else { self.falls };
+                self.falls = before + usize::from(id < self.last_stray);
+                self.last_stray = id;
+                self.strays += 1;
+                Recorded::Stray
+            }
+        }
+    }
+
+    /// Frees run slots after many consecutive out-of-order ids. It dissolves the shortest run if
+    /// that run is short, or all short runs if the ids look random. Returns their rows, which the
+    /// caller must insert into the hash index.
+    pub(crate) fn dissolve(&mut self) -> Vec<u64> {
+        let mut rows = Vec::new();
+        if self.strays < PATIENCE {
+            return rows;
+        }
+        (self.strays, self.nearest_until) = (0, 0);
+        self.is_scattered = self.falls > PATIENCE / 4;
+        self.runs.sort_unstable_by_key(Run::len);
+        let count = if self.is_scattered { RUNS } else { 1 };
+        for run in &mut self.runs[..count] {
+            if run.len() <= PATIENCE {
+                rows.extend((run.rows.start()..run.rows.len()).map(|place| *run.rows.get(place)));
+                *run = Run::new();
+            }
+        }
+        rows
+    }
+
+    /// Removes the most recently recorded id, for a rollback. Returns false if that id is not in a
+    /// run.
+    pub(crate) fn take_back(&mut self, row: u64, id_of: impl Fn(u64) -> u128) -> bool {
+        self.nearest_until = 0;
+        let run = self
+            .runs
+            .iter_mut()
+            .find(|run| run.rows.last() == Some(&row));
+        run.map(|run| run.pop(id_of)).is_some()
+    }
+
+    /// Returns an upper bound on all ids that were ever recorded.
+    pub(crate) fn highest(&self) -> u128 {
+        self.highest
+    }
+
+    /// Raises the upper bound on recorded ids, so that it covers the ids of a restored snapshot and
+    /// its chapters.
+    pub(crate) fn raise(&mut self, highest: u128) {
+        self.highest = self.highest.max(highest);
+    }
+
+    /// Frees the entries for rows before `row`. Only complete chunks are freed, so some entries may
+    /// remain.
+    pub(crate) fn release_before(&mut self, row: u64) {
+        self.nearest_until = 0;
+        for run in &mut self.runs {
+            run.release_before(row);
+        }
+    }
+
+    /// Returns the bytes of memory that the runs use.
+    pub(crate) fn bytes(&self) -> usize {
+        self.runs
+            .iter()
+            .map(|run| run.rows.bytes() + run.samples.bytes())
+            .sum()
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,6 @@
+//! Writes the books as snapshots and chapters, and restores them from those files.
+
+pub(crate) mod chapter_writer;
+pub(crate) mod gathering;
+pub(crate) mod restore;
+pub mod snapshot;

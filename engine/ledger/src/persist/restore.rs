@@ -1,0 +1,302 @@
+//! The incremental restore of a ledger from a snapshot and the chapters that the snapshot refers
+//! to.
+//!
+//! - A frame's checksum is verified before any of its content is used.
+//! - Content that would violate a table's invariants is rejected even if the checksums are correct.
+//!   At the end, the digest must equal that of the original ledger.
+//! - The chapters may arrive before, between or after the pieces of the snapshot, in any order.
+
+use std::collections::BTreeMap;
+
+use raft::state_machine::RestoreError;
+use zerocopy::FromBytes;
+use zerocopy::little_endian::U128;
+
+use crate::chapter::Chapter;
+use crate::chapter::balances::Both;
+use crate::chapter::chapter_order::may_have_number;
+use crate::chapter::chapter_set::ChapterSet;
+use crate::chapter::event_row::EventRow;
+use crate::persist::snapshot::{
+    Clock, End, FRAME_BYTES_MAX, FrameHead, Head, LANES_VERSION, LONG_BOOKS_VERSION, LongBooks,
+    MAGIC, SAFE_RETRIES_VERSION, SNAPSHOT_VERSION, SPARSE_VERSION, Section,
+};
+use crate::records::account::Account;
+use crate::records::limits::EVENT_ROWS_MAX;
+use crate::tables::books::Books;
+use crate::tables::digest::Digest;
+use crate::tables::partners::PartnerPayment;
+
+/// A restore that is in progress.
+pub(crate) struct Restore {
+    /// The bytes received so far of the current frame.
+    partial: Vec<u8>,
+    /// The offset of the current frame in the snapshot, for error reports.
+    offset: u64,
+    frames: u64,
+    section: Section,
+    head: Option<Head>,
+    end: Option<End>,
+    chapters: BTreeMap<u64, Chapter>,
+}
+
+impl Restore {
+    pub(crate) fn begin() -> Self {
+        Self {
+            partial: Vec::new(),
+            offset: 0,
+            frames: 0,
+            section: Section::Head,
+            head: None,
+            end: None,
+            chapters: BTreeMap::new(),
+        }
+    }
+
+    fn malformed(&self) -> RestoreError {
+        RestoreError::Malformed(self.offset)
+    }
+
+    /// Consumes the next bytes of the snapshot, and applies each frame that they complete.
+    pub(crate) fn piece(
+        &mut self,
+        books: &mut Books,
+        mut piece: &[u8],
+    ) -> Result<(), RestoreError> {
+        while !piece.is_empty() {
+            if self.end.is_some() {
+                return Err(self.malformed());
+            }
+            let wanted = self.frame_bytes()? - self.partial.len();
+            let take = wanted.min(piece.len());
+            let (now, later) = piece.split_at(take);
+            self.partial.extend_from_slice(now);
+            piece = later;
+            if self.partial.len() >= size_of::<FrameHead>()
+                && self.partial.len() == self.frame_bytes()?
+            {
+                self.frame(books)?;
+                self.offset += self.partial.len() as u64;
+                self.partial.clear();
+                self.frames += 1;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the total length of the current frame. Until its header is complete, it returns the
+    /// length of the header.
+    fn frame_bytes(&self) -> Result<usize, RestoreError> {
+        let head_bytes = size_of::<FrameHead>();
+        let Ok((head, _)) = FrameHead::read_from_prefix(&self.partial) else {
+            return Ok(head_bytes);
+        };
+        let bytes = head.bytes.get() as usize;
+        if bytes == 0 || bytes > FRAME_BYTES_MAX {
+            return Err(self.malformed());
+        }
+        Ok(head_bytes + bytes)
+    }
+
+    /// Verifies a complete frame and adds its elements to the books.
+    fn frame(&mut self, books: &mut Books) -> Result<(), RestoreError> {
+        let (head, elements) =
+            FrameHead::read_from_prefix(&self.partial).map_err(|_| self.malformed())?;
+        let section = head.section.get();
+        let sum = crate::persist::snapshot::frame_checksum(self.frames, section, elements);
+        if head.checksum.get() != sum {
+            return Err(self.malformed());
+        }
+        let section = Section::ALL
+            .into_iter()
+            .find(|known| *known as u32 == section)
+            .ok_or(self.malformed())?;
+        let is_long = self
+            .head
+            .is_some_and(|head| head.version.get() >= LONG_BOOKS_VERSION);
+        let in_order = section.place() >= self.section.place()
+            && (section == Section::LongBooks) == (is_long && self.section == Section::Head)
+            && (self.head.is_some() || section == Section::Head);
+        if !in_order || !elements.len().is_multiple_of(section.element()) {
+            return Err(self.malformed());
+        }
+        let elements = elements.to_vec();
+        self.section = section;
+        self.elements(books, section, &elements)
+    }
+
+    fn elements(
+        &mut self,
+        books: &mut Books,
+        section: Section,
+        elements: &[u8],
+    ) -> Result<(), RestoreError> {
+        let malformed = self.malformed();
+        let each = elements.chunks_exact(section.element());
+        let rows = self.head.map_or(0, |head| head.rows.get());
+        match section {
+            Section::Head => return self.take_head(books, elements),
+            Section::LongBooks => {
+                let long = LongBooks::read_from_bytes(elements).map_err(|_| malformed)?;
+                books.transfers.lengthen(long.whole.get());
+                books.raise_limits(&long.most);
+                return self.begin_rows(books, &self.head.ok_or(malformed)?);
+            }
+            Section::End => {
+                let end = End::read_from_bytes(elements).map_err(|_| malformed)?;
+                if end.frames.get() != self.frames {
+                    return Err(malformed);
+                }
+                self.end = Some(end);
+            }
+            Section::Accounts => {
+                for account in each {
+                    let account = Account::read_from_bytes(account).map_err(|_| malformed)?;
+                    books.accounts.restore(&account, malformed)?;
+                }
+            }
+            Section::CreditLimits => {
+                for limit in each {
+                    books.restore_limit(limit, rows, malformed)?;
+                }
+            }
+            Section::ReservationOutcomes | Section::NumberedOutcomes => {
+                let outcomes = books.pendings.outcomes_mut();
+                for element in each {
+                    let (number, line) = element.split_last_chunk().ok_or(malformed)?;
+                    let number = number
+                        .try_into()
+                        .map_or(outcomes.len() as u64, u64::from_le_bytes);
+                    if !outcomes.restore(number, line, rows) {
+                        return Err(malformed);
+                    }
+                }
+            }
+            Section::Reservations => {
+                for slot in each {
+                    books.pendings.restore_slot(slot, malformed)?;
+                }
+            }
+            Section::PartnerPayments => {
+                let payments = <[PartnerPayment]>::ref_from_bytes(elements).unwrap_or_default();
+                payments.iter().for_each(|one| books.partners.insert(*one));
+            }
+            Section::Undelegated => {
+                let numbers = <[U128]>::ref_from_bytes(elements).unwrap_or_default();
+                let undelegated = &mut books.transactions.undelegated;
+                undelegated.extend(numbers.iter().map(|number| number.get()));
+            }
+            Section::Rows => {
+                for row in each {
+                    let (row, both) = parse_row(row).ok_or(malformed)?;
+                    books.restore_row(&row, &both, malformed)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn take_head(&mut self, books: &mut Books, elements: &[u8]) -> Result<(), RestoreError> {
+        let head = Head::read_from_bytes(elements).map_err(|_| self.malformed())?;
+        if head.magic != MAGIC || self.head.is_some() {
+            return Err(self.malformed());
+        }
+        if !(SNAPSHOT_VERSION..=SAFE_RETRIES_VERSION).contains(&head.version.get()) {
+            return Err(RestoreError::Version(head.version.get()));
+        }
+        let packed_from = (head.packed_from.get() as usize).checked_sub(1);
+        books.transfers.pack_from(packed_from);
+        self.head = Some(head);
+        match head.version.get() {
+            LONG_BOOKS_VERSION.. => Ok(()),
+            _ => self.begin_rows(books, &head),
+        }
+    }
+
+    /// Validates the snapshot's row and chapter counts, and prepares the books for its rows. The
+    /// limits and the splitting of indexes must be known by then.
+    fn begin_rows(&self, books: &mut Books, head: &Head) -> Result<(), RestoreError> {
+        let chapter_set = books.transfers.rows().chapter_set();
+        let row_bits = chapter_set.row_bits();
+        let rows = usize::try_from(head.rows.get()).map_err(|_| self.malformed())?;
+        if head.row_bits.get() != row_bits.unwrap_or(u32::MAX) || head.rows.get() > EVENT_ROWS_MAX {
+            return Err(self.malformed());
+        }
+        let shape = chapter_set
+            .shape()
+            .first(head.chapters.get(), rows, row_bits);
+        let shape = shape.ok_or(self.malformed())?;
+        let counts = crate::tables::transfer_table::Counts {
+            transfers: head.transfers.get(),
+            spent: head.spent.get(),
+            expiries: head.expiries.get(),
+            id_sum: head.id_sum.get(),
+        };
+        let all = [counts.transfers, counts.spent, counts.expiries];
+        if all.iter().map(|count| u128::from(*count)).sum::<u128>() != rows as u128 {
+            return Err(self.malformed());
+        }
+        books.begin_restore(&shape, counts, head.id_max.get())
+    }
+
+    /// Adds a verified chapter that the snapshot may refer to.
+    pub(crate) fn attach_chapter(
+        &mut self,
+        chapter: u64,
+        bytes: Chapter,
+    ) -> Result<(), RestoreError> {
+        if !may_have_number(bytes.name(), chapter) {
+            return Err(RestoreError::Malformed(0));
+        }
+        self.chapters.insert(chapter, bytes);
+        Ok(())
+    }
+
+    /// Completes the restore after checking that all frames and chapters have arrived. Returns the
+    /// clock to continue with, and the digest that the restored ledger must have.
+    pub(crate) fn end(mut self, books: &mut Books) -> Result<(Clock, u128), RestoreError> {
+        let malformed = self.malformed();
+        let (Some(head), Some(end)) = (self.head, self.end) else {
+            return Err(RestoreError::Incomplete);
+        };
+        let empty = books.transfers.rows().chapter_set();
+        let mut chapter_set = ChapterSet::new(empty.row_bits());
+        chapter_set.split_after(empty.shape().whole);
+        for chapter in 0..head.chapters.get() {
+            let bytes = self.chapters.remove(&chapter);
+            chapter_set.add(bytes.ok_or(RestoreError::MissingChapter(chapter))?)?;
+        }
+        let complete = chapter_set.chain() == end.chain.get()
+            && books.accounts.len() as u64 == head.accounts.get()
+            && books.transfers.len() as u64 == head.rows.get()
+            && books.pendings.outcomes().len() as u64 == head.outcome_lines.get()
+            && books.pendings.slots() as u64 == head.slots.get();
+        if !complete {
+            return Err(malformed);
+        }
+        books.end_restore(chapter_set, head.free.get(), head.open.get(), malformed)?;
+        if books.transfers.last_timestamp() != head.last_timestamp.get() {
+            return Err(malformed);
+        }
+        if head.version.get() >= SPARSE_VERSION {
+            books.transfers.thin_out_from(end.sparse_from.get());
+        }
+        books.has_safe_retries = head.version.get() >= SAFE_RETRIES_VERSION;
+        let clock = Clock {
+            timestamp: head.timestamp.get(),
+            keeps_lane: head.version.get() >= LANES_VERSION,
+            digest: Digest::of(head.digest.get()),
+        };
+        Ok((clock, end.digest.get()))
+    }
+}
+
+/// Parses a row and the balances after it.
+fn parse_row(bytes: &[u8]) -> Option<(EventRow, Both)> {
+    let (row, sums) = EventRow::read_from_prefix(bytes).ok()?;
+    let mut both = Both::default();
+    for (sum, bytes) in both.0.iter_mut().zip(sums.chunks_exact(16)) {
+        *sum = u128::from_le_bytes(bytes.try_into().ok()?);
+    }
+    Some((row, both))
+}

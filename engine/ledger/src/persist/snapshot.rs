@@ -1,0 +1,427 @@
+//! The snapshot of a ledger, which holds all state outside the chapters as a sequence of
+//! checksummed frames.
+//!
+//! ```text
+//! head            160 bytes: the clock, the digest and the size of each table
+//! limits          32 bytes; from version 3 on
+//! accounts        128 bytes each, in the wire format
+//! credit limits   32 bytes each; from version 2 on
+//! outcomes        64 bytes for each 256 rows; from version 3 on numbered, and omitted if empty
+//! reservations    144 bytes for each slot, occupied or free
+//! partners        40 bytes for each payment with another region; from version 6 on
+//! undelegated     16 bytes for each transaction that can be withdrawn; from version 6 on
+//! rows            256 bytes for each row that is in no attached chapter, with its balances
+//! end             48 bytes: the digest after restoring, and the last chapter's checksum
+//! ```
+//!
+//! A frame has a 16-byte header and up to 16 KiB of elements from one section.
+//! `docs/formats-ledger.md` specifies the format.
+//!
+//! - A snapshot depends only on the state and on the number of chapters that were attached when it
+//!   began. Replicas that agree on both produce the same bytes, however the output is cut into
+//!   pieces.
+//! - Commands continue while a snapshot is written. Copy-on-write preserves the state from its
+//!   beginning.
+
+use std::vec::IntoIter;
+
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+use zerocopy::little_endian::{U32, U64, U128};
+use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
+
+use crate::execute::capacity::TableRows;
+use crate::tables::books::Books;
+use crate::tables::digest::Digest;
+use crate::tables::limit_table::LIMIT_BYTES;
+use crate::tables::partners::PartnerPayment;
+
+/// The magic bytes at the start of a snapshot's head.
+pub(crate) const MAGIC: [u8; 8] = *b"QLEDGIMG";
+
+/// The format version of a snapshot without credit limits.
+pub const SNAPSHOT_VERSION: u32 = 1;
+
+/// The format version of a snapshot with credit limits.
+pub(crate) const LIMITS_VERSION: u32 = 2;
+
+/// The format version from [`crate::limits::LONG_BOOKS_LEVEL`] on.
+pub(crate) const LONG_BOOKS_VERSION: u32 = 3;
+
+/// The format version from [`crate::limits::LANES_LEVEL`] on. Its frames are the same as in
+/// version 3.
+pub(crate) const LANES_VERSION: u32 = 4;
+
+/// The format version from [`crate::limits::SPARSE_LEVEL`] on. Its last frame records which indexes
+/// are sparse.
+pub(crate) const SPARSE_VERSION: u32 = 5;
+
+/// The format version from [`crate::limits::SAFE_RETRIES_LEVEL`] on.
+pub(crate) const SAFE_RETRIES_VERSION: u32 = 6;
+
+/// The maximum size of a frame's elements, in bytes.
+pub(crate) const FRAME_BYTES_MAX: usize = 16 << 10;
+
+/// The replicated state outside the books: the last timestamp, the use of the lane, and the running
+/// digest.
+#[derive(Clone, Copy)]
+pub(crate) struct Clock {
+    /// The last timestamp that was assigned.
+    pub(crate) timestamp: u64,
+    pub(crate) keeps_lane: bool,
+    pub(crate) digest: Digest,
+}
+
+/// A section of a snapshot, which determines the type of a frame's elements.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u32)]
+pub(crate) enum Section {
+    Head = 1,
+    Accounts = 2,
+    ReservationOutcomes = 3,
+    Reservations = 4,
+    Rows = 5,
+    End = 6,
+    CreditLimits = 7,
+    LongBooks = 8,
+    NumberedOutcomes = 9,
+    PartnerPayments = 10,
+    Undelegated = 11,
+}
+
+impl Section {
+    /// All sections, in the order in which a snapshot contains them.
+    pub(crate) const ALL: [Self; 11] = [
+        Self::Head,
+        Self::LongBooks,
+        Self::Accounts,
+        Self::CreditLimits,
+        Self::ReservationOutcomes,
+        Self::NumberedOutcomes,
+        Self::Reservations,
+        Self::PartnerPayments,
+        Self::Undelegated,
+        Self::Rows,
+        Self::End,
+    ];
+
+    /// Returns the section's position in `ALL`.
+    pub(crate) fn place(self) -> usize {
+        let place = Self::ALL.iter().position(|section| *section == self);
+        place.expect("all are there")
+    }
+
+    /// Returns the size of one element of this section, in bytes.
+    pub(crate) const fn element(self) -> usize {
+        match self {
+            Self::Head => size_of::<Head>(),
+            Self::Accounts => 128,
+            Self::CreditLimits => LIMIT_BYTES,
+            Self::LongBooks => size_of::<LongBooks>(),
+            Self::ReservationOutcomes => 64,
+            Self::NumberedOutcomes => 72,
+            Self::Reservations => 144,
+            Self::PartnerPayments => size_of::<PartnerPayment>(),
+            Self::Undelegated => size_of::<U128>(),
+            Self::Rows => 256,
+            Self::End => size_of::<End>(),
+        }
+    }
+
+    /// Returns the number of elements in a full frame of this section.
+    pub(crate) const fn in_frame(self) -> usize {
+        FRAME_BYTES_MAX / self.element()
+    }
+}
+
+/// The header that precedes the elements of a frame.
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned,
+)]
+#[repr(C)]
+pub(crate) struct FrameHead {
+    /// The total size of the frame's elements, in bytes.
+    pub(crate) bytes: U32,
+    /// The frame's [`Section`], as a number.
+    pub(crate) section: U32,
+    pub(crate) checksum: U64,
+}
+
+/// Returns the checksum of the frame with sequence number `frame`. It also covers that number, the
+/// section and the length, so a missing, repeated or reordered frame is detected.
+#[must_use]
+pub fn frame_checksum(frame: u64, section: u32, elements: &[u8]) -> u64 {
+    let place = frame << 8 | u64::from(section);
+    xxh3_64_with_seed(elements, place ^ (elements.len() as u64) << 48)
+}
+
+/// The content of a snapshot's first frame.
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned,
+)]
+#[repr(C)]
+pub(crate) struct Head {
+    pub(crate) magic: [u8; 8],
+    pub(crate) version: U32,
+    /// The base-2 logarithm of the number of rows in a chapter, or 2^32 - 1 if the ledger writes no
+    /// chapters.
+    pub(crate) row_bits: U32,
+    /// The last timestamp that was assigned.
+    pub(crate) timestamp: U64,
+    /// The timestamp of the newest row in the transfer table.
+    pub(crate) last_timestamp: U64,
+    /// The running value of the digest.
+    pub(crate) digest: U128,
+    pub(crate) accounts: U64,
+    /// The number of transfer-table rows of all kinds, including those in chapters.
+    pub(crate) rows: U64,
+    pub(crate) transfers: U64,
+    pub(crate) spent: U64,
+    pub(crate) expiries: U64,
+    pub(crate) outcome_lines: U64,
+    pub(crate) id_sum: U128,
+    pub(crate) id_max: U128,
+    pub(crate) slots: U64,
+    pub(crate) open: U64,
+    /// The head of the list of free slots for pending transfers.
+    pub(crate) free: U32,
+    /// The row number from which chapters are packed, plus 1. It is 0 if chapters are not packed.
+    pub(crate) packed_from: U32,
+    /// The number of chapters that a restore of this snapshot needs.
+    pub(crate) chapters: U64,
+}
+
+const _: () = assert!(size_of::<Head>() == 160);
+
+/// The content of the second frame from version 3 on: the table limits and the splitting of
+/// indexes.
+#[derive(Clone, Copy, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
+#[repr(C)]
+pub(crate) struct LongBooks {
+    pub(crate) most: TableRows,
+    /// The number of top-tier indexes that are single files; see
+    /// [`crate::chapter::chapter_order::Shape::whole`].
+    pub(crate) whole: U64,
+}
+
+/// The content of a snapshot's last frame.
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned,
+)]
+#[repr(C)]
+pub(crate) struct End {
+    /// The digest that the ledger must have after the restore.
+    pub(crate) digest: U128,
+    /// The checksum of the last chapter that the snapshot needs, or 0 if it needs none.
+    pub(crate) chain: U128,
+    /// The number of frames before this one.
+    pub(crate) frames: U64,
+    /// The ordinal of the first sparse chapter of tier 1; 0 before [`SPARSE_VERSION`].
+    pub(crate) sparse_from: U64,
+}
+
+const _: () = assert!(size_of::<End>() == 48);
+
+/// The state of a snapshot that is being written.
+pub(crate) struct Snapshot {
+    head: Head,
+    long_books: Option<LongBooks>,
+    sparse_from: Option<u64>,
+    /// The entries of the two small tables that remain to be written. Both tables were copied when
+    /// the snapshot began.
+    partner_payments: IntoIter<PartnerPayment>,
+    undelegated: IntoIter<u128>,
+    /// The ledger's digest when the snapshot began.
+    digest: u128,
+    /// The checksum of the last chapter that was attached when the snapshot began.
+    chain: u128,
+    section: Option<Section>,
+    frames: u64,
+    /// The next row of the transfer table to write.
+    row: usize,
+    /// The current frame. The caller has received its first `handed` bytes.
+    out: Vec<u8>,
+    handed: usize,
+}
+
+impl Snapshot {
+    /// Begins a snapshot of the current state of the books.
+    pub(crate) fn begin(books: &mut Books, clock: &Clock, digest: u128) -> Self {
+        books.freeze();
+        let chapter_set = books.transfers.rows().chapter_set();
+        let (row_bits, chain) = (chapter_set.row_bits(), chapter_set.chain());
+        let (row, chapters) = (chapter_set.rows(), chapter_set.shape().count());
+        let packed_from = books.transfers.rows().packed_from();
+        let counts = books.transfers.counts();
+        let pendings = &books.pendings;
+        let long_books = chapter_set.shape().whole.map(|whole| LongBooks {
+            most: books.capacity().most,
+            whole: whole.into(),
+        });
+        let sparse_from = books.transfers.rows().sparse_from();
+        let head = Head {
+            magic: MAGIC,
+            version: version(books, clock).into(),
+            row_bits: row_bits.unwrap_or(u32::MAX).into(),
+            timestamp: clock.timestamp.into(),
+            last_timestamp: books.transfers.last_timestamp().into(),
+            digest: clock.digest.state().into(),
+            accounts: (books.accounts.len() as u64).into(),
+            rows: (books.transfers.len() as u64).into(),
+            transfers: counts.transfers.into(),
+            spent: counts.spent.into(),
+            expiries: counts.expiries.into(),
+            outcome_lines: (pendings.outcomes().len() as u64).into(),
+            id_sum: counts.id_sum.into(),
+            id_max: books.transfers.id_max().into(),
+            slots: (pendings.slots() as u64).into(),
+            open: (pendings.open_count() as u64).into(),
+            free: pendings.first_free().into(),
+            packed_from: packed_from.map_or(0, |row| row as u32 + 1).into(),
+            chapters: chapters.into(),
+        };
+        Self {
+            head,
+            long_books,
+            sparse_from,
+            partner_payments: Vec::from_iter(books.partners.all().copied()).into_iter(),
+            undelegated: Vec::from_iter(books.transactions.undelegated.clone()).into_iter(),
+            digest,
+            chain,
+            section: Some(Section::Head),
+            frames: 0,
+            row,
+            out: Vec::with_capacity(size_of::<FrameHead>() + FRAME_BYTES_MAX),
+            handed: 0,
+        }
+    }
+
+    /// Appends up to `budget` further bytes of the snapshot to `piece`. Returns true when the
+    /// snapshot is complete.
+    pub(crate) fn next(&mut self, books: &mut Books, budget: usize, piece: &mut Vec<u8>) -> bool {
+        let mut left = budget.max(1);
+        loop {
+            let ready = &self.out[self.handed..];
+            let take = ready.len().min(left);
+            piece.extend_from_slice(&ready[..take]);
+            self.handed += take;
+            left -= take;
+            if self.handed < self.out.len() {
+                return false;
+            }
+            let Some(section) = self.section else {
+                return true;
+            };
+            if left == 0 {
+                return false;
+            }
+            self.make_frame(books, section);
+        }
+    }
+
+    /// Writes the next frame of a section, or continues with the next section.
+    fn make_frame(&mut self, books: &mut Books, section: Section) {
+        self.out.clear();
+        self.handed = 0;
+        self.out.extend_from_slice(&[0; size_of::<FrameHead>()]);
+        let count = section.in_frame();
+        let out = &mut self.out;
+        let any = match section {
+            Section::Head => {
+                out.extend_from_slice(self.head.as_bytes());
+                false
+            }
+            Section::Accounts => books.accounts.take_frozen(count, |account| {
+                out.extend_from_slice(account.as_bytes());
+            }),
+            Section::CreditLimits => books.credit_limits.take_frozen(count, out),
+            Section::LongBooks => {
+                out.extend_from_slice(self.long_books.as_slice().as_bytes());
+                false
+            }
+            Section::ReservationOutcomes | Section::NumberedOutcomes => {
+                let numbered = section == Section::NumberedOutcomes;
+                let outcomes = books.pendings.outcomes_mut();
+                numbered == self.long_books.is_some() && outcomes.take_frozen(count, numbered, out)
+            }
+            Section::Reservations => books.pendings.take_frozen(count, out),
+            Section::PartnerPayments => take(&mut self.partner_payments, count, out),
+            Section::Undelegated => take(&mut self.undelegated.by_ref().map(U128::new), count, out),
+            Section::Rows => {
+                let end = (self.head.rows.get() as usize).min(self.row + count);
+                let rows = self.row..end;
+                self.row = end;
+                take_rows(books, rows, out)
+            }
+            Section::End => {
+                let end = End {
+                    digest: self.digest.into(),
+                    chain: self.chain.into(),
+                    frames: self.frames.into(),
+                    sparse_from: self.sparse_from.unwrap_or(0).into(),
+                };
+                out.extend_from_slice(end.as_bytes());
+                false
+            }
+        };
+        if self.out.len() > size_of::<FrameHead>() {
+            self.seal(section);
+        } else {
+            self.out.clear();
+        }
+        if !any {
+            self.section = Section::ALL.get(section.place() + 1).copied();
+        }
+    }
+
+    /// Fills in the header of the current frame, including its checksum.
+    fn seal(&mut self, section: Section) {
+        let (head, elements) = self.out.split_at_mut(size_of::<FrameHead>());
+        let filled = FrameHead {
+            bytes: (elements.len() as u32).into(),
+            section: (section as u32).into(),
+            checksum: frame_checksum(self.frames, section as u32, elements).into(),
+        };
+        head.copy_from_slice(filled.as_bytes());
+        self.frames += 1;
+    }
+}
+
+/// Returns the lowest version that can hold this state.
+fn version(books: &Books, clock: &Clock) -> u32 {
+    let rows = books.transfers.rows();
+    if books.has_safe_retries {
+        SAFE_RETRIES_VERSION
+    } else if rows.sparse_from().is_some() {
+        SPARSE_VERSION
+    } else if clock.keeps_lane {
+        LANES_VERSION
+    } else if rows.chapter_set().shape().whole.is_some() {
+        LONG_BOOKS_VERSION
+    } else if books.credit_limits.len() > 0 {
+        LIMITS_VERSION
+    } else {
+        SNAPSHOT_VERSION
+    }
+}
+
+/// Appends up to `count` elements, and returns true if there were any.
+fn take<T: IntoBytes + Immutable>(
+    elements: &mut impl Iterator<Item = T>,
+    count: usize,
+    out: &mut Vec<u8>,
+) -> bool {
+    let before = out.len();
+    for element in elements.take(count) {
+        out.extend_from_slice(element.as_bytes());
+    }
+    out.len() > before
+}
+
+fn take_rows(books: &Books, rows: core::ops::Range<usize>, out: &mut Vec<u8>) -> bool {
+    let any = !rows.is_empty();
+    books.transfers.rows().read_whole(rows, |row, both| {
+        out.extend_from_slice(row.as_bytes());
+        out.extend_from_slice(both.0.map(u128::to_le_bytes).as_flattened());
+    });
+    any
+}

@@ -1,0 +1,177 @@
+//! The audit of a ledger, which counts rows, sums the balances and checks that debits equal
+//! credits.
+//!
+//! - The sums are computed from every account. They are 192 bits wide, so they never wrap.
+//! - Money is conserved if, in every ledger, posted debits equal posted credits and pending debits
+//!   equal pending credits.
+
+use std::collections::BTreeMap;
+
+use zerocopy::little_endian::{U32, U64, U128};
+use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
+
+use crate::memory::account_state::AccountState;
+use crate::tables::books::Books;
+
+/// A sum of 128-bit amounts that does not wrap.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Sum {
+    /// The upper 64 bits of the sum: the number of times that `low` has overflowed.
+    pub carry: u64,
+    /// The lower 128 bits of the sum.
+    pub low: u128,
+}
+
+impl Sum {
+    /// Adds an amount.
+    pub fn add(&mut self, amount: u128) {
+        let (low, wrapped) = self.low.overflowing_add(amount);
+        self.low = low;
+        self.carry += u64::from(wrapped);
+    }
+}
+
+/// The sums of the four balances over all accounts of one ledger.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LedgerTotals {
+    /// The sum of the accounts' pending debits.
+    pub debits_pending: Sum,
+    /// The sum of the accounts' posted debits.
+    pub debits_posted: Sum,
+    /// The sum of the accounts' pending credits.
+    pub credits_pending: Sum,
+    /// The sum of the accounts' posted credits.
+    pub credits_posted: Sum,
+}
+
+impl LedgerTotals {
+    fn add(&mut self, account: &AccountState) {
+        self.debits_pending.add(account.debits_pending);
+        self.debits_posted.add(account.debits_posted);
+        self.credits_pending.add(account.credits_pending);
+        self.credits_posted.add(account.credits_posted);
+    }
+
+    /// Returns whether debits equal credits, for both pending and posted amounts.
+    #[must_use]
+    pub fn balanced(&self) -> bool {
+        self.debits_pending == self.credits_pending && self.debits_posted == self.credits_posted
+    }
+}
+
+/// The balance totals of every ledger in a group.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Totals {
+    /// The totals, keyed by ledger number.
+    pub ledgers: BTreeMap<u32, LedgerTotals>,
+}
+
+impl Totals {
+    pub(crate) fn of(books: &Books) -> Self {
+        let mut ledgers: BTreeMap<u32, LedgerTotals> = BTreeMap::new();
+        for account in books.accounts.rows() {
+            ledgers.entry(account.ledger).or_default().add(account);
+        }
+        Self { ledgers }
+    }
+
+    /// Returns whether debits equal credits in every ledger.
+    #[must_use]
+    pub fn conservation_holds(&self) -> bool {
+        self.ledgers.values().all(LedgerTotals::balanced)
+    }
+}
+
+/// The reply to `audit` (operation 200): 192 bytes with counts, sums and the digest.
+///
+/// ```text
+/// offset  bytes  field
+///      0      8  accounts               number of accounts
+///      8      8  transfers              number of transfers, including posts and voids
+///     16      8  pendings_open          pending transfers not yet posted, voided or expired
+///     24      8  ids_spent              ids that are used up without being transfers
+///     32      8  timestamp              the last timestamp assigned
+///     40      4  conservation_holds     1 or 0
+///     44      4  reserved               0
+///     48     16  transfer_id_sum        sum over all transfers of `id_hash(id)`, modulo 2^128
+///     64     16  debits_pending         sum over all ledgers, modulo 2^128
+///     80     16  debits_posted          likewise
+///     96     16  credits_pending        likewise
+///    112     16  credits_posted         likewise
+///    128     16  digest
+///    144     48  reserved               0
+/// ```
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned,
+)]
+#[repr(C)]
+pub struct Audit {
+    /// The number of accounts.
+    pub accounts: U64,
+    /// The number of transfers, including posts and voids.
+    pub transfers: U64,
+    /// The number of pending transfers that have not been posted, voided or expired.
+    pub pendings_open: U64,
+    /// The number of ids that are used up without being transfers: those of permanently failed
+    /// transfers, of credit-limit changes and of transaction records.
+    pub ids_spent: U64,
+    /// The last timestamp that was assigned.
+    pub timestamp: U64,
+    /// 1 if debits equal credits in every ledger, otherwise 0.
+    pub conservation_holds: U32,
+    /// Reserved; always zero.
+    pub reserved: U32,
+    /// The sum of [`crate::id_index::id_hash`] over the ids of all transfers, modulo 2^128. A
+    /// client that knows which transfers were acknowledged can use it to verify that each is stored
+    /// exactly once.
+    pub transfer_id_sum: U128,
+    /// The sum of pending debits over all ledgers, modulo 2^128.
+    pub debits_pending: U128,
+    /// The sum of posted debits over all ledgers, modulo 2^128.
+    pub debits_posted: U128,
+    /// The sum of pending credits over all ledgers, modulo 2^128.
+    pub credits_pending: U128,
+    /// The sum of posted credits over all ledgers, modulo 2^128.
+    pub credits_posted: U128,
+    /// The hash of the ledger's state, which is equal on all replicas at the same log index.
+    pub digest: U128,
+    /// Reserved; always zero.
+    pub reserved_end: [u8; 48],
+}
+
+const _: () = assert!(size_of::<Audit>() == 192);
+
+impl Audit {
+    pub(crate) fn of(books: &Books, timestamp: u64, digest: u128) -> Self {
+        let totals = Totals::of(books);
+        let sum = |field: fn(&LedgerTotals) -> Sum| {
+            totals
+                .ledgers
+                .values()
+                .fold(0_u128, |sum, ledger| sum.wrapping_add(field(ledger).low))
+                .into()
+        };
+        Self {
+            accounts: (books.accounts.len() as u64).into(),
+            transfers: books.transfers.counts().transfers.into(),
+            pendings_open: (books.pendings.open_count() as u64).into(),
+            ids_spent: books.transfers.counts().spent.into(),
+            timestamp: timestamp.into(),
+            conservation_holds: u32::from(totals.conservation_holds()).into(),
+            reserved: U32::ZERO,
+            transfer_id_sum: books.transfers.counts().id_sum.into(),
+            debits_pending: sum(|ledger| ledger.debits_pending),
+            debits_posted: sum(|ledger| ledger.debits_posted),
+            credits_pending: sum(|ledger| ledger.credits_pending),
+            credits_posted: sum(|ledger| ledger.credits_posted),
+            digest: digest.into(),
+            reserved_end: [0; 48],
+        }
+    }
+
+    /// Returns whether debits equal credits in every ledger.
+    #[must_use]
+    pub fn conserves(&self) -> bool {
+        self.conservation_holds.get() == 1
+    }
+}

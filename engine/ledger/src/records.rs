@@ -1,0 +1,19 @@
+//! The records that requests and replies consist of, their statuses, and the ledger's limits.
+//!
+//! These are plain data with fixed byte layouts. They depend on no other part of the ledger.
+
+pub mod account;
+pub mod change;
+pub mod credit_limit;
+pub mod filter;
+pub mod limits;
+#[cfg(feature = "mutants")]
+pub mod mutants;
+#[cfg(not(feature = "mutants"))]
+pub(crate) mod mutants;
+pub mod period;
+pub(crate) mod row;
+pub mod selection;
+pub mod status;
+pub mod transaction;
+pub mod transfer;

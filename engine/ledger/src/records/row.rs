@@ -1,0 +1,58 @@
+//! The number of a row in the transfer table, and the record of a transaction that a row can hold.
+
+use crate::records::status::CreateTransferStatus;
+
+/// The number of a row in the transfer table.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct TransferRow(pub(crate) u64);
+
+impl TransferRow {
+    /// Converts an index to a row number.
+    #[inline]
+    pub(crate) const fn new(row: usize) -> Self {
+        Self(row as u64)
+    }
+
+    /// Splits the row number into its lower and upper 32 bits, for formats that originally had
+    /// 32-bit row numbers.
+    #[inline]
+    pub(crate) const fn halves(self) -> (u32, u32) {
+        (self.0 as u32, (self.0 >> 32) as u32)
+    }
+
+    /// Joins the two values that [`Self::halves`] returns.
+    #[inline]
+    pub(crate) const fn of_halves(lower: u32, upper: u32) -> Self {
+        Self((upper as u64) << 32 | lower as u64)
+    }
+}
+
+/// A group's record of a transaction that it was asked to reserve.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Record {
+    /// The index and the non-zero status of the event that failed, if the transaction was refused
+    /// or was voided before it was reserved.
+    pub(crate) refusal: Option<(u32, u32)>,
+    /// The address of the group that decides the transaction's outcome.
+    pub(crate) first_group: u64,
+    /// The number of the transaction's events in this group.
+    pub(crate) events: u32,
+    /// The chain's fingerprint, gate and partner from the request's `Context`. They are zero below
+    /// level 5.
+    pub(crate) fingerprint: u64,
+    pub(crate) gate: u64,
+    pub(crate) partner: u64,
+}
+
+impl Record {
+    /// The record that is assumed when a client's row already has the record's id. The group then
+    /// refuses the transaction.
+    pub(crate) const FOREIGN: Self = Self {
+        refusal: Some((0, CreateTransferStatus::IdAlreadyFailed.number())),
+        first_group: 0,
+        events: 1,
+        fingerprint: 0,
+        gate: 0,
+        partner: 0,
+    };
+}

@@ -1,0 +1,459 @@
+//! The wire format of two-phase commit, by which a linked chain that spans several groups executes
+//! atomically.
+//!
+//! The coordinator is in the crate `transaction`. It first asks each group to *reserve* its own
+//! events of the chain, all or none (the prepare phase). It then asks each group to *resolve* them,
+//! which posts or voids them all. The resolution in the deciding group (`first_group`) is the
+//! commit point, and the other groups follow it.
+//!
+//! ```text
+//! operation                 request                               reply
+//! reserve (204)             Reserve (64 bytes) and events, ...    an Answer (32 bytes) for each
+//! resolve (205)             Resolve (48 bytes), ...               an Answer for each
+//! open transactions (206)   one OpenFilter (32 bytes)             OpenTransaction (32 bytes), ...
+//! ```
+//!
+//! - A transaction's number is its idempotency key. A repeated request returns the current state
+//!   and changes nothing.
+//! - A reservation is a pending transfer whose id is derived from that number. It never expires,
+//!   and only `resolve` ends it. Its `pending_id` is the id that the posted transfer will have, and
+//!   no other transfer can use that id in the meantime.
+//! - Resolving a reserved transaction cannot fail.
+//! - A group stores `first_group` and returns it unchanged. Only coordinators and resolvers
+//!   interpret it.
+//!
+//! From level 5 on, a reservation also carries a [`Context`], and these rules apply:
+//!
+//! - A transaction's record answers only for the events that it was created for. Other events under
+//!   the same number get [`NUMBER_TAKEN`].
+//! - If another transaction holds one of the ids, the group answers "busy" with the status
+//!   [`HELD`].
+//! - If another cluster decides, the chain's first group in the client's region is the *gate*. The
+//!   transaction can be withdrawn there ([`WITHDRAW`]) until it is delegated to the decider
+//!   ([`DELEGATE`]), and nobody asks the decider to post before that. A decider that is down
+//!   therefore blocks only the transactions that were delegated to it.
+
+use zerocopy::little_endian::{U32, U64, U128};
+use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
+
+use crate::records::limits::EVENTS_MAX;
+use crate::records::transfer::Transfer;
+
+/// The number of low bits that are zero in a transaction number. The ids of the transaction's rows
+/// use them for the event index and the kind of row.
+const NUMBER_BITS: u32 = 19;
+/// The bit position of the event index in the id of a transaction's row.
+const EVENT_SHIFT: u32 = 6;
+/// The bit position of the row's kind in the id of a transaction's row.
+const KIND_SHIFT: u32 = 4;
+
+const _: () = assert!(EVENTS_MAX < 1 << (NUMBER_BITS - EVENT_SHIFT));
+
+/// The kinds of rows that a transaction stores under ids derived from its number.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Part {
+    /// The group's record of the transaction.
+    Record = 0,
+    Reservation = 1,
+    /// The transfer that voids a reservation.
+    Void = 2,
+}
+
+/// Returns the transaction number for chain `chain` of a session's request, as it is computed below
+/// level 5.
+///
+/// A cluster that is restored from a backup reuses such numbers. From level 5 on,
+/// `transaction::numbers` computes them in a way that avoids this.
+#[must_use]
+pub fn number(cluster: u64, session: u32, request: u32, chain: u16) -> u128 {
+    let cluster = u128::from(cluster as u32);
+    cluster << 96
+        | u128::from(session) << 64
+        | u128::from(request) << 32
+        | u128::from(chain) << NUMBER_BITS
+}
+
+/// Returns the id of one of a transaction's rows. `event` is the index among this group's events.
+pub(crate) const fn id(number: u128, part: Part, event: usize) -> u128 {
+    number | (event as u128) << EVENT_SHIFT | (part as u128) << KIND_SHIFT
+}
+
+/// Returns the number of the transaction to which a reservation's id belongs.
+pub(crate) const fn number_of(reservation: u128) -> u128 {
+    reservation >> NUMBER_BITS << NUMBER_BITS
+}
+
+/// Returns the lower 32 bits of the number of the cluster that began a reservation's transaction.
+pub(crate) const fn cluster_of(reservation: u128) -> u32 {
+    (reservation >> 96) as u32
+}
+
+/// Returns whether this id belongs to the first reservation of its transaction in this group.
+pub(crate) const fn is_first(reservation: u128) -> bool {
+    reservation == id(number_of(reservation), Part::Reservation, 0)
+}
+
+/// The header of a request to reserve a group's part of a transaction. The group's events follow
+/// it.
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    FromBytes,
+    IntoBytes,
+    Immutable,
+    KnownLayout,
+    Unaligned,
+)]
+#[repr(C)]
+pub struct Reserve {
+    /// The transaction's number, whose lowest 19 bits are zero.
+    pub number: U128,
+    /// The latest timestamp that the client has seen. The reservations get later timestamps, unless
+    /// it is more than a second ahead of the leader's clock.
+    pub after: U64,
+    /// The address of the group that decides the transaction's outcome.
+    pub first_group: U64,
+    /// The number of events that follow this header.
+    pub events: U32,
+    /// The bytes of a [`Context`]. Groups below level 5 ignore them.
+    pub reserved: [u8; 28],
+}
+
+/// The facts about a whole chain that each of its groups records. Older versions send zeros.
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    FromBytes,
+    IntoBytes,
+    Immutable,
+    KnownLayout,
+    Unaligned,
+)]
+#[repr(C)]
+#[non_exhaustive]
+pub struct Context {
+    /// A hash of all events of the chain, never 0.
+    pub fingerprint: U64,
+    /// The address of the gate, which is the chain's first group in the client's region. It is 0 if
+    /// the chain stays within one cluster.
+    pub gate: U64,
+    /// The address of one more group of the chain in another region, or 0.
+    pub partner: U64,
+    /// 1 if this group is the gate and another cluster decides.
+    pub is_gate: U32,
+}
+
+impl Reserve {
+    /// Returns the facts about the whole chain.
+    #[must_use]
+    pub fn context(&self) -> Context {
+        zerocopy::transmute!(self.reserved)
+    }
+
+    /// Returns the same request with these facts about the whole chain.
+    #[must_use]
+    pub fn with_context(mut self, context: Context) -> Self {
+        self.reserved = zerocopy::transmute!(context);
+        self
+    }
+}
+
+/// A request to post or void a group's part of a transaction.
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    FromBytes,
+    IntoBytes,
+    Immutable,
+    KnownLayout,
+    Unaligned,
+)]
+#[repr(C)]
+pub struct Resolve {
+    /// The transaction's number.
+    pub number: U128,
+    /// The latest timestamp that the client has seen; see [`Reserve::after`].
+    pub after: U64,
+    /// The action: 1 to post, 0 to void, or one of [`TELL`], [`DELEGATE`] and [`WITHDRAW`].
+    pub posts: U32,
+    /// For a void, the index of the chain's event that failed.
+    pub event: U32,
+    /// For a void, the status of the event that failed.
+    pub status: U32,
+    /// Eight bytes with the fingerprint of the chain that the decider has posted, or zeros if it is
+    /// not given. The last four bytes are zero.
+    pub reserved: [u8; 12],
+}
+
+impl Resolve {
+    /// Returns the request with this fingerprint set. The group then posts only if it reserved the
+    /// chain with that fingerprint, and voids otherwise.
+    #[must_use]
+    pub fn with_fingerprint(mut self, fingerprint: u64) -> Self {
+        self.reserved[..8].copy_from_slice(&fingerprint.to_le_bytes());
+        self
+    }
+
+    pub(crate) fn fingerprint(&self) -> u64 {
+        U64::read_from_prefix(&self.reserved).map_or(0, |(fingerprint, _)| fingerprint.get())
+    }
+}
+
+/// A group's reply to a request about a transaction, which reports the transaction's state in that
+/// group.
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    FromBytes,
+    IntoBytes,
+    Immutable,
+    KnownLayout,
+    Unaligned,
+)]
+#[repr(C)]
+pub struct Answer {
+    /// The transaction's [`State`], as a number.
+    pub state: U32,
+    /// The index of the event that failed. It counts the group's own events if the state is
+    /// `Refused`, and all events of the chain if it is `Void`.
+    pub event: U32,
+    /// The status of the event that failed.
+    pub status: U32,
+    /// If the transaction was posted, the number of nanoseconds skipped between the timestamps of
+    /// the group's consecutive events. Otherwise it is zero.
+    pub skipped: U32,
+    /// If the transaction was posted, the timestamp of the group's first event. Otherwise it is the
+    /// time of the void or of this answer.
+    pub timestamp: U64,
+    /// If the state is `Reserved`, the deciding group that the reservation recorded. If it is
+    /// `Posted`, the chain's fingerprint, if there is one. Otherwise it is zero.
+    pub first_group: U64,
+}
+
+/// The state of a cross-group transaction in one group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u32)]
+pub enum State {
+    /// The group has no record of the transaction.
+    Unknown = 0,
+    /// The group has reserved its events, and waits for the decision.
+    Reserved = 1,
+    /// The transaction has committed, and the group has posted its events.
+    Posted = 2,
+    /// The transaction has been aborted, and its events will never be posted.
+    Void = 3,
+    /// One of the group's own events violates a rule, so the transaction will never be posted.
+    Refused = 4,
+    /// Another transaction holds one of the ids, or a table is full. The request should be retried.
+    Busy = 5,
+}
+
+impl State {
+    /// Converts a number from the wire format to a state. Returns `None` for an unknown number.
+    #[must_use]
+    pub const fn from_number(number: u32) -> Option<Self> {
+        Some(match number {
+            0 => Self::Unknown,
+            1 => Self::Reserved,
+            2 => Self::Posted,
+            3 => Self::Void,
+            4 => Self::Refused,
+            5 => Self::Busy,
+            _ => return None,
+        })
+    }
+}
+
+impl Answer {
+    pub(crate) fn new(state: State, timestamp: u64) -> Self {
+        Self {
+            state: (state as u32).into(),
+            timestamp: timestamp.into(),
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn because(mut self, event: u32, status: u32) -> Self {
+        (self.event, self.status) = (event.into(), status.into());
+        self
+    }
+}
+
+/// A filter that selects a group's open transactions.
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    FromBytes,
+    IntoBytes,
+    Immutable,
+    KnownLayout,
+    Unaligned,
+)]
+#[repr(C)]
+pub struct OpenFilter {
+    /// Selects only transactions that were reserved before this timestamp.
+    pub before: U64,
+    /// The maximum number of transactions to return.
+    pub limit: U32,
+    /// Either zero, or [`BY_GATE`] to list the transactions' gates.
+    pub reserved: U32,
+    /// The smallest transaction number to return, for paging.
+    pub from: U128,
+}
+
+/// An unresolved transaction of this group.
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    FromBytes,
+    IntoBytes,
+    Immutable,
+    KnownLayout,
+    Unaligned,
+)]
+#[repr(C)]
+pub struct OpenTransaction {
+    /// The transaction's number.
+    pub number: U128,
+    /// The address of the group that decides the transaction's outcome.
+    pub first_group: U64,
+    /// The timestamp at which this group reserved the transaction.
+    pub since: U64,
+}
+
+const _: () = assert!(size_of::<Reserve>() == 64 && size_of::<Resolve>() == 48);
+const _: () = assert!(size_of::<Answer>() == 32 && size_of::<OpenFilter>() == 32);
+const _: () = assert!(size_of::<OpenTransaction>() == 32);
+
+/// The value of [`Resolve::posts`] that only returns the state and changes nothing.
+pub const TELL: u32 = 2;
+
+/// The value of [`Resolve::posts`] that makes the gate hand the outcome over to the decider. It
+/// requires level 5.
+pub const DELEGATE: u32 = 3;
+
+/// The value of [`Resolve::posts`] that makes the gate void the transaction, unless it was
+/// delegated. It requires level 5. A group that does not know the transaction also voids it, and
+/// any other group only returns the state.
+pub const WITHDRAW: u32 = 4;
+
+/// The value of [`OpenFilter::reserved`] that lists only transactions whose gate differs from their
+/// decider. The results then have the gate in `first_group`.
+pub const BY_GATE: u32 = 1;
+
+/// The status of a [`State::Busy`] answer if another open transaction holds one of the ids.
+pub const HELD: u32 = 1101;
+
+/// The status of a [`State::Refused`] answer if the record under this number is for other events.
+pub const NUMBER_TAKEN: u32 = 1102;
+
+/// Parses the body of a `reserve` request into headers with their events. Returns `None` if the
+/// body is invalid.
+#[must_use]
+pub fn reserves(body: &[u8]) -> Option<Vec<(&Reserve, &[Transfer])>> {
+    Reserves::parse(body)
+}
+
+/// Parses the body of a `resolve` request. Returns `None` if the body is invalid, or if it
+/// delegates or withdraws a transaction.
+#[must_use]
+pub fn resolves(body: &[u8]) -> Option<&[Resolve]> {
+    Resolves::parse(body).filter(|all| !addresses_a_gate(all))
+}
+
+/// Returns true if one of these requests delegates or withdraws.
+pub(crate) fn addresses_a_gate(all: &[Resolve]) -> bool {
+    all.iter().any(|one| one.posts.get() > TELL)
+}
+
+/// A request body that has its own parser, because it is more than a plain array or filter.
+pub(crate) trait Framed<'a>: Sized {
+    /// The size in bytes of one element, or of one element's header.
+    const ELEMENT_BYTES: usize;
+
+    /// Parses a body; `None` if it is invalid.
+    fn parse(body: &'a [u8]) -> Option<Self>;
+}
+
+/// The body of `reserve` (204): one header for each transaction, followed by the group's events.
+pub(crate) type Reserves<'a> = Vec<(&'a Reserve, &'a [Transfer])>;
+/// The body of `resolve` (205).
+pub(crate) type Resolves<'a> = &'a [Resolve];
+/// The body of `get_open_transactions` (206).
+pub(crate) type Open<'a> = &'a OpenFilter;
+/// The body of `close_time` (207): the latest timestamp that the caller has seen.
+pub(crate) type Seen<'a> = &'a U64;
+
+impl<'a> Framed<'a> for Reserves<'a> {
+    const ELEMENT_BYTES: usize = size_of::<Reserve>();
+
+    fn parse(mut body: &'a [u8]) -> Option<Self> {
+        let mut all = Vec::new();
+        while !body.is_empty() {
+            let (head, rest) = Reserve::ref_from_prefix(body).ok()?;
+            let events = head.events.get() as usize;
+            let sound = is_number(head.number.get()) && (1..=EVENTS_MAX).contains(&events);
+            if !sound {
+                return None;
+            }
+            let (own, rest) = <[Transfer]>::ref_from_prefix_with_elems(rest, events).ok()?;
+            all.push((head, own));
+            body = rest;
+        }
+        (!all.is_empty()).then_some(all)
+    }
+}
+
+impl<'a> Framed<'a> for Resolves<'a> {
+    const ELEMENT_BYTES: usize = size_of::<Resolve>();
+
+    fn parse(body: &'a [u8]) -> Option<Self> {
+        let all = <[Resolve]>::ref_from_bytes(body).ok()?;
+        let sound = |one: &Resolve| is_number(one.number.get()) && one.posts.get() <= WITHDRAW;
+        (!all.is_empty() && all.len() <= EVENTS_MAX && all.iter().all(sound)).then_some(all)
+    }
+}
+
+impl<'a> Framed<'a> for Open<'a> {
+    const ELEMENT_BYTES: usize = size_of::<OpenFilter>();
+
+    fn parse(body: &'a [u8]) -> Option<Self> {
+        OpenFilter::ref_from_bytes(body).ok()
+    }
+}
+
+impl<'a> Framed<'a> for Seen<'a> {
+    const ELEMENT_BYTES: usize = size_of::<U64>();
+
+    fn parse(body: &'a [u8]) -> Option<Self> {
+        U64::ref_from_bytes(body).ok()
+    }
+}
+
+const fn is_number(number: u128) -> bool {
+    number != 0 && number_of(number) == number
+}

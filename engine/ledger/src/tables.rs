@@ -1,0 +1,15 @@
+//! The tables of one group, which together are its books: accounts, transfers, pending transfers,
+//! credit limits and open transactions. They store and find rows, and validate nothing.
+
+pub(crate) mod account_table;
+pub(crate) mod books;
+pub(crate) mod common_values;
+pub(crate) mod digest;
+pub(crate) mod event_rows;
+pub(crate) mod lane;
+pub(crate) mod limit_table;
+pub(crate) mod open_transactions;
+pub(crate) mod outcomes;
+pub mod partners;
+pub(crate) mod pending;
+pub(crate) mod transfer_table;

@@ -1,0 +1,289 @@
+//! The table of accounts, with one row of two cache lines for each account, in order of creation.
+//!
+//! - Rows are never moved or removed, except that a failed chain removes the rows that it added.
+//! - Timestamps increase strictly from row to row.
+//! - The sum of an account's pending and posted debits never overflows, and neither does that of
+//!   its credits. Each transfer checks this first.
+//! - Rows may live in memory-mapped spill files, which the operating system pages in and out. In
+//!   that case a command first prefetches all rows that it needs, except those on recently used
+//!   pages.
+
+use raft::state_machine::RestoreError;
+
+use crate::memory::account_blocks::AccountBlocks;
+use crate::memory::account_state::AccountState;
+use crate::memory::freezing::Freezing;
+use crate::memory::id_index::{IdHasher, IdIndex};
+use crate::memory::pages::ChunkSource;
+use crate::memory::touched::Touched;
+use crate::records::account::Account;
+use crate::records::filter::Period;
+
+/// The row number of an account in the table.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct AccountRow(pub(crate) u32);
+
+/// All accounts of a group.
+pub(crate) struct AccountTable {
+    rows: Freezing<AccountState>,
+    rows_max: usize,
+    index: IdIndex,
+    hasher: IdHasher,
+    blocks: AccountBlocks,
+    /// The pages that were used recently and are probably resident. It is `Some` only if rows may
+    /// be in spill files.
+    touched: Option<Touched>,
+}
+
+impl AccountTable {
+    pub(crate) fn new(rows_max: usize, hasher: IdHasher) -> Self {
+        Self {
+            rows: Freezing::new(),
+            rows_max,
+            index: IdIndex::new(rows_max),
+            hasher,
+            blocks: AccountBlocks::default(),
+            touched: None,
+        }
+    }
+
+    /// Allocates all further rows from `source`, which provides memory-mapped spill files.
+    pub(crate) fn draw_from(&mut self, source: ChunkSource) {
+        self.rows.draw_from(source);
+        self.touched = Some(Touched::default());
+    }
+
+    /// Returns whether rows may be in spill files, so that an access may have to wait for the disk.
+    #[inline]
+    pub(crate) fn is_elsewhere(&self) -> bool {
+        self.touched.is_some()
+    }
+
+    /// Counts the start of a command, so that the record of recently used pages ages.
+    pub(crate) fn begin_command(&mut self) {
+        if let Some(touched) = &mut self.touched {
+            touched.next_command();
+        }
+    }
+
+    /// Asks the operating system to page in a row, unless the row is probably resident.
+    pub(crate) fn fetch(&mut self, row: AccountRow) {
+        let row = row.0 as usize;
+        if self.touched.as_mut().is_some_and(|pages| pages.touch(row)) {
+            self.rows.fetch(row..row + 1);
+        }
+    }
+
+    /// Asks the operating system to page in the row that probably holds this id.
+    pub(crate) fn fetch_id(&mut self, id: u128) {
+        if let Some(row) = self.likely(id) {
+            self.fetch(row);
+        }
+    }
+
+    /// Returns the row that most likely holds this id. It reads only the index, so it causes no
+    /// page fault on the row.
+    fn likely(&self, id: u128) -> Option<AccountRow> {
+        let row = self.index.find(self.hasher.hash(id), |_| true);
+        row.map(AccountRow)
+    }
+
+    /// Asks the operating system to page in the row that probably holds this id. This variant is
+    /// for queries, and does not mark the page as used.
+    pub(crate) fn fetch_to_read(&self, id: u128) {
+        let Some(touched) = &self.touched else {
+            return;
+        };
+        if let Some(AccountRow(row)) = self.likely(id)
+            && !touched.has(row as usize)
+        {
+            self.rows.fetch(row as usize..row as usize + 1);
+        }
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.rows.len()
+    }
+
+    pub(crate) fn full(&self) -> bool {
+        self.rows.len() >= self.rows_max
+    }
+
+    pub(crate) const fn rows_max(&self) -> usize {
+        self.rows_max
+    }
+
+    pub(crate) fn raise_limit(&mut self, rows_max: usize) {
+        self.rows_max = self.rows_max.max(rows_max);
+        self.index.expect(self.rows_max);
+    }
+
+    /// Returns all accounts in order of creation, which is also the order of their timestamps.
+    pub(crate) fn rows(&self) -> impl Iterator<Item = &AccountState> {
+        (0..self.rows.len()).map(|row| self.rows.get(row))
+    }
+
+    /// Returns, in order, the accounts created within `period` that may have this ledger and code.
+    /// A ledger or code of 0 matches everything. The result can include other accounts, so the
+    /// caller filters it.
+    pub(crate) fn rows_within(
+        &self,
+        period: Period,
+        ledger: u32,
+        code: u16,
+    ) -> impl DoubleEndedIterator<Item = &AccountState> {
+        let first = self
+            .rows
+            .partition_point(|account| account.timestamp < period.first);
+        let end = self
+            .rows
+            .partition_point(|account| account.timestamp <= period.last);
+        let rows = self.blocks.candidates(first..end, ledger, code);
+        rows.map(|row| self.rows.get(row))
+    }
+
+    #[inline(always)]
+    pub(crate) fn row(&self, row: AccountRow) -> &AccountState {
+        self.rows.get(row.0 as usize)
+    }
+
+    #[inline(always)]
+    pub(crate) fn row_mut(&mut self, row: AccountRow) -> &mut AccountState {
+        self.rows.get_mut(row.0 as usize)
+    }
+
+    /// Returns the row of the account with this id.
+    #[inline]
+    pub(crate) fn find(&self, id: u128) -> Option<AccountRow> {
+        self.find_hashed(id, self.hasher.hash(id))
+    }
+
+    /// Returns the row of the account with this id, whose hash the caller has already computed.
+    #[inline]
+    pub(crate) fn find_hashed(&self, id: u128, hash: u64) -> Option<AccountRow> {
+        self.index
+            .find(hash, |row| self.rows.get(row as usize).id == id)
+            .map(AccountRow)
+    }
+
+    /// Prefetches the index bucket of this hash into the CPU cache.
+    #[inline(always)]
+    pub(crate) fn prefetch_index(&self, hash: u64) {
+        self.index.prefetch(hash);
+    }
+
+    /// Returns the row that most likely holds the id with this hash, and prefetches that row into
+    /// the CPU cache. [`Self::confirm`] verifies the guess later.
+    #[inline(always)]
+    pub(crate) fn guess(&self, hash: u64) -> Option<AccountRow> {
+        let row = self.index.find(hash, |row| {
+            self.rows.prefetch(row as usize);
+            true
+        });
+        row.map(AccountRow)
+    }
+
+    /// Returns the row of an id. It tries the row that [`Self::guess`] returned, and searches the
+    /// index again if that guess was wrong.
+    #[inline(always)]
+    pub(crate) fn confirm(
+        &self,
+        id: u128,
+        hash: u64,
+        guess: Option<AccountRow>,
+    ) -> Option<AccountRow> {
+        let row = guess?;
+        if self.row(row).id == id {
+            Some(row)
+        } else {
+            core::hint::cold_path();
+            self.find_hashed(id, hash)
+        }
+    }
+
+    /// Appends an account whose id is not yet in the table.
+    pub(crate) fn push(&mut self, account: AccountState) {
+        assert!(
+            !self.full(),
+            "the limit is checked before an account is created"
+        );
+        debug_assert!(self.last_timestamp() < account.timestamp, "timestamps rise");
+        let row = u32::try_from(self.rows.len()).expect("limits keep row numbers in 31 bits");
+        self.index.insert(self.hasher.hash(account.id), row);
+        self.blocks.add(row as usize, account.ledger, account.code);
+        self.rows.push(account);
+    }
+
+    /// Appends the next account of a snapshot that is being restored.
+    ///
+    /// # Errors
+    /// Returns `malformed` if the account is invalid, repeats an id or is not newer than the
+    /// previous one. Returns `Full` if the table has reached its limit.
+    pub(crate) fn restore(
+        &mut self,
+        account: &Account,
+        malformed: RestoreError,
+    ) -> Result<(), RestoreError> {
+        let account = AccountState::from_wire(account).ok_or(malformed)?;
+        if account.timestamp <= self.last_timestamp() || self.find(account.id).is_some() {
+            return Err(malformed);
+        }
+        if self.full() {
+            return Err(RestoreError::Full);
+        }
+        self.push(account);
+        Ok(())
+    }
+
+    /// Begins a copy-on-write snapshot of the accounts.
+    pub(crate) fn freeze(&mut self) {
+        self.rows.freeze();
+    }
+
+    /// Ends the snapshot and frees its copies.
+    pub(crate) fn thaw(&mut self) {
+        self.rows.thaw();
+    }
+
+    /// Passes up to `count` further accounts of the snapshot to `take`. Returns false if none were
+    /// left.
+    pub(crate) fn take_frozen(&mut self, count: usize, mut take: impl FnMut(&Account)) -> bool {
+        if self.is_elsewhere() {
+            self.rows.fetch_frozen(count);
+        }
+        self.rows
+            .take_frozen(count, |account| take(&account.to_wire()))
+    }
+
+    /// Removes the newest account, to roll back a failed chain.
+    pub(crate) fn pop(&mut self) {
+        let account = self
+            .rows
+            .pop()
+            .expect("a chain takes back only what it added");
+        let row = u32::try_from(self.rows.len()).expect("limits keep row numbers in 31 bits");
+        self.index.remove(self.hasher.hash(account.id), row);
+    }
+
+    /// Returns the newest account's timestamp, or 0 if the table is empty.
+    pub(crate) fn last_timestamp(&self) -> u64 {
+        self.rows.last().map_or(0, |account| account.timestamp)
+    }
+
+    /// Returns whether an account was created at this timestamp.
+    pub(crate) fn has_timestamp(&self, timestamp: u64) -> bool {
+        let (first, last) = (timestamp, timestamp);
+        let mut rows = self.rows_within(Period { first, last }, 0, 0);
+        rows.next().is_some()
+    }
+
+    /// Returns the bytes of memory that the accounts and their indexes use. Rows in spill files are
+    /// not counted.
+    pub(crate) fn bytes(&self) -> usize {
+        let rows = match &self.touched {
+            None => self.rows.bytes(),
+            Some(touched) => self.rows.copied_bytes() + touched.bytes(),
+        };
+        rows + self.index.bytes() + self.blocks.bytes()
+    }
+}

@@ -1,0 +1,272 @@
+//! The books of a group: the tables of its accounts, transfers, pending transfers and credit
+//! limits.
+//!
+//! The books only store data. The rules that change them are in the modules that create accounts,
+//! create and resolve transfers, and expire them.
+
+use core::ops::{ControlFlow, Range};
+
+use raft::state_machine::RestoreError;
+
+use crate::chapter::Chapter;
+use crate::chapter::balances::Both;
+use crate::chapter::chapter_order::Shape;
+use crate::chapter::chapter_set::ChapterSet;
+use crate::chapter::event_row::{EventRow, RowKind};
+use crate::chapter::find_blocks::{FindBlocks, Key, each};
+use crate::memory::id_index::IdHasher;
+use crate::records::account::AccountFlags;
+use crate::records::limits::{EXPIRIES_MAX, Limits};
+use crate::records::row::TransferRow;
+use crate::records::transfer::{Transfer, TransferFlags};
+use crate::tables::account_table::AccountTable;
+use crate::tables::common_values::Wanted;
+use crate::tables::limit_table::CreditLimits;
+use crate::tables::open_transactions::OpenTransactions;
+use crate::tables::partners::Partners;
+use crate::tables::pending::{Pendings, Reservation, Slot};
+use crate::tables::transfer_table::{Counts, TransferTable};
+
+/// All replicated state of a ledger except its clock and its digest.
+pub(crate) struct Books {
+    pub(crate) accounts: AccountTable,
+    pub(crate) transfers: TransferTable,
+    pub(crate) pendings: Pendings,
+    pub(crate) credit_limits: CreditLimits,
+    /// Hashes ids for the indexes of all tables.
+    pub(crate) hasher: IdHasher,
+    /// The open cross-group transactions, which are mostly derived from their pending transfers.
+    pub(crate) transactions: OpenTransactions,
+    pub(crate) partners: Partners,
+    /// An index of the in-memory transfers by account and user data. It is not replicated state.
+    pub(crate) blocks: FindBlocks,
+    /// True once the group has reached [`crate::limits::SAFE_RETRIES_LEVEL`].
+    pub(crate) has_safe_retries: bool,
+}
+
+impl Books {
+    pub(crate) fn new(limits: &Limits, hasher: IdHasher) -> Self {
+        Self {
+            accounts: AccountTable::new(limits.accounts_max, hasher),
+            transfers: TransferTable::new(limits.transfers_max, limits.chapter_row_bits(), hasher),
+            pendings: Pendings::new(limits.pendings_max),
+            credit_limits: CreditLimits::new(),
+            hasher,
+            transactions: OpenTransactions::default(),
+            partners: Partners::default(),
+            blocks: FindBlocks::default(),
+            has_safe_retries: false,
+        }
+    }
+
+    /// Asks the operating system to page in the accounts of all events at once, so that the reads
+    /// from spill files overlap.
+    #[cold]
+    pub(crate) fn fetch_accounts(&mut self, events: &[Transfer]) {
+        for event in events {
+            if event.flags().has(TransferFlags::RESOLVING) {
+                self.fetch_pending(event.pending_id.get());
+            } else {
+                self.accounts.fetch_id(event.debit_account_id.get());
+                self.accounts.fetch_id(event.credit_account_id.get());
+            }
+        }
+    }
+
+    /// Asks the operating system to page in both accounts of an open pending transfer.
+    fn fetch_pending(&mut self, pending_id: u128) {
+        let hash = self.hasher.hash(pending_id);
+        if let Some(slot) = self.pendings.find(pending_id, hash) {
+            self.fetch_slot(slot);
+        }
+    }
+
+    /// Asks the operating system to page in the accounts of the pending transfers that a command at
+    /// time `now` will expire.
+    pub(crate) fn fetch_due(&mut self, now: u64) {
+        for slot in self.pendings.all_due(now, EXPIRIES_MAX) {
+            self.fetch_slot(slot);
+        }
+    }
+
+    fn fetch_slot(&mut self, slot: Slot) {
+        let reservation = self.pendings.reservation(slot);
+        self.accounts.fetch(reservation.debit);
+        self.accounts.fetch(reservation.credit);
+    }
+
+    /// Indexes the transfers that a command has added.
+    pub(crate) fn index(&mut self) {
+        let transfers = &self.transfers;
+        let stay = transfers.rows().chapter_set().row_bits().is_none();
+        self.blocks.extend(transfers.len(), stay, |row| {
+            transfers.event(TransferRow::new(row))
+        });
+        self.transfers.forget();
+    }
+
+    /// Checks that the rows of a tier-0 chapter equal the corresponding rows in memory. Chapters of
+    /// higher tiers always pass.
+    pub(crate) fn check_rows(&self, chapter: &Chapter) -> Result<(), RestoreError> {
+        let rows = chapter.rows();
+        if chapter.name().tier > 0 || rows.end > self.transfers.len() {
+            return Ok(());
+        }
+        let (mut place, mut wrong) = (0, None);
+        chapter.read(0..rows.len(), |stored| {
+            if *stored != *self.transfers.event(TransferRow::new(rows.start + place)) {
+                wrong.get_or_insert(RestoreError::Malformed(place as u64 * 128));
+            }
+            place += 1;
+        });
+        wrong.map_or(Ok(()), Err)
+    }
+
+    /// Attaches the next chapter, and frees the memory of its rows.
+    pub(crate) fn attach_chapter(&mut self, chapter: Chapter) -> Result<(), RestoreError> {
+        self.transfers.attach_chapter(chapter)?;
+        self.blocks.release_before(self.transfers.rows().attached());
+        Ok(())
+    }
+
+    /// Calls `visit` for each row in `range` that may match the key, forwards or backwards, until
+    /// `visit` breaks. The same row may be visited twice in succession.
+    pub(crate) fn visit(
+        &self,
+        range: Range<usize>,
+        key: Key,
+        reversed: bool,
+        mut visit: impl FnMut(usize) -> ControlFlow<()>,
+    ) -> ControlFlow<()> {
+        let rows = self.transfers.rows();
+        let border = rows.attached().clamp(range.start, range.end);
+        let (old, new) = (range.start..border, border..range.end);
+        let row = |row| rows.get(TransferRow::new(row));
+        if reversed {
+            self.blocks.visit(new, key, reversed, row, &mut visit)?;
+            rows.chapter_set().visit(old, key, reversed, visit)
+        } else {
+            rows.chapter_set().visit(old, key, reversed, &mut visit)?;
+            self.blocks.visit(new, key, reversed, row, visit)
+        }
+    }
+
+    /// Passes each row in `range` that may meet the conditions of `wanted` to `take`, forwards or
+    /// backwards, until `take` breaks.
+    pub(crate) fn read_wanted(
+        &self,
+        range: Range<usize>,
+        wanted: &Wanted,
+        reversed: bool,
+        mut take: impl FnMut(&EventRow) -> ControlFlow<()>,
+    ) -> ControlFlow<()> {
+        let rows = self.transfers.rows();
+        let border = rows.attached().clamp(range.start, range.end);
+        let (old, new) = (range.start..border, border..range.end);
+        let chapters = rows.chapter_set();
+        if reversed {
+            each(new, reversed, |row| take(&rows.get(TransferRow::new(row))))?;
+            chapters.read_wanted(old, wanted, reversed, take)
+        } else {
+            chapters.read_wanted(old, wanted, reversed, &mut take)?;
+            each(new, reversed, |row| take(&rows.get(TransferRow::new(row))))
+        }
+    }
+
+    /// Begins a copy-on-write snapshot of all tables whose rows can change.
+    pub(crate) fn freeze(&mut self) {
+        self.accounts.freeze();
+        self.pendings.freeze();
+        self.credit_limits.freeze();
+    }
+
+    /// Ends the snapshot and frees its copies.
+    pub(crate) fn thaw(&mut self) {
+        self.accounts.thaw();
+        self.pendings.thaw();
+        self.credit_limits.thaw();
+    }
+
+    /// Prepares the empty books for restoring a snapshot.
+    ///
+    /// # Errors
+    /// Returns `Full` if the snapshot has more transfers than the limit allows.
+    pub(crate) fn begin_restore(
+        &mut self,
+        shape: &Shape,
+        counts: Counts,
+        id_max: u128,
+    ) -> Result<(), RestoreError> {
+        let attached = shape.rows(self.transfers.rows().chapter_set().row_bits());
+        self.transfers.begin_restore(attached, counts, id_max);
+        self.blocks.start_at(attached);
+        if self.transfers.overfull() {
+            return Err(RestoreError::Full);
+        }
+        Ok(())
+    }
+
+    /// Validates the next transfer-table row of a snapshot and appends it.
+    pub(crate) fn restore_row(
+        &mut self,
+        row: &EventRow,
+        both: &Both,
+        malformed: RestoreError,
+    ) -> Result<(), RestoreError> {
+        let fields = row.fields();
+        let known = |id: u128| self.accounts.find(id).is_some();
+        let sound = row.kind() == RowKind::Spent
+            || (known(fields.debit_account_id.get()) && known(fields.credit_account_id.get()));
+        if !sound || !self.transfers.restore(row, both) {
+            return Err(malformed);
+        }
+        Ok(())
+    }
+
+    /// Completes a restore: attaches the chapters and rebuilds the indexes and other derived state.
+    pub(crate) fn end_restore(
+        &mut self,
+        chapter_set: ChapterSet,
+        free: u32,
+        open: u64,
+        malformed: RestoreError,
+    ) -> Result<(), RestoreError> {
+        self.transfers.end_restore(chapter_set);
+        let limits = (self.transfers.len(), self.accounts.len());
+        if !self.pendings.end_restore((free, open), limits, self.hasher) {
+            return Err(malformed);
+        }
+        for promise in self.pendings.promises() {
+            self.transactions.add(promise);
+            self.transfers.keep(1);
+        }
+        self.index();
+        Ok(())
+    }
+
+    /// Subtracts a pending transfer's amount from the pending balances, and reopens any account
+    /// that the transfer closed.
+    ///
+    /// Reopening is also correct for a post. A closed account refuses posts, so a transfer that is
+    /// posted cannot have closed an account.
+    pub(crate) fn release(&mut self, reservation: &Reservation) {
+        let amount = reservation.transfer.amount.get();
+        let flags = reservation.transfer.flags();
+        let account = self.accounts.row_mut(reservation.debit);
+        account.debits_pending -= amount;
+        if flags.has(TransferFlags::CLOSING_DEBIT) {
+            account.flags = account.flags.without(AccountFlags::CLOSED);
+        }
+        let account = self.accounts.row_mut(reservation.credit);
+        account.credits_pending -= amount;
+        if flags.has(TransferFlags::CLOSING_CREDIT) {
+            account.flags = account.flags.without(AccountFlags::CLOSED);
+        }
+    }
+
+    /// Returns the bytes of memory that all tables use.
+    pub(crate) fn bytes(&self) -> usize {
+        let state = self.accounts.bytes() + self.transfers.bytes() + self.pendings.bytes();
+        state + self.credit_limits.bytes() + self.blocks.bytes()
+    }
+}

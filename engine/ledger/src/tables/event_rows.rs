@@ -1,0 +1,287 @@
+//! The history of a group: its transfers, expiries and spent ids in time order, each with the
+//! balances after it.
+//!
+//! Older rows are in chapters and newer rows are in memory. No reply depends on where that boundary
+//! is.
+//!
+//! - A row never changes after its command has finished. A failed chain removes the rows that it
+//!   added.
+//! - Timestamps increase from row to row, except that a spent id repeats the timestamp of the
+//!   previous row.
+
+use core::ops::Range;
+use std::sync::Arc;
+
+use raft::state_machine::RestoreError;
+use rows::Row;
+use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
+
+use crate::chapter::Chapter;
+use crate::chapter::balances::{BalanceLines, Both};
+use crate::chapter::chapter_set::ChapterSet;
+use crate::chapter::event_row::{EventRow, RowRef};
+use crate::memory::account_state::AccountState;
+use crate::memory::pages::{ChunkSource, Pages};
+use crate::memory::prefetch::prefetch;
+use crate::records::account::AccountFlags;
+use crate::records::filter::Period;
+use crate::records::row::TransferRow;
+use crate::records::transfer::TransferFlags;
+
+/// A row that is aligned so that it occupies exactly two cache lines.
+#[derive(Clone, Copy, FromBytes, IntoBytes, Immutable, KnownLayout)]
+#[repr(C, align(64))]
+struct Aligned(EventRow);
+
+/// All rows of a group.
+pub(crate) struct EventRows {
+    chapter_set: ChapterSet,
+    /// The number of rows in attached chapters, which is also the number of the first row in
+    /// memory.
+    attached: usize,
+    /// Chapters that begin at this row or later have packed rows.
+    packed_from: Option<usize>,
+    /// Chapters of tier 1 with this ordinal or a higher one are sparse.
+    sparse_from: Option<u64>,
+    rows: Pages<Aligned>,
+    balances: BalanceLines,
+}
+
+impl EventRows {
+    pub(crate) const fn new(row_bits: Option<u32>) -> Self {
+        Self {
+            chapter_set: ChapterSet::new(row_bits),
+            attached: 0,
+            packed_from: None,
+            sparse_from: None,
+            rows: Pages::new(),
+            balances: BalanceLines::new(),
+        }
+    }
+
+    /// Makes `attached` the number of the first row in memory, during a restore. Earlier rows must
+    /// not be accessed until [`Self::fill`] has supplied their chapters.
+    pub(crate) fn start_at(&mut self, attached: usize) {
+        self.attached = attached;
+        self.rows.start_at(attached);
+        self.balances.start_at(attached);
+    }
+
+    /// Supplies the chapters that hold the rows before the first row in memory, at the end of a
+    /// restore.
+    pub(crate) fn fill(&mut self, chapter_set: ChapterSet) {
+        assert_eq!(chapter_set.rows(), self.attached, "the snapshot said so");
+        self.chapter_set = chapter_set;
+    }
+
+    /// Returns the number of rows of all kinds, which is also the number of the next row.
+    #[inline]
+    pub(crate) fn len(&self) -> usize {
+        self.rows.len()
+    }
+
+    /// Returns the row number from which new chapters are packed; see [`Self::is_packed`].
+    pub(crate) const fn packed_from(&self) -> Option<usize> {
+        self.packed_from
+    }
+
+    /// Makes chapters that start at `row` or later store their rows packed.
+    pub(crate) const fn pack_from(&mut self, row: Option<usize>) {
+        self.packed_from = row;
+    }
+
+    /// Returns the ordinal of the first sparse tier-1 chapter.
+    pub(crate) const fn sparse_from(&self) -> Option<u64> {
+        self.sparse_from
+    }
+
+    /// Makes tier-1 chapters sparse from this ordinal on; see [`Self::sparse_from`].
+    pub(crate) const fn thin_out_from(&mut self, ordinal: u64) {
+        self.sparse_from = Some(ordinal);
+    }
+
+    /// Splits every top-tier index after the first `whole` into parts; see
+    /// [`crate::chapter::chapter_order::Shape::whole`].
+    pub(crate) const fn split_after(&mut self, whole: u64) {
+        self.chapter_set.split_after(Some(whole));
+    }
+
+    /// Returns whether a chapter that starts at this row stores its rows packed.
+    pub(crate) fn is_packed(&self, row: usize) -> bool {
+        self.packed_from.is_some_and(|first| row >= first)
+    }
+
+    /// Returns the number of rows in attached chapters. Every row with a lower number is in a
+    /// chapter.
+    pub(crate) const fn attached(&self) -> usize {
+        self.attached
+    }
+
+    pub(crate) const fn chapter_set(&self) -> &ChapterSet {
+        &self.chapter_set
+    }
+
+    /// Attaches the next chapter, and frees the memory of its rows.
+    pub(crate) fn attach_chapter(&mut self, chapter: Chapter) -> Result<(), RestoreError> {
+        self.chapter_set.add(chapter)?;
+        self.attached = self.chapter_set.rows();
+        self.rows.release_before(self.attached);
+        self.balances
+            .release_before(TransferRow::new(self.attached).0);
+        Ok(())
+    }
+
+    /// Replaces an attached chapter with another copy of the same chapter.
+    pub(crate) fn replace_chapter(&mut self, chapter: Chapter) -> Result<(), RestoreError> {
+        self.chapter_set.replace(chapter)
+    }
+
+    #[inline]
+    pub(crate) fn get(&self, row: TransferRow) -> RowRef<'_> {
+        let row = row.0 as usize;
+        if row < self.attached {
+            return RowRef::Read(self.chapter_set.row(row));
+        }
+        RowRef::InMemory(&self.rows.get(row).0)
+    }
+
+    /// Returns the id that a row holds.
+    #[inline]
+    pub(crate) fn id(&self, row: TransferRow) -> u128 {
+        let row = row.0 as usize;
+        if row < self.attached {
+            return self.chapter_set.id(row);
+        }
+        self.rows.get(row).0.fields().id.get()
+    }
+
+    /// Prefetches a row and its balances into the CPU cache, unless the row is in a chapter.
+    #[inline]
+    pub(crate) fn prefetch(&self, row: TransferRow) {
+        let number = row.0 as usize;
+        if number >= self.attached && number < self.rows.len() {
+            prefetch(self.rows.get(number));
+            self.balances.prefetch(number);
+        }
+    }
+
+    /// Prefetches a row's id into the CPU cache, unless the row is in a chapter.
+    #[inline]
+    pub(crate) fn prefetch_id(&self, row: TransferRow) {
+        let number = row.0 as usize;
+        if number >= self.attached {
+            prefetch(&self.rows.get(number).0.fields().id);
+        }
+    }
+
+    /// Returns these in-memory rows and their balances as slices, if they are contiguous and all
+    /// balances are below 2^64.
+    pub(crate) fn contiguous(&self, rows: Range<usize>) -> Option<(&[Row], &[[u64; 8]])> {
+        let lines = self.balances.contiguous(rows.clone())?;
+        let rows = self.rows.contiguous(rows)?.as_bytes();
+        Some((rows.as_chunks().0, lines))
+    }
+
+    /// Returns the balances of both accounts after a row.
+    pub(crate) fn balances(&self, row: TransferRow) -> Both {
+        if (row.0 as usize) < self.attached {
+            return self.chapter_set.balances(row.0 as usize);
+        }
+        self.balances
+            .get(row.0, self.get(row).has(TransferFlags::WIDE))
+    }
+
+    /// Passes each row of the range to `take` in order, together with the balances after it.
+    pub(crate) fn read_whole(&self, rows: Range<usize>, mut take: impl FnMut(&EventRow, Both)) {
+        let (mut next, border) = (rows.start, self.attached.min(rows.end));
+        while next < border {
+            let (chapter, place) = self.chapter_set.home(next);
+            let count = border.min(chapter.rows().end) - next;
+            chapter.read_whole(place..place + count, &mut take);
+            next += count;
+        }
+        for row in (next..rows.end).map(TransferRow::new) {
+            take(&self.get(row), self.balances(row));
+        }
+    }
+
+    /// Appends a row. The caller must then record its balances with [`Self::settle`].
+    #[inline(always)]
+    pub(crate) fn push(&mut self, row: EventRow) -> TransferRow {
+        let number = TransferRow::new(self.rows.len());
+        self.rows.push(Aligned(row));
+        number
+    }
+
+    /// Records both accounts' balances after the newest row, and whether each account is closed.
+    #[inline(always)]
+    pub(crate) fn settle(&mut self, debit: &AccountState, credit: &AccountState) {
+        let mut flags = TransferFlags::NONE;
+        if self.balances.push(&Both::of(debit, credit)) {
+            flags = flags.with(TransferFlags::WIDE);
+        }
+        if debit.flags.has(AccountFlags::CLOSED) {
+            flags = flags.with(TransferFlags::DEBIT_CLOSED);
+        }
+        if credit.flags.has(AccountFlags::CLOSED) {
+            flags = flags.with(TransferFlags::CREDIT_CLOSED);
+        }
+        if flags.0 != 0 {
+            self.rows.get_mut(self.rows.len() - 1).0.mark(flags);
+        }
+    }
+
+    /// Records zero balances for the newest row, which affects no account.
+    pub(crate) fn settle_nothing(&mut self) {
+        self.balances.push(&Both::default());
+    }
+
+    /// Appends a row and its balances from a snapshot.
+    pub(crate) fn restore(&mut self, row: &EventRow, both: &Both) -> TransferRow {
+        let number = self.push(*row);
+        self.balances.push(both);
+        number
+    }
+
+    /// Removes the newest row and its balances, to roll back a failed chain.
+    pub(crate) fn pop(&mut self) -> EventRow {
+        let Aligned(row) = self
+            .rows
+            .pop()
+            .expect("a chain takes back only what it added");
+        self.balances.pop();
+        row
+    }
+
+    /// Returns the numbers of the rows whose timestamps lie within `period`, including both ends.
+    pub(crate) fn range_within(&self, period: Period) -> Range<usize> {
+        self.first_since(period.first)..self.first_since(period.last + 1)
+    }
+
+    /// Returns the number of the first row whose timestamp is at least `moment`.
+    fn first_since(&self, moment: u64) -> usize {
+        let in_chapters = self.chapter_set.first_since(moment);
+        if in_chapters < self.attached {
+            return in_chapters;
+        }
+        let before = |row: &Aligned| row.0.fields().timestamp.get() < moment;
+        self.rows.partition_point(self.attached, before)
+    }
+
+    /// Prefaults the memory for the first `rows` rows and their balances.
+    pub(crate) fn reserve(&mut self, rows: usize) {
+        self.rows.reserve(rows);
+        self.balances.reserve(rows);
+    }
+
+    /// Allocates from a source of prefaulted memory; see [`Pages::draw_on`].
+    pub(crate) fn draw_on(&mut self, prefaulted: ChunkSource) {
+        self.rows.draw_on(Arc::clone(&prefaulted));
+        self.balances.draw_on(prefaulted);
+    }
+
+    /// Returns the bytes of memory that the rows, their balances and the list of chapters use.
+    pub(crate) fn bytes(&self) -> usize {
+        self.rows.bytes() + self.balances.bytes() + self.chapter_set.bytes()
+    }
+}

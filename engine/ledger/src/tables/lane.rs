@@ -1,0 +1,72 @@
+//! A lane is the set of timestamps that one group may assign: every n-th nanosecond.
+//!
+//! - Lanes keep timestamps unique across the groups of a cluster. A client that pages with
+//!   `timestamp + 1` would otherwise skip one of two changes with equal timestamps.
+//! - If there are more than [`LANES_MAX`] groups, some share a lane. With a larger step, a busy
+//!   group's timestamps would run ahead of the clock.
+
+use crate::records::limits::{EVENTS_MAX, LANES_MAX};
+use crate::records::mutants::{Mutant, is_planted};
+
+/// An upper bound on the full batches that a leader proposes with the same wall-clock time.
+const BURST: u64 = 64;
+
+/// The set of timestamps that leave `remainder` when divided by `step`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Lane {
+    remainder: u64,
+    step: u64,
+}
+
+/// Successive timestamps of a lane.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Timestamps {
+    pub(crate) first: u64,
+    step: u64,
+}
+
+impl Lane {
+    /// The lane that contains every timestamp.
+    pub(crate) const ALL: Self = Self {
+        remainder: 0,
+        step: 1,
+    };
+
+    pub(crate) fn of(group: u64, groups: u64) -> Self {
+        if is_planted(Mutant::LanesShared) {
+            return Self::ALL;
+        }
+        let step = groups.clamp(1, LANES_MAX);
+        let remainder = group % step;
+        Self { remainder, step }
+    }
+
+    /// Returns the lane's timestamps from `earliest` on.
+    pub(crate) const fn starting(self, earliest: u64) -> Timestamps {
+        let Self { remainder, step } = self;
+        let first = earliest + (remainder + step - earliest % step) % step;
+        Timestamps { first, step }
+    }
+
+    /// Returns how many nanoseconds a burst of commands can run ahead of the clock because the lane
+    /// skips timestamps.
+    ///
+    /// The ledger subtracts this lead from the time that it reports. Otherwise the leader would
+    /// adopt the advanced time, and the lead would grow with every burst.
+    pub(crate) const fn lead(self) -> u64 {
+        (self.step - 1) * BURST * EVENTS_MAX as u64
+    }
+}
+
+impl Timestamps {
+    #[inline]
+    pub(crate) const fn at(self, place: usize) -> u64 {
+        self.first + place as u64 * self.step
+    }
+
+    /// Returns the timestamps that follow the first `count`.
+    pub(crate) const fn after(self, count: usize) -> Self {
+        let first = self.at(count);
+        Self { first, ..self }
+    }
+}

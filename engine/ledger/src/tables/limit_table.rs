@@ -1,0 +1,97 @@
+//! The table of credit limits, with one row for each account that ever had one.
+
+use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
+
+use crate::memory::account_state::AccountState;
+use crate::memory::freezing::{Freeze, Freezing};
+
+/// The limit of one account.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, Immutable, KnownLayout)]
+#[repr(C)]
+pub(crate) struct LimitState {
+    pub(crate) amount: u128,
+    /// The transfer-table row of the newest change to this limit.
+    pub(crate) change: u64,
+    /// The account's row in the account table.
+    pub(crate) account: u32,
+    /// Padding that brings the struct to 32 bytes.
+    pub(crate) reserved: u32,
+}
+
+impl Freeze for LimitState {}
+
+/// The size of one credit limit in a snapshot, in bytes.
+pub(crate) const LIMIT_BYTES: usize = size_of::<LimitState>();
+
+const _: () = assert!(LIMIT_BYTES == 32);
+
+/// The credit limits of all accounts that ever had one. An account stores the index of its entry,
+/// plus 1.
+pub(crate) struct CreditLimits {
+    pub(crate) rows: Freezing<LimitState>,
+}
+
+impl CreditLimits {
+    pub(crate) const fn new() -> Self {
+        Self {
+            rows: Freezing::new(),
+        }
+    }
+
+    /// Returns the number of accounts that ever had a credit limit.
+    pub(crate) fn len(&self) -> usize {
+        self.rows.len()
+    }
+
+    pub(crate) fn of(&self, account: &AccountState) -> Option<&LimitState> {
+        let place = (account.credit_limit as usize).checked_sub(1)?;
+        Some(self.rows.get(place))
+    }
+
+    /// Returns whether the credit limit covers a debit of `amount`. Call it only if the debit would
+    /// exceed the account's credits.
+    #[inline(never)]
+    pub(crate) fn covers_debit(&self, account: &AccountState, amount: u128) -> bool {
+        let debits = account.debits_pending + account.debits_posted + amount;
+        self.covers(account, debits - account.credits_posted)
+    }
+
+    /// Returns whether the credit limit covers a credit of `amount`. Call it only if the credit
+    /// would exceed the account's debits.
+    #[inline(never)]
+    pub(crate) fn covers_credit(&self, account: &AccountState, amount: u128) -> bool {
+        let credits = account.credits_pending + account.credits_posted + amount;
+        self.covers(account, credits - account.debits_posted)
+    }
+
+    fn covers(&self, account: &AccountState, excess: u128) -> bool {
+        self.of(account).is_some_and(|limit| excess <= limit.amount)
+    }
+
+    /// Begins a copy-on-write snapshot of the limits.
+    pub(crate) fn freeze(&mut self) {
+        self.rows.freeze();
+    }
+
+    /// Ends the snapshot and frees its copies.
+    pub(crate) fn thaw(&mut self) {
+        self.rows.thaw();
+    }
+
+    /// Appends up to `count` further limits of the snapshot to `out`. Returns false if none were
+    /// left.
+    pub(crate) fn take_frozen(&mut self, count: usize, out: &mut Vec<u8>) -> bool {
+        let each = |limit: &LimitState| {
+            out.extend_from_slice(&limit.amount.to_le_bytes());
+            out.extend_from_slice(&limit.account.to_le_bytes());
+            out.extend_from_slice(&limit.change.to_le_bytes());
+            out.extend_from_slice(&limit.reserved.to_le_bytes());
+        };
+        self.rows.take_frozen(count, each)
+    }
+
+    /// Returns the bytes of memory that the limits use.
+    pub(crate) fn bytes(&self) -> usize {
+        self.rows.bytes()
+    }
+}

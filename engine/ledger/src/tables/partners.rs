@@ -1,0 +1,198 @@
+//! A table of the newest payments that a group has posted together with its partners, which are
+//! groups in other regions.
+//!
+//! A partner remembers every transaction that it took part in, unless it was restored from a backup
+//! or formatted again. To detect that, each node asks the partners about these payments
+//! (`transaction::history_check`), and marks a payment as missing if the partner no longer has it.
+//!
+//! - Keeping only each partner's newest payment would not be enough, because a payment after the
+//!   restore would replace it. The table therefore keeps the last payment of each tenth of a
+//!   second, for 256 such periods.
+//! - A missing payment stays in the table until an operator dismisses it.
+//! - The table is replicated state from level 5 on, and snapshots contain it.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use zerocopy::little_endian::{U64, U128};
+use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
+
+use crate::records::mutants::{Mutant, is_planted};
+
+/// The length in nanoseconds of a period, of which only the last payment is kept. No restore
+/// completes within one period.
+const PERIOD_NS: u64 = 100_000_000;
+/// The maximum number of periods for which a partner's payments are kept.
+const PERIODS_MAX: usize = 256;
+/// The maximum number of partners for which a group keeps payments.
+const PARTNERS_MAX: usize = 4096;
+/// The maximum number of payments in one reply. Each partner's newest payment and its missing
+/// payment always fit.
+const REPLY_MAX: usize = 4 * PARTNERS_MAX;
+
+/// A payment that the group has posted together with a partner.
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    FromBytes,
+    IntoBytes,
+    Immutable,
+    KnownLayout,
+    Unaligned,
+)]
+#[repr(C)]
+#[non_exhaustive]
+pub struct PartnerPayment {
+    /// The number of the payment's transaction.
+    pub number: U128,
+    /// The address of the partner group.
+    pub partner: U64,
+    /// The timestamp at which this group posted the payment.
+    pub timestamp: U64,
+    /// The payment's mark: 0, [`PartnerPayment::MISSING`] or [`PartnerPayment::DISMISSED`].
+    pub mark: U64,
+}
+
+impl PartnerPayment {
+    /// The mark of a payment that the partner no longer has.
+    pub const MISSING: u64 = 1;
+    /// The mark that makes the group forget all payments with this partner so far. It occurs only
+    /// in requests.
+    pub const DISMISSED: u64 = 2;
+
+    /// Returns the same payment with this mark.
+    #[must_use]
+    pub fn marked(mut self, mark: u64) -> Self {
+        self.mark = mark.into();
+        self
+    }
+
+    /// Returns true if the partner no longer has this payment.
+    #[must_use]
+    pub fn is_missing(&self) -> bool {
+        self.mark.get() == Self::MISSING
+    }
+}
+
+#[derive(Default)]
+struct Partner {
+    /// The last payment of each recent period, oldest first.
+    recent: VecDeque<PartnerPayment>,
+    missing: Option<PartnerPayment>,
+}
+
+/// All partners of one group, by address.
+#[derive(Default)]
+pub(crate) struct Partners(BTreeMap<u64, Partner>);
+
+impl Partners {
+    /// Records a posted payment. It does nothing if the address has no cluster number, because such
+    /// a group is local.
+    pub(crate) fn posted(&mut self, partner: u64, number: u128, timestamp: u64) {
+        if partner >> 32 == 0 {
+            return;
+        }
+        self.insert(PartnerPayment {
+            number: number.into(),
+            partner: partner.into(),
+            timestamp: timestamp.into(),
+            mark: U64::ZERO,
+        });
+    }
+
+    /// Adds a payment that is newer than all others with its partner, or one that is missing.
+    pub(crate) fn insert(&mut self, payment: PartnerPayment) {
+        let address = payment.partner.get();
+        if self.0.len() == PARTNERS_MAX && !self.0.contains_key(&address) {
+            return;
+        }
+        let partner = self.0.entry(address).or_default();
+        if payment.is_missing() {
+            partner.missing.get_or_insert(payment);
+            return;
+        }
+        let period = |one: &PartnerPayment| one.timestamp.get() / PERIOD_NS;
+        let recent = &mut partner.recent;
+        if recent.back().map(period) == Some(period(&payment)) {
+            recent.pop_back();
+        } else if recent.len() == PERIODS_MAX {
+            recent.pop_front();
+        }
+        recent.push_back(payment);
+    }
+
+    /// Marks a payment as missing, or dismisses its partner's payments.
+    pub(crate) fn mark(&mut self, marked: &PartnerPayment) {
+        let address = marked.partner.get();
+        if marked.mark.get() == PartnerPayment::DISMISSED {
+            self.0.remove(&address);
+            return;
+        }
+        // Only a payment that is still in the table is marked, so a check that began before a
+        // dismissal cannot undo the dismissal.
+        let is_kept = |partner: &Partner| partner.recent.contains(&marked.marked(0));
+        let is_new = marked.is_missing() && self.0.get(&address).is_some_and(is_kept);
+        if is_new && !is_planted(Mutant::MissingPaymentIgnored) {
+            self.insert(*marked);
+        }
+    }
+
+    /// Returns all payments, in the order in which [`Self::insert`] restores them.
+    pub(crate) fn all(&self) -> impl Iterator<Item = &PartnerPayment> {
+        self.newest(PERIODS_MAX)
+    }
+
+    /// Returns as many of each partner's newest payments as fit into a reply.
+    pub(crate) fn reply(&self) -> impl Iterator<Item = &PartnerPayment> {
+        self.newest(REPLY_MAX / self.0.len().max(1) - 1)
+    }
+
+    fn newest(&self, count: usize) -> impl Iterator<Item = &PartnerPayment> {
+        self.0.values().flat_map(move |partner| {
+            let first = partner.recent.len().saturating_sub(count);
+            partner.recent.range(first..).chain(&partner.missing)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const US: u64 = 1 << 32;
+
+    fn numbers(partners: &Partners) -> Vec<(u128, bool)> {
+        let all = partners.all();
+        all.map(|one| (one.number.get(), one.is_missing()))
+            .collect()
+    }
+
+    #[test]
+    fn the_last_payment_before_an_outage_outlives_the_payments_after_it() {
+        let mut partners = Partners::default();
+        for (number, ms) in [(1, 10), (2, 20), (3, 900), (4, 910)] {
+            partners.posted(US, number, ms * 1_000_000);
+        }
+        partners.posted(3, 5, 0);
+        assert_eq!(numbers(&partners), [(2, false), (4, false)]);
+    }
+
+    #[test]
+    fn a_missing_payment_stays_until_it_is_dismissed() {
+        let mut partners = Partners::default();
+        partners.posted(US, 1, 0);
+        let payment = *partners.all().next().expect("it was posted");
+        partners.mark(&payment.marked(PartnerPayment::MISSING));
+        (2..1_000).for_each(|number| partners.posted(US, number, number as u64 * PERIOD_NS));
+        assert_eq!(numbers(&partners).len(), PERIODS_MAX + 1);
+        assert_eq!(numbers(&partners).last(), Some(&(1, true)));
+
+        partners.mark(&payment.marked(PartnerPayment::DISMISSED));
+        partners.posted(US, 1_000, 1_000 * PERIOD_NS);
+        partners.mark(&payment.marked(PartnerPayment::MISSING));
+        assert_eq!(numbers(&partners), [(1_000, false)]);
+    }
+}

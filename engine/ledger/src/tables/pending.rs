@@ -1,0 +1,592 @@
+//! The table of pending transfers, which tracks the open ones, their expiry times and the outcomes
+//! of the others.
+//!
+//! An open pending transfer (a *reservation*) occupies a slot with a copy of the transfer and the
+//! rows of its accounts. A post, a void or an expiry therefore never reads the transfer table,
+//! whose row may be on disk. Free slots are reused. After a transfer is resolved, only two bits for
+//! its outcome remain.
+//!
+//! - A pending transfer is resolved once: it is posted, voided or expired. Only the rollback of a
+//!   failed chain reopens it.
+//! - A small hash index finds a slot by the transfer's id. Callers supply the hash.
+//! - A min-heap holds exactly the open transfers that have a timeout. Row numbers break ties, so
+//!   expiry is deterministic.
+//! - The assignment of slots depends only on the log, like everything else that a snapshot stores.
+
+use raft::state_machine::RestoreError;
+use zerocopy::little_endian::U32;
+use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
+
+use crate::memory::freezing::{Freeze, Freezing};
+use crate::memory::id_index::{IdHasher, IdIndex};
+use crate::memory::prefetch::prefetch;
+use crate::records::limits::{ROWS_MAX, TIMESTAMP_MAX};
+use crate::records::row::TransferRow;
+use crate::records::transfer::{Transfer, TransferFlags};
+use crate::tables::account_table::AccountRow;
+use crate::tables::outcomes::{Ended, ReservationOutcomes};
+
+/// The value of [`Place::next`] for an occupied slot whose transfer has a row number below 2^32.
+const TAKEN: u32 = u32::MAX;
+
+/// The bit in [`Place::next`] that marks an occupied slot whose row number is 2^32 or more. The
+/// other bits hold the upper half of the row number. No slot number has this bit.
+const TAKEN_HIGH: u32 = 1 << 31;
+
+const _: () = assert!(ROWS_MAX < TAKEN_HIGH as usize);
+
+/// The value of [`Place::next`] that ends the list of free slots.
+const NONE: u32 = u32::MAX - 1;
+
+/// The value in `heap_places` for a slot that is not in the expiry heap.
+const NEVER: u32 = u32::MAX;
+
+/// The size of one slot in a snapshot, in bytes.
+const SLOT_BYTES: usize = 144;
+
+/// The index of the slot that holds an open pending transfer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Slot(u32);
+
+/// A slot's copy of its pending transfer, aligned so that it occupies exactly two cache lines.
+#[derive(Clone, Copy, FromBytes, IntoBytes, Immutable, KnownLayout)]
+#[repr(C, align(64))]
+pub(crate) struct Reserved(Transfer);
+
+impl Freeze for Reserved {}
+impl Freeze for Place {}
+
+/// The row numbers of a slot's transfer and of its two accounts, and the slot's link in the free
+/// list.
+#[derive(Clone, Copy, FromBytes, IntoBytes, Immutable, KnownLayout)]
+#[repr(C)]
+pub(crate) struct Place {
+    row: u32,
+    debit: u32,
+    credit: u32,
+    /// For a free slot, the next free slot. For an occupied slot, [`TAKEN`], or [`TAKEN_HIGH`] with
+    /// the upper half of the row number.
+    next: u32,
+}
+
+impl Place {
+    const fn is_taken(&self) -> bool {
+        self.next > TAKEN_HIGH && self.next != NONE
+    }
+
+    /// Returns the transfer-table row of an occupied slot.
+    const fn row(&self) -> TransferRow {
+        let upper = if self.next == TAKEN {
+            0
+        } else {
+            self.next & !TAKEN_HIGH
+        };
+        TransferRow::of_halves(self.row, upper)
+    }
+}
+
+/// An open pending transfer, with its own row and the rows of its accounts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Reservation {
+    pub(crate) transfer: Transfer,
+    pub(crate) row: TransferRow,
+    pub(crate) debit: AccountRow,
+    pub(crate) credit: AccountRow,
+}
+
+/// An entry of the expiry heap. Entries are ordered by expiry time and then by row number.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Waiting {
+    expires_at: u64,
+    row: TransferRow,
+    slot: Slot,
+}
+
+/// The pending transfers of one group.
+pub(crate) struct Pendings {
+    reserved: Freezing<Reserved>,
+    places: Freezing<Place>,
+    free: u32,
+    heap: Vec<Waiting>,
+    /// The position of each slot's entry in `heap`.
+    heap_places: Vec<u32>,
+    ids: IdIndex,
+    outcomes: ReservationOutcomes,
+    open: usize,
+    open_max: usize,
+}
+
+impl Pendings {
+    pub(crate) fn new(open_max: usize) -> Self {
+        Self {
+            reserved: Freezing::new(),
+            places: Freezing::new(),
+            free: NONE,
+            heap: Vec::new(),
+            heap_places: Vec::new(),
+            ids: IdIndex::new(open_max),
+            outcomes: ReservationOutcomes::default(),
+            open: 0,
+            open_max,
+        }
+    }
+
+    /// Returns the number of open pending transfers.
+    pub(crate) fn open_count(&self) -> usize {
+        self.open
+    }
+
+    pub(crate) fn full(&self) -> bool {
+        self.open >= self.open_max
+    }
+
+    /// Returns whether this many more pending transfers fit within the limit.
+    pub(crate) fn has_room(&self, reservations: usize) -> bool {
+        self.open + reservations <= self.open_max
+    }
+
+    /// Returns the limit on open pending transfers.
+    pub(crate) const fn most(&self) -> usize {
+        self.open_max
+    }
+
+    pub(crate) fn raise_limit(&mut self, open_max: usize) {
+        self.open_max = self.open_max.max(open_max);
+        self.ids.expect(self.open_max);
+    }
+
+    /// Returns the open pending transfers that are reservations of cross-group transactions.
+    pub(crate) fn promises(&self) -> impl Iterator<Item = &Transfer> {
+        let taken = (0..self.places.len()).filter(|slot| self.places.get(*slot).is_taken());
+        let transfers = taken.map(|slot| &self.reserved.get(slot).0);
+        transfers.filter(|transfer| transfer.flags().has(TransferFlags::PROMISE))
+    }
+
+    /// Returns how the pending transfer at this row ended, or `None` if it has not.
+    pub(crate) fn outcome(&self, row: TransferRow) -> Option<Ended> {
+        self.outcomes.get(row)
+    }
+
+    /// Stores a new pending transfer in a free slot. `hash` is the hash of its id.
+    pub(crate) fn open(&mut self, reservation: &Reservation, hash: u64) {
+        assert!(
+            !self.full(),
+            "the limit is checked before a transfer reserves"
+        );
+        let slot = self.take_slot();
+        *self.reserved.get_mut(slot.0 as usize) = Reserved(reservation.transfer);
+        let (row, upper) = reservation.row.halves();
+        *self.places.get_mut(slot.0 as usize) = Place {
+            row,
+            debit: reservation.debit.0,
+            credit: reservation.credit.0,
+            next: if upper == 0 {
+                TAKEN
+            } else {
+                TAKEN_HIGH | upper
+            },
+        };
+        self.enter(slot, hash);
+    }
+
+    /// Adds an occupied slot to the id index and, if its transfer has a timeout, to the expiry
+    /// heap.
+    fn enter(&mut self, slot: Slot, hash: u64) {
+        self.open += 1;
+        self.ids.insert(hash, slot.0);
+        let place = slot.0 as usize;
+        self.heap_places[place] = NEVER;
+        if let Some(expires_at) = self.reserved.get(place).0.expires_at() {
+            let row = self.places.get(place).row();
+            self.heap.push(Waiting {
+                expires_at,
+                row,
+                slot,
+            });
+            self.rise(self.heap.len() - 1);
+        }
+    }
+
+    fn take_slot(&mut self) -> Slot {
+        if self.free != NONE {
+            let slot = Slot(self.free);
+            self.free = self.places.get(slot.0 as usize).next;
+            return slot;
+        }
+        let slot = Slot(u32::try_from(self.places.len()).expect("slots are limited to 32 bits"));
+        self.reserved.push(Reserved(Transfer::default()));
+        self.places.push(Place {
+            row: 0,
+            debit: 0,
+            credit: 0,
+            next: NONE,
+        });
+        self.heap_places.push(NEVER);
+        slot
+    }
+
+    /// Frees the slot of a pending transfer and records its outcome.
+    pub(crate) fn resolve(&mut self, slot: Slot, hash: u64, outcome: Ended) {
+        let row = self.places.get(slot.0 as usize).row();
+        self.close(slot, hash);
+        self.outcomes.set(row, Some(outcome));
+    }
+
+    /// Removes a pending transfer without recording an outcome, to roll back the chain that created
+    /// it.
+    pub(crate) fn forget(&mut self, id: u128, hash: u64) {
+        let slot = self.find(id, hash);
+        self.close(slot.expect("a chain forgets only what it reserved"), hash);
+    }
+
+    /// Reopens a pending transfer, to roll back the chain that posted or voided it.
+    pub(crate) fn reopen(&mut self, reservation: &Reservation, hash: u64) {
+        assert!(
+            matches!(
+                self.outcome(reservation.row),
+                Some(Ended::Posted | Ended::Voided)
+            ),
+            "a chain reopens only what it resolved"
+        );
+        self.outcomes.set(reservation.row, None);
+        self.open(reservation, hash);
+    }
+
+    /// Prefetches the index bucket of this hash into the CPU cache.
+    #[inline]
+    pub(crate) fn prefetch(&self, hash: u64) {
+        self.ids.prefetch(hash);
+    }
+
+    /// Prefetches the slot that most likely holds the id with this hash.
+    #[inline]
+    pub(crate) fn prefetch_slot(&self, hash: u64) {
+        self.ids.find(hash, |slot| {
+            prefetch(self.reserved.get(slot as usize));
+            prefetch(self.places.get(slot as usize));
+            true
+        });
+    }
+
+    /// Returns the slot of the open pending transfer with this id.
+    #[inline]
+    pub(crate) fn find(&self, id: u128, hash: u64) -> Option<Slot> {
+        let found = self.ids.find(hash, |slot| {
+            self.reserved.get(slot as usize).0.id.get() == id
+        });
+        found.map(Slot)
+    }
+
+    /// Returns the pending transfer in a slot, with its row numbers.
+    #[inline]
+    pub(crate) fn reservation(&self, slot: Slot) -> Reservation {
+        let place = self.places.get(slot.0 as usize);
+        Reservation {
+            transfer: self.reserved.get(slot.0 as usize).0,
+            row: place.row(),
+            debit: AccountRow(place.debit),
+            credit: AccountRow(place.credit),
+        }
+    }
+
+    /// Returns the slot of the pending transfer that expires first, if it is due by `now`.
+    pub(crate) fn due(&self, now: u64) -> Option<Slot> {
+        self.heap
+            .first()
+            .filter(|first| first.expires_at <= now)
+            .map(|first| first.slot)
+    }
+
+    /// Returns the slots that are due by `now`, in no particular order, for prefetching. It stops
+    /// at about `most` slots, which need not be the earliest ones.
+    pub(crate) fn all_due(&self, now: u64, most: usize) -> Vec<Slot> {
+        let is_due = |place: &usize| {
+            let waiting = self.heap.get(*place);
+            waiting.is_some_and(|waiting| waiting.expires_at <= now)
+        };
+        let mut due: Vec<usize> = Some(0).filter(is_due).into_iter().collect();
+        // In a min-heap the parent of a due entry is due too, so a breadth-first walk from the root
+        // finds them all.
+        let mut next = 0;
+        while next < due.len() && due.len() < most {
+            let below = 2 * due[next] + 1;
+            due.extend([below, below + 1].into_iter().filter(is_due));
+            next += 1;
+        }
+        due.iter().map(|&place| self.heap[place].slot).collect()
+    }
+
+    /// Returns the time at which the next pending transfer expires.
+    pub(crate) fn next_expiry(&self) -> Option<u64> {
+        self.heap.first().map(|first| first.expires_at)
+    }
+
+    fn close(&mut self, slot: Slot, hash: u64) {
+        self.open -= 1;
+        self.ids.remove(hash, slot.0);
+        let place = self.places.get_mut(slot.0 as usize);
+        assert!(place.is_taken(), "only an open reservation resolves");
+        place.next = self.free;
+        self.free = slot.0;
+        let place = core::mem::replace(&mut self.heap_places[slot.0 as usize], NEVER);
+        if place == NEVER {
+            return;
+        }
+        let place = place as usize;
+        debug_assert_eq!(self.heap[place].slot, slot);
+        self.heap.swap_remove(place);
+        if place < self.heap.len() {
+            self.rise(place);
+            self.sink(place);
+        }
+    }
+
+    /// Sifts a heap entry up to its correct position.
+    fn rise(&mut self, mut place: usize) {
+        let entry = self.heap[place];
+        while place > 0 {
+            let above = (place - 1) / 2;
+            if self.heap[above] <= entry {
+                break;
+            }
+            self.settle(place, self.heap[above]);
+            place = above;
+        }
+        self.settle(place, entry);
+    }
+
+    /// Sifts a heap entry down to its correct position.
+    fn sink(&mut self, mut place: usize) {
+        let entry = self.heap[place];
+        loop {
+            let mut below = 2 * place + 1;
+            if below >= self.heap.len() {
+                break;
+            }
+            if below + 1 < self.heap.len() && self.heap[below + 1] < self.heap[below] {
+                below += 1;
+            }
+            if entry <= self.heap[below] {
+                break;
+            }
+            self.settle(place, self.heap[below]);
+            place = below;
+        }
+        self.settle(place, entry);
+    }
+
+    fn settle(&mut self, place: usize, entry: Waiting) {
+        self.heap[place] = entry;
+        let number = u32::try_from(place).expect("there are no more places than slots");
+        self.heap_places[entry.slot.0 as usize] = number;
+    }
+
+    pub(crate) const fn outcomes(&self) -> &ReservationOutcomes {
+        &self.outcomes
+    }
+
+    pub(crate) const fn outcomes_mut(&mut self) -> &mut ReservationOutcomes {
+        &mut self.outcomes
+    }
+
+    /// Returns the number of slots, both occupied and free.
+    pub(crate) fn slots(&self) -> usize {
+        self.places.len()
+    }
+
+    /// Returns the head of the list of free slots.
+    pub(crate) const fn first_free(&self) -> u32 {
+        self.free
+    }
+
+    /// Begins a copy-on-write snapshot of the slots and the outcomes.
+    pub(crate) fn freeze(&mut self) {
+        self.reserved.freeze();
+        self.places.freeze();
+        self.outcomes.freeze();
+    }
+
+    /// Ends the snapshot and frees its copies.
+    pub(crate) fn thaw(&mut self) {
+        self.reserved.thaw();
+        self.places.thaw();
+        self.outcomes.thaw();
+    }
+
+    /// Appends up to `count` further slots of the snapshot to `out`, and returns false if none were
+    /// left. A slot takes 144 bytes: the transfer's row, the debit row, the credit row, the
+    /// free-list link and the transfer.
+    pub(crate) fn take_frozen(&mut self, count: usize, out: &mut Vec<u8>) -> bool {
+        let first = out.len();
+        let any = self.places.take_frozen(count, |place| {
+            for number in [place.row, place.debit, place.credit, place.next] {
+                out.extend_from_slice(&number.to_le_bytes());
+            }
+            out.extend_from_slice(&[0; size_of::<Transfer>()]);
+        });
+        let mut slots = out[first..].chunks_exact_mut(SLOT_BYTES);
+        self.reserved.take_frozen(count, |reserved| {
+            let slot = slots.next().expect("there are as many transfers as places");
+            slot[SLOT_BYTES - size_of::<Transfer>()..].copy_from_slice(reserved.0.as_bytes());
+        });
+        any
+    }
+
+    /// Appends the next slot of a snapshot that is being restored.
+    ///
+    /// # Errors
+    /// Returns `malformed` if the bytes are not a slot, and `Full` if the number of slots exceeds
+    /// the limit.
+    pub(crate) fn restore_slot(
+        &mut self,
+        slot: &[u8],
+        malformed: RestoreError,
+    ) -> Result<(), RestoreError> {
+        let (numbers, transfer) = <[U32; 4]>::read_from_prefix(slot).map_err(|_| malformed)?;
+        let transfer = Transfer::read_from_bytes(transfer).map_err(|_| malformed)?;
+        if self.places.len() >= self.open_max {
+            return Err(RestoreError::Full);
+        }
+        let [row, debit, credit, next] = numbers.map(U32::get);
+        self.reserved.push(Reserved(transfer));
+        self.places.push(Place {
+            row,
+            debit,
+            credit,
+            next,
+        });
+        self.heap_places.push(NEVER);
+        Ok(())
+    }
+
+    /// Completes a restore: rebuilds the id index and the heap, and validates the free list.
+    /// Returns false if the slots are inconsistent, or refer to rows or accounts that do not exist.
+    pub(crate) fn end_restore(
+        &mut self,
+        (free, open): (u32, u64),
+        (rows, accounts): (usize, usize),
+        hasher: IdHasher,
+    ) -> bool {
+        for slot in 0..self.places.len() {
+            let place = *self.places.get(slot);
+            if !place.is_taken() {
+                continue;
+            }
+            let transfer = self.reserved.get(slot).0;
+            let (id, row) = (transfer.id.get(), place.row());
+            let known = |account: u32| (account as usize) < accounts;
+            let sound = known(place.debit)
+                && known(place.credit)
+                && row < TransferRow::new(rows)
+                && transfer.timestamp.get() <= TIMESTAMP_MAX
+                && self.outcomes.get(row).is_none()
+                && self.find(id, hasher.hash(id)).is_none();
+            if !sound {
+                return false;
+            }
+            let slot = Slot(u32::try_from(slot).expect("slots are limited to 32 bits"));
+            self.enter(slot, hasher.hash(id));
+        }
+        self.free = free;
+        let (mut next, mut free_slots) = (free, 0);
+        while next != NONE && free_slots <= self.places.len() {
+            if next as usize >= self.places.len() {
+                return false;
+            }
+            next = self.places.get(next as usize).next;
+            free_slots += 1;
+        }
+        self.open as u64 == open && free_slots + self.open == self.places.len()
+    }
+
+    /// Returns the bytes of memory that the slots, their indexes and the outcomes use.
+    pub(crate) fn bytes(&self) -> usize {
+        self.reserved.bytes()
+            + self.places.bytes()
+            + self.heap_places.capacity() * size_of::<u32>()
+            + self.heap.capacity() * size_of::<Waiting>()
+            + self.ids.bytes()
+            + self.outcomes.bytes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Pendings, Reservation};
+    use crate::memory::id_index::id_hash;
+    use crate::records::row::TransferRow;
+    use crate::records::transfer::{NANOS_PER_SECOND, Transfer};
+    use crate::tables::account_table::AccountRow;
+    use crate::tables::outcomes::Ended;
+    use std::collections::BTreeSet;
+
+    fn reservation(row: u64, timeout: u32) -> Reservation {
+        Reservation {
+            transfer: Transfer {
+                id: u128::from(row).into(),
+                timeout: timeout.into(),
+                ..Transfer::default()
+            },
+            row: TransferRow(row),
+            debit: AccountRow(1),
+            credit: AccountRow(2),
+        }
+    }
+
+    fn hash(row: u64) -> u64 {
+        id_hash(u128::from(row))
+    }
+
+    #[test]
+    fn expires_in_order_whatever_is_taken_out_between() {
+        let mut pendings = Pendings::new(10_000);
+        let mut model: BTreeSet<(u64, u64)> = BTreeSet::new();
+        let mut dice = 7_u64;
+        for row in (1 << 32) - 2_500..(1 << 32) + 2_500 {
+            dice = dice.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+            let timeout = 1 + (dice >> 33) as u32 % 700;
+            pendings.open(&reservation(row, timeout), hash(row));
+            model.insert((u64::from(timeout) * NANOS_PER_SECOND, row));
+            if dice >> 40 & 1 == 1 {
+                let victim = *model
+                    .iter()
+                    .nth((dice >> 41) as usize % model.len())
+                    .unwrap();
+                model.remove(&victim);
+                let slot = pendings.find(victim.1.into(), hash(victim.1)).unwrap();
+                pendings.resolve(slot, hash(victim.1), Ended::Voided);
+                assert_eq!(pendings.outcome(TransferRow(victim.1)), Some(Ended::Voided));
+            }
+            assert_eq!(pendings.next_expiry(), model.first().map(|first| first.0));
+        }
+        while let Some(slot) = pendings.due(u64::MAX) {
+            let row = pendings.reservation(slot).row.0;
+            assert_eq!(Some(row), model.pop_first().map(|first| first.1));
+            assert_eq!(pendings.find(row.into(), hash(row)), Some(slot));
+            pendings.resolve(slot, hash(row), Ended::Expired);
+            assert_eq!(pendings.find(row.into(), hash(row)), None);
+        }
+        assert!(model.is_empty());
+        assert_eq!(pendings.open_count(), 0);
+        assert!(pendings.places.len() < 4_000, "slots serve again");
+    }
+
+    #[test]
+    fn what_was_resolved_can_be_reopened_and_forgotten() {
+        let mut pendings = Pendings::new(1);
+        let one = reservation(3, 9);
+        pendings.open(&one, hash(3));
+        assert!(pendings.full());
+        let slot = pendings.find(3, hash(3)).unwrap();
+        pendings.resolve(slot, hash(3), Ended::Posted);
+        assert_eq!(pendings.due(u64::MAX), None);
+        pendings.reopen(&one, hash(3));
+        assert_eq!(pendings.due(9 * NANOS_PER_SECOND), Some(slot));
+        assert_eq!(pendings.reservation(slot), one);
+        pendings.forget(3, hash(3));
+        assert_eq!(
+            (pendings.outcome(one.row), pendings.open_count()),
+            (None, 0)
+        );
+    }
+}

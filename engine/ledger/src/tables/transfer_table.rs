@@ -1,0 +1,549 @@
+//! The table of transfers, with one row of two cache lines for each transfer in time order, and an
+//! index by id.
+//!
+//! Expiries and spent ids have rows too. An id is *spent* if it is used up without being a
+//! transfer, for example because its transfer failed for lack of funds and a retry must not
+//! succeed. Increasing ids are found through sorted runs, and all other ids through a hash index.
+//!
+//! - A row never changes once it is written. A failed chain removes the rows that it added.
+//! - An id occurs at most once, either as a transfer or as a spent id.
+//! - The in-memory indexes keep the id of a row on disk until a chapter above tier 0 indexes it.
+//!   They then evict it, a limited number of rows per command.
+//! - The number of transfers plus spent ids never exceeds the limit. Neither does the number of
+//!   expiries, because each ends one transfer.
+
+use core::ops::Range;
+
+use raft::state_machine::RestoreError;
+
+use crate::chapter::Chapter;
+use crate::chapter::balances::Both;
+use crate::chapter::chapter_set::{ChapterSet, Fetch};
+use crate::chapter::event_row::{EventRow, RowKind, RowRef};
+use crate::chapter::sieve::{Sieve, Sifted};
+use crate::memory::account_state::AccountState;
+use crate::memory::id_index::{IdHasher, IdIndex, id_hash};
+use crate::memory::id_runs::{IdRuns, Recorded};
+use crate::memory::pages::ChunkSource;
+use crate::memory::stray_rows::{StrayRows, TOGETHER};
+use crate::records::credit_limit::CreditLimit;
+use crate::records::filter::Period;
+use crate::records::limits::{
+    EVENTS_MAX, ROWS_MAX, TIMESTAMP_MAX, TRANSFERS_MAX, TRANSFERS_MAX_UNSAID,
+};
+use crate::records::mutants::{Mutant, is_planted};
+use crate::records::row::{Record, TransferRow};
+use crate::records::transfer::{Transfer, TransferFlags};
+use crate::tables::event_rows::EventRows;
+
+/// The result of finding an id in the transfer table.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Known {
+    /// The id belongs to the transfer at this row.
+    Transfer(TransferRow),
+    /// The id is used up without being a transfer, for example because its transfer failed
+    /// permanently.
+    Spent,
+}
+
+/// The number of rows of each kind, and a checksum of all transfer ids.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Counts {
+    pub(crate) transfers: u64,
+    pub(crate) spent: u64,
+    pub(crate) expiries: u64,
+    /// The sum of the hashes of all transfer ids, with which a client can verify that each transfer
+    /// is stored exactly once.
+    pub(crate) id_sum: u128,
+}
+
+/// All transfers of a group.
+pub(crate) struct TransferTable {
+    rows: EventRows,
+    counts: Counts,
+    rows_max: usize,
+    /// The number of rows that are set aside for resolving the reservations of open transactions.
+    kept: u64,
+    runs: IdRuns,
+    /// The hash index of ids that are in no run. It stores only the lower 32 bits of a row number,
+    /// because all its rows are among the newest 2^32.
+    strays: IdIndex,
+    stray_rows: StrayRows,
+    hasher: IdHasher,
+    last_timestamp: u64,
+    /// The number of rows that have been evicted from the in-memory indexes. Their ids are found in
+    /// the chapters.
+    forgotten: usize,
+}
+
+/// The maximum number of rows that are evicted from the in-memory indexes after one command. It is
+/// at least as many as a command can add.
+const FORGOTTEN_AT_ONCE: usize = (2 * EVENTS_MAX).next_multiple_of(TOGETHER);
+
+/// The number of out-of-order ids for which the hash index is sized if chapters take over old ids.
+/// It keeps the list of partitions small enough for the CPU cache.
+const STRAYS_EXPECTED: usize = 1 << 23;
+
+impl TransferTable {
+    pub(crate) fn new(rows_max: usize, row_bits: Option<u32>, hasher: IdHasher) -> Self {
+        Self {
+            rows: EventRows::new(row_bits),
+            counts: Counts::default(),
+            rows_max,
+            kept: 0,
+            runs: IdRuns::new(),
+            strays: IdIndex::new(row_bits.map_or(rows_max, |_| rows_max.min(STRAYS_EXPECTED))),
+            stray_rows: StrayRows::default(),
+            hasher,
+            last_timestamp: 0,
+            forgotten: 0,
+        }
+    }
+
+    /// Prefaults the memory for the first `rows` transfers.
+    pub(crate) fn reserve(&mut self, rows: usize) {
+        self.rows.reserve(rows.min(self.rows_max));
+    }
+
+    /// Allocates from a source of prefaulted memory; see [`crate::memory::pages::Pages::draw_on`].
+    pub(crate) fn draw_on(&mut self, prefaulted: ChunkSource) {
+        self.rows.draw_on(prefaulted);
+    }
+
+    /// Returns the number of rows of all kinds, which is also the number of the next row.
+    pub(crate) fn len(&self) -> usize {
+        self.rows.len()
+    }
+
+    pub(crate) fn counts(&self) -> &Counts {
+        &self.counts
+    }
+
+    #[inline]
+    pub(crate) fn full(&self) -> bool {
+        !self.has_room(1)
+    }
+
+    /// Returns whether this many more rows fit within the limit, besides those that are set aside.
+    #[inline]
+    pub(crate) fn has_room(&self, rows: usize) -> bool {
+        let taken = self.counts.transfers + self.counts.spent + self.kept;
+        taken + rows as u64 <= self.rows_max as u64
+    }
+
+    /// Sets aside capacity for this many rows, which will resolve a transaction's reservations.
+    pub(crate) const fn keep(&mut self, rows: usize) {
+        self.kept += rows as u64;
+    }
+
+    /// Releases capacity that `keep` set aside.
+    pub(crate) const fn let_go(&mut self, rows: usize) {
+        self.kept -= rows as u64;
+    }
+
+    /// Returns whether the table exceeds its limit, which can happen when a snapshot is restored.
+    pub(crate) fn overfull(&self) -> bool {
+        self.counts.transfers.saturating_add(self.counts.spent) > self.rows_max as u64
+    }
+
+    /// Returns the newest row's timestamp, or 0 if the table is empty.
+    pub(crate) fn last_timestamp(&self) -> u64 {
+        self.last_timestamp
+    }
+
+    /// Returns the row with this number, which may be of any kind.
+    #[inline]
+    pub(crate) fn event(&self, row: TransferRow) -> RowRef<'_> {
+        self.rows.get(row)
+    }
+
+    /// Returns the transfer at this row.
+    #[inline]
+    pub(crate) fn row(&self, row: TransferRow) -> Transfer {
+        self.rows.get(row).transfer()
+    }
+
+    /// Returns the balances of both accounts after the row.
+    pub(crate) fn balances(&self, row: TransferRow) -> Both {
+        self.rows.balances(row)
+    }
+
+    /// Returns the numbers of the rows whose timestamps lie within `period`, including both ends.
+    pub(crate) fn range_within(&self, period: Period) -> Range<usize> {
+        self.rows.range_within(period)
+    }
+
+    /// Returns whether an id belongs to a transfer or is spent, or `None` if it is unused.
+    pub(crate) fn find(&self, id: u128) -> Option<Known> {
+        self.find_hashed(id, self.hasher.hash(id), Sifted::Maybe)
+    }
+
+    /// Looks up an id like `find`, with a precomputed hash. `sifted` says whether the chapters need
+    /// to be searched.
+    #[inline(always)]
+    pub(crate) fn find_hashed(&self, id: u128, hash: u64, sifted: Sifted) -> Option<Known> {
+        if self.runs.surely_new(id) {
+            return None;
+        }
+        self.find_older(id, hash, sifted)
+    }
+
+    fn find_older(&self, id: u128, hash: u64, sifted: Sifted) -> Option<Known> {
+        let row = self.find_row(id, hash, sifted)?;
+        Some(match self.rows.get(row).kind() {
+            RowKind::Spent => Known::Spent,
+            _ => Known::Transfer(row),
+        })
+    }
+
+    /// Returns the row of a transfer id or a spent id. It searches the in-memory indexes first, and
+    /// then the chapters.
+    #[inline]
+    fn find_row(&self, id: u128, hash: u64, sifted: Sifted) -> Option<TransferRow> {
+        if self.runs.surely_new(id) {
+            return None;
+        }
+        let older = || self.rows.chapter_set().find_id(id, self.forgotten);
+        debug_assert!(
+            sifted == Sifted::Maybe || older().is_none(),
+            "{id} is there"
+        );
+        let recent = self.find_recent(id, hash).map(TransferRow);
+        recent.or_else(|| (sifted == Sifted::Maybe).then(older)?.map(TransferRow::new))
+    }
+
+    /// Searches the in-memory indexes for an id and returns its row.
+    #[inline]
+    fn find_recent(&self, id: u128, hash: u64) -> Option<u64> {
+        let (id_of, end) = (id_of(&self.rows), self.rows.len() as u64);
+        let whole = |lower: u32| end - u64::from((end as u32).wrapping_sub(lower));
+        let stray = || self.strays.find(hash, |lower| id_of(whole(lower)) == id);
+        self.runs.find(id, &id_of).or_else(|| stray().map(whole))
+    }
+
+    /// Returns the content of the row that has this transfer id or spent id.
+    pub(crate) fn event_of(&self, id: u128) -> Option<RowRef<'_>> {
+        Some(
+            self.rows
+                .get(self.find_row(id, self.hasher.hash(id), Sifted::Maybe)?),
+        )
+    }
+
+    /// Returns the transaction record that is stored under this id. If another kind of row has the
+    /// id, it returns a refusal.
+    pub(crate) fn record(&self, id: u128) -> Option<Record> {
+        Some(self.event_of(id)?.as_record().unwrap_or(Record::FOREIGN))
+    }
+
+    /// Returns the row of the transfer with this id.
+    pub(crate) fn find_transfer(&self, id: u128) -> Option<TransferRow> {
+        match self.find(id)? {
+            Known::Transfer(row) => Some(row),
+            Known::Spent => None,
+        }
+    }
+
+    /// Runs the batched id filter, which marks in `sieve` the events whose ids are in no chapter.
+    pub(crate) fn sift(&self, events: &[Transfer], sieve: &mut Sieve) {
+        sieve.sift(self.rows.chapter_set(), self.forgotten, events);
+    }
+
+    /// Runs the first prefetch step for an id that will be looked up after `others` other ids.
+    #[inline(always)]
+    pub(crate) fn prefetch_index(&self, id: u128, hash: u64, sifted: Sifted, others: usize) {
+        if !self.runs.surely_new(id) {
+            let row = |row| self.rows.prefetch_id(TransferRow(row));
+            self.runs.coming(id, others, row);
+            self.strays.prefetch(hash);
+            if sifted == Sifted::Maybe {
+                let chapter_set = self.rows.chapter_set();
+                chapter_set.prefetch_id(id, self.forgotten, Fetch::Group);
+            }
+        }
+    }
+
+    /// Runs the second prefetch step for an id. Call it after `prefetch_index` has had time to
+    /// complete.
+    #[inline(always)]
+    pub(crate) fn prefetch_entries(&self, id: u128, sifted: Sifted) {
+        if !self.runs.surely_new(id) && sifted == Sifted::Maybe {
+            let chapter_set = self.rows.chapter_set();
+            chapter_set.prefetch_id(id, self.forgotten, Fetch::Entries);
+        }
+    }
+
+    /// Appends a transfer whose id is new and has this `hash`. The caller must then record the
+    /// balances with [`Self::settle`].
+    #[inline(always)]
+    pub(crate) fn push(&mut self, transfer: &Transfer, hash: u64) -> TransferRow {
+        assert!(
+            !self.full(),
+            "the limit is checked before a transfer is created"
+        );
+        debug_assert!(
+            self.last_timestamp < transfer.timestamp.get(),
+            "timestamps rise"
+        );
+        let row = self.rows.push(EventRow::of(transfer));
+        let id = transfer.id.get();
+        self.enter(id, hash, row);
+        self.counts.transfers += 1;
+        self.counts.id_sum = self.counts.id_sum.wrapping_add(u128::from(id_hash(id)));
+        self.last_timestamp = transfer.timestamp.get();
+        row
+    }
+
+    /// Records both accounts' balances after the newest transfer or expiry.
+    #[inline(always)]
+    pub(crate) fn settle(&mut self, debit: &AccountState, credit: &AccountState) {
+        self.rows.settle(debit, credit);
+    }
+
+    /// Appends the expiry of a pending transfer. The caller must then record the balances with
+    /// [`Self::settle`].
+    pub(crate) fn expire(&mut self, pending: &Transfer, row: TransferRow, at: u64) {
+        debug_assert!(self.last_timestamp < at, "timestamps rise");
+        self.rows.push(EventRow::expiry(pending, row, at));
+        self.counts.expiries += 1;
+        self.last_timestamp = at;
+    }
+
+    /// Appends a row that uses up an id, either for a permanently failed transfer or for a
+    /// transaction's `record`.
+    pub(crate) fn spend(&mut self, id: u128, hash: u64, record: Option<Record>) {
+        let at = self.last_timestamp;
+        let row = record.map_or_else(
+            || EventRow::spent(id, at),
+            |record| EventRow::record(id, at, &record),
+        );
+        self.push_spent(row, id, hash);
+    }
+
+    /// Appends a change of a credit limit. `before` is the row of the account's previous change.
+    pub(crate) fn push_limit(
+        &mut self,
+        change: &CreditLimit,
+        before: Option<TransferRow>,
+        hash: u64,
+    ) -> TransferRow {
+        let row = EventRow::credit_limit(change, before, self.last_timestamp);
+        self.push_spent(row, change.id.get(), hash)
+    }
+
+    fn push_spent(&mut self, row: EventRow, id: u128, hash: u64) -> TransferRow {
+        assert!(!self.full(), "the limit is checked before an id is spent");
+        let row = self.rows.push(row);
+        self.rows.settle_nothing();
+        self.enter(id, hash, row);
+        self.counts.spent += 1;
+        row
+    }
+
+    /// Indexes an id by appending it to a run or, if it fits none, by inserting it into the hash
+    /// index.
+    #[inline(always)]
+    fn enter(&mut self, id: u128, hash: u64, row: TransferRow) {
+        if self.runs.record(id, row.0) == Recorded::Stray {
+            self.stray(hash, row.0);
+        }
+    }
+
+    /// Inserts an out-of-order id into the hash index. If that dissolves short runs, their ids are
+    /// inserted too.
+    fn stray(&mut self, hash: u64, row: u64) {
+        self.strays.insert(hash, row as u32);
+        self.stray_rows.add(row as usize);
+        for row in self.runs.dissolve() {
+            // Rows that were already evicted are found through the chapters.
+            if row as usize >= self.forgotten {
+                self.strays
+                    .insert(self.hasher.hash(id_of(&self.rows)(row)), row as u32);
+                self.stray_rows.add(row as usize);
+            }
+        }
+    }
+
+    /// Makes chapters packed from `row` on; see [`EventRows::pack_from`]. This also lifts the
+    /// default limit on transfers.
+    pub(crate) const fn pack_from(&mut self, row: Option<usize>) {
+        self.rows.pack_from(row);
+        if row.is_some() && self.rows_max == TRANSFERS_MAX_UNSAID {
+            self.rows_max = ROWS_MAX;
+        }
+    }
+
+    /// Makes tier-1 chapters sparse from this ordinal on; see [`EventRows::thin_out_from`].
+    pub(crate) const fn thin_out_from(&mut self, ordinal: u64) {
+        self.rows.thin_out_from(ordinal);
+    }
+
+    /// Switches to the rules of level 2: row numbers may have 64 bits, and top-tier indexes after
+    /// the first `whole` are written in parts.
+    pub(crate) fn lengthen(&mut self, whole: u64) {
+        self.rows.split_after(whole);
+        if self.rows_max == ROWS_MAX {
+            self.raise_limit(TRANSFERS_MAX);
+        }
+    }
+
+    /// Raises the limit on transfers. Without chapters it is capped at [`ROWS_MAX`], because all
+    /// ids must then fit into the in-memory indexes.
+    pub(crate) fn raise_limit(&mut self, rows_max: usize) {
+        let row_bits = self.rows.chapter_set().row_bits();
+        let most = row_bits.map_or(ROWS_MAX, |_| TRANSFERS_MAX);
+        self.rows_max = self.rows_max.max(rows_max.min(most));
+    }
+
+    /// Returns the limit on transfers plus spent ids.
+    pub(crate) const fn rows_max(&self) -> usize {
+        self.rows_max
+    }
+
+    pub(crate) const fn rows(&self) -> &EventRows {
+        &self.rows
+    }
+
+    /// Attaches the next chapter and frees the memory of its rows.
+    pub(crate) fn attach_chapter(&mut self, chapter: Chapter) -> Result<(), RestoreError> {
+        self.rows.attach_chapter(chapter)
+    }
+
+    /// Replaces an attached chapter with another copy; see [`EventRows::replace_chapter`].
+    pub(crate) fn replace_chapter(&mut self, chapter: Chapter) -> Result<(), RestoreError> {
+        self.rows.replace_chapter(chapter)
+    }
+
+    /// Returns an upper bound on all ids in the table.
+    pub(crate) fn id_max(&self) -> u128 {
+        self.runs.highest()
+    }
+
+    /// Prepares the table for a restore. The first `attached` rows are in chapters, and `counts`
+    /// and `id_max` describe all rows.
+    pub(crate) fn begin_restore(&mut self, attached: usize, counts: Counts, id_max: u128) {
+        self.rows.start_at(attached);
+        self.forgotten = attached;
+        self.counts = counts;
+        self.runs.raise(id_max);
+    }
+
+    /// Appends the next row of a snapshot. Returns false if the row is invalid, is out of time
+    /// order or repeats an id.
+    pub(crate) fn restore(&mut self, row: &EventRow, both: &Both) -> bool {
+        let fields = row.fields();
+        let (id, timestamp) = (fields.id.get(), fields.timestamp.get());
+        let rises = match row.kind() {
+            RowKind::Spent => timestamp >= self.last_timestamp,
+            _ => timestamp > self.last_timestamp,
+        };
+        let hash = self.hasher.hash(id);
+        let has_id = row.kind() != RowKind::Expiry;
+        let known =
+            has_id && (id == 0 || id > self.runs.highest() || self.find_recent(id, hash).is_some());
+        let wide = both.is_wide() == row.has(TransferFlags::WIDE);
+        if !rises || timestamp > TIMESTAMP_MAX || known || !wide {
+            return false;
+        }
+        let number = self.rows.restore(row, both);
+        if has_id && !is_planted(Mutant::IdsNotRestored) {
+            self.enter(id, hash, number);
+        }
+        self.last_timestamp = timestamp;
+        true
+    }
+
+    /// Completes a restore by attaching the chapters.
+    pub(crate) fn end_restore(&mut self, chapter_set: ChapterSet) {
+        self.rows.fill(chapter_set);
+        self.note_last_timestamp();
+    }
+
+    fn note_last_timestamp(&mut self) {
+        let last = self.rows.len().checked_sub(1).map(TransferRow::new);
+        self.last_timestamp = last.map_or(0, |row| self.event(row).fields().timestamp.get());
+    }
+
+    /// Evicts a limited number of rows from the in-memory indexes, among those that a chapter above
+    /// tier 0 indexes. Newer rows stay, because the in-memory lookup is faster than searching up to
+    /// 31 tier-0 chapters.
+    pub(crate) fn forget(&mut self) {
+        let merged = self.rows.chapter_set().merged_rows();
+        if self.forgotten >= merged {
+            return;
+        }
+        let end = merged.min(self.forgotten + FORGOTTEN_AT_ONCE);
+        // Rows are handled in batches, so that their buckets in the hash index can be prefetched
+        // together.
+        let mut ids = [0; TOGETHER];
+        for first in (self.forgotten..end).step_by(TOGETHER) {
+            if !self.stray_rows.may_have(first) {
+                continue;
+            }
+            let rows = first..end.min(first + TOGETHER);
+            let chapter_set = self.rows.chapter_set();
+            chapter_set.read_ids(first, &mut ids[..rows.len()]);
+            let hashes = ids.map(|id| self.hasher.hash(id));
+            hashes.iter().for_each(|hash| self.strays.prefetch(*hash));
+            for (hash, row) in hashes.into_iter().zip(rows) {
+                let row = row as u32;
+                if self.strays.find(hash, |at| at == row).is_some() {
+                    self.strays.remove(hash, row);
+                }
+            }
+        }
+        self.forgotten = end;
+        self.stray_rows.release_before(end);
+        self.runs.release_before(TransferRow::new(end).0);
+    }
+
+    /// Removes the newest transfer, to roll back a failed chain.
+    pub(crate) fn pop(&mut self) {
+        let id = self.rows.pop().fields().id.get();
+        let row = TransferRow::new(self.rows.len()).0;
+        if !self.runs.take_back(row, id_of(&self.rows)) {
+            self.strays.remove(self.hasher.hash(id), row as u32);
+        }
+        self.counts.transfers -= 1;
+        self.counts.id_sum = self.counts.id_sum.wrapping_sub(u128::from(id_hash(id)));
+        self.note_last_timestamp();
+    }
+
+    /// Returns whether a transfer was created at this timestamp.
+    pub(crate) fn has_timestamp(&self, timestamp: u64) -> bool {
+        let mut range = self.range_within(Period {
+            first: timestamp,
+            last: timestamp,
+        });
+        // A spent id repeats the timestamp of the previous row, so only the first row with this
+        // timestamp can be a transfer.
+        let first = range.next().map(TransferRow::new);
+        first.is_some_and(|row| self.event(row).kind() == RowKind::Transfer)
+    }
+
+    /// Returns the bytes of memory that the rows and their indexes use.
+    pub(crate) fn bytes(&self) -> usize {
+        self.rows.bytes() + self.runs.bytes() + self.strays.bytes() + self.stray_rows.bytes()
+    }
+}
+
+/// Returns a function that reads the id of a row.
+#[inline]
+fn id_of(rows: &EventRows) -> impl Fn(u64) -> u128 {
+    |row| rows.id(TransferRow(row))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn who_asked_for_no_limit_has_none_once_transfers_are_packed() {
+        for (asked, is_full_after) in [(TRANSFERS_MAX_UNSAID, false), (1_000, true)] {
+            let mut table = TransferTable::new(asked, None, IdHasher::new(0));
+            table.counts.transfers = asked as u64;
+            assert!(table.full());
+            table.pack_from(Some(0));
+            assert_eq!(table.full(), is_full_after, "{asked}");
+        }
+    }
+}

@@ -1,0 +1,119 @@
+//! Membership changes from the outside: queries a cluster's nodes, submits a change, and formats
+//! the folder of a joining node.
+//!
+//! The founding layout remains the cluster's identity. A joining node stores that layout with
+//! itself appended.
+
+use std::io::{Error, ErrorKind};
+use std::path::Path;
+use std::time::Duration;
+
+use bytes::Bytes;
+use net::checksum::crc;
+use net::client::{ClientConnection, ClientError};
+use net::request::{ReplyHead, RequestHead, Status};
+pub use raft::target::{Sizes, Target, TargetError};
+use serde::de::DeserializeOwned;
+use shard::shard::orders::{CORE, NODES, ORDER, order_body};
+pub use shard::shard::orders::{Node, Nodes, Progress};
+
+use crate::config::error::EngineError;
+use crate::config::{Layout, NodeAddress};
+use crate::network::addresses::place::Place;
+use crate::network::addresses::{Addresses, nowhere};
+use crate::storage::folder::FormatOptions;
+
+/// Queries the progress of a membership change in a core's groups. If `order` is given as
+/// `(number, target)`, the core first proposes the target to each group that it leads and whose
+/// last change has a lower number. Returns `None` if the node's version does not support membership
+/// changes.
+///
+/// # Errors
+/// Fails if the core does not answer or is still starting.
+pub fn progress(
+    core: &mut ClientConnection,
+    order: Option<(u64, &Target)>,
+    timeout: Duration,
+) -> Result<Option<Progress>, ClientError> {
+    let body = order.map(|(below, target)| order_body(below, target));
+    ask(core, ORDER, body.unwrap_or_default().into(), timeout)
+}
+
+/// Queries a core for the cluster's nodes. Fails or returns `None` in the same cases as
+/// [`progress`].
+pub(crate) fn nodes(
+    core: &mut ClientConnection,
+    timeout: Duration,
+) -> Result<Option<Nodes>, ClientError> {
+    ask(core, NODES, Bytes::new(), timeout)
+}
+
+/// Returns the header of a request that is addressed to a core itself and not to a group.
+pub(crate) fn head(operation: u8) -> RequestHead {
+    RequestHead {
+        group: CORE,
+        operation,
+        ..RequestHead::default()
+    }
+}
+
+fn ask<T: DeserializeOwned>(
+    core: &mut ClientConnection,
+    operation: u8,
+    body: Bytes,
+    timeout: Duration,
+) -> Result<Option<T>, ClientError> {
+    core.send(&head(operation), std::slice::from_ref(&body), crc(&body))?;
+    let frame = core.receive(timeout)?;
+    match ReplyHead::decode(&frame.head).map(|reply| reply.status) {
+        Ok(Status::Ok) => Ok(Some(
+            serde_json::from_slice(&frame.bulk).map_err(Error::from)?,
+        )),
+        Ok(Status::UnknownGroup) => Ok(None),
+        Ok(Status::Unavailable) => Err(Error::other("it is starting").into()),
+        _ => Err(Error::from(ErrorKind::InvalidData).into()),
+    }
+}
+
+/// Formats `dir` for a node that joins a running cluster at the address `place`. `nodes` lists the
+/// current members. `options` must contain the founding layout, whether or not this node is a
+/// founder.
+///
+/// # Errors
+/// Returns the errors of [`crate::log::format`].
+pub fn format_joining(
+    dir: &Path,
+    mut options: FormatOptions,
+    place: &Place,
+    nodes: &Nodes,
+) -> Result<(), EngineError> {
+    let Layout {
+        nodes: listed,
+        cores,
+        ..
+    } = &mut options.layout;
+    let (id, founders) = (options.node, listed.len());
+    let address = Addresses::layout_address(place, founders);
+    if listed.iter().all(|founder| founder.id != id) {
+        listed.push(NodeAddress { id, address });
+    }
+    let mut names = Addresses::default();
+    for (rank, node) in listed.iter_mut().enumerate() {
+        let known = nodes.nodes.iter().find(|known| known.id == node.id);
+        let mut named = known.and_then(|known| known.place.parse::<Place>().ok());
+        // The joining node may reuse the ports of a founder that is gone. That founder then gets a
+        // placeholder address.
+        let told = known.and_then(|known| known.address);
+        let told = told.filter(|told| {
+            told.ip() != address.ip() || told.port().abs_diff(address.port()) >= *cores
+        });
+        node.address = told.unwrap_or_else(|| nowhere(rank, node.address.port()));
+        if node.id == id {
+            (node.address, named) = (address, Some(place.clone()));
+        }
+        if let Some(name) = named.filter(|named| named.fixed().is_none()) {
+            names = names.with_node(node.id, name);
+        }
+    }
+    crate::storage::log::format_among(dir, &options, &names, founders)
+}

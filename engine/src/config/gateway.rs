@@ -1,0 +1,29 @@
+//! The options of the gateway, which serves TigerBeetle's clients.
+
+use std::net::SocketAddr;
+
+use crate::config::error::EngineError;
+
+/// The options of the gateway.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Deserialize)]
+pub struct GatewayOptions {
+    /// The address on which the gateway listens.
+    pub address: SocketAddr,
+    /// Allows addresses beyond the loopback. Anybody who can connect can then move money.
+    #[serde(default)]
+    pub anywhere: bool,
+}
+
+impl GatewayOptions {
+    /// Checks whether a gateway may listen at its address.
+    ///
+    /// # Errors
+    /// `DoorElsewhere` for an address beyond the loopback without the option that allows it.
+    pub fn check(&self) -> Result<(), EngineError> {
+        let address = self.address;
+        if address.ip().is_loopback() || self.anywhere {
+            return Ok(());
+        }
+        Err(EngineError::DoorElsewhere { address })
+    }
+}

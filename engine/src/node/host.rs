@@ -1,0 +1,386 @@
+//! Creates a core's shard: opens its log on the device that fits the driver, and reads it.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+
+use net::tls::stream::Reception;
+use net::transport::Transport;
+use raft::ids::{GroupId, NodeId, Time};
+use raft::state_machine::StateMachine;
+use shard::metrics::incident::Incident;
+use shard::open::{Meanwhile, OpenError};
+use shard::setup::Setup;
+use shard::shard::{NextTurn, SetAside, Shard};
+use wal::Device;
+use wal::archive::folder::{ArchiveThread, FolderArchive};
+use wal::device::file::FileDevice;
+use wal::device::uring::UringDevice;
+
+use crate::config::clock::SystemClock;
+use crate::config::error::EngineError;
+use crate::config::losses::Losses;
+use crate::config::{ConfigError, Io, Layout, Limits, Options};
+use crate::network::addresses::Addresses;
+use crate::network::addresses::lookup::Lookup;
+use crate::node::monitor::{self, Reporter};
+use crate::node::security::Report;
+use crate::runtime::core::patiently;
+use crate::runtime::driver::wake::Wake;
+use crate::runtime::driver::{Build, CoreIo, Turn};
+use crate::service::gateway::counters::Counters;
+use crate::storage::folder::ARCHIVE;
+use crate::storage::keys::FolderKeys;
+use crate::storage::log;
+use crate::storage::offload_thread::OffloadThread;
+use crate::storage::set_aside::set_aside;
+use crate::telemetry::notices::{Notices, Severity};
+
+/// Everything that is needed to build a core's shard on its thread.
+#[derive(Clone, Debug)]
+pub(crate) struct Host<F> {
+    pub(crate) node: NodeId,
+    pub(crate) core: u16,
+    pub(crate) layout: Layout,
+    /// The layout with only the founding nodes. It omits this node if it joined later.
+    pub(crate) founding: Layout,
+    /// The highest format level to which groups may rise automatically.
+    pub(crate) level: u8,
+    /// The node addresses that the operator has configured on this node.
+    pub(crate) addresses: Addresses,
+    pub(crate) options: Options,
+    /// The data losses that the operator has declared for this start.
+    pub(crate) losses: Losses,
+    /// The folder of the core's log; snapshots and chapters are in a folder of it.
+    pub(crate) path: PathBuf,
+    /// The handle to the threads that write and read snapshots and chapters.
+    pub(crate) archive_thread: ArchiveThread,
+    /// The keys that encrypt the log and the archive files, if encryption is on.
+    pub(crate) keys: Option<FolderKeys>,
+    /// The thread that uploads sealed segments to the object store.
+    pub(crate) offload_thread: Option<OffloadThread>,
+    /// Makes the empty state machine of a group.
+    pub(crate) machine: F,
+    /// The TLS configuration, or `None` for plain TCP.
+    pub(crate) reception: Option<Reception>,
+    /// The gateway's and network's part of this core's status.
+    pub(crate) report: Option<Report>,
+    /// The handle through which the core publishes its reports, if the node has a monitor.
+    pub(crate) reporter: Option<Reporter>,
+    /// The handle for reporting events to the node's log.
+    pub(crate) notices: Notices,
+    /// The handle to the thread that resolves the host names of peers.
+    pub(crate) lookup: Lookup,
+    /// The latest time in any group; all cores share it.
+    pub(crate) newest_time: Arc<AtomicU64>,
+    /// The gateway's counters. A core uses them to keep the gateway from accepting clients while
+    /// the node may be a trial copy of another node.
+    pub(crate) gateway: Arc<Counters>,
+}
+
+/// A core's shard, together with the receivers of its notices and reports.
+struct Hosted<T, M> {
+    shard: OnDisk<T, M>,
+    reporter: Option<Reporter>,
+    core: u16,
+    notices: Notices,
+    node: NodeId,
+    lookup: Lookup,
+    gateway: Arc<Counters>,
+}
+
+/// A shard over one of the two devices; which one is decided once, at start.
+enum OnDisk<T, M> {
+    Ring(Box<Shard<UringDevice, T, M>>),
+    Threads(Box<Shard<FileDevice, T, M>>),
+}
+
+impl<T: Transport, M: StateMachine> Turn for Hosted<T, M> {
+    fn turn(&mut self, clock: SystemClock) -> NextTurn {
+        let (tell, lookup) = (
+            (self.node, self.core, &self.notices, &*self.gateway),
+            &mut self.lookup,
+        );
+        match (&mut self.reporter, &mut self.shard) {
+            (None, _) => {}
+            (Some(reporter), OnDisk::Ring(shard)) => reporter.between_turns(shard),
+            (Some(reporter), OnDisk::Threads(shard)) => reporter.between_turns(shard),
+        }
+        match &mut self.shard {
+            OnDisk::Ring(shard) => turn(shard, clock, lookup, tell),
+            OnDisk::Threads(shard) => turn(shard, clock, lookup, tell),
+        }
+    }
+
+    fn has_stirred(&self) -> bool {
+        match &self.shard {
+            OnDisk::Ring(shard) => shard.has_stirred(),
+            OnDisk::Threads(shard) => shard.has_stirred(),
+        }
+    }
+
+    fn has_lost_file(&mut self) -> bool {
+        match &mut self.shard {
+            OnDisk::Ring(shard) => shard.has_lost_file(),
+            OnDisk::Threads(shard) => shard.has_lost_file(),
+        }
+    }
+
+    fn leave(&mut self, clock: SystemClock) -> Option<Time> {
+        match &mut self.shard {
+            OnDisk::Ring(shard) => shard.leave(clock.now()),
+            OnDisk::Threads(shard) => shard.leave(clock.now()),
+        }
+    }
+}
+
+fn turn<D: Device, T: Transport, M: StateMachine>(
+    shard: &mut Shard<D, T, M>,
+    clock: SystemClock,
+    lookup: &mut Lookup,
+    (own, core, notices, gateway): (NodeId, u16, &Notices, &Counters),
+) -> NextTurn {
+    lookup.moved(|node, address| shard.name_found(node, address));
+    let next = shard.turn(&clock);
+    shard.take_notices(|notice| {
+        lookup.hear(&notice);
+        notices.core(core, notice);
+    });
+    shard.take_incidents(|incident| report(incident, notices, gateway));
+    if let Some(mut peers) = shard.take_nodes() {
+        peers.retain(|(node, _)| *node != own);
+        if core == 0
+            && peers.is_empty()
+            && shard
+                .replicas()
+                .iter()
+                .all(|one| one.raft.membership().retired().contains(&own))
+        {
+            notices.say(
+                Severity::Warning,
+                "removed",
+                0,
+                "was removed from the cluster".to_owned(),
+            );
+        } else if core == 0 && !peers.is_empty() {
+            let list: Vec<String> = peers
+                .iter()
+                .map(|(node, place)| format!("{node}={place}"))
+                .collect();
+            notices.say(
+                Severity::Info,
+                "peers",
+                0,
+                format!("its peers are {}", list.join(", ")),
+            );
+        }
+        lookup.peers_are(
+            peers
+                .iter()
+                .filter_map(|(node, place)| Some((*node, place.parse().ok()?))),
+        );
+    }
+    next
+}
+
+/// Logs an incident. `Withheld` also stops the gateway from accepting clients, and `Admitted` lets
+/// it accept them.
+#[cold]
+fn report(incident: Incident, notices: &Notices, gateway: &Counters) {
+    let (severity, kind) = match incident {
+        Incident::Withheld | Incident::Admitted => {
+            gateway.withhold(incident == Incident::Withheld);
+            (Severity::Info, "admission")
+        }
+        Incident::Diverged { .. } => (Severity::Error, "diverged"),
+        _ => (Severity::Warning, "loss accepted"),
+    };
+    notices.say(severity, kind, 0, incident.to_string());
+}
+
+/// Returns the function that copies a core's folder before an accepted loss discards something.
+fn setting_aside(core_dir: PathBuf, notices: Notices) -> SetAside {
+    Box::new(move || {
+        let from = core_dir.display();
+        let result = set_aside(&core_dir, SystemClock.wall() / 1_000_000_000);
+        let (severity, text) = match &result {
+            Ok(copy) => (
+                Severity::Warning,
+                format!("a copy of {from} is kept in {}", copy.display()),
+            ),
+            Err(error) => (
+                Severity::Error,
+                format!("{from} cannot be set aside: {error}"),
+            ),
+        };
+        notices.say(severity, "set aside", 0, text);
+        result.map(drop).map_err(|error| error.to_string())
+    })
+}
+
+fn is_locked(error: &wal::DeviceError) -> bool {
+    *error == wal::DeviceError::Locked
+}
+
+impl<M, F> Build for Host<F>
+where
+    M: StateMachine + 'static,
+    F: Fn(GroupId, Limits) -> M + Send + 'static,
+{
+    fn may_leave_cpu(&self) -> bool {
+        self.options.cpus.is_none()
+    }
+
+    fn reception(&self) -> Option<Reception> {
+        self.reception.clone()
+    }
+
+    fn build<T: Transport + 'static>(self, io: CoreIo<T>) -> Result<impl Turn, EngineError> {
+        let bytes = self.layout.segment_bytes;
+        let failed = |source: wal::DeviceError| EngineError::Log {
+            core: self.core,
+            source: source.into(),
+        };
+        let (core, notices, lookup) = (self.core, self.notices.clone(), self.lookup.clone());
+        let keys = self.keys.as_ref().map(FolderKeys::of_log).transpose()?;
+        let reporter = self.reporter.clone();
+        let (node, gateway) = (self.node, Arc::clone(&self.gateway));
+        let shard = match self.options.io {
+            Io::Glommio => {
+                let device = patiently(|| log::ring(&self.path, bytes, &io.wake), is_locked)
+                    .map_err(failed)?
+                    .with_keys(keys);
+                OnDisk::Ring(Box::new(self.open(device, io.transport, &io.wake)?))
+            }
+            Io::Threads => {
+                let device = patiently(|| log::threads(&self.path, bytes, &io.wake), is_locked)
+                    .map_err(failed)?
+                    .with_keys(keys);
+                OnDisk::Threads(Box::new(self.open(device, io.transport, &io.wake)?))
+            }
+        };
+        Ok(Hosted {
+            shard,
+            reporter,
+            core,
+            notices,
+            node,
+            lookup,
+            gateway,
+        })
+    }
+}
+
+impl<M, F> Host<F>
+where
+    M: StateMachine + 'static,
+    F: Fn(GroupId, Limits) -> M + Send + 'static,
+{
+    fn open<D: Device, T: Transport>(
+        self,
+        device: D,
+        transport: T,
+        wake: &Wake,
+    ) -> Result<Shard<D, T, M>, EngineError> {
+        let Layout { cores, groups, .. } = self.layout;
+        let groups_on_core =
+            usize::try_from(groups.div_ceil(u64::from(cores))).unwrap_or(usize::MAX);
+        let timing = &self.options;
+        let setup = Setup {
+            node: self.node,
+            core: self.core,
+            cores,
+            nodes: self
+                .layout
+                .nodes
+                .iter()
+                .map(|node| NodeId(node.id))
+                .collect(),
+            founders: self.founding.nodes.len(),
+            groups,
+            election_timeout: timing.election_timeout_ms * 1_000_000,
+            heartbeat_interval: timing.election_timeout_ms * 1_000_000 / 8,
+            stopwatch: timing.stopwatch,
+            window_bytes: Setup::window_share(groups_on_core),
+            is_rejoining: self.losses.is_disk_lost,
+            retention: monitor::retention(timing),
+            // A seed that differs between nodes and between starts.
+            seed: SystemClock.wall() ^ u64::from(self.node.0).rotate_left(48),
+        };
+        let (most, scrub) = (timing.log_bytes_max.0, timing.scrub_bytes_per_second.0);
+        let options = log::options(&self.layout, self.node, self.core, most, scrub);
+        let core = self.core;
+        let machine = |group| (self.machine)(group, self.layout.limits);
+        let path = self.path.join(ARCHIVE);
+        let keys = self.keys.as_ref().map(FolderKeys::of_files);
+        let archive =
+            FolderArchive::open_with_keys(&path, self.archive_thread, Some(wake.function()), keys);
+        let unopened = |error| EngineError::Open {
+            core,
+            source: OpenError::Archive(error),
+        };
+        let archive = archive.map_err(unopened)?.trusting_unchanged(scrub > 0);
+        let recovery = self.notices.recovery(core);
+        let nodes = self.layout.nodes.iter();
+        let addresses: Vec<SocketAddr> = nodes.map(|node| node.address).collect();
+        // A node with overridden addresses may be a copy running beside its original, and nothing
+        // else shows this until the log is read. It must not direct its clients to the original
+        // cluster, so it announces no addresses during recovery.
+        let may_be_copy = !self.addresses.is_empty();
+        let opened = Shard::open_answering(
+            setup.accepting(self.losses.accepted.clone()),
+            device,
+            Box::new(archive),
+            options,
+            transport,
+            machine,
+            Meanwhile {
+                clock: &SystemClock,
+                addresses: if may_be_copy { &[] } else { &addresses },
+            },
+        );
+        let (mut shard, opening) = opened.map_err(|source| EngineError::Open { core, source })?;
+        recovery.ends(opening.records, opening.bytes);
+        shard.set_addresses(addresses);
+        shard.set_aside_with(setting_aside(self.path.clone(), self.notices.clone()));
+        let listen = self.addresses.listen(&self.layout, self.node).ok();
+        // The peers look for a moved node at the address that `--nodes` gives it.
+        let placed = self.addresses.apply(&self.layout)?;
+        if placed.address_of(self.node, 0) != listen
+            && let Some(address) = placed.address_of(self.node, core)
+        {
+            let mut places = self.addresses.places();
+            let is_named = places.any(|(node, place)| node == self.node && place.fixed().is_none());
+            shard.listens_apart_from(address, !is_named);
+        }
+        // The gateway opens when all cores have started, which may be before this one's first turn.
+        shard.take_incidents(|incident| report(incident, &self.notices, &self.gateway));
+        shard.hold_level(self.level);
+        shard.share_time(self.newest_time);
+        shard.set_founding(self.founding.to_toml());
+        let first = shard.replicas().first();
+        let is_as_founded = self.founding == self.layout
+            && !self.losses.is_disk_lost
+            && first.is_some_and(|first| first.raft.membership().target().is_none());
+        for (node, place) in self.addresses.places() {
+            if core == 0 && is_as_founded && self.layout.address_of(node, 0).is_none() {
+                return Err(ConfigError::UnknownNode { id: node.0 }.into());
+            }
+            shard.pin_address(node, &place.to_string());
+        }
+        if let Some(history) = &self.options.history {
+            let opened = shard.open_history(history.of_core(self.layout.cluster));
+            opened.map_err(unopened)?;
+        }
+        if let Some(offload_thread) = self.offload_thread {
+            shard.set_store_client(offload_thread.store_client(wake));
+        }
+        if let Some(reporter) = self.reporter.filter(|_| core == 0) {
+            shard.set_status_extension(Box::new(move || reporter.beside()));
+        } else if let Some(report) = self.report.filter(Report::has_news) {
+            shard.set_status_extension(Box::new(move || report.to_json()));
+        }
+        Ok(shard)
+    }
+}

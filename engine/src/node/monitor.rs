@@ -1,0 +1,227 @@
+//! Gives other threads access to a running node's reports and events.
+//!
+//! - A core refreshes its report between two turns, once per heartbeat. It never blocks: if a
+//!   reader holds the report, that refresh is skipped.
+//! - A [`Monitor`] changes nothing in the node. Only the [`Reloader`] does.
+
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+
+use net::transport::Transport;
+use raft::ids::Time;
+use raft::state_machine::StateMachine;
+pub use raft::state_machine::TableFill;
+use serde_json::Value;
+use shard::Shard;
+pub use shard::metrics::report::{CoreReport, GroupReport, PeerReport};
+use shard::setup::RetentionOptions;
+pub use shard::stopwatch::{BUCKET_BOUNDS_NS, Buckets, STAGES, Stage};
+use wal::Device;
+
+use crate::config::Options;
+use crate::config::clock::SystemClock;
+use crate::network::addresses::Addresses;
+use crate::network::addresses::place::Place;
+use crate::node::security::Report;
+use crate::storage::folder::Folder;
+use crate::telemetry::notices::event::Event;
+
+/// A read-only view of a running node. Each start needs a new monitor, and clones share it.
+#[derive(Clone, Debug)]
+pub struct Monitor(Arc<Inner>);
+
+/// Gives a running node changed options.
+#[derive(Clone, Debug)]
+pub struct Reloader(Arc<Inner>);
+
+#[derive(Debug)]
+struct Inner {
+    on_event: fn(Event),
+    opened: OnceLock<Opened>,
+    published: Mutex<Value>,
+    /// The number of reloads so far, and the options of the latest one.
+    retention: Mutex<(u64, RetentionOptions)>,
+}
+
+#[derive(Debug)]
+struct Opened {
+    identity: Identity,
+    network: Report,
+    cores: Vec<Mutex<CoreReport>>,
+}
+
+/// The identity of the monitored node.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Identity {
+    /// The cluster number.
+    pub cluster: u64,
+    /// The node's id.
+    pub node: u32,
+    /// The folder of core 0's log.
+    pub log_dir: PathBuf,
+    /// Nodes that are known by a host name.
+    pub names: Vec<(u32, Place)>,
+}
+
+impl Monitor {
+    /// Creates a monitor and its reloader. `on_event` receives the node's log lines in place of the
+    /// `log` crate, and is called on a separate thread.
+    #[must_use]
+    pub fn new(on_event: fn(Event)) -> (Self, Reloader) {
+        let inner = Arc::new(Inner {
+            on_event,
+            opened: OnceLock::new(),
+            published: Mutex::default(),
+            retention: Mutex::default(),
+        });
+        (Self(Arc::clone(&inner)), Reloader(inner))
+    }
+
+    /// Returns the node's identity, or `None` until the node has opened its folder.
+    #[must_use]
+    pub fn identity(&self) -> Option<&Identity> {
+        Some(&self.0.opened.get()?.identity)
+    }
+
+    /// Calls `read` with the report of each core, in order.
+    pub fn read(&self, mut read: impl FnMut(&CoreReport)) {
+        for core in self
+            .0
+            .opened
+            .get()
+            .into_iter()
+            .flat_map(|opened| &opened.cores)
+        {
+            read(&lock(core));
+        }
+    }
+
+    /// Returns the gateway's counters, the certificates and the related troubles, as the status of
+    /// core 0 shows them.
+    #[must_use]
+    pub fn network(&self) -> Value {
+        self.0
+            .opened
+            .get()
+            .map_or(Value::Null, |opened| opened.network.to_json())
+    }
+
+    /// Publishes a summary that core 0 adds to its status as `beside.summary`, for other nodes and
+    /// `quorate status`.
+    pub fn publish(&self, summary: Value) {
+        let _before = std::mem::replace(&mut *lock(&self.0.published), summary);
+    }
+
+    pub(crate) fn on_event(&self) -> fn(Event) {
+        self.0.on_event
+    }
+
+    /// Returns the reporter for one core. The first call also records the node's identity.
+    pub(crate) fn of_core(
+        &self,
+        core: u16,
+        folder: &Folder,
+        addresses: &Addresses,
+        network: &Report,
+    ) -> Reporter {
+        self.0.opened.get_or_init(|| Opened {
+            identity: Identity {
+                cluster: folder.layout().cluster,
+                node: folder.node().0,
+                log_dir: folder.core_dir(0),
+                names: addresses
+                    .places()
+                    .filter(|(_, place)| place.fixed().is_none())
+                    .map(|(node, place)| (node.0, place.clone()))
+                    .collect(),
+            },
+            network: network.clone(),
+            cores: (0..folder.layout().cores)
+                .map(|_| Mutex::default())
+                .collect(),
+        });
+        Reporter {
+            monitor: self.clone(),
+            core: core.into(),
+            heartbeat: Time(0),
+            reloads: 0,
+        }
+    }
+}
+
+impl Reloader {
+    /// Applies `fetch_bytes_per_second`, `log_keep_bytes` and `image_after_bytes` at each core's
+    /// next heartbeat. `image_after_bytes` cannot be changed from or to 0.
+    pub fn reload(&self, options: &Options) {
+        let mut changed = lock(&self.0.retention);
+        *changed = (changed.0 + 1, retention(options));
+    }
+}
+
+/// The options that can change while a node runs.
+pub(crate) fn retention(options: &Options) -> RetentionOptions {
+    RetentionOptions {
+        snapshot_bytes: options.image_after_bytes.0,
+        log_bytes: options.log_keep_bytes.0,
+        fetch_bytes_per_second: options.fetch_bytes_per_second.0,
+        serve_bytes_per_second: options.fetch_bytes_per_second.0,
+    }
+}
+
+/// A core's end of the monitor.
+#[derive(Clone, Debug)]
+pub(crate) struct Reporter {
+    monitor: Monitor,
+    core: usize,
+    heartbeat: Time,
+    reloads: u64,
+}
+
+impl Reporter {
+    /// Refreshes the core's report and applies reloaded options if the last turn had a heartbeat.
+    /// Otherwise this costs one comparison.
+    pub(crate) fn between_turns<D: Device, T: Transport, M: StateMachine>(
+        &mut self,
+        shard: &mut Shard<D, T, M>,
+    ) {
+        if shard.next_heartbeat() != self.heartbeat {
+            self.heartbeat = shard.next_heartbeat();
+            self.exchange(shard);
+        }
+    }
+
+    #[cold]
+    fn exchange<D: Device, T: Transport, M: StateMachine>(&mut self, shard: &mut Shard<D, T, M>) {
+        let (inner, now) = (&self.monitor.0, SystemClock.now());
+        if let Ok(changed) = inner.retention.try_lock()
+            && changed.0 != self.reloads
+        {
+            self.reloads = changed.0;
+            shard.set_retention(changed.1, now);
+        }
+        let report = inner
+            .opened
+            .get()
+            .and_then(|opened| opened.cores.get(self.core));
+        if let Some(Ok(mut report)) = report.map(Mutex::try_lock) {
+            shard.report(&mut report, now, SystemClock.wall());
+            report.reporting_ns += SystemClock.now().since(now);
+        }
+    }
+
+    /// Returns the network report and the published summary, which core 0 adds to its status.
+    pub(crate) fn beside(&self) -> Value {
+        let mut beside = self.monitor.network();
+        if let Ok(summary) = self.monitor.0.published.try_lock()
+            && !summary.is_null()
+        {
+            beside["summary"] = summary.clone();
+        }
+        beside
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

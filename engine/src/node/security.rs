@@ -1,0 +1,373 @@
+//! A node's security settings, and the reports about them in its log and its status.
+//!
+//! - A node that once had TLS does not start without it, unless the operator declares the network
+//!   trusted.
+//! - A node that never had certificates starts without them. If other machines can reach it, it
+//!   warns and says what to do.
+
+use std::fs::File;
+use std::io::Write;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::Arc;
+
+use net::tls::fault::Date;
+use net::tls::name::Holder;
+use net::tls::stream::Reception;
+use raft::ids::NodeId;
+use serde_json::{Value, json};
+
+use crate::config::Layout;
+use crate::config::clock::SystemClock;
+use crate::config::error::EngineError;
+use crate::network::tls::Tls;
+use crate::service::gateway::counters::Counters;
+use crate::service::gateway::{GatewayOptions, GatewaySecurity};
+use crate::service::region::Region;
+use crate::service::region::abroad::Abroad;
+use crate::storage::keys::FolderKeys;
+use crate::telemetry::notices::{Notices, Severity};
+use crate::telemetry::trouble::Trouble;
+
+/// The name of the marker file in the data folder that records that the node has used TLS.
+const MARK: &str = "tls";
+const MARK_TEXT: &str =
+    "This node was started with --tls. Without it, it starts only with --trust-network.\n";
+const DAY: u64 = 86_400;
+/// The seconds before a certificate expires from which it is reported as a warning (`ENDS_SOON`)
+/// and as a failure (`ENDS_NOW`).
+const ENDS_SOON: u64 = 30 * DAY;
+const ENDS_NOW: u64 = 7 * DAY;
+
+/// A node's settings for TLS, encryption at rest and its region. All are off by default.
+#[derive(Clone, Debug, Default)]
+pub struct Security {
+    tls: Option<Tls>,
+    takes_plain: bool,
+    trusts_network: bool,
+    region: Option<Region>,
+    keys: Option<FolderKeys>,
+}
+
+impl Security {
+    /// Every connection is secured by these certificates.
+    #[must_use]
+    pub fn with_tls(mut self, tls: Tls) -> Self {
+        self.tls = Some(tls);
+        self
+    }
+
+    /// Also accepts connections without TLS, and connects without TLS to nodes that do not support
+    /// it. This is meant for a cluster's migration to TLS.
+    #[must_use]
+    pub fn taking_plain(mut self, takes_plain: bool) -> Self {
+        self.takes_plain = takes_plain;
+        self
+    }
+
+    /// States that the network is trusted: the node may start without TLS although it had it
+    /// before, and open ports are not reported.
+    #[must_use]
+    pub fn trusting_network(mut self, trusts_network: bool) -> Self {
+        self.trusts_network = trusts_network;
+        self
+    }
+
+    /// Makes the node part of a region, so that payments of its clients may reach other regions.
+    #[must_use]
+    pub fn in_region(mut self, region: Region) -> Self {
+        self.region = Some(region);
+        self
+    }
+
+    /// Log, files and stored objects are encrypted with these keys.
+    #[must_use]
+    pub fn with_keys(mut self, keys: FolderKeys) -> Self {
+        self.keys = Some(keys);
+        self
+    }
+
+    pub(crate) fn keys(&self) -> Option<&FolderKeys> {
+        self.keys.as_ref()
+    }
+
+    /// The map of regions, if there is one.
+    #[must_use]
+    pub fn region(&self) -> Option<&Region> {
+        self.region.as_ref()
+    }
+
+    /// Returns the gateway's routing state for remote regions, if the node belongs to a region.
+    ///
+    /// # Errors
+    /// Returns `Region` if the map lacks the cluster.
+    pub(crate) fn abroad(&self, layout: &Layout) -> Result<Option<Abroad>, EngineError> {
+        let region = self.region.as_ref();
+        region.map(|region| Abroad::new(region, layout)).transpose()
+    }
+
+    /// The certificates, if there are any.
+    #[must_use]
+    pub fn tls(&self) -> Option<&Tls> {
+        self.tls.as_ref()
+    }
+
+    /// Returns the TLS configuration of the cores, or `None` for plain TCP.
+    pub(crate) fn reception(&self) -> Option<Reception> {
+        let tls = self.tls.as_ref()?;
+        Some(Reception {
+            credentials: Arc::clone(tls.credentials()),
+            takes_plain: self.takes_plain,
+        })
+    }
+
+    /// Returns the gateway's TLS configuration. A gateway on the loopback also accepts plain TCP,
+    /// because TigerBeetle's clients do not support TLS.
+    ///
+    /// # Errors
+    /// Returns `DoorElsewhere` if the gateway would listen beyond the loopback without certificates
+    /// and without the option that allows it.
+    pub(crate) fn of_gateway(
+        &self,
+        options: Option<&GatewayOptions>,
+    ) -> Result<Option<GatewaySecurity>, EngineError> {
+        let Some(options) = options else {
+            return Ok(None);
+        };
+        let Some(cores) = self.reception() else {
+            return options.check().map(|()| None);
+        };
+        let clients = Reception {
+            takes_plain: options.address.ip().is_loopback() || options.anywhere,
+            ..cores.clone()
+        };
+        Ok(Some(GatewaySecurity { clients, cores }))
+    }
+
+    /// Checks whether the certificates belong to this node, and whether it may start without any.
+    /// Records in its folder that it had TLS.
+    pub(crate) fn check(
+        &self,
+        dir: &Path,
+        layout: &Layout,
+        node: NodeId,
+    ) -> Result<(), EngineError> {
+        FolderKeys::check(self.keys(), dir)?;
+        let path = dir.join(MARK);
+        let Some(tls) = &self.tls else {
+            return match path.exists() && !self.trusts_network {
+                true => Err(EngineError::TlsForgotten {
+                    dir: dir.to_owned(),
+                }),
+                false => Ok(()),
+            };
+        };
+        let name = tls.certificate().name;
+        if name.cluster != layout.cluster || name.holder != Holder::Node(node.0) {
+            return Err(EngineError::CertificateOfAnother {
+                path: tls.dir().join("cert.pem"),
+                found: name.to_string(),
+                cluster: layout.cluster,
+                node: node.0,
+            });
+        }
+        if path.exists() {
+            return Ok(());
+        }
+        let write = |mut file: File| {
+            file.write_all(MARK_TEXT.as_bytes())?;
+            file.sync_all()
+        };
+        let written = File::create(&path).and_then(write);
+        written.map_err(EngineError::file("write", path))
+    }
+}
+
+/// The network's part of the status of core 0.
+#[derive(Clone, Debug)]
+pub(crate) struct Report {
+    security: Security,
+    /// The addresses on which other machines can connect without authentication.
+    open: Vec<String>,
+    cluster: u64,
+    /// The highest node id, used in the suggested `quorate cert new` command.
+    nodes: u32,
+    gateway: Option<Arc<Counters>>,
+    /// The digest of the map, which stays the same as long as the node runs.
+    map: Option<String>,
+}
+
+impl Report {
+    pub(crate) fn new(
+        security: &Security,
+        layout: &Layout,
+        listen: SocketAddr,
+        gateway: Option<&GatewayOptions>,
+        counters: &Arc<Counters>,
+    ) -> Self {
+        let has_tls = security.tls.is_some();
+        // With certificates the gateway accepts other connections only if that is allowed.
+        let gateway_port = gateway.filter(|gateway| !has_tls || gateway.anywhere);
+        let ports = [
+            Some(listen).filter(|_| !has_tls),
+            gateway_port.map(|gateway| gateway.address),
+        ];
+        let ports = ports.into_iter().flatten();
+        let open = ports.filter(|port| !security.trusts_network && !port.ip().is_loopback());
+        Self {
+            security: security.clone(),
+            open: open.map(|port| port.to_string()).collect(),
+            cluster: layout.cluster,
+            nodes: layout.nodes.iter().map(|node| node.id).max().unwrap_or(1),
+            gateway: gateway.map(|_| Arc::clone(counters)),
+            map: (security.region.as_ref()).map(|region| format!("{:016x}", region.map().digest())),
+        }
+    }
+
+    /// Logs at the start which ports are open, or which certificate the node shows.
+    pub(crate) fn tell(&self, notices: &Notices) {
+        if let Some(tls) = &self.security.tls {
+            let plain = match self.security.takes_plain {
+                true => "; also accepts connections without TLS",
+                false => "",
+            };
+            let text = format!("uses TLS as {}{plain}", tls.certificate());
+            notices.say(Severity::Info, "tls", 0, text);
+        }
+        for trouble in self.troubles() {
+            let text = format!("{}; {}", trouble.text, trouble.what_to_do);
+            notices.say(Severity::Warning, trouble.what, 0, text);
+        }
+    }
+
+    /// Returns whether this report has any content. It has none without a gateway, security
+    /// settings or open ports.
+    pub(crate) fn has_news(&self) -> bool {
+        let has_security = self.security.tls.is_some() || self.security.region.is_some();
+        self.gateway.is_some()
+            || has_security
+            || self.security.keys.is_some()
+            || !self.open.is_empty()
+    }
+
+    pub(crate) fn to_json(&self) -> Value {
+        let mut told = json!({});
+        if let Some(gateway) = &self.gateway {
+            told["tigerbeetle"] = json!(gateway.report());
+        }
+        if let Some(tls) = &self.security.tls {
+            let (certificate, tally) = (tls.certificate(), tls.credentials().tally());
+            told["tls"] = json!({
+                "name": certificate.name.to_string(),
+                "serial": certificate.serial,
+                "until": Date(certificate.until).to_string(),
+                "secured": tally.secured(),
+                "refused": tally.refused(),
+                "plain_open": tally.plain(),
+                "takes_plain": self.security.takes_plain,
+            });
+        }
+        if let Some(keys) = &self.security.keys {
+            told["keys"] = json!({ "clear_records": keys.has_clear_records() });
+        }
+        if let Some(map) = &self.map {
+            told["map"] = json!(map);
+        }
+        if let Some(region) = &self.security.region {
+            told["map_parts"] = region.parts().collect();
+        }
+        let troubles = self.troubles();
+        if !troubles.is_empty() {
+            told["troubles"] = troubles.iter().map(Trouble::to_json).collect();
+        }
+        told
+    }
+
+    fn troubles(&self) -> Vec<Trouble> {
+        let mut found = Vec::new();
+        if !self.open.is_empty() {
+            found.push(Trouble {
+                what: "open_port",
+                is_failure: false,
+                text: format!(
+                    "whoever reaches {} can read the ledger and move money: the port accepts anybody, without certificates",
+                    self.open.join(" and ")
+                ),
+                what_to_do: match self.security.tls {
+                    Some(_) => "start without --tigerbeetle-anywhere: clients on other machines use quorate proxy"
+                        .to_owned(),
+                    None => format!(
+                        "quorate cert new --domain bank.example --cluster {} --nodes {} --out tls, then start each node with \
+                         --tls (docs/operating.md, \"Certificates\"); or say --trust-network",
+                        self.cluster, self.nodes
+                    ),
+                },
+            });
+        }
+        if let Some(region) = &self.security.region {
+            of_certificate(region.tls(), "its region's certificate", &mut found);
+            found.extend(region.findings().iter().cloned());
+        }
+        let Some(tls) = &self.security.tls else {
+            return found;
+        };
+        of_certificate(tls, "its certificate", &mut found);
+        let plain = tls.credentials().tally().plain();
+        if self.security.takes_plain {
+            found.push(Trouble {
+                what: "plain_taken",
+                is_failure: false,
+                text: format!("connections without TLS are accepted, {plain} are open"),
+                what_to_do: "when every node has --tls and none is open, start each node again without --plain-too"
+                    .to_owned(),
+            });
+        }
+        found
+    }
+}
+
+/// Reports invalid new files of a certificate, and a certificate that ends soon.
+fn of_certificate(tls: &Tls, whose: &str, found: &mut Vec<Trouble>) {
+    if let Some(trouble) = tls.trouble() {
+        found.push(Trouble {
+            what: "certificate_not_taken",
+            is_failure: false,
+            text: format!("new certificates are invalid, the old ones stay in force: {trouble}"),
+            what_to_do: format!("put matching files into {}", tls.dir().display()),
+        });
+    }
+    let (certificate, now) = (tls.certificate(), SystemClock.wall() / 1_000_000_000);
+    found.extend(clock_behind(certificate.since, now));
+    let until = certificate.until;
+    if now + ENDS_SOON >= until {
+        let ends = if now >= until { "ended" } else { "ends" };
+        found.push(Trouble {
+            what: "certificate_ends",
+            is_failure: now + ENDS_NOW >= until,
+            text: format!("{whose} {ends} on {}", Date(until)),
+            what_to_do: format!(
+                "quorate cert renew, then copy cert.pem and key.pem to {}: the node reads them while it runs",
+                tls.dir().display()
+            ),
+        });
+    }
+}
+
+/// Reports a clock that is behind if the node's own certificate is not valid yet. Such a node also
+/// rejects the valid certificates of others.
+fn clock_behind(since: u64, now: u64) -> Option<Trouble> {
+    let is_behind = now < since;
+    is_behind.then(|| Trouble {
+        what: "clock_behind",
+        is_failure: true,
+        text: format!(
+            "its clock says {}, and its certificate begins on {}: it refuses others as too early, and they may refuse it",
+            Date(now),
+            Date(since)
+        ),
+        what_to_do: "set the clock, for example with NTP; the node then connects by itself".to_owned(),
+    })
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,239 @@
+//! Drivers: one thread per core that waits for I/O and timers, then runs a turn of its shard.
+//!
+//! - A driver has no policy: it handles sockets, timers and threads, and the shard handles frames
+//!   and records. The same shard runs under every driver and in the simulator.
+//! - Waiting costs no CPU, and no event is lost: whatever arrives after a turn began causes another
+//!   turn.
+//! - A core that is stopping may run some more turns, to transfer leadership ([`Turn::leave`]).
+//! - A core without work busy-polls for a moment, then sleeps ([`CoreConfig::awake_ns`]).
+
+pub(crate) mod busy_poll;
+mod contention;
+pub mod gateway_channel;
+pub mod glommio;
+mod old_names;
+pub(crate) mod slice;
+mod sockets;
+pub mod threads;
+pub mod wake;
+
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use net::config::TransportConfig;
+use net::tls::stream::Reception;
+use net::transport::Transport;
+use raft::ids::Time;
+pub use shard::shard::NextTurn;
+#[doc(hidden)]
+pub use shard::shard::NextTurn as Next;
+use socket2::{Domain, Protocol, Socket, TcpKeepalive, Type};
+
+use crate::config::clock::SystemClock;
+use crate::config::error::EngineError;
+use crate::runtime::driver::gateway_channel::GatewayChannel;
+#[doc(hidden)]
+#[allow(deprecated, reason = "for programs that use former names")]
+pub use crate::runtime::driver::old_names::{Doors, Seat, hatch};
+use crate::runtime::driver::wake::Wake;
+
+/// The kernel probes a connection that is silent for this long.
+const KEEPALIVE: Duration = Duration::from_secs(30);
+/// Connections that may wait to be accepted.
+const BACKLOG: i32 = 1024;
+
+/// The work that a driver runs on a core, normally a shard.
+pub trait Turn {
+    /// Runs one pass of the event loop: handles the input that has arrived, and returns when the
+    /// next turn is needed. Never blocks.
+    fn turn(&mut self, clock: SystemClock) -> NextTurn;
+
+    /// Returns whether the last turn handled new requests or completed writes, in which case more
+    /// events are likely to follow soon.
+    fn has_stirred(&self) -> bool {
+        false
+    }
+
+    /// Returns whether the shard stopped because one of its archive files became unreadable. A
+    /// restart can repair that.
+    fn has_lost_file(&mut self) -> bool {
+        false
+    }
+
+    /// Prepares a graceful shutdown. The driver calls this before every turn once it has been asked
+    /// to stop. Returns `None` when the core may end, and otherwise the deadline for the next turn.
+    fn leave(&mut self, _clock: SystemClock) -> Option<Time> {
+        None
+    }
+}
+
+/// Returns the error for a core whose turn has returned `NextTurn::Stop`.
+fn stopped(turn: &mut impl Turn, core: u16) -> EngineError {
+    const EIO: i32 = 5;
+    if turn.has_lost_file() {
+        let path = format!("core-{core:03}/archive");
+        return EngineError::file("read", path)(io::Error::from_raw_os_error(EIO));
+    }
+    EngineError::LogFailed { core }
+}
+
+/// The progress of a core's shutdown.
+enum Course {
+    /// The core has not been asked to stop.
+    Stays,
+    /// The core is shutting down, and needs its next turn by this time.
+    Leaves(Time),
+    /// The core has finished shutting down.
+    Ends,
+}
+
+impl Course {
+    /// Checks the stop flag and, if it is set, advances the shard's shutdown. Call this before
+    /// every turn.
+    fn of(shard: &mut impl Turn, stop: &AtomicBool) -> Self {
+        if !stop.load(Ordering::Acquire) {
+            return Self::Stays;
+        }
+        shard.leave(SystemClock).map_or(Self::Ends, Self::Leaves)
+    }
+
+    /// Returns the earlier of `wanted` and the deadline of the shutdown.
+    fn at_latest(&self, wanted: Option<Time>) -> Option<Time> {
+        match *self {
+            Self::Leaves(at) => Some(wanted.map_or(at, |wanted| wanted.min(at))),
+            Self::Stays | Self::Ends => wanted,
+        }
+    }
+}
+
+/// The I/O interfaces that a driver opens for a core's shard.
+#[derive(Debug)]
+pub struct CoreIo<T> {
+    /// The core's number.
+    pub core: u16,
+    /// The core's network connections.
+    pub transport: T,
+    /// The handle with which the disk wakes the core when I/O completes.
+    pub wake: Wake,
+}
+
+/// Creates the shard of a core, on that core's thread.
+pub trait Build: Send + 'static {
+    /// Builds the shard. This is called once and may take long, because it runs recovery. No
+    /// connection is accepted before it returns.
+    ///
+    /// # Errors
+    /// Fails if the core cannot run. The node then does not start.
+    fn build<T: Transport + 'static>(self, io: CoreIo<T>) -> Result<impl Turn, EngineError>;
+
+    /// Whether the core may leave the CPU that it is pinned to if other threads need it as well;
+    /// false for a CPU that an operator named.
+    fn may_leave_cpu(&self) -> bool {
+        false
+    }
+
+    /// Returns the TLS configuration for the core's connections, or `None` for plain TCP.
+    fn reception(&self) -> Option<Reception> {
+        None
+    }
+}
+
+/// Configuration of one core: its number, its CPU, and where it listens.
+#[derive(Clone, Debug)]
+pub struct CoreConfig {
+    /// The core's number.
+    pub core: u16,
+    /// The CPU to which the core is pinned, if any.
+    pub cpu: Option<usize>,
+    /// The core's listening address and its peers.
+    pub network: TransportConfig,
+    /// The time in nanoseconds that the core busy-polls after the last event before it sleeps.
+    pub awake_ns: u64,
+    /// The channel to this node's gateway, if it has one.
+    pub hatch: Option<GatewayChannel>,
+}
+
+/// Listens on an address without `SO_REUSEPORT`, so that a second process on the same port gets an
+/// error and cannot take connections.
+pub(crate) fn listen(address: SocketAddr) -> io::Result<TcpListener> {
+    let (socket, address) = socket_for(address)?;
+    // A restart may listen while connections of the former process linger.
+    socket.set_reuse_address(true)?;
+    // Accepted sockets inherit the listener's options.
+    socket_options(&socket)?;
+    socket.bind(&address.into())?;
+    socket.listen(BACKLOG)?;
+    Ok(socket.into())
+}
+
+/// Creates a socket for an address. `[::]` means all IPv6 and IPv4 addresses, and falls back to
+/// `0.0.0.0` if IPv6 is disabled.
+fn socket_for(address: SocketAddr) -> io::Result<(Socket, SocketAddr)> {
+    let open = |address| {
+        Socket::new(
+            Domain::for_address(address),
+            Type::STREAM,
+            Some(Protocol::TCP),
+        )
+    };
+    let is_any = address.is_ipv6() && address.ip().is_unspecified();
+    match open(address) {
+        Err(_) if is_any => {
+            let address = SocketAddr::from((Ipv4Addr::UNSPECIFIED, address.port()));
+            Ok((open(address)?, address))
+        }
+        Err(error) => Err(error),
+        Ok(socket) => {
+            if address.is_ipv6() {
+                socket.set_only_v6(!is_any)?;
+            }
+            Ok((socket, address))
+        }
+    }
+}
+
+/// Sets the options that every connection needs.
+///
+/// Buffer sizes are deliberately left to the kernel, which grows them with the connection's
+/// bandwidth-delay product within `tcp_rmem`, `tcp_wmem` and `tcp_mem`. A buffer with an explicit
+/// size never grows, and is capped at `rmem_max` or `wmem_max`, which is too little for long
+/// distances.
+fn socket_options(socket: &Socket) -> io::Result<()> {
+    socket.set_tcp_nodelay(true)?;
+    // TCP keepalive detects a remote end that has vanished.
+    socket.set_tcp_keepalive(
+        &TcpKeepalive::new()
+            .with_time(KEEPALIVE)
+            .with_interval(KEEPALIVE / 6),
+    )
+}
+
+#[test]
+fn buffers_of_connections_are_left_to_the_kernel() {
+    let listener = listen(([127, 0, 0, 1], 0).into()).expect("a port is free");
+    let listener = Socket::from(listener);
+    let plain = Socket::new(Domain::IPV4, Type::STREAM, Some(Protocol::TCP)).expect("a socket");
+    let sizes = |socket: &Socket| {
+        (
+            socket.recv_buffer_size().ok(),
+            socket.send_buffer_size().ok(),
+        )
+    };
+    assert_eq!(sizes(&listener), sizes(&plain));
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{Ipv4Addr, TcpStream};
+
+    use super::listen;
+
+    #[test]
+    fn the_address_for_all_takes_clients_of_both_families() {
+        let listener = listen(([0u16; 8], 0).into()).expect("a free port");
+        let port = listener.local_addr().expect("it listens").port();
+        TcpStream::connect((Ipv4Addr::LOCALHOST, port)).expect("it takes IPv4");
+    }
+}

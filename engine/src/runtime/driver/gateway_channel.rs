@@ -1,0 +1,359 @@
+//! An in-process channel between the gateway and a core of the same node.
+//!
+//! - To the core, the channel looks like a client connection that opens once and never closes.
+//! - Request bodies are shared, never copied. Their checksums travel with them, so the log still
+//!   detects corruption in memory.
+//! - Each direction preserves order. A receiver checks its queue and marks itself asleep under one
+//!   lock, so no wake-up is lost.
+//! - The queues need no limit of their own, because the gateway bounds its unanswered requests per
+//!   core.
+
+use std::collections::VecDeque;
+use std::fmt;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+
+use net::transport::{ConnectionId, Event, Frame, Outgoing, Remote};
+use raft::ids::Time;
+
+use crate::runtime::driver::wake::Wake;
+
+/// The connection id under which the core sees the channel. Socket ids count up from 1 and never
+/// reach this value.
+pub(crate) const CONNECTION: ConnectionId = ConnectionId(u64::MAX);
+
+/// The number of request bytes after which one poll stops taking requests from the channel.
+const LOOK_BYTES: usize = 8 << 20;
+/// The maximum number of requests that one poll takes from the channel.
+const LOOK_QUESTIONS: usize = 1024;
+
+/// Both directions between one core and the gateway. One per core of a node with a gateway; cloning
+/// clones the handle.
+#[derive(Clone, Debug, Default)]
+pub struct GatewayChannel(Arc<Ends>);
+
+#[derive(Debug, Default)]
+struct Ends {
+    questions: Direction<Frame>,
+    answers: Direction<Outgoing>,
+}
+
+struct Direction<T> {
+    /// True if the queue is not empty. The receiver reads this flag without taking the lock.
+    has_news: AtomicBool,
+    inner: Mutex<Inner<T>>,
+    wake: OnceLock<Wake>,
+}
+
+struct Inner<T> {
+    waiting: VecDeque<T>,
+    is_asleep: bool,
+}
+
+impl<T> Default for Direction<T> {
+    fn default() -> Self {
+        Self {
+            has_news: AtomicBool::new(false),
+            inner: Mutex::new(Inner {
+                waiting: VecDeque::new(),
+                is_asleep: false,
+            }),
+            wake: OnceLock::new(),
+        }
+    }
+}
+
+impl<T> fmt::Debug for Direction<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Direction")
+            .field("has_news", &self.has_news)
+            .finish_non_exhaustive()
+    }
+}
+
+impl<T> Direction<T> {
+    fn lock(&self) -> MutexGuard<'_, Inner<T>> {
+        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Adds items; wakes the receiver if it sleeps.
+    fn put(&self, news: impl Iterator<Item = T>) {
+        let mut inner = self.lock();
+        inner.waiting.extend(news);
+        let wakes = !inner.waiting.is_empty() && std::mem::take(&mut inner.is_asleep);
+        self.has_news
+            .store(!inner.waiting.is_empty(), Ordering::Release);
+        drop(inner);
+        if wakes && let Some(wake) = self.wake.get() {
+            wake.wake();
+        }
+    }
+
+    /// Takes queued items while `wants` accepts them.
+    fn take(&self, mut wants: impl FnMut(&T) -> bool, mut to: impl FnMut(T)) {
+        if !self.has_news.load(Ordering::Acquire) {
+            return;
+        }
+        let mut inner = self.lock();
+        inner.is_asleep = false;
+        while inner.waiting.front().is_some_and(&mut wants) {
+            to(inner.waiting.pop_front().expect("it is in front"));
+        }
+        self.has_news
+            .store(!inner.waiting.is_empty(), Ordering::Release);
+    }
+
+    /// Returns true if the queue is empty. In that case the receiver is marked asleep, and the next
+    /// sender wakes it.
+    fn may_sleep(&self) -> bool {
+        let mut inner = self.lock();
+        inner.is_asleep = inner.waiting.is_empty();
+        inner.is_asleep
+    }
+}
+
+/// The gateway's end.
+impl GatewayChannel {
+    /// Registers the handle that wakes the gateway when answers arrive.
+    pub(crate) fn wakes_gateway(&self, wake: Wake) {
+        // Each gateway has channels of its own, so this is set once.
+        let _ = self.0.answers.wake.set(wake);
+    }
+
+    /// Queues requests for the core.
+    pub(crate) fn ask(&self, questions: impl Iterator<Item = Frame>) {
+        self.0.questions.put(questions);
+    }
+
+    /// Passes all queued answers to `to`.
+    pub(crate) fn hear(&self, to: impl FnMut(Outgoing)) {
+        self.0.answers.take(|_| true, to);
+    }
+
+    /// Returns true if no answer is queued. The next answer then wakes the gateway.
+    pub(crate) fn gateway_may_sleep(&self) -> bool {
+        self.0.answers.may_sleep()
+    }
+}
+
+/// The core's end of the channel, as a connection of its transport.
+#[derive(Debug)]
+pub(crate) struct CoreEnd {
+    channel: GatewayChannel,
+    is_open: bool,
+    /// The answers to hand to the gateway at the next flush.
+    answers: Vec<Outgoing>,
+    /// The tokens of flushed answers with their flush times, which the next poll reports as
+    /// `Event::Sent`.
+    left: Vec<(u64, Time)>,
+}
+
+impl CoreEnd {
+    /// Creates the core's end of a channel. `wake` is used to wake the core when requests arrive.
+    pub(crate) fn of(channel: GatewayChannel, wake: Wake) -> Self {
+        let _ = channel.0.questions.wake.set(wake);
+        Self {
+            channel,
+            is_open: false,
+            answers: Vec::new(),
+            left: Vec::new(),
+        }
+    }
+
+    /// Appends a bounded number of queued requests to `events`, as events of the channel's
+    /// connection.
+    pub(crate) fn poll(&mut self, events: &mut Vec<Event>) {
+        if !self.is_open {
+            self.is_open = true;
+            events.push(Event::Opened(CONNECTION, Remote::Client));
+        }
+        let sent = |(token, at): (u64, Time)| Event::Sent(CONNECTION, token, at.0);
+        events.extend(self.left.drain(..).map(sent));
+        let (mut bytes, mut count) = (0, 0);
+        let wants = |frame: &Frame| {
+            let fits = bytes < LOOK_BYTES && count < LOOK_QUESTIONS;
+            bytes += frame.bulk.len();
+            count += 1;
+            fits
+        };
+        let received = |frame| events.push(Event::Received(CONNECTION, frame));
+        self.channel.0.questions.take(wants, received);
+    }
+
+    /// Queues an answer, which leaves with the next flush.
+    pub(crate) fn send(&mut self, frame: Outgoing) {
+        self.answers.push(frame);
+    }
+
+    /// Hands the queued answers to the gateway.
+    pub(crate) fn flush(&mut self, now: impl FnOnce() -> Time) {
+        if self.answers.is_empty() {
+            return;
+        }
+        let at = now();
+        let tokens = self.answers.iter().map(|frame| frame.token);
+        self.left
+            .extend(tokens.filter(|&token| token != 0).map(|token| (token, at)));
+        self.channel.0.answers.put(self.answers.drain(..));
+    }
+
+    /// Returns true if no request is queued. The next request then wakes the core.
+    pub(crate) fn may_sleep(&self) -> bool {
+        self.channel.0.questions.may_sleep()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use bytes::Bytes;
+    use net::frame::Kind;
+    use net::transport::{Event, Frame, Outgoing, Remote};
+    use raft::ids::Time;
+
+    use super::{CONNECTION, CoreEnd, GatewayChannel, LOOK_BYTES};
+    use crate::runtime::driver::wake::Wake;
+
+    fn counting() -> (Wake, Arc<AtomicUsize>) {
+        let count = Arc::new(AtomicUsize::new(0));
+        let pulled = Arc::clone(&count);
+        let wake = Wake::new(Arc::new(move || {
+            pulled.fetch_add(1, Ordering::Relaxed);
+        }));
+        (wake, count)
+    }
+
+    fn question(bulk: &Bytes) -> Frame {
+        Frame {
+            kind: Kind::REQUEST,
+            head: Bytes::new(),
+            bulk: bulk.clone(),
+            bulk_crc: 0,
+            began_at: 1,
+            arrived_at: 1,
+        }
+    }
+
+    fn questions_of(core_end: &mut CoreEnd) -> Vec<Bytes> {
+        let mut events = Vec::new();
+        core_end.poll(&mut events);
+        let questions = events.into_iter().filter_map(|event| match event {
+            Event::Received(CONNECTION, frame) => Some(frame.bulk),
+            _ => None,
+        });
+        questions.collect()
+    }
+
+    #[test]
+    fn it_opens_once_as_a_client() {
+        let (wake, _) = counting();
+        let mut core_end = CoreEnd::of(GatewayChannel::default(), wake);
+        let mut events = Vec::new();
+        core_end.poll(&mut events);
+        assert!(matches!(
+            events[..],
+            [Event::Opened(CONNECTION, Remote::Client)]
+        ));
+        core_end.poll(&mut events);
+        assert_eq!(events.len(), 1);
+    }
+
+    #[test]
+    fn questions_are_lent_in_order_and_wake_only_who_sleeps() {
+        let (wake, woken) = counting();
+        let channel = GatewayChannel::default();
+        let mut core_end = CoreEnd::of(channel.clone(), wake);
+        let bodies = [Bytes::from(vec![1; 64]), Bytes::from(vec![2; 64])];
+        channel.ask(bodies.iter().map(question));
+        assert_eq!(woken.load(Ordering::Relaxed), 0, "it had not gone to sleep");
+        assert!(!core_end.may_sleep(), "there is news");
+        let came = questions_of(&mut core_end);
+        assert_eq!(came, bodies);
+        assert_eq!(came[0].as_ptr(), bodies[0].as_ptr());
+        assert!(core_end.may_sleep());
+        channel.ask(bodies.iter().map(question));
+        channel.ask(bodies.iter().map(question));
+        assert_eq!(woken.load(Ordering::Relaxed), 1, "who was woken is awake");
+        assert_eq!(questions_of(&mut core_end).len(), 4);
+    }
+
+    #[test]
+    fn one_look_takes_a_bounded_amount_and_leaves_the_rest_for_the_next() {
+        let (wake, _) = counting();
+        let channel = GatewayChannel::default();
+        let mut core_end = CoreEnd::of(channel.clone(), wake);
+        let quarter = Bytes::from(vec![0; LOOK_BYTES / 4]);
+        channel.ask(std::iter::repeat_with(|| question(&quarter)).take(6));
+        assert_eq!(questions_of(&mut core_end).len(), 4);
+        assert!(!core_end.may_sleep());
+        assert_eq!(questions_of(&mut core_end).len(), 2);
+        assert!(core_end.may_sleep());
+    }
+
+    #[test]
+    fn answers_leave_with_the_flush_and_are_told_as_sent() {
+        let (wake, woken) = counting();
+        let channel = GatewayChannel::default();
+        channel.wakes_gateway(wake);
+        let mut core_end = CoreEnd::of(channel.clone(), counting().0);
+        assert!(channel.gateway_may_sleep());
+        let token = 7;
+        core_end.send(Outgoing {
+            token,
+            ..Outgoing::bare(Kind::REPLY, &[5])
+        });
+        assert_eq!(woken.load(Ordering::Relaxed), 0);
+        core_end.flush(|| Time(9));
+        core_end.flush(|| unreachable!("nothing is left to hand over"));
+        assert_eq!(woken.load(Ordering::Relaxed), 1);
+        let mut heard = Vec::new();
+        channel.hear(|answer| heard.push(answer.head));
+        assert_eq!(heard, [[5]]);
+        let mut events = Vec::new();
+        core_end.poll(&mut events);
+        assert!(matches!(events[1], Event::Sent(CONNECTION, 7, 9)));
+    }
+
+    #[test]
+    fn between_threads_nothing_is_lost_or_overslept() {
+        const ROUNDS: u64 = 2_000;
+        let channel = GatewayChannel::default();
+        let asker = std::thread::current();
+        channel.wakes_gateway(Wake::new(Arc::new(move || asker.unpark())));
+        let core = {
+            let channel = channel.clone();
+            std::thread::spawn(move || {
+                let me = std::thread::current();
+                let wake = Wake::new(Arc::new(move || me.unpark()));
+                let mut core_end = CoreEnd::of(channel, wake);
+                let mut seen = 0;
+                while seen < ROUNDS {
+                    let came = questions_of(&mut core_end);
+                    seen += came.len() as u64;
+                    for body in came {
+                        core_end.send(Outgoing::bare(Kind::REPLY, &body));
+                    }
+                    core_end.flush(|| Time(1));
+                    if seen < ROUNDS && core_end.may_sleep() {
+                        std::thread::park();
+                    }
+                }
+            })
+        };
+        for round in 0..ROUNDS {
+            let body = Bytes::copy_from_slice(&round.to_le_bytes());
+            channel.ask(std::iter::once(question(&body)));
+            let mut heard = None;
+            while heard.is_none() {
+                channel.hear(|answer| heard = Some(answer.head));
+                if heard.is_none() && channel.gateway_may_sleep() {
+                    std::thread::park();
+                }
+            }
+            assert_eq!(heard.as_deref(), Some(&body[..]));
+        }
+        core.join().expect("the core ends");
+    }
+}

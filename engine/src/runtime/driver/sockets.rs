@@ -1,0 +1,172 @@
+//! The network of one core: its sockets and, if the node has a gateway, the channel to it.
+//!
+//! The shard and the driver share this state through a `RefCell`. Borrows never overlap, because
+//! both run on one thread and neither holds a borrow while the other runs.
+
+use std::cell::RefCell;
+use std::io;
+use std::net::{SocketAddr, TcpListener};
+use std::os::fd::{AsRawFd, RawFd};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use mio::Waker;
+use net::counters::Counters;
+use net::ended::Ended;
+use net::tls::stream::Reception;
+use net::transport::tcp::{TcpError, TcpTransport};
+use net::transport::{ConnectionId, Event, Outgoing, OwnAddress, PeerChange, SendError, Transport};
+use raft::ids::Time;
+
+use crate::config::clock::SystemClock;
+use crate::config::error::EngineError;
+use crate::network::access::allows;
+use crate::runtime::driver::CoreConfig;
+use crate::runtime::driver::gateway_channel::{CONNECTION, CoreEnd, GatewayChannel};
+use crate::runtime::driver::wake::Wake;
+
+/// The network of a core.
+#[derive(Clone)]
+pub(super) struct Sockets {
+    tcp: Rc<RefCell<TcpTransport>>,
+    core_end: Option<Rc<RefCell<CoreEnd>>>,
+}
+
+impl Sockets {
+    /// Creates the transport from a bound listener. `config` lists the peers to dial.
+    pub(super) fn open(
+        listener: TcpListener,
+        config: &CoreConfig,
+        reception: Option<Reception>,
+    ) -> Result<Self, EngineError> {
+        let core = config.core;
+        let tcp = TcpTransport::on(listener, config.network.clone(), || SystemClock.now().0);
+        let tcp = tcp.map_err(|error| match error {
+            TcpError::Config(source) => EngineError::Network { core, source },
+            TcpError::Listen { address, source } => EngineError::Listen {
+                core,
+                address,
+                source,
+            },
+            TcpError::Poll(source) => EngineError::Start { core, source },
+        })?;
+        let tcp = match reception {
+            Some(reception) => tcp.secured(reception, allows),
+            None => tcp,
+        };
+        Ok(Self {
+            tcp: Rc::new(RefCell::new(tcp)),
+            core_end: None,
+        })
+    }
+
+    /// Attaches the channel from the gateway, if there is one. A request on the channel calls
+    /// `wake`.
+    pub(super) fn open_channel(&mut self, config: &CoreConfig, wake: &Wake) {
+        let core_end = |channel: &GatewayChannel| CoreEnd::of(channel.clone(), wake.clone());
+        let core_end = config.hatch.as_ref().map(core_end);
+        self.core_end = core_end.map(|core_end| Rc::new(RefCell::new(core_end)));
+    }
+
+    /// Returns true if no request from the gateway is queued. The next request then wakes the core.
+    fn may_sleep(&self) -> bool {
+        let core_end = self.core_end.as_ref();
+        core_end.is_none_or(|core_end| core_end.borrow().may_sleep())
+    }
+
+    /// Returns a handle that interrupts `wait` from any thread.
+    pub(super) fn waker(&self) -> Arc<Waker> {
+        self.tcp.borrow().waker()
+    }
+
+    /// Sleeps until an event arrives or the timeout passes.
+    pub(super) fn wait(&self, timeout: Option<Duration>) -> io::Result<()> {
+        let timeout = if self.may_sleep() {
+            timeout
+        } else {
+            Some(Duration::ZERO)
+        };
+        self.tcp.borrow_mut().wait(timeout)
+    }
+
+    /// Returns the time by which the sockets must be polled again even without an event, or `None`
+    /// if they must be polled at once.
+    pub(super) fn rest(&self) -> Option<Time> {
+        let due = self.tcp.borrow_mut().rest().map(Time)?;
+        self.may_sleep().then_some(due)
+    }
+
+    /// Sends a goodbye frame on every connection, as far as that is possible without blocking.
+    pub(super) fn shut_down(&self) {
+        let mut tcp = self.tcp.borrow_mut();
+        tcp.shut_down();
+        tcp.flush();
+    }
+}
+
+/// The descriptor is readable when a socket has an event.
+impl AsRawFd for Sockets {
+    fn as_raw_fd(&self) -> RawFd {
+        self.tcp.borrow().as_raw_fd()
+    }
+}
+
+impl Transport for Sockets {
+    fn poll(&mut self, events: &mut Vec<Event>) {
+        self.tcp.borrow_mut().poll(events);
+        if let Some(core_end) = &self.core_end {
+            core_end.borrow_mut().poll(events);
+        }
+    }
+
+    fn offer(&mut self, to: ConnectionId, frame: &mut Outgoing) -> Result<(), SendError> {
+        match &self.core_end {
+            Some(core_end) if to == CONNECTION => {
+                core_end.borrow_mut().send(std::mem::take(frame));
+                Ok(())
+            }
+            _ => self.tcp.borrow_mut().offer(to, frame),
+        }
+    }
+
+    fn flush(&mut self) {
+        self.tcp.borrow_mut().flush();
+        if let Some(core_end) = &self.core_end {
+            core_end.borrow_mut().flush(|| SystemClock.now());
+        }
+    }
+
+    fn close(&mut self, connection: ConnectionId) {
+        // The channel stays open: unanswered requests are repeated.
+        self.tcp.borrow_mut().close(connection);
+    }
+
+    fn own_address(&self) -> OwnAddress {
+        self.tcp.borrow().own_address()
+    }
+
+    fn change_peers(&mut self, change: PeerChange) {
+        self.tcp.borrow_mut().change_peers(change);
+    }
+
+    fn compress(&mut self, connection: ConnectionId, is_long: bool) {
+        self.tcp.borrow_mut().compress(connection, is_long);
+    }
+
+    fn spare(&mut self) -> Outgoing {
+        self.tcp.borrow_mut().spare()
+    }
+
+    fn moved(&mut self, node: u32, address: SocketAddr) {
+        self.tcp.borrow_mut().moved(node, address);
+    }
+
+    fn next_ended(&mut self) -> Option<Ended> {
+        self.tcp.borrow_mut().next_ended()
+    }
+
+    fn counters(&self) -> Counters {
+        self.tcp.borrow().counters().clone()
+    }
+}

@@ -1,0 +1,82 @@
+//! The portable driver: one plain thread per core, which sleeps in epoll until a socket, the disk
+//! or a timer wakes it.
+//!
+//! - For machines where io_uring is forbidden or missing.
+//! - No wake-up is lost: the waker is a counter in the kernel, and it does not sleep while the
+//!   transport has events that a turn itself caused.
+
+use std::net::TcpListener;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
+
+use crate::config::clock::SystemClock;
+use crate::config::error::EngineError;
+use crate::runtime::driver::busy_poll::BusyPoll;
+use crate::runtime::driver::contention::Contention;
+use crate::runtime::driver::sockets::Sockets;
+use crate::runtime::driver::wake::Wake;
+use crate::runtime::driver::{Build, CoreConfig, CoreIo, Course, NextTurn, Turn, stopped};
+
+/// Runs a core until `stop` is set and the core is woken.
+pub(crate) fn run<B: Build>(
+    config: CoreConfig,
+    listener: TcpListener,
+    build: B,
+    stop: &AtomicBool,
+    started: impl FnOnce(Wake),
+) -> Result<(), EngineError> {
+    let core = config.core;
+    let mut contention = Contention::before_pinning(config.cpu.is_some() && build.may_leave_cpu());
+    if let Some(cpu) = config.cpu
+        && !core_affinity::set_for_current(core_affinity::CoreId { id: cpu })
+    {
+        return Err(EngineError::Pin { core, cpu });
+    }
+    let mut sockets = Sockets::open(listener, &config, build.reception())?;
+    let mut busy_poll = BusyPoll::new(config.awake_ns);
+    let waker = sockets.waker();
+    let wake = Wake::new(Arc::new(move || {
+        // An error means that the counter in the kernel is full: then the core wakes in any case.
+        let _ = waker.wake();
+    }));
+    sockets.open_channel(&config, &wake);
+    let mut shard = build.build(CoreIo {
+        core,
+        transport: sockets.clone(),
+        wake: wake.clone(),
+    })?;
+    started(wake);
+    loop {
+        let course = Course::of(&mut shard, stop);
+        if matches!(course, Course::Ends) {
+            break;
+        }
+        let next = match shard.turn(SystemClock) {
+            NextTurn::Wait(until) => NextTurn::Wait(course.at_latest(until)),
+            next => next,
+        };
+        if shard.has_stirred() {
+            let now = SystemClock.now();
+            busy_poll.stirred(now);
+            contention.look(now);
+        }
+        let timeout = match next {
+            NextTurn::Stop => return Err(stopped(&mut shard, core)),
+            NextTurn::Again => {
+                BusyPoll::give_way();
+                continue;
+            }
+            NextTurn::Wait(until) if busy_poll.looks_again(until) => continue,
+            NextTurn::Wait(None) => None,
+            NextTurn::Wait(Some(until)) => {
+                Some(Duration::from_nanos(until.since(SystemClock.now())))
+            }
+        };
+        sockets
+            .wait(timeout)
+            .map_err(|source| EngineError::Start { core, source })?;
+    }
+    sockets.shut_down();
+    Ok(())
+}

@@ -1,0 +1,205 @@
+//! The gateway: a thread that accepts TigerBeetle's protocol from clients and forwards their
+//! requests to the cores.
+//!
+//! ```text
+//!   clients --> client_connections --> coordinator --> upstreams --> cores, of this node and of others
+//!                 serve runs them; route splits and joins; limits has all limits
+//! ```
+//!
+//! - To the cores, the gateway is an ordinary client.
+//! - The gateway has no durable state. The groups store the sessions ([`shard::sessions`]), so a
+//!   client may use any node's gateway, and nothing is lost when a gateway stops.
+//! - TigerBeetle's protocol has no authentication, so listening beyond the loopback needs an
+//!   explicit option.
+
+pub mod client_connections;
+pub mod coordinator;
+pub mod counters;
+pub mod limits;
+pub mod once;
+pub mod origins;
+pub mod route;
+mod serve;
+pub(crate) mod shapes;
+pub mod upstreams;
+
+use std::io;
+use std::net::SocketAddr;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::{self, JoinHandle};
+
+use mio::{Poll, Waker};
+use net::tls::stream::Reception;
+use raft::ids::NodeId;
+use shard::sessions::Sessions;
+
+use crate::config::Layout;
+use crate::config::error::EngineError;
+pub use crate::config::gateway::GatewayOptions;
+use crate::network::addresses::lookup::Lookup;
+use crate::runtime::core::{Stopper, patiently};
+use crate::runtime::driver::gateway_channel::GatewayChannel;
+use crate::runtime::driver::wake::Wake;
+use crate::runtime::driver::{listen, slice};
+use crate::service::gateway::counters::Counters;
+use crate::service::region::abroad::Abroad;
+
+/// Wraps a ledger in client sessions, which make retried requests execute exactly once. Every node
+/// must use the result as the group's state machine, whether or not it runs a gateway.
+#[must_use]
+pub fn with_sessions(
+    group: raft::ids::GroupId,
+    ledger: ledger::ledger::Ledger,
+) -> Sessions<ledger::ledger::Ledger> {
+    Sessions::new(ledger, once::LEDGER_ONCE, group.0 == 0)
+}
+
+/// The TLS configuration of a gateway's connections.
+#[derive(Clone, Debug)]
+pub(crate) struct GatewaySecurity {
+    /// The configuration for connections from clients.
+    pub(crate) clients: Reception,
+    /// The configuration for connections to the cores of other nodes. It may allow plain TCP to
+    /// nodes that do not support TLS.
+    pub(crate) cores: Reception,
+}
+
+/// A running gateway. Dropping it stops the gateway and joins its thread.
+#[derive(Debug)]
+pub struct Gateway {
+    flag: Arc<AtomicBool>,
+    waker: Arc<Waker>,
+    thread: Option<JoinHandle<io::Result<()>>>,
+    address: SocketAddr,
+    counters: Arc<Counters>,
+}
+
+impl Gateway {
+    /// Starts the gateway. If its thread ever ends unexpectedly, `stopper` stops the node.
+    ///
+    /// # Errors
+    /// Returns `DoorElsewhere` for an address beyond the loopback without the option that allows
+    /// it, and `Door` if the gateway cannot listen or start.
+    pub fn open(
+        options: &GatewayOptions,
+        layout: &Layout,
+        node: NodeId,
+        awake_ns: u64,
+        counters: Arc<Counters>,
+        channels: &[GatewayChannel],
+        stopper: Stopper,
+    ) -> Result<Self, EngineError> {
+        let layout = (layout, None);
+        options.check()?;
+        Self::open_among(
+            (options, None, None),
+            layout,
+            node,
+            awake_ns,
+            counters,
+            channels,
+            stopper,
+        )
+    }
+
+    /// Starts the gateway like `open`, optionally with TLS, other regions, and lookups of host
+    /// names. The caller has already checked that the gateway may listen at its address.
+    pub(crate) fn open_among(
+        (options, security, abroad): (&GatewayOptions, Option<GatewaySecurity>, Option<Abroad>),
+        (layout, lookup): (&Layout, Option<Lookup>),
+        node: NodeId,
+        awake_ns: u64,
+        counters: Arc<Counters>,
+        channels: &[GatewayChannel],
+        stopper: Stopper,
+    ) -> Result<Self, EngineError> {
+        let address = options.address;
+        let failed = |source| EngineError::Door { address, source };
+        let in_use = |error: &io::Error| error.kind() == io::ErrorKind::AddrInUse;
+        let listener = patiently(|| listen(address), in_use).map_err(failed)?;
+        listener.set_nonblocking(true).map_err(failed)?;
+        let address = listener.local_addr().map_err(failed)?;
+        let poll = Poll::new().map_err(failed)?;
+        let waker = Arc::new(Waker::new(poll.registry(), serve::WAKER).map_err(failed)?);
+        let place = layout.nodes.iter().position(|known| known.id == node.0);
+        let place = place.expect("a folder's node is in its layout");
+        for channel in channels {
+            let waker = Arc::clone(&waker);
+            // An error means that the counter in the kernel is full: then the gateway wakes in any
+            // case.
+            channel.wakes_gateway(Wake::new(Arc::new(move || drop(waker.wake()))));
+        }
+        let listener = mio::net::TcpListener::from_std(listener);
+        let gateway = serve::EventLoop::new(
+            poll,
+            listener,
+            (layout, place, abroad),
+            channels,
+            awake_ns,
+            &counters,
+        );
+        let mut gateway = gateway.map_err(failed)?;
+        gateway.lookup = lookup;
+        if let Some(security) = security {
+            gateway.secure(security);
+        }
+        let flag = Arc::new(AtomicBool::new(false));
+        let stop = Arc::clone(&flag);
+        let body = move || {
+            slice::ask();
+            let ended = catch_unwind(AssertUnwindSafe(|| gateway.run(&stop)));
+            stopper.stop();
+            ended.unwrap_or_else(|_| Err(io::Error::other("the gateway's thread panicked")))
+        };
+        let thread = thread::Builder::new().name("quorate-gateway".to_owned());
+        Ok(Self {
+            flag,
+            waker,
+            thread: Some(thread.spawn(body).map_err(failed)?),
+            address,
+            counters,
+        })
+    }
+
+    /// Returns the address on which the gateway listens.
+    #[must_use]
+    pub fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// Returns the gateway's counters.
+    #[must_use]
+    pub fn counters(&self) -> &Counters {
+        &self.counters
+    }
+
+    /// Stops the gateway and joins its thread.
+    ///
+    /// # Errors
+    /// Returns `Door` if the thread had already ended with an error.
+    pub fn close(mut self) -> Result<(), EngineError> {
+        let address = self.address;
+        self.end()
+            .map_err(|source| EngineError::Door { address, source })
+    }
+
+    fn end(&mut self) -> io::Result<()> {
+        self.flag.store(true, Ordering::Release);
+        // An error means that the counter in the kernel is full: then the thread wakes in any case.
+        let _ = self.waker.wake();
+        match self.thread.take() {
+            Some(thread) => thread
+                .join()
+                .expect("the gateway's thread catches its panics"),
+            None => Ok(()),
+        }
+    }
+}
+
+impl Drop for Gateway {
+    fn drop(&mut self) {
+        let _ = self.end();
+    }
+}

@@ -1,0 +1,396 @@
+//! The gateway's client connections, with their reading, writing and per-client limits.
+//!
+//! - A client loses its connection if it sends an invalid message, stalls in the middle of one, or
+//!   does not read its replies. Other clients are not affected.
+//! - The number of connections is limited. At the limit, a new connection replaces the oldest one
+//!   that has not sent a valid message yet. If there is none, the origin (source address) with the
+//!   most connections loses its longest idle one. If the new connection comes from that origin, the
+//!   new one is closed.
+
+mod refused;
+
+use std::collections::VecDeque;
+use std::io::{self, ErrorKind, IoSlice, Read};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use mio::net::TcpStream;
+use mio::{Interest, Registry, Token};
+use net::frame::{Kind, MAGIC};
+use net::pool::Pool;
+use net::tigerbeetle::header::BadMessage;
+use net::tigerbeetle::reader::{Frame, Reader};
+use net::tls::credentials::Protocol;
+use net::tls::fault::Fault;
+use net::tls::stream::{Reception, Wire};
+use net::write_queue::{WriteQueue, write_some};
+use raft::ids::Time;
+use rustc_hash::FxHashMap;
+
+use crate::service::gateway::coordinator::ClientConnectionId;
+use crate::service::gateway::counters::Counters;
+use crate::service::gateway::limits;
+use crate::service::gateway::origins::{Origin, origin_of};
+use crate::telemetry::notices::Severity;
+
+#[derive(Debug)]
+struct ClientConnection {
+    id: ClientConnectionId,
+    wire: Wire<TcpStream>,
+    reader: Reader,
+    unsent: Unsent,
+    opened_at: Time,
+    /// The time at which bytes were last received.
+    heard_at: Time,
+    /// The time at which the partially received message began, if there is one.
+    half_since: Option<Time>,
+    /// The time since which the socket has accepted no output, if it is blocked.
+    stalled_since: Option<Time>,
+    proven: bool,
+    /// The kernel may have more to read.
+    readable: bool,
+}
+
+/// The table of a gateway's client connections.
+#[derive(Debug)]
+pub struct ClientConnections {
+    places: Vec<Option<ClientConnection>>,
+    turn: u64,
+    base: usize,
+    /// The pool of receive buffers for large requests. A buffer is reused once its log entry has
+    /// been released.
+    pool: Pool,
+    counters: Arc<Counters>,
+    /// The TLS configuration for new connections, or `None` for plain TCP.
+    reception: Option<Reception>,
+    /// Connections that may be read without another event from the kernel.
+    pub ready: VecDeque<ClientConnectionId>,
+    /// Closed connections that the coordinator has to learn of.
+    pub gone: Vec<ClientConnectionId>,
+}
+
+impl ClientConnections {
+    /// Creates an empty table whose poll tokens begin at `base`.
+    #[must_use]
+    pub fn new(base: usize, counters: Arc<Counters>) -> Self {
+        Self {
+            places: (0..limits::CLIENT_CONNECTIONS_MAX).map(|_| None).collect(),
+            turn: 0,
+            base,
+            pool: Pool::new(limits::CLIENT_POOL_BYTES),
+            counters,
+            reception: None,
+            ready: VecDeque::new(),
+            gone: Vec::new(),
+        }
+    }
+
+    /// Sets the TLS configuration for connections that are accepted later.
+    pub(crate) fn secure(&mut self, reception: Reception) {
+        self.reception = Some(reception);
+    }
+
+    /// Returns true if there are no connections.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.places.iter().all(Option::is_none)
+    }
+
+    /// Returns the connection that is registered under this poll token.
+    #[must_use]
+    pub fn by_token(&self, token: Token) -> Option<ClientConnectionId> {
+        let place = token.0.checked_sub(self.base)?;
+        Some(self.places.get(place)?.as_ref()?.id)
+    }
+
+    /// Adds an accepted connection from `address`. If the table is full, either another connection
+    /// or the new one is closed.
+    ///
+    /// # Errors
+    /// Fails if the socket cannot be configured or registered for polling.
+    pub fn accept(
+        &mut self,
+        mut stream: TcpStream,
+        address: IpAddr,
+        registry: &Registry,
+        now: Time,
+    ) -> io::Result<()> {
+        let origin = origin_of(address);
+        let free = self.places.iter().position(Option::is_none);
+        if free.is_none() {
+            let most = limits::CLIENT_CONNECTIONS_MAX;
+            let text =
+                format!("the gateway has {most} connections, its limit: a client is disconnected");
+            (self.counters).say(Severity::Warning, "client disconnected", 0, text);
+        }
+        let Some(place) = free.or_else(|| self.crowd_out(origin)) else {
+            self.counters.crowded_out.add(1);
+            return Ok(());
+        };
+        stream.set_nodelay(true)?;
+        let token = Token(self.base + place);
+        registry.register(&mut stream, token, Interest::READABLE | Interest::WRITABLE)?;
+        self.turn += 1;
+        let turn = self.turn;
+        self.places[place] = Some(ClientConnection {
+            id: ClientConnectionId {
+                place: place as u32,
+                turn,
+                origin,
+            },
+            wire: Wire::accepted(stream, self.reception.as_ref(), Protocol::TigerBeetle),
+            reader: Reader::new(self.pool.clone()),
+            unsent: Unsent::default(),
+            opened_at: now,
+            heard_at: now,
+            half_since: None,
+            stalled_since: None,
+            proven: false,
+            readable: true,
+        });
+        self.counters.accepted.add(1);
+        self.count();
+        Ok(())
+    }
+
+    /// Closes a connection to free a slot, and returns the slot's index. Chooses the oldest
+    /// connection without a valid message, or else the longest idle one of the origin with the most
+    /// connections.
+    fn crowd_out(&mut self, newcomer: Origin) -> Option<usize> {
+        let strangers = self
+            .places
+            .iter()
+            .flatten()
+            .filter(|connection| !connection.proven);
+        let oldest = strangers.min_by_key(|connection| connection.id.turn);
+        let leaves = match oldest {
+            Some(stranger) => stranger.id,
+            None => self.dispensable(newcomer)?,
+        };
+        self.counters.crowded_out.add(1);
+        self.close(leaves);
+        Some(leaves.place as usize)
+    }
+
+    fn dispensable(&self, newcomer: Origin) -> Option<ClientConnectionId> {
+        let mut counts: FxHashMap<Origin, usize> = FxHashMap::default();
+        for connection in self.places.iter().flatten() {
+            *counts.entry(connection.id.origin).or_default() += 1;
+        }
+        let most = *counts.values().max()?;
+        if counts.get(&newcomer) == Some(&most) {
+            return None;
+        }
+        let contention = self.places.iter().flatten();
+        let contention = contention.filter(|connection| counts[&connection.id.origin] == most);
+        contention
+            .min_by_key(|connection| connection.heard_at)
+            .map(|connection| connection.id)
+    }
+
+    fn get(&mut self, id: ClientConnectionId) -> Option<&mut ClientConnection> {
+        self.places[id.place as usize]
+            .as_mut()
+            .filter(|connection| connection.id == id)
+    }
+
+    /// Ends a connection.
+    pub fn close(&mut self, id: ClientConnectionId) {
+        if self.get(id).is_some() {
+            self.places[id.place as usize] = None;
+            self.gone.push(id);
+            self.count();
+        }
+    }
+
+    /// Closes a connection that violated the protocol.
+    pub fn close_malformed(&mut self, id: ClientConnectionId) {
+        self.counters.malformed.add(1);
+        self.close(id);
+    }
+
+    fn count(&self) {
+        let here = self.places.iter().flatten().count();
+        self.counters.connections.set(here as u64);
+    }
+
+    /// Handles the kernel's report that the connection is readable or writable.
+    pub fn woken(&mut self, id: ClientConnectionId, readable: bool, writable: bool, now: Time) {
+        if readable && let Some(connection) = self.get(id) {
+            connection.readable = true;
+            if !self.ready.contains(&id) {
+                self.ready.push_back(id);
+            }
+        }
+        if writable {
+            self.write(id, now);
+        }
+    }
+
+    /// Reads from a connection, up to its quota for one turn, and appends the complete messages to
+    /// `frames`.
+    pub fn read(&mut self, id: ClientConnectionId, now: Time, frames: &mut Vec<Frame>) {
+        let Some(connection) = self.get(id) else {
+            return;
+        };
+        let mut taken = 0;
+        while connection.readable && taken < limits::READ_PER_TURN {
+            match connection.wire.read(connection.reader.space()) {
+                Ok(0) => return self.close(id),
+                Ok(count) => {
+                    if let Some(stranger) = refused::no_client(&connection.wire) {
+                        return self.insecure(id, stranger);
+                    }
+                    connection.reader.filled(count);
+                    connection.heard_at = now;
+                    taken += count;
+                    if connection.is_misdirected() {
+                        return self.misdirected(id);
+                    }
+                    if let Err(error) = connection.take_frames(frames) {
+                        let what =
+                            format!("it sent no valid message of TigerBeetle's protocol: {error}");
+                        self.remark(id, "client malformed", &what);
+                        return self.close_malformed(id);
+                    }
+                }
+                Err(error) if error.kind() == ErrorKind::WouldBlock => connection.readable = false,
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                Err(error) => {
+                    return match Fault::of(&error) {
+                        Some(fault) => self.insecure(id, fault),
+                        None => self.close(id),
+                    };
+                }
+            }
+        }
+        connection.half_since = match connection.reader.is_midway() {
+            true => connection.half_since.or(Some(now)),
+            false => None,
+        };
+        if connection.readable {
+            self.ready.push_back(id);
+        }
+    }
+
+    /// Sends a message to a connection.
+    pub fn say(&mut self, id: ClientConnectionId, header: &[u8; 256], body: Bytes, now: Time) {
+        let Some(connection) = self.get(id) else {
+            return;
+        };
+        connection.unsent.bytes += header.len() + body.len();
+        connection
+            .unsent
+            .pieces
+            .push_back(Bytes::copy_from_slice(header));
+        if !body.is_empty() {
+            connection.unsent.pieces.push_back(body);
+        }
+        if connection.unsent.bytes > limits::UNREAD_BYTES_MAX {
+            self.counters.slow.add(1);
+            return self.close(id);
+        }
+        self.write(id, now);
+    }
+
+    fn write(&mut self, id: ClientConnectionId, now: Time) {
+        let Some(connection) = self.get(id) else {
+            return;
+        };
+        if connection.write(now).is_err() {
+            self.close(id);
+        }
+    }
+
+    /// Closes the connections that have exceeded a timeout for sending or for reading.
+    pub fn sweep(&mut self, now: Time) {
+        let is_over = |since: Option<Time>, most| since.is_some_and(|at| now.since(at) > most);
+        let slow: Vec<ClientConnectionId> = self
+            .places
+            .iter()
+            .flatten()
+            .filter(|connection| {
+                is_over(connection.half_since, limits::HALF_MESSAGE_NS)
+                    || is_over(connection.stalled_since, limits::STALL_NS)
+                    || !connection.proven
+                        && is_over(Some(connection.opened_at), limits::FIRST_MESSAGE_NS)
+            })
+            .map(|connection| connection.id)
+            .collect();
+        for id in slow {
+            let what =
+                "disconnected, because it did not finish a message or read its replies in time";
+            self.remark(id, "client disconnected", what);
+            self.counters.slow.add(1);
+            self.close(id);
+        }
+    }
+}
+
+impl ClientConnection {
+    /// Returns true if the connection begins with the handshake of Quorate's native protocol, which
+    /// this port does not serve.
+    fn is_misdirected(&self) -> bool {
+        let begins = self.reader.peek();
+        !self.proven && begins.starts_with(&MAGIC) && begins.get(6) == Some(&Kind::HELLO)
+    }
+
+    fn take_frames(&mut self, frames: &mut Vec<Frame>) -> Result<(), BadMessage> {
+        while let Some(frame) = self.reader.next_frame()? {
+            self.proven = true;
+            self.half_since = None;
+            frames.push(frame);
+        }
+        Ok(())
+    }
+
+    fn write(&mut self, now: Time) -> io::Result<()> {
+        let left = self.unsent.bytes;
+        let result = loop {
+            match write_some(&mut self.wire, &mut self.unsent) {
+                Ok(true) => {}
+                Ok(false) => break Ok(()),
+                Err(error) => break Err(error),
+            }
+        };
+        if self.unsent.bytes < left {
+            self.stalled_since = None;
+        }
+        match result {
+            Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                self.stalled_since = self.stalled_since.or(Some(now));
+                Ok(())
+            }
+            result => result,
+        }
+    }
+}
+
+/// Messages to a client that its socket has not taken yet.
+#[derive(Debug, Default)]
+struct Unsent {
+    pieces: VecDeque<Bytes>,
+    bytes: usize,
+}
+
+impl WriteQueue for Unsent {
+    fn slices<'a>(&'a self, out: &mut [IoSlice<'a>]) -> usize {
+        let slots = out.iter_mut().zip(&self.pieces);
+        slots
+            .map(|(slot, piece)| *slot = IoSlice::new(piece))
+            .count()
+    }
+
+    fn wrote(&mut self, mut count: usize) {
+        self.bytes -= count;
+        while let Some(front) = self.pieces.front_mut() {
+            if front.len() > count {
+                let _ = front.split_to(count);
+                return;
+            }
+            count -= front.len();
+            self.pieces.pop_front();
+        }
+    }
+}

@@ -1,0 +1,211 @@
+//! Makes the pages of a time-ordered query over several groups final, so that no later write adds a
+//! row to a page.
+//!
+//! Each group has its own clock, so a slow group could later create a row that sorts before the end
+//! of a page. To prevent this, the coordinator first asks every group to *close its time*: the
+//! group promises that future timestamps are later than the one it answers. Groups that are behind
+//! are then asked to advance to the latest answer. Finally, the query is limited to the earliest
+//! closed time.
+
+use bytes::Bytes;
+use ledger::change::ChangeEventsFilter;
+use ledger::filter::{QueryFilter, TransferFilter};
+use ledger::instruction::operation::{CLOSE_TIME, FIND_TRANSFERS};
+use net::tigerbeetle::batches::Batches;
+use net::tigerbeetle::operation::{GET_CHANGE_EVENTS, QUERY_ACCOUNTS, QUERY_TRANSFERS};
+use raft::ids::Time;
+use zerocopy::FromBytes;
+use zerocopy::little_endian::U64;
+
+use crate::service::gateway::coordinator::plan::{self, Ask, Phase};
+use crate::service::gateway::coordinator::{Coordinator, Effect};
+
+/// The progress of closing the groups' time for one request.
+#[derive(Debug)]
+pub(super) struct Closing {
+    /// The timestamp up to which each group has closed its time, indexed by group.
+    closed: Vec<u64>,
+    /// The groups that were asked in the current round.
+    asked: Vec<u64>,
+    is_second: bool,
+}
+
+/// Returns the size of an operation's filter. Every filter except that of change events begins with
+/// a [`QueryFilter`].
+const fn filter_bytes(operation: u8) -> usize {
+    match operation {
+        FIND_TRANSFERS => size_of::<TransferFilter>(),
+        _ => size_of::<QueryFilter>(),
+    }
+}
+
+/// Returns the offset at which the filters in a body end. In a multi-batch body, a trailer follows
+/// them.
+fn filters_end(operation: u8, body: &[u8]) -> usize {
+    if operation == GET_CHANGE_EVENTS {
+        return body.len();
+    }
+    let batches = Batches::parse(body, filter_bytes(operation));
+    batches.expect("it was not objected to").elements().len()
+}
+
+/// Returns true if the body queries all ledgers in ascending order of time, and therefore needs
+/// closed time.
+fn is_timeline(operation: u8, body: &[u8]) -> bool {
+    match operation {
+        GET_CHANGE_EVENTS => true,
+        QUERY_ACCOUNTS | QUERY_TRANSFERS | FIND_TRANSFERS => {
+            let filters = &body[..filters_end(operation, body)];
+            let mut filters = filters.chunks_exact(filter_bytes(operation));
+            filters.any(|filter| {
+                let (filter, _) = QueryFilter::ref_from_prefix(filter).expect("64 bytes");
+                let reversed = filter.flags.get() & QueryFilter::REVERSED != 0;
+                filter.ledger.get() == 0 && !reversed
+            })
+        }
+        _ => false,
+    }
+}
+
+/// Returns a copy of the body in which no filter's time range extends beyond `moment`.
+pub(super) fn until(operation: u8, body: &Bytes, moment: u64) -> Bytes {
+    let end = filters_end(operation, body);
+    let mut body = body.to_vec();
+    for filter in body[..end].chunks_exact_mut(filter_bytes(operation)) {
+        let end = if operation == GET_CHANGE_EVENTS {
+            let filter = ChangeEventsFilter::mut_from_bytes(filter).expect("64 bytes");
+            &mut filter.timestamp_max
+        } else {
+            let (filter, _) = QueryFilter::mut_from_prefix(filter).expect("64 bytes");
+            &mut filter.timestamp_max
+        };
+        if end.get() == 0 || (moment..=i64::MAX as u64).contains(&end.get()) {
+            *end = moment.into();
+        }
+    }
+    body.into()
+}
+
+fn asks(groups: &[u64], seen: u64) -> Vec<Ask> {
+    let ask = |&group: &u64| Ask {
+        group,
+        operation: CLOSE_TIME,
+        body: Bytes::copy_from_slice(&seen.to_le_bytes()),
+    };
+    groups.iter().map(ask).collect()
+}
+
+/// Returns the first round of sub-requests that close time, or `None` if the query does not need
+/// them.
+pub(super) fn begin(operation: u8, body: &[u8], groups: u64) -> Option<(Phase, Vec<Ask>)> {
+    if groups == 1 || !is_timeline(operation, body) {
+        return None;
+    }
+    let asked: Vec<u64> = (0..groups).collect();
+    let asks = asks(&asked, 0);
+    let closing = Closing {
+        closed: vec![0; asked.len()],
+        asked,
+        is_second: false,
+    };
+    Some((Phase::Close(closing), asks))
+}
+
+impl Coordinator {
+    /// Handles the groups' closed times. After the first round it advances the groups that are
+    /// behind, and after the second it starts the reads.
+    pub(super) fn closed(&mut self, id: u64, answers: &[Bytes], now: Time, out: &mut Vec<Effect>) {
+        let in_flight = self.in_flight.get_mut(&id).expect("it is under way");
+        let Phase::Close(mut closing) = std::mem::replace(&mut in_flight.phase, Phase::Whole)
+        else {
+            unreachable!("only this phase closes time");
+        };
+        for (group, answer) in closing.asked.iter().zip(answers) {
+            let told = U64::read_from_bytes(answer).map_or(0, U64::get);
+            closing.closed[*group as usize] = told;
+        }
+        let latest = closing.closed.iter().copied().max().unwrap_or(0);
+        if !closing.is_second {
+            let behind = (0..).zip(&closing.closed).filter(|(_, at)| **at < latest);
+            closing.asked = behind.map(|(group, _)| group).collect();
+            closing.is_second = true;
+            let asks = asks(&closing.asked, latest);
+            return self.enter(id, Phase::Close(closing), asks, now, out);
+        }
+        let earliest = closing.closed.iter().copied().min().unwrap_or(0);
+        self.read_until(id, earliest, now, out);
+    }
+
+    /// Starts the request's reads, limited to timestamps up to `moment`. A `moment` of 0 means no
+    /// limit.
+    pub(super) fn read_until(&mut self, id: u64, moment: u64, now: Time, out: &mut Vec<Effect>) {
+        let in_flight = self.in_flight.get_mut(&id).expect("it is under way");
+        let asked = std::mem::take(&mut in_flight.sub_requests);
+        self.forget(&asked);
+        let in_flight = &self.in_flight[&id];
+        let (operation, shape) = (in_flight.request.operation, in_flight.shape());
+        let body = match moment {
+            0 => in_flight.body.clone(),
+            _ => until(operation, &in_flight.body, moment),
+        };
+        let (phase, asks) = plan::filters(operation, shape, &body, self.layout.groups);
+        self.enter(id, phase, asks, now, out);
+    }
+
+    /// Returns true if this request is waiting for groups to close their time.
+    pub(super) fn closes(&self, id: u64) -> bool {
+        let in_flight = self.in_flight.get(&id);
+        in_flight.is_some_and(|in_flight| matches!(in_flight.phase, Phase::Close(_)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use net::tigerbeetle::batches;
+    use zerocopy::{FromZeros, IntoBytes};
+
+    use super::*;
+
+    fn body(filters: &[QueryFilter]) -> Bytes {
+        let mut body = filters.as_bytes().to_vec();
+        batches::close(
+            &mut body,
+            0,
+            &vec![1; filters.len()],
+            size_of::<QueryFilter>(),
+        );
+        body.into()
+    }
+
+    #[test]
+    fn filters_end_where_time_is_closed_and_no_later() {
+        let ends = [0, 5, 10, 11, i64::MAX as u64, u64::MAX];
+        let filters = ends.map(|end| {
+            let mut filter = QueryFilter::new_zeroed();
+            filter.timestamp_max = end.into();
+            filter
+        });
+        let ended = until(QUERY_TRANSFERS, &body(&filters), 10);
+        let (ended, trailer) = ended.split_at(filters.as_bytes().len());
+        assert_eq!(trailer, &body(&filters)[ended.len()..]);
+        let ended = <[QueryFilter]>::ref_from_bytes(ended).expect("filters");
+        let ended: Vec<u64> = ended
+            .iter()
+            .map(|filter| filter.timestamp_max.get())
+            .collect();
+        // An invalid filter stays invalid.
+        assert_eq!(ended, [10, 5, 10, 10, 10, u64::MAX]);
+    }
+
+    #[test]
+    fn one_ledger_and_the_newest_first_need_no_closed_time() {
+        let mut filter = QueryFilter::new_zeroed();
+        assert!(begin(QUERY_ACCOUNTS, &body(&[filter]), 2).is_some());
+        assert!(begin(QUERY_ACCOUNTS, &body(&[filter]), 1).is_none());
+        filter.flags = QueryFilter::REVERSED.into();
+        assert!(begin(QUERY_ACCOUNTS, &body(&[filter]), 2).is_none());
+        let mut filter = QueryFilter::new_zeroed();
+        filter.ledger = 1.into();
+        assert!(begin(QUERY_ACCOUNTS, &body(&[filter]), 2).is_none());
+    }
+}

@@ -1,0 +1,89 @@
+//! Checks request planning on arbitrary bytes, for a property test and a fuzz target.
+
+use bytes::Bytes;
+use net::tigerbeetle::Release;
+use net::tigerbeetle::batches::Batches;
+use net::tigerbeetle::older::Older;
+
+use crate::service::gateway::coordinator::closing;
+use crate::service::gateway::coordinator::plan::{self, Phase};
+use crate::service::gateway::route::Ledgers;
+use crate::service::gateway::shapes::shape_of;
+
+/// Plans a request, and joins its own body as if groups had answered with it. The first byte is the
+/// operation, the second chooses the client's release and the number of groups. Returns whether it
+/// is accepted.
+///
+/// # Panics
+/// If an event is lost or doubled, or a group is asked that does not exist.
+#[must_use]
+pub fn check(bytes: &[u8]) -> bool {
+    let [number, choice, body @ ..] = bytes else {
+        return false;
+    };
+    let release = [Release::MAX, Release::OLDEST][usize::from(choice & 1)];
+    let (groups, body) = (1 + u64::from(choice >> 1 & 3), Bytes::copy_from_slice(body));
+    let (operation, body) = match Older::of(release, *number) {
+        Some(older) => (older.present, older.request(body)),
+        None => (*number, body),
+    };
+    let shape = shape_of(operation);
+    let Some(shape) =
+        shape.filter(|shape| plan::objection(operation, *shape, &body, groups).is_none())
+    else {
+        return false;
+    };
+    let (phase, asks) = plan::parts(operation, shape, &body, Ledgers::at_home(groups), 1);
+    assert!(asks.iter().all(|ask| ask.group < groups));
+    let answers = vec![body.clone(); asks.len()];
+    let events = |body| {
+        Batches::parse(body, shape.event_bytes)
+            .expect("a list")
+            .elements()
+            .len()
+            / shape.event_bytes
+    };
+    match phase {
+        Phase::Spread(spread) => {
+            let sent: usize = spread.parts.iter().map(|part| events(&part.body)).sum();
+            let crossing: usize = spread
+                .crossings
+                .iter()
+                .map(|chain| chain.events.len())
+                .sum();
+            assert_eq!(sent + crossing + spread.refusals().count(), events(&body));
+            let _ = spread.join(&answers);
+        }
+        Phase::Read(reading) => drop(reading.join(&body, &answers)),
+        Phase::Close(_) => {
+            let closed = closing::until(operation, &body, 1);
+            plan::filters(operation, shape, &closed, groups);
+        }
+        _ => {}
+    }
+    true
+}
+
+#[test]
+fn requests_of_all_operations_with_any_events_are_planned_or_refused() {
+    let (mut dice, mut accepted) = (1_u64, 0);
+    let mut roll = || {
+        dice = xxhash_rust::xxh3::xxh3_64(&dice.to_le_bytes());
+        dice as u8
+    };
+    for number in (0..=u8::MAX).cycle().take(100_000) {
+        let (bytes, count) = (
+            shape_of(number).map_or(128, |shape| shape.event_bytes),
+            roll() % 5,
+        );
+        // Mostly zeros, as real events are.
+        let body =
+            (0..bytes * usize::from(count)).map(|_| if roll() < 40 { roll() % 8 } else { 0 });
+        let mut body: Vec<u8> = body.collect();
+        if roll() < 200 {
+            net::tigerbeetle::batches::close(&mut body, 0, &[count.into()], bytes);
+        }
+        accepted += usize::from(check(&[&[number, roll()], &body[..]].concat()));
+    }
+    assert!(accepted > 1_000, "{accepted}");
+}

@@ -1,0 +1,154 @@
+//! The reasons why clients are refused, as text for the node's log: what happened, and what to do.
+
+use bytes::Bytes;
+use ledger::status::CreateTransferStatus;
+use net::tigerbeetle::Release;
+use net::tigerbeetle::message::{Eviction, Message, Reason};
+
+use crate::service::gateway::coordinator::{ClientConnectionId, Coordinator, Effect};
+
+/// The reason why a client was refused, for the node's log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Note {
+    /// The client has requested this cluster number, which is not ours.
+    WrongCluster(u128),
+    /// The sender has sent a message that only TigerBeetle replicas send.
+    NotAClient,
+    /// The client's session was evicted.
+    Evicted {
+        client: u128,
+        release: Release,
+        reason: Reason,
+    },
+    /// A chain over several groups was refused for a mistake in it.
+    ChainRefused(CreateTransferStatus),
+    /// A group's level is too low for a chain over several groups.
+    ChainTooEarly,
+}
+
+impl Coordinator {
+    /// Returns the lines for the log since the last call.
+    pub(crate) fn take_notes(&mut self) -> Vec<(ClientConnectionId, Note)> {
+        std::mem::take(&mut self.notes)
+    }
+
+    pub(super) fn note(&mut self, connection: ClientConnectionId, note: Note) {
+        let is_of_chain = matches!(note, Note::ChainRefused(_) | Note::ChainTooEarly);
+        if self.place.is_some() {
+            self.notes.push((connection, note));
+        } else if is_of_chain && self.notes.iter().all(|(_, told)| *told != note) {
+            // A ledger client has no node log, so it writes each reason once to the application's
+            // log.
+            log::warn!(target: "quorate", "{}", note.text(self.layout.cluster));
+            self.notes.push((connection, note));
+        }
+    }
+
+    /// Sends an eviction message to a client and forgets its session.
+    pub(super) fn evict(
+        &mut self,
+        connection: ClientConnectionId,
+        (client, release): (u128, Release),
+        reason: Reason,
+        out: &mut Vec<Effect>,
+    ) {
+        self.counters.evictions.add(1);
+        let note = Note::Evicted {
+            client,
+            release,
+            reason,
+        };
+        self.note(connection, note);
+        self.known.remove(&client);
+        self.presence.ended(client);
+        let eviction = Message::Eviction(Eviction { client, reason });
+        let header = eviction.encode(&self.envelope(Release::MAX), &[]);
+        let body = Bytes::new();
+        out.push(Effect::Say {
+            guest: connection,
+            header,
+            body,
+        });
+    }
+}
+
+impl Note {
+    /// Returns a note if the status indicates a programming mistake in the client. Ordinary
+    /// failures, such as insufficient funds, are not logged.
+    pub(super) fn of_chain(status: u32) -> Option<Self> {
+        use CreateTransferStatus as S;
+        let is_mistake = |status: &S| {
+            matches!(
+                status,
+                S::FlagsAreMutuallyExclusive
+                    | S::LinkedEventChainOpen
+                    | S::DebitAccountNotFound
+                    | S::CreditAccountNotFound
+                    | S::AccountsMustHaveTheSameLedger
+                    | S::TransferMustHaveTheSameLedgerAsAccounts
+            )
+        };
+        S::from_number(status)
+            .filter(is_mistake)
+            .map(Self::ChainRefused)
+    }
+
+    /// Returns the log text, which says what happened and what to do about it.
+    pub(crate) fn text(&self, cluster: u64) -> String {
+        let (oldest, newest) = (Release::OLDEST, Release::MAX);
+        match *self {
+            Self::WrongCluster(asked) => format!(
+                "it asks for cluster {asked}, and this is cluster {cluster}; start it with that number"
+            ),
+            Self::NotAClient => "it is not a client: it sends replica messages".to_owned(),
+            Self::ChainTooEarly => {
+                "a chain over several groups is refused: their level is too low; run `quorate upgrade`".to_owned()
+            }
+            Self::ChainRefused(status) => {
+                let why = match status {
+                    CreateTransferStatus::FlagsAreMutuallyExclusive => {
+                        "its transfers may have no flag but linked"
+                    }
+                    CreateTransferStatus::LinkedEventChainOpen => {
+                        "its last transfer must not be linked"
+                    }
+                    _ => {
+                        "each transfer needs both accounts in its ledger; other regions must allow the debit"
+                    }
+                };
+                let status = status.name();
+                format!("a chain over several groups is refused with {status}: {why}")
+            }
+            Self::Evicted {
+                client,
+                release,
+                reason,
+            } => {
+                let why = match reason {
+                    Reason::NoSession => {
+                        "its session is unknown, or was evicted by newer sessions from the same address".to_owned()
+                    }
+                    Reason::ReleaseTooLow => {
+                        format!("its release {release} is too old; use {oldest} or later")
+                    }
+                    Reason::ReleaseTooHigh => {
+                        format!("its release {release} is too new; use {oldest} to {newest}")
+                    }
+                    Reason::InvalidOperation => {
+                        "it requested an unknown operation".to_owned()
+                    }
+                    Reason::InvalidBody => {
+                        "the body of its request is invalid for the operation, or a table of the ledger is full"
+                            .to_owned()
+                    }
+                    Reason::InvalidBodySize => "its request is too long".to_owned(),
+                    Reason::SessionTooLow => "it has a newer session".to_owned(),
+                    Reason::ReleaseMismatch => {
+                        format!("its session was registered by another release than {release}")
+                    }
+                };
+                format!("session of client {client:x} ended: {why}")
+            }
+        }
+    }
+}

@@ -1,0 +1,370 @@
+//! Plans a request: checks its body, and decides which groups get which part.
+//!
+//! - An invalid body is refused without asking any group.
+//! - The plan of a write is a function of its bytes, the map, and what was looked up for it.
+
+use bytes::Bytes;
+use ledger::account::Account;
+use ledger::instruction::operation as inner;
+use ledger::operations::{Body, Operation};
+use net::tigerbeetle::batches::{self, Batches};
+use net::tigerbeetle::message::Reason;
+use net::tigerbeetle::operation::{self, BODY_BYTES_MAX, REGISTER_BYTES, REGISTERED_BYTES, Shape};
+use net::tigerbeetle::{Release, older};
+use shard::sessions;
+use transaction::carrier::Carrier;
+
+use crate::service::gateway::coordinator::closing::{self, Closing};
+use crate::service::gateway::coordinator::lookups::Lookups;
+use crate::service::gateway::limits::PARTS_MAX;
+use crate::service::gateway::once::{self, CREATE_ACCOUNTS_ONCE, CREATE_ACCOUNTS_TOLD};
+use crate::service::gateway::origins::Origin;
+use crate::service::gateway::route::{self, Filter, Ledgers, Spread};
+
+/// The phase of a client request, which says what answers it is waiting for.
+#[derive(Debug)]
+pub(super) enum Phase {
+    /// Group 0 is asked for the client's current session.
+    Session,
+    /// Group 0 is registering a new session.
+    Register,
+    /// Reads that show in which groups the request's transfers belong.
+    Lookups(Lookups),
+    /// The cluster's only group is executing the complete write.
+    Whole,
+    /// Each group concerned is executing its part of the write.
+    Spread(Spread),
+    /// The cross-group chains are being executed, after the rest of the write.
+    Cross(Box<Crossings>),
+    /// Groups advance their time before they are read.
+    Close(Closing),
+    /// The groups are answering a lookup or a query.
+    Read(Reading),
+}
+
+impl Phase {
+    /// Returns true if this phase executes events, which must happen exactly once.
+    pub(super) fn is_write(&self) -> bool {
+        matches!(self, Self::Whole | Self::Spread(_) | Self::Cross(_))
+    }
+
+    /// Returns the delay in nanoseconds before this phase's sub-requests are sent, as a backoff
+    /// after a group was busy.
+    pub(super) fn pause_ns(&self) -> u64 {
+        match self {
+            Self::Cross(crossings) => crossings.carrier.pause_ns(),
+            _ => 0,
+        }
+    }
+
+    /// Returns true if this phase's sub-requests refresh the client's session in their groups.
+    pub(super) fn shows_session(&self) -> bool {
+        matches!(self, Self::Whole | Self::Spread(_))
+    }
+
+    /// Returns true if this phase's answers end with a session trailer, which says whether the
+    /// session was valid.
+    pub(super) fn judges(&self) -> bool {
+        matches!(self, Self::Register | Self::Whole | Self::Spread(_))
+    }
+}
+
+/// The state of a request's cross-group transactions, with the answers to the rest of the request.
+pub(super) struct Crossings {
+    pub(super) spread: Spread,
+    pub(super) answers: Vec<Bytes>,
+    pub(super) carrier: Carrier,
+    /// True once groups have answered a round of sub-requests for these transactions.
+    pub(super) has_begun: bool,
+}
+
+impl std::fmt::Debug for Crossings {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.spread.fmt(f)
+    }
+}
+
+/// A sub-request that has been planned but not sent yet.
+#[derive(Debug)]
+pub(super) struct Ask {
+    pub(super) group: u64,
+    pub(super) operation: u8,
+    pub(super) body: Bytes,
+}
+
+/// The information needed to merge the groups' answers to a read.
+#[derive(Debug)]
+pub(super) struct Reading {
+    operation: u8,
+    shape: Shape,
+    /// For each batch of the request, its filter and the number of answers that belong to it.
+    filters: Vec<(Filter, usize)>,
+}
+
+pub(super) fn register(origin: Origin) -> Ask {
+    Ask {
+        group: 0,
+        operation: sessions::REGISTER,
+        body: Bytes::copy_from_slice(&origin.to_le_bytes()),
+    }
+}
+
+pub(super) fn session_of(client: u128) -> Ask {
+    Ask {
+        group: 0,
+        operation: sessions::SESSION_OF,
+        body: Bytes::copy_from_slice(&client.to_le_bytes()),
+    }
+}
+
+/// Returns the operation and the body of an empty write, which keeps a session alive.
+pub(super) fn keep_alive(group: u64, origin: Origin) -> (u8, Bytes) {
+    let mut body = Vec::new();
+    batches::close(&mut body, 0, &[0], size_of::<Account>());
+    if group == 0 {
+        return (CREATE_ACCOUNTS_ONCE, body.into());
+    }
+    body.extend_from_slice(&origin.to_le_bytes());
+    (CREATE_ACCOUNTS_TOLD, body.into())
+}
+
+/// Returns the body of the reply to `REGISTER`.
+pub(super) fn registered(release: Release) -> Bytes {
+    let mut body = vec![0; REGISTERED_BYTES];
+    body[..4].copy_from_slice(&(older::body_bytes_max(release) as u32).to_le_bytes());
+    body.into()
+}
+
+pub(super) fn register_objection(body: &[u8]) -> Option<Reason> {
+    if body.len() != REGISTER_BYTES {
+        return Some(Reason::InvalidBodySize);
+    }
+    body.iter()
+        .any(|&byte| byte != 0)
+        .then_some(Reason::InvalidBody)
+}
+
+/// Validates a request's body, and returns the reason for eviction if it is invalid.
+pub(super) fn objection(operation: u8, shape: Shape, body: &[u8], groups: u64) -> Option<Reason> {
+    let fits = if shape.batched {
+        Batches::parse(body, shape.event_bytes)
+            .is_ok_and(|batches| batches_fit(operation, shape, &batches, groups))
+    } else {
+        body.len() == shape.event_bytes && groups <= PARTS_MAX as u64
+    };
+    (!fits).then_some(Reason::InvalidBody)
+}
+
+fn batches_fit(operation: u8, shape: Shape, batches: &Batches<'_>, groups: u64) -> bool {
+    let mut results = 0;
+    for batch in batches.iter() {
+        let events = batch.len() / shape.event_bytes;
+        if shape.filters {
+            if events != 1 {
+                return false;
+            }
+            results += filter(operation, batch).limit.min(shape.results_max());
+        } else {
+            if events > shape.events_max() {
+                return false;
+            }
+            results += events;
+        }
+    }
+    let trailer = batches::trailer_bytes(batches.len(), shape.result_bytes);
+    let parts = (batches.len() as u64).saturating_mul(groups);
+    results * shape.result_bytes + trailer <= BODY_BYTES_MAX
+        && (!shape.filters || parts <= PARTS_MAX as u64)
+}
+
+/// Extracts the fields of a filter that merging needs. An invalid filter gets the limit 0, so it
+/// selects nothing.
+fn filter(operation: u8, body: &[u8]) -> Filter {
+    let selection = ledger::operations::selection(operation, body);
+    Filter {
+        ledger: selection.ledger,
+        limit: selection.limit as usize,
+        reversed: selection.reversed,
+    }
+}
+
+/// Plans the first phase of a request whose session was registered from `origin`, and returns it
+/// with its sub-requests.
+pub(super) fn parts(
+    operation: u8,
+    shape: Shape,
+    body: &Bytes,
+    ledgers: Ledgers<'_>,
+    origin: Origin,
+) -> (Phase, Vec<Ask>) {
+    let groups = ledgers.groups;
+    let batches = || Batches::parse(body, shape.event_bytes).expect("it was not objected to");
+    match operation {
+        _ if groups == 1 && ledgers.abroad.is_none() && once::once(operation).is_some() => {
+            let ask = Ask {
+                group: 0,
+                operation: once(operation),
+                body: body.clone(),
+            };
+            (Phase::Whole, vec![ask])
+        }
+        operation::CREATE_ACCOUNTS => {
+            let accounts = route::accounts_among(body, &batches(), ledgers);
+            spread(operation, accounts, origin)
+        }
+        inner::SET_CREDIT_LIMITS => {
+            let changes = route::credit::credit_limits(body, &batches(), ledgers);
+            spread(operation, changes, origin)
+        }
+        operation::CREATE_TRANSFERS => match Lookups::of(&batches(), ledgers) {
+            Some((lookups, asks)) => (Phase::Lookups(lookups), asks),
+            None => {
+                let transfers = route::transfers_among(body, &batches(), ledgers, &[], |_| None);
+                spread(operation, transfers, origin)
+            }
+        },
+        _ if !shape.filters => {
+            let ids = body.slice(..batches().elements().len());
+            let asks = if ids.is_empty() {
+                Vec::new()
+            } else {
+                of_all(groups, operation, &ids)
+            };
+            let reading = Reading {
+                operation,
+                shape,
+                filters: Vec::new(),
+            };
+            (Phase::Read(reading), asks)
+        }
+        _ => closing::begin(operation, body, groups)
+            .unwrap_or_else(|| filters(operation, shape, body, groups)),
+    }
+}
+
+/// Plans the sub-requests of a query. A filter goes to the group of its ledger, or to all groups if
+/// it names no ledger.
+pub(super) fn filters(operation: u8, shape: Shape, body: &Bytes, groups: u64) -> (Phase, Vec<Ask>) {
+    let elements = if shape.batched {
+        let batches = Batches::parse(body, shape.event_bytes);
+        batches.expect("it was not objected to").elements().len()
+    } else {
+        body.len()
+    };
+    let (mut asks, mut filters) = (Vec::new(), Vec::new());
+    for start in (0..elements).step_by(shape.event_bytes) {
+        let body = body.slice(start..start + shape.event_bytes);
+        let mut filter = filter(operation, &body);
+        filter.limit = filter.limit.min(shape.results_max());
+        let before = asks.len();
+        match filter.ledger {
+            _ if filter.limit == 0 => {}
+            0 => asks.extend(of_all(groups, operation, &body)),
+            ledger => asks.push(Ask {
+                group: route::group_of(ledger, groups),
+                operation,
+                body,
+            }),
+        }
+        filters.push((filter, asks.len() - before));
+    }
+    let reading = Reading {
+        operation,
+        shape,
+        filters,
+    };
+    (Phase::Read(reading), asks)
+}
+
+pub(super) fn of_all(groups: u64, operation: u8, body: &Bytes) -> Vec<Ask> {
+    let ask = |group| Ask {
+        group,
+        operation,
+        body: body.clone(),
+    };
+    (0..groups).map(ask).collect()
+}
+
+/// Builds the sub-requests of a write that was split over groups. Group 0 stores the session's
+/// origin, and the other groups get it appended to the body.
+pub(super) fn spread(operation: u8, spread: Spread, origin: Origin) -> (Phase, Vec<Ask>) {
+    let ask = |part: &route::Part| match part.group {
+        0 => Ask {
+            group: 0,
+            operation: once(operation),
+            body: part.body.clone(),
+        },
+        group => Ask {
+            group,
+            operation: told(operation),
+            body: [&part.body[..], &origin.to_le_bytes()].concat().into(),
+        },
+    };
+    let asks = spread.parts.iter().map(ask).collect();
+    (Phase::Spread(spread), asks)
+}
+
+fn once(operation: u8) -> u8 {
+    once::once(operation).map_or(operation, |once| once.operation)
+}
+
+fn told(operation: u8) -> u8 {
+    once::once(operation).map_or(operation, |once| once.told)
+}
+
+impl Reading {
+    /// Merges the groups' answers into one reply body. Returns `None` if they do not match the
+    /// request.
+    pub(super) fn join(&self, request: &[u8], answers: &[Bytes]) -> Option<Bytes> {
+        let Self {
+            operation,
+            shape,
+            filters,
+        } = self;
+        if !shape.filters {
+            let batches = Batches::parse(request, shape.event_bytes).ok()?;
+            let answers_it = match *operation {
+                inner::GET_BALANCES_AT => route::has_moment,
+                _ => route::has_id,
+            };
+            return route::join_lookup(&batches, *shape, answers, answers_it);
+        }
+        let Body::Filter { time_at, .. } = Operation::find(*operation)?.body else {
+            return None;
+        };
+        let (mut body, mut counts, mut rest) = (Vec::new(), Vec::new(), answers);
+        for (filter, answers) in filters {
+            let (own, others) = rest.split_at_checked(*answers)?;
+            let rows = route::join_filter(filter, shape.result_bytes, time_at, own)?;
+            counts.push((rows.len() / shape.result_bytes) as u16);
+            body.extend_from_slice(&rows);
+            rest = others;
+        }
+        if shape.batched {
+            batches::close(&mut body, 0, &counts, shape.result_bytes);
+        }
+        Some(body.into())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ledger::operations::OPERATIONS;
+
+    use super::*;
+    use crate::service::gateway::shapes::shape_of;
+
+    #[test]
+    fn what_the_table_calls_a_write_is_carried_out_once_and_nothing_else_is() {
+        for (row, groups) in OPERATIONS.iter().flat_map(|row| [(row, 1), (row, 3)]) {
+            let Some(shape) = shape_of(row.number).filter(|shape| shape.batched) else {
+                continue;
+            };
+            let mut body = vec![1; shape.event_bytes];
+            batches::close(&mut body, 0, &[1], shape.event_bytes);
+            let ledgers = Ledgers::at_home(groups);
+            let (phase, _) = parts(row.number, shape, &body.into(), ledgers, 1);
+            assert_eq!(phase.is_write(), row.writes, "{}", row.name);
+        }
+    }
+}

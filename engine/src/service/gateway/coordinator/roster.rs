@@ -1,0 +1,278 @@
+//! The coordinator's list of nodes, which starts from the layout and follows membership changes.
+//!
+//! - A node's *place* is a permanent index that identifies its connections. Its *rank* is its
+//!   position in the current list of members, which is how TigerBeetle clients number their
+//!   addresses.
+//! - The coordinator fetches the list periodically while requests are in flight, and sooner when an
+//!   unknown node is named as leader.
+
+use std::net::SocketAddr;
+
+use bytes::Bytes;
+use net::checksum::crc;
+use net::placement;
+use raft::ids::{NodeId, Time};
+use shard::shard::orders::{NODES, Nodes};
+
+use crate::client::members;
+use crate::config::Layout;
+use crate::service::gateway::coordinator::Effect;
+use crate::service::gateway::limits;
+
+/// The first node index for nodes that are not in the layout. It lies beyond the indexes of other
+/// regions' peering ports.
+const LATER: usize = 1 << 20;
+/// The maximum number of replicas that TigerBeetle clients support.
+const RANKS_MAX: usize = 6;
+/// The number of attempts, about a second's worth, that skip a node whose connection was lost. A
+/// restarting node accepts connections but does not answer.
+const TRIES_ELSEWHERE: u32 = 24;
+/// After this time a lost node is tried like any other: it may be the only one that a client
+/// reaches.
+const LOST_NS: u64 = 10_000_000_000;
+
+/// The number of terms in one era of a group. An accepted loss of data starts a new era, and that
+/// jump counts as one term when a view number is computed.
+const TERMS_FOLDED: u64 = 1_000_000;
+
+/// A node that has joined or moved: its index, its id, and the address of its core 0.
+pub(crate) type Found = (usize, NodeId, SocketAddr);
+
+#[derive(Debug)]
+struct Known {
+    id: u32,
+    place: usize,
+    /// The node's address as the cores last reported it.
+    told: Option<SocketAddr>,
+}
+
+/// The nodes that one coordinator knows.
+#[derive(Debug)]
+pub(super) struct Roster {
+    known: Vec<Known>,
+    /// The indexes of the current members, ordered by rank. The list is never empty.
+    present: Vec<usize>,
+    /// The number of leading members in `present` that remain after the membership change in
+    /// progress.
+    wanted: usize,
+    order: u64,
+    /// The index of the gateway's own node.
+    own: Option<usize>,
+    asked_at: Option<Time>,
+    asked: usize,
+    is_outdated: bool,
+    pub(super) found: Vec<Found>,
+    /// The index of the node whose connection was lost most recently, and the time of the loss.
+    pub(super) lost: Option<(usize, Time)>,
+}
+
+impl Roster {
+    pub(super) fn new(layout: &Layout, own: Option<usize>) -> Self {
+        let nodes = layout.nodes.iter().enumerate();
+        Self {
+            known: nodes
+                .map(|(place, node)| Known {
+                    id: node.id,
+                    place,
+                    told: None,
+                })
+                .collect(),
+            present: (0..layout.nodes.len()).collect(),
+            wanted: layout.nodes.len(),
+            order: 0,
+            own,
+            asked_at: None,
+            asked: 0,
+            is_outdated: false,
+            found: Vec::new(),
+            lost: None,
+        }
+    }
+
+    /// Returns the index of the node that an answer names as leader, where id 0 means no leader. An
+    /// unknown id marks the list as outdated.
+    pub(super) fn place_of_leader(&mut self, id: u32) -> Option<usize> {
+        let known = self.known.iter().find(|known| known.id == id);
+        self.is_outdated |= known.is_none() && id > 0;
+        known.map(|known| known.place)
+    }
+
+    /// Returns the index of the node to try next for a group whose leader is unknown.
+    pub(super) fn candidate(&self, group: u64, tries: u32, now: Time) -> usize {
+        let nodes = self.present.len();
+        let is_early = |at| nodes > 1 && tries < TRIES_ELSEWHERE && now.since(at) < LOST_NS;
+        let avoided = self
+            .lost
+            .and_then(|(place, at)| is_early(at).then_some(place));
+        let places = || {
+            let places = placement::ranks_of(group, nodes).map(|rank| self.present[rank]);
+            places.filter(|place| Some(*place) != avoided)
+        };
+        let place = places().nth(tries as usize % places().count().max(1));
+        place.unwrap_or(self.present[0])
+    }
+
+    /// Returns the indexes of the nodes that TigerBeetle clients can address, ordered by rank.
+    fn ranks(&self) -> &[usize] {
+        &self.present[..self.wanted.min(RANKS_MAX)]
+    }
+
+    /// Returns a node's rank, or `None` if TigerBeetle clients cannot address the node.
+    pub(super) fn rank_of(&self, place: usize) -> Option<usize> {
+        self.ranks().iter().position(|ranked| *ranked == place)
+    }
+
+    /// Returns a TigerBeetle view number for this term that, modulo the number of ranks, is the
+    /// leader's rank. The result is never below the previous `view`, even if the cluster has
+    /// shrunk.
+    pub(super) fn view(&self, term: u64, leader: usize, view: u32) -> u32 {
+        let (ranks, rank) = (
+            self.ranks().len() as u64,
+            self.rank_of(leader).unwrap_or(0) as u64,
+        );
+        // After an operator accepts a loss of data, terms jump far beyond the 32 bits of a view.
+        let term = term / TERMS_FOLDED + term % TERMS_FOLDED;
+        let round = term.max(u64::from(view).saturating_sub(rank).div_ceil(ranks));
+        u32::try_from(round.saturating_mul(ranks).saturating_add(rank)).unwrap_or(u32::MAX)
+    }
+
+    /// Returns the request for the list of nodes, if one is due.
+    pub(super) fn question(&mut self, now: Time) -> Option<Effect> {
+        let pause = if self.is_outdated {
+            limits::REDIAL_NS
+        } else {
+            limits::NODES_NS
+        };
+        if now.since(*self.asked_at.get_or_insert(now)) < pause {
+            return None;
+        }
+        (self.asked_at, self.is_outdated) = (Some(now), false);
+        self.asked += 1;
+        let in_turn = self.present[self.asked % self.present.len()];
+        // Prefer the gateway's own node while it is a member, because it knows the addresses that
+        // work from this host.
+        let own = self.own.filter(|own| self.present.contains(own));
+        Some(Effect::Ask {
+            place: own.unwrap_or(in_turn),
+            core: 0,
+            head: members::head(NODES),
+            body: Bytes::new(),
+            crc: crc(&[]),
+        })
+    }
+
+    /// Updates the list from a core's answer. Older versions refuse the request with an empty body,
+    /// which is ignored.
+    pub(super) fn told(&mut self, body: &[u8]) {
+        let told = serde_json::from_slice::<Nodes>(body).ok();
+        let Some(told) = told.filter(|told| told.order >= self.order.max(1)) else {
+            return;
+        };
+        let mut present = Vec::new();
+        for node in &told.nodes {
+            let address = node
+                .address
+                .filter(|address| !address.ip().is_unspecified());
+            present.extend(self.learn(node.id, address));
+        }
+        if !present.is_empty() {
+            (self.order, self.wanted) = (told.order, told.wanted.clamp(1, present.len()));
+            self.present = present;
+        }
+    }
+
+    fn learn(&mut self, id: u32, told: Option<SocketAddr>) -> Option<usize> {
+        let Some(known) = self.known.iter_mut().find(|known| known.id == id) else {
+            let place = LATER + self.known.len();
+            self.found.push((
+                place,
+                NodeId(id),
+                told.filter(|_| self.known.len() < limits::NODES_KNOWN_MAX)?,
+            ));
+            self.known.push(Known { id, place, told });
+            return Some(place);
+        };
+        if let Some(address) = told.filter(|_| told != known.told) {
+            // A client may be in a different network than the nodes, so it keeps its configured
+            // address until the node moves.
+            if known.told.replace(address).is_some() || self.own.is_some() {
+                self.found.push((known.place, NodeId(id), address));
+            }
+        }
+        Some(known.place)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::client::members::Node;
+    use crate::config::NodeAddress;
+
+    fn address(id: u32) -> SocketAddr {
+        ([127, 0, 0, 1], 4_000 + id as u16).into()
+    }
+
+    fn founded(nodes: u32) -> Roster {
+        let nodes = (1..=nodes).map(|id| NodeAddress {
+            id,
+            address: address(id),
+        });
+        Roster::new(&Layout::new(1, nodes.collect(), 1, 1), None)
+    }
+
+    fn tell(roster: &mut Roster, order: u64, ids: &[u32]) {
+        let nodes = ids.iter().map(|&id| Node {
+            id,
+            place: String::new(),
+            address: Some(address(id)),
+        });
+        let nodes = Nodes {
+            order,
+            nodes: nodes.collect(),
+            wanted: ids.len(),
+        };
+        roster.told(&serde_json::to_vec(&nodes).expect("plain"));
+    }
+
+    #[test]
+    fn no_rank_is_beyond_the_arrays_of_official_clients() {
+        let roster = founded(9);
+        assert_eq!(
+            [5, 6, 8].map(|place| roster.rank_of(place)),
+            [Some(5), None, None]
+        );
+        assert_eq!(roster.view(3, 4, 0) % 6, 4);
+    }
+
+    #[test]
+    fn views_point_at_the_leader_after_an_accepted_loss() {
+        let roster = founded(3);
+        let first = roster.view(30_000_000_000_001, 1, 20);
+        let second = roster.view(30_000_000_000_002, 0, first);
+        assert!(20 < first && first < second && second < u32::MAX / 2);
+        assert_eq!([first % 3, second % 3], [1, 0]);
+    }
+
+    #[test]
+    fn a_lost_node_is_left_out_at_first() {
+        let mut roster = founded(3);
+        roster.lost = Some((0, Time(0)));
+        let tried = [0, 1, 2, 23, 24].map(|tries| roster.candidate(0, tries, Time(1)));
+        assert_eq!(tried, [1, 2, 1, 2, 0]);
+        assert_eq!(roster.candidate(0, 0, Time(LOST_NS)), 0, "and not for ever");
+    }
+
+    #[test]
+    fn a_newcomer_takes_a_rank_and_views_only_grow() {
+        let mut roster = founded(5);
+        let before = roster.view(10, 4, 0);
+        tell(&mut roster, 2, &[1, 7, 3]);
+        tell(&mut roster, 1, &[1, 2, 3]);
+        let place = roster.place_of_leader(7).expect("it was told");
+        assert_eq!(roster.found, [(place, NodeId(7), address(7))]);
+        let after = roster.view(11, place, before);
+        assert!(after >= before && after % 3 == 1, "{before}, {after}");
+        assert_eq!(roster.view(11, place, after), after);
+    }
+}

@@ -1,0 +1,111 @@
+//! The gateway's counters and gauges, which `quorate status` shows.
+//!
+//! Only the gateway's thread writes them, and any thread may read them. A value may be slightly
+//! stale, but is never torn.
+
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use serde_json::{Value, json};
+
+use crate::telemetry::notices::{Notices, Severity};
+
+/// A number that one thread changes and others read.
+#[derive(Debug, Default)]
+pub struct Count(AtomicU64);
+
+impl Count {
+    /// Adds `more` to the value.
+    pub fn add(&self, more: u64) {
+        self.0.fetch_add(more, Ordering::Relaxed);
+    }
+
+    /// Sets the value.
+    pub fn set(&self, value: u64) {
+        self.0.store(value, Ordering::Relaxed);
+    }
+
+    /// Returns the value.
+    #[must_use]
+    pub fn get(&self) -> u64 {
+        self.0.load(Ordering::Relaxed)
+    }
+}
+
+macro_rules! counters {
+    ($($(#[$doc:meta])* $name:ident,)*) => {
+        /// All counters and gauges of one gateway.
+        #[derive(Debug, Default)]
+        pub struct Counters {
+            $($(#[$doc])* pub $name: Count,)*
+            notices: OnceLock<Notices>,
+            is_withheld: AtomicBool,
+        }
+
+        impl Counters {
+            /// Returns all values as a JSON object, keyed by name.
+            #[must_use]
+            pub fn report(&self) -> Value {
+                json!({ $(stringify!($name): self.$name.get(),)* })
+            }
+        }
+    };
+}
+
+impl Counters {
+    /// Sends later messages to the node's log.
+    pub(crate) fn tell_to(&self, notices: Notices) {
+        // A gateway belongs to one node, so later calls are ignored.
+        let _ = self.notices.set(notices);
+    }
+
+    /// Keeps the gateway from accepting clients while its node may be a copy started for a trial.
+    pub(crate) fn withhold(&self, is_withheld: bool) {
+        self.is_withheld.store(is_withheld, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_withheld(&self) -> bool {
+        self.is_withheld.load(Ordering::Relaxed)
+    }
+
+    /// Logs details that counters cannot show: see [`Notices::say`].
+    pub fn say(&self, severity: Severity, kind: &'static str, subject: u64, text: String) {
+        if let Some(notices) = self.notices.get() {
+            notices.say(severity, kind, subject, text);
+        }
+    }
+}
+
+counters! {
+    /// The number of open connections.
+    connections,
+    /// The number of connections accepted so far.
+    accepted,
+    /// The number of connections closed because the connection limit was reached.
+    crowded_out,
+    /// The number of connections closed for violating the protocol.
+    malformed,
+    /// Connections closed because they were slow to send or to read.
+    slow,
+    /// The number of requests accepted.
+    requests,
+    /// The number of requests answered.
+    replies,
+    /// The number of requests dropped because they were duplicates of a request in flight, were
+    /// outdated, or exceeded a connection's limits.
+    ignored,
+    /// The number of registrations dropped by the rate limit of their origin.
+    flooded,
+    /// Requests left to the leader's gateway.
+    left_to_leader,
+    /// The number of sessions evicted.
+    evictions,
+    /// The number of sub-requests sent to cores.
+    parts,
+    /// The number of sub-requests retried.
+    parts_again,
+    /// The number of requests in flight.
+    requests_open,
+    /// The total body size of the requests in flight, in bytes.
+    request_bytes_open,
+}

@@ -1,0 +1,418 @@
+//! Splits a request by group, and joins the groups' answers.
+//!
+//! - An event goes to group `ledger % groups`, unless its ledger belongs to a remote region.
+//! - Each group gets its events in the order of the request, and the joined results are in that
+//!   order too.
+//! - Chains of transfers that span groups are set aside as transactions by [`crossing`]. A chain of
+//!   accounts that spans groups is refused before anything is sent.
+//! - Splitting is deterministic, so a retry sends the same sub-requests and is harmless.
+
+pub(crate) mod credit;
+pub mod crossing;
+mod join;
+mod ledgers;
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use ledger::account::{Account, AccountFlags};
+use ledger::status::{CreateAccountStatus, CreateResult, CreateTransferStatus};
+use ledger::transfer::{Transfer, TransferFlags};
+use net::tigerbeetle::batches::{self, Batches};
+use rustc_hash::FxHashMap;
+use transaction::address;
+use transaction::mutants::{Mutant, is_planted};
+use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
+
+use crate::service::gateway::route::crossing::Crossing;
+pub use crate::service::gateway::route::join::{
+    Filter, has_id, has_moment, join_filter, join_lookup,
+};
+pub(crate) use crate::service::gateway::route::ledgers::Ledgers;
+
+/// The status of the event at which a chain illegally leaves its group: `linked_event_chain_open`,
+/// since no group can close the chain. The chain's other events get `linked_event_failed`. It has
+/// to be one of TigerBeetle's statuses, because its clients abort on unknown ones.
+pub const CHAIN_ACROSS_GROUPS: u32 = 2;
+/// Statuses from here on are Quorate's own, unknown to clients of the protocol.
+const OURS: u32 = 1000;
+const RESULT_BYTES: usize = size_of::<CreateResult>();
+
+/// Returns the group that stores a ledger.
+#[must_use]
+pub fn group_of(ledger: u32, groups: u64) -> u64 {
+    u64::from(ledger) % groups
+}
+
+/// The fields of an event that routing needs.
+#[derive(Clone, Copy)]
+struct Seen {
+    ledger: u32,
+    linked: bool,
+}
+
+/// A record that a write request can contain: an account, a transfer or a change of a credit limit.
+trait Event: Sized + FromBytes + IntoBytes + Immutable + KnownLayout + Unaligned {
+    /// The status of an event whose chain lies entirely in remote regions. Clients may create and
+    /// debit accounts only in the local region.
+    const ABROAD: u32;
+
+    fn seen(&self) -> Seen;
+
+    /// Pairs each event of a cross-group chain with its group. If the chain may not span groups,
+    /// returns the status with which each event is refused.
+    fn crossing(_events: &[Self], groups: &[u64]) -> Result<Vec<(u64, Transfer)>, Vec<u32>> {
+        let first_elsewhere = groups.iter().position(|group| *group != groups[0]);
+        Err(crossing::refused(
+            groups.len(),
+            first_elsewhere,
+            CHAIN_ACROSS_GROUPS,
+        ))
+    }
+}
+
+impl Event for Account {
+    const ABROAD: u32 = CreateAccountStatus::LedgerMustNotBeZero.number();
+
+    fn seen(&self) -> Seen {
+        Seen {
+            ledger: self.ledger.get(),
+            linked: self.flags().has(AccountFlags::LINKED),
+        }
+    }
+}
+
+impl Event for Transfer {
+    const ABROAD: u32 = CreateTransferStatus::DebitAccountNotFound.number();
+
+    fn seen(&self) -> Seen {
+        Seen {
+            ledger: self.ledger.get(),
+            linked: self.flags().has(TransferFlags::LINKED),
+        }
+    }
+
+    fn crossing(events: &[Self], groups: &[u64]) -> Result<Vec<(u64, Transfer)>, Vec<u32>> {
+        crossing::chain(events, groups)
+    }
+}
+
+/// A write request that has been split over groups.
+#[derive(Debug)]
+pub struct Spread {
+    /// The part of each group concerned. Every part has as many batches as the request.
+    pub parts: Vec<Part>,
+    /// The source of each event's result, in the order of the request.
+    places: Vec<Source>,
+    /// The number of events in each batch.
+    counts: Vec<u16>,
+    /// The request's cross-group chains, which run as transactions.
+    pub(crate) crossings: Vec<Crossing>,
+}
+
+/// A group's part of a request.
+#[derive(Debug)]
+pub struct Part {
+    /// The group that executes this part.
+    pub group: u64,
+    /// The group's events, encoded as a multi-batch body.
+    pub body: Bytes,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Source {
+    /// The event's result is the next one in the answer to the part with this index.
+    In(usize),
+    /// The event was refused with this status during routing.
+    Refused(u32),
+    /// The event belongs to a cross-group chain. The fields are the chain's index and the event's
+    /// index in the chain.
+    Crossing(usize, usize),
+}
+
+/// Returns the ids of the pending transfers that must be looked up, because an event posts or voids
+/// them without naming the ledger.
+#[must_use]
+pub fn unknown_ledgers(batches: &Batches<'_>) -> Vec<u128> {
+    let transfers = view::<Transfer>(batches.elements());
+    let unknown = transfers
+        .iter()
+        .filter(|transfer| names_no_ledger(transfer));
+    let mut ids: Vec<u128> = unknown.map(|transfer| transfer.pending_id.get()).collect();
+    ids.sort_unstable();
+    ids.dedup();
+    ids
+}
+
+/// Returns the events, each with its index, whose ledger no region of the map keeps, in chains that
+/// also have an event of the own region and could be a payment to another one.
+pub(crate) fn unmapped_events(
+    batches: &Batches<'_>,
+    ledgers: Ledgers<'_>,
+) -> Vec<(usize, Transfer)> {
+    let (mut unmapped, mut start) = (Vec::new(), 0);
+    let doubts = ledgers.doubts_the_map && !is_planted(Mutant::UnknownLedgerRefused);
+    let Some(abroad) = ledgers.abroad.filter(|_| doubts) else {
+        return unmapped;
+    };
+    let keeps = |event: &Transfer| abroad.keeps(event.ledger.get());
+    let is_unmapped = |event: &Transfer| event.ledger.get() != 0 && keeps(event).is_none();
+    for batch in batches.iter().map(view::<Transfer>) {
+        for range in chains(batch).filter(|chain| chain.len() > 1) {
+            let chain = &batch[range.clone()];
+            if chain.iter().any(is_unmapped)
+                && chain.iter().any(|event| keeps(event) == Some(true))
+                && crossing::misfit(chain).is_none()
+            {
+                let events = (start + range.start..).zip(chain.iter().copied());
+                unmapped.extend(events.filter(|(_, event)| is_unmapped(event)));
+            }
+        }
+        start += batch.len();
+    }
+    unmapped
+}
+
+fn names_no_ledger(transfer: &Transfer) -> bool {
+    let flags = transfer.flags();
+    transfer.ledger.get() == 0
+        && (flags.has(TransferFlags::POST_PENDING_TRANSFER)
+            || flags.has(TransferFlags::VOID_PENDING_TRANSFER))
+}
+
+/// Splits accounts over groups.
+#[must_use]
+pub fn accounts(body: &Bytes, batches: &Batches<'_>, groups: u64) -> Spread {
+    accounts_among(body, batches, Ledgers::at_home(groups))
+}
+
+pub(crate) fn accounts_among(body: &Bytes, batches: &Batches<'_>, ledgers: Ledgers<'_>) -> Spread {
+    spread::<Account>(body, batches, ledgers, &[], |account| account.seen().ledger)
+}
+
+/// Splits transfers over groups. `known` has the ledgers of pending transfers that were looked up;
+/// the group of ledger 0 answers for those that were not found.
+#[must_use]
+pub fn transfers(
+    body: &Bytes,
+    batches: &Batches<'_>,
+    groups: u64,
+    known: impl Fn(u128) -> Option<u32>,
+) -> Spread {
+    transfers_among(body, batches, Ledgers::at_home(groups), &[], known)
+}
+
+/// Splits transfers over groups and regions. The events at the indexes in `nowhere` belong to a
+/// region that the map lacks.
+pub(crate) fn transfers_among(
+    body: &Bytes,
+    batches: &Batches<'_>,
+    ledgers: Ledgers<'_>,
+    nowhere: &[usize],
+    known: impl Fn(u128) -> Option<u32>,
+) -> Spread {
+    let all = view::<Transfer>(batches.elements());
+    let here: FxHashMap<u128, u32> = if all.iter().any(names_no_ledger) {
+        let named = all.iter().filter(|transfer| transfer.ledger.get() != 0);
+        named
+            .map(|transfer| (transfer.id.get(), transfer.ledger.get()))
+            .collect()
+    } else {
+        FxHashMap::default()
+    };
+    spread::<Transfer>(body, batches, ledgers, nowhere, |transfer| {
+        if !names_no_ledger(transfer) {
+            return transfer.ledger.get();
+        }
+        let pending = transfer.pending_id.get();
+        let here = here.get(&pending).copied();
+        here.or_else(|| known(pending)).unwrap_or(0)
+    })
+}
+
+fn view<T: Event>(elements: &[u8]) -> &[T] {
+    <[T]>::ref_from_bytes(elements).expect("a list of batches holds whole elements")
+}
+
+fn spread<T: Event>(
+    body: &Bytes,
+    batches: &Batches<'_>,
+    ledgers: Ledgers<'_>,
+    nowhere: &[usize],
+    ledger: impl Fn(&T) -> u32,
+) -> Spread {
+    let events = view::<T>(batches.elements());
+    let counts: Vec<u16> = batches.counts().map(|count| count as u16).collect();
+    let mut of = ledgers.groups_of(events.iter().map(ledger));
+    nowhere.iter().for_each(|at| of[*at] = address::NOWHERE);
+    let only = of.first().copied().unwrap_or(0);
+    let is_abroad = |group| address::cluster(group) != 0;
+    if !is_abroad(only) && of.iter().all(|&group| group == only) {
+        let part = Part {
+            group: only,
+            body: body.clone(),
+        };
+        return Spread {
+            parts: vec![part],
+            places: vec![Source::In(0); events.len()],
+            counts,
+            crossings: Vec::new(),
+        };
+    }
+    let mut spreading = Spreading::default();
+    let mut places = Vec::with_capacity(events.len());
+    let mut crossings = Vec::new();
+    let mut start = 0;
+    for (batch, &count) in counts.iter().enumerate() {
+        let end = start + usize::from(count);
+        for chain in chains(&events[start..end]) {
+            let chain = start + chain.start..start + chain.end;
+            let only = of[chain.start];
+            if !is_abroad(only) && chain.clone().all(|at| of[at] == only) {
+                let batches = counts.len();
+                let part =
+                    |at: usize| spreading.take(of[at], batch, batches, events[at].as_bytes());
+                places.extend(chain.map(part));
+                continue;
+            }
+            let crossing = match chain.clone().all(|at| is_abroad(of[at])) {
+                true => Err(crossing::refused(chain.len(), Some(0), T::ABROAD)),
+                false => T::crossing(&events[chain.clone()], &of[chain.clone()]),
+            };
+            match crossing {
+                Ok(events) => {
+                    let number = crossings.len();
+                    places.extend((0..events.len()).map(|event| Source::Crossing(number, event)));
+                    let first = chain.start;
+                    crossings.push(Crossing { first, events });
+                }
+                Err(statuses) => places.extend(statuses.into_iter().map(Source::Refused)),
+            }
+        }
+        start = end;
+    }
+    Spread {
+        parts: spreading.close(size_of::<T>()),
+        places,
+        counts,
+        crossings,
+    }
+}
+
+/// Returns the index ranges of a batch's chains. A chain is a run of linked events plus the event
+/// after it, so an unlinked event is a chain of one.
+fn chains<T: Event>(events: &[T]) -> impl Iterator<Item = Range<usize>> + '_ {
+    let mut start = 0;
+    std::iter::from_fn(move || {
+        let rest = events.get(start..).filter(|rest| !rest.is_empty())?;
+        let linked = rest.iter().take_while(|event| event.seen().linked).count();
+        let chain = start..start + (linked + 1).min(rest.len());
+        start = chain.end;
+        Some(chain)
+    })
+}
+
+/// Builds the groups' parts while a request is being split.
+#[derive(Default)]
+struct Spreading {
+    groups: Vec<u64>,
+    bodies: Vec<Vec<u8>>,
+    counts: Vec<Vec<u16>>,
+}
+
+impl Spreading {
+    fn take(&mut self, group: u64, batch: usize, batches: usize, event: &[u8]) -> Source {
+        let known = self.groups.iter().position(|&known| known == group);
+        let part = known.unwrap_or_else(|| {
+            self.groups.push(group);
+            self.bodies.push(Vec::new());
+            self.counts.push(vec![0; batches]);
+            self.groups.len() - 1
+        });
+        self.bodies[part].extend_from_slice(event);
+        self.counts[part][batch] += 1;
+        Source::In(part)
+    }
+
+    fn close(self, element_bytes: usize) -> Vec<Part> {
+        let parts = self.groups.into_iter().zip(self.bodies).zip(self.counts);
+        parts
+            .map(|((group, mut body), counts)| {
+                batches::close(&mut body, 0, &counts, element_bytes);
+                Part {
+                    group,
+                    body: body.into(),
+                }
+            })
+            .collect()
+    }
+}
+
+impl Spread {
+    /// Makes one answer of the parts' answers; `None` if they are not answers to these parts.
+    #[must_use]
+    pub fn join(&self, answers: &[Bytes]) -> Option<Bytes> {
+        self.join_all(answers, &[])
+    }
+
+    /// Returns the statuses of the events that were refused during routing.
+    pub(crate) fn refusals(&self) -> impl Iterator<Item = u32> {
+        self.places.iter().filter_map(|place| match place {
+            Source::Refused(status) => Some(*status),
+            Source::In(_) | Source::Crossing(..) => None,
+        })
+    }
+
+    /// Joins the parts' answers like `join`, and inserts the results of the cross-group chains.
+    pub(crate) fn join_all(
+        &self,
+        answers: &[Bytes],
+        crossings: &[Vec<CreateResult>],
+    ) -> Option<Bytes> {
+        if self.parts.len() == 1 && self.places.iter().all(|place| *place == Source::In(0)) {
+            let results = Batches::parse(&answers[0], RESULT_BYTES).ok()?;
+            let fits = results.elements().len() == self.places.len() * RESULT_BYTES;
+            return fits.then(|| answers[0].clone());
+        }
+        let parsed: Option<Vec<&[[u8; RESULT_BYTES]]>> = answers
+            .iter()
+            .map(|answer| {
+                let results = Batches::parse(answer, RESULT_BYTES).ok()?;
+                Some(results.elements().as_chunks().0)
+            })
+            .collect();
+        let mut parsed: Vec<_> = parsed?.into_iter().map(<[_]>::iter).collect();
+        let mut body = Vec::with_capacity((self.places.len() + 1) * RESULT_BYTES);
+        for place in &self.places {
+            match *place {
+                Source::In(part) => body.extend_from_slice(parsed[part].next()?),
+                Source::Crossing(chain, event) => {
+                    body.extend_from_slice(crossings.get(chain)?.get(event)?.as_bytes());
+                }
+                Source::Refused(status) => {
+                    body.extend_from_slice(CreateResult::new(0, status).as_bytes());
+                }
+            }
+        }
+        if parsed.iter().any(|results| results.len() > 0) {
+            return None;
+        }
+        batches::close(&mut body, 0, &self.counts, RESULT_BYTES);
+        Some(body.into())
+    }
+}
+
+/// Returns true if a reply contains a status that TigerBeetle clients do not know, which means that
+/// a table of the ledger is full.
+#[must_use]
+pub fn is_full(body: &[u8]) -> bool {
+    let Ok(results) = Batches::parse(body, RESULT_BYTES) else {
+        return false;
+    };
+    let results = <[CreateResult]>::ref_from_bytes(results.elements());
+    let ours = |result: &CreateResult| (OURS..u32::MAX).contains(&result.status.get());
+    results.is_ok_and(|results| results.iter().any(ours))
+}
+
+#[cfg(test)]
+mod tests;

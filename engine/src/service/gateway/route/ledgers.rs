@@ -1,0 +1,45 @@
+//! Maps ledgers to the groups that store them, in this cluster or in remote regions.
+
+use crate::service::gateway::route::group_of;
+use crate::service::region::abroad::Abroad;
+
+/// The information needed to find a ledger's group.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Ledgers<'a> {
+    pub(crate) groups: u64,
+    pub(crate) abroad: Option<&'a Abroad>,
+    /// True if a ledger that the map lacks must be treated as possibly remote, because other nodes
+    /// may have a newer map.
+    pub(crate) doubts_the_map: bool,
+}
+
+impl Ledgers<'_> {
+    /// Returns the mapping for a cluster of `groups` groups without remote regions.
+    pub(crate) const fn at_home(groups: u64) -> Self {
+        Self {
+            groups,
+            abroad: None,
+            doubts_the_map: false,
+        }
+    }
+
+    /// Returns the group of each ledger. The last result is cached, because neighbouring events
+    /// mostly have the same ledger.
+    pub(super) fn groups_of(&self, ledgers: impl Iterator<Item = u32>) -> Vec<u64> {
+        let mut last = (0, self.group_of(0));
+        let group_of = |ledger| {
+            if ledger != last.0 {
+                last = (ledger, self.group_of(ledger));
+            }
+            last.1
+        };
+        ledgers.map(group_of).collect()
+    }
+
+    fn group_of(&self, ledger: u32) -> u64 {
+        match self.abroad {
+            None => group_of(ledger, self.groups),
+            Some(abroad) => abroad.group_of(ledger, self.groups),
+        }
+    }
+}

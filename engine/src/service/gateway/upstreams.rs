@@ -1,0 +1,656 @@
+//! The gateway's outgoing links, called upstreams.
+//!
+//! There is an in-process channel to each core of the gateway's own node, a connection to each core
+//! of the other nodes, and a connection to each peering port of the remote regions.
+//!
+//! - Upstreams speak the client side of Quorate's protocol.
+//! - Connections are opened on demand, and again after they break. Requests are queued in order.
+//!   When a connection breaks, its queue is dropped and the coordinator retries.
+
+use std::collections::VecDeque;
+use std::io::{ErrorKind, Read};
+use std::net::SocketAddr;
+
+use bytes::Bytes;
+use mio::net::TcpStream;
+use mio::{Interest, Registry, Token};
+use net::frame::{Codec, Kind};
+use net::pool::Pool;
+use net::refusal::Refusal;
+use net::request::{ReplyHead, RequestHead};
+use net::session::{Session, SessionError};
+use net::tls::credentials::Protocol;
+use net::tls::fault::Fault;
+use net::tls::name::Holder;
+use net::tls::stream::{Reception, Wire};
+use net::transport::Frame;
+use net::write_queue::write_some;
+use raft::ids::{NodeId, Time};
+use rustc_hash::FxHashMap;
+
+use crate::config::Layout;
+use crate::runtime::driver::gateway_channel::GatewayChannel;
+use crate::service::gateway::coordinator::roster::Found;
+use crate::service::gateway::limits;
+use crate::service::region::abroad::Abroad;
+use crate::service::region::host_name::HostName;
+
+/// The refusal to record when either side has rejected a certificate. It is permanent, because the
+/// next connection would fail as well.
+const NOT_SECURED: SessionError = SessionError::ToldOff(Refusal::NotAllowed(0));
+
+/// An encoded request to a core.
+#[derive(Debug)]
+pub struct Question {
+    /// The request's header.
+    pub head: RequestHead,
+    /// The request's body.
+    pub body: Bytes,
+    /// The body's CRC-32.
+    pub crc: u32,
+}
+
+impl Question {
+    /// Converts the request to the frame that a core would receive from a socket.
+    fn frame(self, now: Time) -> Frame {
+        Frame {
+            kind: Kind::REQUEST,
+            head: Bytes::copy_from_slice(&self.head.encode()),
+            bulk: self.body,
+            bulk_crc: self.crc,
+            began_at: now.0,
+            arrived_at: now.0,
+        }
+    }
+}
+
+/// A connection that is open or being opened.
+#[derive(Debug)]
+struct Connection {
+    wire: Wire<TcpStream>,
+    session: Session,
+}
+
+/// The link to one core of one node, or to one peering port.
+#[derive(Debug)]
+pub struct Upstream {
+    /// The node's index in the layout.
+    pub place: usize,
+    /// The core's number.
+    pub core: u16,
+    node: NodeId,
+    address: SocketAddr,
+    connection: Option<Connection>,
+    /// The channel to a core of this node, used in place of a connection.
+    channel: Option<GatewayChannel>,
+    redial_at: Time,
+    waiting: VecDeque<Question>,
+    in_flight: usize,
+    /// The body size of each unanswered request in the channel, by request id.
+    behind: FxHashMap<u64, usize>,
+    /// True if reading stopped because no receive buffer was free. The caller must retry, since the
+    /// kernel sends no further event.
+    pub starved: bool,
+    /// The reason for the other end's last permanent refusal of a connection.
+    refused: Option<SessionError>,
+    /// True if the other end does not support TLS and plain TCP is allowed, so the next connection
+    /// uses plain TCP.
+    is_plain_next: bool,
+    /// For a link to a remote region, the region's cluster number and the name that its certificate
+    /// must have.
+    region: Option<(u64, Holder)>,
+    /// The TLS fault that ended the last connection, if any.
+    fault: Option<Fault>,
+    /// The time since which requests have been outstanding without any answer.
+    silent_since: Option<Time>,
+}
+
+/// All upstreams of a gateway or a ledger client.
+#[derive(Debug)]
+pub struct Upstreams {
+    upstreams: Vec<Upstream>,
+    cluster: u64,
+    base: usize,
+    pool: Pool,
+    /// The TLS configuration for connections to nodes, or `None` for plain TCP.
+    reception: Option<Reception>,
+    /// The TLS configuration for connections to remote regions.
+    abroad: Option<Reception>,
+    /// The host names of the remote peering ports, by upstream index.
+    hosts: FxHashMap<usize, HostName>,
+}
+
+impl Upstreams {
+    /// Creates an unconnected upstream for each core of each node. Their poll tokens begin at
+    /// `base`.
+    #[must_use]
+    pub fn new(layout: &Layout, base: usize) -> Self {
+        Self::with_channels(layout, base, 0, &[])
+    }
+
+    /// Creates the upstreams of a gateway in the node at index `here`. `channels` has one channel
+    /// per core of that node, in order.
+    #[must_use]
+    pub fn with_channels(
+        layout: &Layout,
+        base: usize,
+        here: usize,
+        channels: &[GatewayChannel],
+    ) -> Self {
+        let places = 0..layout.nodes.len();
+        let all = places.flat_map(|place| (0..layout.cores).map(move |core| (place, core)));
+        let upstream = |(place, core): (usize, u16)| {
+            let node = NodeId(layout.nodes[place].id);
+            let address = layout
+                .address_of(node, core)
+                .expect("the layout was checked");
+            let channel = channels.get(usize::from(core)).filter(|_| place == here);
+            Upstream {
+                channel: channel.cloned(),
+                ..Upstream::new(place, core, node, address)
+            }
+        };
+        Self {
+            upstreams: all.map(upstream).collect(),
+            cluster: layout.cluster,
+            base,
+            pool: Pool::new(limits::UPSTREAM_POOL_BYTES),
+            reception: None,
+            abroad: None,
+            hosts: FxHashMap::default(),
+        }
+    }
+
+    /// Adds connections to other regions, after those to the nodes.
+    #[must_use]
+    pub(crate) fn reaching(mut self, abroad: Option<&Abroad>) -> Self {
+        let Some(abroad) = abroad else {
+            return self;
+        };
+        let nodes = self.upstreams.last().map_or(0, |last| last.place + 1);
+        let hosts = abroad
+            .ways()
+            .iter()
+            .map(|way| HostName::new(way.place.clone()));
+        self.hosts = (self.upstreams.len()..).zip(hosts).collect();
+        let ways = (nodes..).zip(abroad.ways());
+        // The address is set at every dial.
+        let unknown = SocketAddr::from(([0; 4], 0));
+        self.upstreams.extend(ways.map(|(place, way)| Upstream {
+            region: Some((way.cluster, Holder::Region(way.region))),
+            ..Upstream::new(place, 0, NodeId(0), unknown)
+        }));
+        self.abroad = abroad.reception();
+        self
+    }
+
+    /// Returns the remote region and the TLS fault if this upstream's last connection failed
+    /// because of a certificate. The fault is returned only once.
+    pub(crate) fn take_fault(&mut self, at: usize) -> Option<(Holder, Fault)> {
+        let upstream = &mut self.upstreams[at];
+        let fault = upstream.fault.take()?;
+        upstream.region.map(|(_, region)| (region, fault))
+    }
+
+    /// Returns the upstreams to remote regions that have not answered for too long. The kernel may
+    /// take minutes to detect such a dead connection.
+    pub(crate) fn dead(&self, now: Time) -> Vec<usize> {
+        let is_dead = |upstream: &Upstream| {
+            let silent = upstream.silent_since;
+            upstream.region.is_some() && silent.is_some_and(|at| now.since(at) > limits::SILENT_NS)
+        };
+        let all = self.upstreams.iter().enumerate();
+        all.filter(|(_, upstream)| is_dead(upstream))
+            .map(|(at, _)| at)
+            .collect()
+    }
+
+    /// Removes the requests that are queued for nodes whose handshake is overdue, and returns their
+    /// ids. Such a node is starting, or its machine is down. The connection stays open.
+    pub(crate) fn take_unsent(&mut self, now: Time) -> Vec<u64> {
+        let is_mute = |upstream: &&mut Upstream| {
+            let is_opening = |connection: &Connection| connection.session.welcome().is_none();
+            upstream.region.is_none()
+                && upstream.connection.as_ref().is_some_and(is_opening)
+                && now >= upstream.redial_at.plus(limits::WELCOME_NS)
+        };
+        let mute = self.upstreams.iter_mut().filter(is_mute);
+        let unsent = mute.flat_map(|upstream| upstream.waiting.drain(..));
+        unsent.map(|question| question.head.id).collect()
+    }
+
+    /// Sets the TLS configuration for connections that are opened later.
+    pub(crate) fn secure(&mut self, reception: Reception) {
+        self.reception = Some(reception);
+    }
+
+    /// Returns the number of upstreams, which is also the number of poll tokens in use.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.upstreams.len()
+    }
+
+    /// Sets the address of a node's core 0 for future connections.
+    pub fn moved(&mut self, node: NodeId, address: SocketAddr) {
+        for upstream in self
+            .upstreams
+            .iter_mut()
+            .filter(|upstream| upstream.node == node)
+        {
+            let port = address.port().saturating_add(upstream.core);
+            upstream.address = SocketAddr::new(address.ip(), port);
+        }
+    }
+
+    /// Adds upstreams for nodes that have joined, and updates those of nodes that have moved.
+    /// Returns false if `found` is empty.
+    pub(crate) fn learn(&mut self, found: Vec<Found>) -> bool {
+        for &(place, node, address) in &found {
+            if self
+                .upstreams
+                .iter()
+                .all(|upstream| upstream.place != place)
+            {
+                let cores = self
+                    .upstreams
+                    .iter()
+                    .filter(|upstream| upstream.place == 0)
+                    .count() as u16;
+                self.upstreams
+                    .extend((0..cores).map(|core| Upstream::new(place, core, node, address)));
+            }
+            self.moved(node, address);
+        }
+        !found.is_empty()
+    }
+
+    /// Returns true if there are no upstreams.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.upstreams.is_empty()
+    }
+
+    /// Returns the index of the upstream with this poll token.
+    #[must_use]
+    pub fn by_token(&self, token: Token) -> Option<usize> {
+        let at = token.0.checked_sub(self.base)?;
+        (at < self.upstreams.len()).then_some(at)
+    }
+
+    /// Returns the index of the upstream to a core of the node at index `place`.
+    #[must_use]
+    pub fn of(&self, place: usize, core: u16) -> usize {
+        let found = self
+            .upstreams
+            .iter()
+            .position(|upstream| upstream.place == place && upstream.core == core);
+        found.expect("every core of every node has an upstream")
+    }
+
+    /// Returns the node index and the core to which an upstream leads.
+    #[must_use]
+    pub fn end_of(&self, at: usize) -> (usize, u16) {
+        (self.upstreams[at].place, self.upstreams[at].core)
+    }
+
+    /// Returns the lower 32 bits of the cluster number if the upstream leads to a remote region,
+    /// and 0 otherwise.
+    pub(crate) fn region_of(&self, at: usize) -> u32 {
+        let region = self.upstreams[at].region;
+        region.map_or(0, |(cluster, _)| cluster as u32)
+    }
+
+    /// Upstreams that must be read again without an event from the kernel.
+    pub fn starved(&self) -> impl Iterator<Item = usize> + '_ {
+        (0..self.upstreams.len()).filter(|&at| self.upstreams[at].starved)
+    }
+
+    /// Queues a request on an upstream, connecting first if necessary. Returns false if there is no
+    /// connection and none can be opened yet.
+    pub fn ask(&mut self, at: usize, question: Question, registry: &Registry, now: Time) -> bool {
+        let token = Token(self.base + at);
+        let upstream = &mut self.upstreams[at];
+        let is_there = upstream.channel.is_some() || upstream.connection.is_some();
+        if !is_there {
+            let mut codec = Codec::None;
+            if let Some(host) = self.hosts.get_mut(&at)
+                && now >= upstream.redial_at
+            {
+                let Some(address) = host.address(now) else {
+                    return false;
+                };
+                (upstream.address, codec) = (address, Codec::Lz4);
+            }
+            let (cluster, reception) = match upstream.region {
+                Some((cluster, _)) => (cluster, self.abroad.as_ref()),
+                None => (self.cluster, self.reception.as_ref()),
+            };
+            let session = Session::new(cluster, codec, self.pool.clone());
+            if !upstream.dial(session, reception, token, registry, now) {
+                return false;
+            }
+        }
+        upstream.silent_since.get_or_insert(now);
+        upstream.waiting.push_back(question);
+        true
+    }
+
+    /// Sends as many queued requests as the limits allow. Returns false if the connection is lost.
+    pub fn write(&mut self, at: usize, now: Time) -> bool {
+        self.upstreams[at].write(now)
+    }
+
+    /// Appends the answers from this node's cores to `answers`.
+    pub fn hear(&mut self, now: Time, answers: &mut Vec<(ReplyHead, Bytes)>) {
+        for upstream in &mut self.upstreams {
+            upstream.hear(answers);
+            upstream.hand_over(now);
+        }
+    }
+
+    /// Closes the channels after this node's cores have ended, dropping their unanswered requests.
+    /// Returns the node index and core of each.
+    pub(crate) fn close_channels(&mut self) -> Vec<(usize, u16)> {
+        let mut closed = Vec::new();
+        for upstream in &mut self.upstreams {
+            if upstream.channel.take().is_some() {
+                upstream.waiting.clear();
+                upstream.behind.clear();
+                closed.push((upstream.place, upstream.core));
+            }
+        }
+        closed
+    }
+
+    /// Returns true if no channel has an answer queued. The next answer then wakes the gateway.
+    #[must_use]
+    pub fn may_sleep(&self) -> bool {
+        let mut channels = self
+            .upstreams
+            .iter()
+            .filter_map(|upstream| upstream.channel.as_ref());
+        channels.all(GatewayChannel::gateway_may_sleep)
+    }
+
+    /// Reads from an upstream's connection and appends the answers to `answers`. Returns false if
+    /// the connection is lost.
+    pub fn read(&mut self, at: usize, now: Time, answers: &mut Vec<(ReplyHead, Bytes)>) -> bool {
+        let upstream = &mut self.upstreams[at];
+        let before = answers.len();
+        let takes_plain = (self.reception.as_ref()).is_some_and(|reception| reception.takes_plain);
+        let lives = upstream.read(now, answers, takes_plain);
+        upstream.in_flight = upstream.in_flight.saturating_sub(answers.len() - before);
+        if answers.len() > before {
+            let owes = upstream.in_flight + upstream.waiting.len() > 0;
+            upstream.silent_since = owes.then_some(now);
+        }
+        lives && upstream.write(now)
+    }
+
+    /// Returns a refusal that makes retrying pointless: either the certificate does not allow the
+    /// operation, or every node has refused permanently. Each refusal is returned only once.
+    pub(crate) fn take_refusal(&mut self) -> Option<SessionError> {
+        // If one node finds that the certificate does not allow an operation, all nodes will.
+        let is_final = |refused: &SessionError| {
+            matches!(refused, SessionError::ToldOff(Refusal::NotAllowed(1..)))
+        };
+        let mut refusals = self
+            .upstreams
+            .iter()
+            .filter_map(|upstream| upstream.refused);
+        if let Some(refused) = refusals.find(is_final) {
+            for upstream in &mut self.upstreams {
+                upstream.refused = None;
+            }
+            return Some(refused);
+        }
+        let places = self.upstreams.iter().map(|upstream| upstream.place);
+        let of_place = |place: usize| {
+            let mut upstreams = self
+                .upstreams
+                .iter()
+                .filter(|upstream| upstream.place == place);
+            upstreams.find_map(|upstream| upstream.refused)
+        };
+        let all: Option<Vec<SessionError>> = places.map(of_place).collect();
+        let first = *all?.first()?;
+        self.upstreams
+            .iter_mut()
+            .for_each(|upstream| upstream.refused = None);
+        Some(first)
+    }
+
+    /// Drops a lost connection and its queued requests.
+    pub fn lose(&mut self, at: usize, now: Time) {
+        let upstream = &mut self.upstreams[at];
+        upstream.connection = None;
+        upstream.waiting.clear();
+        upstream.in_flight = 0;
+        upstream.silent_since = None;
+        upstream.starved = false;
+        upstream.redial_at = now.plus(limits::REDIAL_NS);
+    }
+}
+
+impl Upstream {
+    fn new(place: usize, core: u16, node: NodeId, address: SocketAddr) -> Self {
+        Self {
+            place,
+            core,
+            node,
+            address,
+            connection: None,
+            channel: None,
+            redial_at: Time(0),
+            waiting: VecDeque::new(),
+            in_flight: 0,
+            behind: FxHashMap::default(),
+            starved: false,
+            refused: None,
+            is_plain_next: false,
+            region: None,
+            fault: None,
+            silent_since: None,
+        }
+    }
+
+    fn dial(
+        &mut self,
+        session: Session,
+        reception: Option<&Reception>,
+        token: Token,
+        registry: &Registry,
+        now: Time,
+    ) -> bool {
+        if now < self.redial_at {
+            return false;
+        }
+        self.redial_at = now.plus(limits::REDIAL_NS);
+        let Ok(mut stream) = TcpStream::connect(self.address) else {
+            return false;
+        };
+        let _ = stream.set_nodelay(true);
+        let interest = Interest::READABLE | Interest::WRITABLE;
+        if registry.register(&mut stream, token, interest).is_err() {
+            return false;
+        }
+        let is_plain = std::mem::take(&mut self.is_plain_next);
+        let wire = match reception {
+            None => Ok(Wire::plain(stream)),
+            Some(Reception { credentials, .. }) if is_plain => {
+                Ok(Wire::plain_among_secured(stream, credentials))
+            }
+            Some(Reception { credentials, .. }) => {
+                Wire::dialled(stream, credentials, Protocol::Quorate)
+            }
+        };
+        let Ok(wire) = wire else {
+            return false;
+        };
+        self.connection = Some(Connection { wire, session });
+        true
+    }
+
+    /// Passes queued requests to a core of this node, within the channel's limits.
+    fn hand_over(&mut self, now: Time) {
+        let Some(channel) = &self.channel else {
+            return;
+        };
+        let mut bytes: usize = self.behind.values().sum();
+        let mut count = 0;
+        for Question { head, body, .. } in &self.waiting {
+            let is_full = bytes > 0 && bytes + body.len() > limits::CHANNEL_BYTES_MAX;
+            if is_full || self.behind.len() >= limits::IN_FLIGHT_PER_UPSTREAM {
+                break;
+            }
+            // A retried request has the same id, so its bytes are counted only once.
+            bytes += body.len() - self.behind.insert(head.id, body.len()).unwrap_or(0);
+            count += 1;
+        }
+        if count > 0 {
+            channel.ask(
+                self.waiting
+                    .drain(..count)
+                    .map(|question| question.frame(now)),
+            );
+        }
+    }
+
+    fn hear(&mut self, answers: &mut Vec<(ReplyHead, Bytes)>) {
+        let Some(channel) = &self.channel else {
+            return;
+        };
+        channel.hear(|mut answer| {
+            let head = ReplyHead::decode(&answer.head).expect("a core of this node has encoded it");
+            self.behind.remove(&head.id);
+            let body = match answer.bulk.len() {
+                0 | 1 => answer.bulk.pop().unwrap_or_default(),
+                _ => answer.bulk.concat().into(),
+            };
+            answers.push((head, body));
+        });
+    }
+
+    fn write(&mut self, now: Time) -> bool {
+        self.hand_over(now);
+        let Some(connection) = &mut self.connection else {
+            return true;
+        };
+        if connection.session.welcome().is_some() {
+            // Check that the certificate names the expected region, so that one region cannot pose
+            // as another.
+            let holder = connection.wire.holder();
+            if (self.region).is_some_and(|(_, expected)| holder != Some(expected)) {
+                self.fault = holder.map(Fault::NotANode);
+                return false;
+            }
+            self.refused = None;
+            while self.in_flight < limits::IN_FLIGHT_PER_UPSTREAM
+                && let Some(Question { head, body, crc }) = self.waiting.front()
+            {
+                let bulk = if body.is_empty() {
+                    &[][..]
+                } else {
+                    std::slice::from_ref(body)
+                };
+                if connection.session.request(head, bulk, *crc).is_err() {
+                    break;
+                }
+                self.waiting.pop_front();
+                self.in_flight += 1;
+            }
+        }
+        connection.write()
+    }
+
+    fn read(
+        &mut self,
+        now: Time,
+        answers: &mut Vec<(ReplyHead, Bytes)>,
+        takes_plain: bool,
+    ) -> bool {
+        let Some(connection) = &mut self.connection else {
+            return true;
+        };
+        self.starved = false;
+        loop {
+            match connection.session.next_frame() {
+                Ok(Some(frame)) if frame.kind == Kind::REPLY => {
+                    match ReplyHead::decode(&frame.head) {
+                        Ok(head) => answers.push((head, frame.bulk)),
+                        Err(_) => return false,
+                    }
+                    continue;
+                }
+                Ok(Some(_)) => continue,
+                Ok(None) => {}
+                Err(error) => {
+                    self.refused = error.is_for_good().then_some(error);
+                    return false;
+                }
+            }
+            let Ok(space) = connection.session.inbound.space() else {
+                self.starved = true;
+                return true;
+            };
+            match connection.wire.read(space) {
+                Ok(0) => return false,
+                Ok(count) => connection.session.inbound.filled(count, now.0),
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                    connection.session.inbound.rest();
+                    return true;
+                }
+                Err(error) if error.kind() == ErrorKind::NotConnected => return true,
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                Err(error) => {
+                    match Fault::of(&error) {
+                        Some(Fault::NotTls) if takes_plain => self.is_plain_next = true,
+                        Some(fault) => {
+                            self.refused = Some(NOT_SECURED);
+                            self.fault = Some(fault);
+                        }
+                        None => {}
+                    }
+                    return false;
+                }
+            }
+        }
+    }
+}
+
+impl Connection {
+    fn write(&mut self) -> bool {
+        loop {
+            match write_some(&mut self.wire, &mut self.session.outbound) {
+                Ok(true) => {}
+                Ok(false) => break,
+                Err(error)
+                    if matches!(
+                        error.kind(),
+                        ErrorKind::WouldBlock | ErrorKind::NotConnected
+                    ) =>
+                {
+                    return true;
+                }
+                Err(_) => return false,
+            }
+        }
+        while self.session.outbound.next_sent().is_some() {}
+        true
+    }
+}
+
+#[test]
+fn questions_do_not_wait_for_a_node_that_only_listens() {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    let address = listener.local_addr().expect("it listens");
+    let layout = Layout::new(1, vec![crate::config::NodeAddress { id: 1, address }], 1, 1);
+    let (mut upstreams, poll) = (
+        Upstreams::new(&layout, 0),
+        mio::Poll::new().expect("a file"),
+    );
+    let (head, body) = (RequestHead::default(), Bytes::new());
+    assert!(upstreams.ask(0, Question { head, body, crc: 0 }, poll.registry(), Time(0)));
+    let taken = [1, 2, 3].map(|times| upstreams.take_unsent(Time(times * limits::WELCOME_NS)));
+    assert_eq!(taken, [vec![], vec![head.id], vec![]]);
+}

@@ -1,0 +1,353 @@
+//! The ledger client: typed calls that block or can be awaited, combined into batches and sent to
+//! the right cores.
+//!
+//! ```no_run
+//! # fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! use engine::ledger_client::LedgerClient;
+//! let client = LedgerClient::connect(7, &["127.0.0.1:4000".parse()?])?;
+//! let pending = client.lookup_accounts(&[1, 2])?; // sent; the error may be `Busy`
+//! let accounts = pending.wait()?;                 // or, in any runtime: pending.await
+//! # let _ = accounts; Ok(()) }
+//! ```
+//!
+//! - All callers share one worker thread and a few sessions. Calls that arrive while requests are
+//!   in flight are sent together in the next request.
+//! - Each call is a separate batch, so a chain or a run of imported events never mixes with other
+//!   calls.
+//! - An acknowledged write is durable on a quorum. The client retries after a lost connection or a
+//!   leader's failure, and the write is still executed exactly once.
+//! - The queue is bounded. When it is full, a call returns `Busy` at once, and `room` reports the
+//!   free capacity.
+
+mod calls;
+pub mod choices;
+mod demands;
+mod discovery;
+mod gateways;
+mod slot;
+mod worker;
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use ledger::account::{Account, AccountBalance};
+use ledger::credit_limit::{CreditLimit, CreditLimitFilter};
+use ledger::filter::{AccountFilter, QueryFilter, TransferFilter};
+use ledger::instruction::operation;
+use ledger::operations::{Body, Operation};
+use ledger::period::{AccountSums, BalanceAt, Moment, SumsFilter};
+use ledger::status::CreateResult;
+use ledger::transfer::Transfer;
+use net::client::ClientError;
+use net::tigerbeetle::message::Reason;
+use net::tigerbeetle::operation::Shape;
+use zerocopy::{Immutable, IntoBytes};
+
+use crate::config::Layout;
+use crate::network::tls::Tls;
+use crate::service::gateway::shapes::shape_of;
+pub use crate::service::ledger_client::slot::Pending;
+use crate::service::ledger_client::worker::{Ask, Route, Worker};
+
+/// The maximum bytes of calls that may wait to be sent. Further calls return `Busy`.
+pub const QUEUE_BYTES_MAX: usize = 64 << 20;
+
+/// The reason why a call has no result.
+#[derive(Debug, thiserror::Error)]
+pub enum LedgerClientError {
+    /// The send queue is full, and nothing was sent. Wait for earlier calls, then try again.
+    #[error("the client's queue is full; try again later")]
+    Busy,
+    /// The call has more events, or requests more results, than fit into one request. Nothing was
+    /// sent.
+    #[error("too much for one request; send less at once")]
+    TooMuch,
+    /// The cluster has removed the session, which had been idle: the outcome of the call is
+    /// unknown. Repeat it with the same ids; events that were already created return that they
+    /// exist.
+    #[error(
+        "the cluster has forgotten the session, so the outcome is unknown; repeat the call with the same ids"
+    )]
+    Forgotten,
+    /// The cluster refuses; a repetition would not help.
+    #[error("the cluster refuses: {}", explain(*.0))]
+    Refused(Reason),
+    /// No answer within the timeout. The call may still be carried out.
+    #[error("no answer in time")]
+    TimedOut,
+    /// The client was closed, or its thread has failed.
+    #[error("the client is closed")]
+    Closed,
+    /// No node of the cluster answers at any of the addresses; contains the most specific error.
+    #[error("no node of the cluster answers{}", because(.0.as_ref()))]
+    NoNode(#[source] Option<ClientError>),
+    /// The operating system refuses a thread or a poll.
+    #[error("the client's thread cannot be started")]
+    Thread(#[source] std::io::Error),
+}
+
+/// A client of one cluster; clones share its connections. The last one to be dropped closes it.
+#[derive(Clone, Debug)]
+pub struct LedgerClient {
+    worker: Arc<Worker>,
+    /// The worker for reads. It is the same as `worker` unless a consistency option is set.
+    reader: Arc<Worker>,
+    /// The layout and certificates needed to start further workers, or `None` if the client uses
+    /// gateways.
+    cluster: Option<Arc<(Layout, Option<Tls>)>>,
+}
+
+impl LedgerClient {
+    /// Connects to a cluster, and learns its layout and its other nodes from the nodes at these
+    /// addresses. One reachable address is enough, and the order does not matter. A node is left
+    /// out if it does not answer and no other node reports its address.
+    ///
+    /// # Errors
+    /// Returns `NoNode` or `Thread`.
+    pub fn connect(cluster: u64, addresses: &[SocketAddr]) -> Result<Self, LedgerClientError> {
+        Self::new(discovery::find(cluster, addresses, None)?)
+    }
+
+    /// Connects like [`LedgerClient::connect`], but over TLS. The certificates must be those of a
+    /// `client`, or of an `auditor`, who can only read.
+    ///
+    /// # Errors
+    /// Returns `NoNode` or `Thread`.
+    pub fn connect_with_tls(
+        cluster: u64,
+        addresses: &[SocketAddr],
+        tls: Tls,
+    ) -> Result<Self, LedgerClientError> {
+        let layout = discovery::find(cluster, addresses, Some(&tls))?;
+        Self::over(layout, Some(tls))
+    }
+
+    /// Creates a client for a known layout. It connects when the first call is made.
+    ///
+    /// # Errors
+    /// Returns `Thread` if the worker thread cannot be started.
+    pub fn new(layout: Layout) -> Result<Self, LedgerClientError> {
+        Self::over(layout, None)
+    }
+
+    fn over(layout: Layout, tls: Option<Tls>) -> Result<Self, LedgerClientError> {
+        let cluster = Some(Arc::new((layout.clone(), tls.clone())));
+        let worker = Worker::start(layout, tls, Route::Leaders);
+        let worker = Arc::new(worker.map_err(LedgerClientError::Thread)?);
+        Ok(Self {
+            reader: Arc::clone(&worker),
+            worker,
+            cluster,
+        })
+    }
+
+    /// Returns how many more bytes of events can be queued before calls return `Busy`.
+    #[must_use]
+    pub fn room(&self) -> usize {
+        self.worker.room().min(self.reader.room())
+    }
+
+    /// Creates accounts; a result for each, in order.
+    ///
+    /// # Errors
+    /// `Busy`, `TooMuch`, `Closed`.
+    pub fn create_accounts(
+        &self,
+        accounts: &[Account],
+    ) -> Result<Pending<CreateResult>, LedgerClientError> {
+        self.ask(operation::CREATE_ACCOUNTS, accounts)
+    }
+
+    /// Creates transfers; a result for each, in order.
+    ///
+    /// # Errors
+    /// `Busy`, `TooMuch`, `Closed`.
+    pub fn create_transfers(
+        &self,
+        transfers: &[Transfer],
+    ) -> Result<Pending<CreateResult>, LedgerClientError> {
+        self.ask(operation::CREATE_TRANSFERS, transfers)
+    }
+
+    /// Looks up accounts by id. Ids that do not exist are left out of the result.
+    ///
+    /// # Errors
+    /// `Busy`, `TooMuch`, `Closed`.
+    pub fn lookup_accounts(&self, ids: &[u128]) -> Result<Pending<Account>, LedgerClientError> {
+        self.ask(operation::LOOKUP_ACCOUNTS, &little_endian(ids))
+    }
+
+    /// Looks up transfers by id. Ids that do not exist are left out of the result.
+    ///
+    /// # Errors
+    /// `Busy`, `TooMuch`, `Closed`.
+    pub fn lookup_transfers(&self, ids: &[u128]) -> Result<Pending<Transfer>, LedgerClientError> {
+        self.ask(operation::LOOKUP_TRANSFERS, &little_endian(ids))
+    }
+
+    /// Returns an account's transfers that match the filter, in order of time.
+    ///
+    /// # Errors
+    /// `Busy`, `TooMuch`, `Closed`.
+    pub fn account_transfers(
+        &self,
+        filter: &AccountFilter,
+    ) -> Result<Pending<Transfer>, LedgerClientError> {
+        self.ask(
+            operation::GET_ACCOUNT_TRANSFERS,
+            std::slice::from_ref(filter),
+        )
+    }
+
+    /// Returns an account's balance after each transfer that matches the filter. Only accounts with
+    /// the flag `history` have results.
+    ///
+    /// # Errors
+    /// `Busy`, `TooMuch`, `Closed`.
+    pub fn account_balances(
+        &self,
+        filter: &AccountFilter,
+    ) -> Result<Pending<AccountBalance>, LedgerClientError> {
+        self.ask(
+            operation::GET_ACCOUNT_BALANCES,
+            std::slice::from_ref(filter),
+        )
+    }
+
+    /// Returns the balances that accounts had at given times, for at most 256 moments per call. An
+    /// account that did not exist at its moment is left out.
+    ///
+    /// # Errors
+    /// `Busy`, `TooMuch`, `Closed`.
+    pub fn balances_at(&self, moments: &[Moment]) -> Result<Pending<BalanceAt>, LedgerClientError> {
+        self.ask(operation::GET_BALANCES_AT, moments)
+    }
+
+    /// Returns the sums of an account's transfers by period. If `next` of the last record is not 0,
+    /// call again with it as `timestamp_min`.
+    ///
+    /// # Errors
+    /// `Busy`, `TooMuch`, `Closed`.
+    pub fn account_sums(
+        &self,
+        filter: &SumsFilter,
+    ) -> Result<Pending<AccountSums>, LedgerClientError> {
+        self.ask(operation::GET_ACCOUNT_SUMS, std::slice::from_ref(filter))
+    }
+
+    /// Sets the amounts by which accounts may be overdrawn, and returns one result per change, in
+    /// order. Each account must have the flag `debits_must_not_exceed_credits` or
+    /// `credits_must_not_exceed_debits`.
+    ///
+    /// # Errors
+    /// `Busy`, `TooMuch`, `Closed`.
+    pub fn set_credit_limits(
+        &self,
+        changes: &[CreditLimit],
+    ) -> Result<Pending<CreateResult>, LedgerClientError> {
+        self.ask(operation::SET_CREDIT_LIMITS, changes)
+    }
+
+    /// Finds transfers by their fields and their amount, in order of time.
+    ///
+    /// # Errors
+    /// `Busy`, `TooMuch`, `Closed`.
+    pub fn find_transfers(
+        &self,
+        filter: &TransferFilter,
+    ) -> Result<Pending<Transfer>, LedgerClientError> {
+        self.ask(operation::FIND_TRANSFERS, std::slice::from_ref(filter))
+    }
+
+    /// Returns the changes of an account's credit limit, newest first. The first one is the limit
+    /// in force.
+    ///
+    /// # Errors
+    /// `Busy`, `TooMuch`, `Closed`.
+    pub fn credit_limits(
+        &self,
+        filter: &CreditLimitFilter,
+    ) -> Result<Pending<CreditLimit>, LedgerClientError> {
+        self.ask(operation::GET_CREDIT_LIMITS, std::slice::from_ref(filter))
+    }
+
+    /// Finds accounts by their fields, in order of time.
+    ///
+    /// # Errors
+    /// `Busy`, `TooMuch`, `Closed`.
+    pub fn query_accounts(
+        &self,
+        filter: &QueryFilter,
+    ) -> Result<Pending<Account>, LedgerClientError> {
+        self.ask(operation::QUERY_ACCOUNTS, std::slice::from_ref(filter))
+    }
+
+    /// Finds transfers by their fields, in order of time.
+    ///
+    /// # Errors
+    /// `Busy`, `TooMuch`, `Closed`.
+    pub fn query_transfers(
+        &self,
+        filter: &QueryFilter,
+    ) -> Result<Pending<Transfer>, LedgerClientError> {
+        self.ask(operation::QUERY_TRANSFERS, std::slice::from_ref(filter))
+    }
+
+    fn ask<T: IntoBytes + Immutable, R>(
+        &self,
+        operation: u8,
+        elements: &[T],
+    ) -> Result<Pending<R>, LedgerClientError> {
+        let shape = shape_of(operation).expect("it has a call");
+        if elements.len() > events_max(operation, shape) {
+            return Err(LedgerClientError::TooMuch);
+        }
+        let (ask, pending) = Ask::new(operation, elements.as_bytes().to_vec());
+        match Operation::find(operation).is_some_and(|row| row.writes) {
+            true => self.worker.take(ask)?,
+            false => self.reader.take(ask)?,
+        }
+        Ok(pending)
+    }
+}
+
+/// Returns the maximum number of events in one request, summed over all calls that share it. For
+/// queries it is 1, the single filter of one call.
+fn events_max(operation: u8, shape: Shape) -> usize {
+    let most = match Operation::find(operation).map(|row| row.body) {
+        Some(Body::Elements { elements_max, .. }) => elements_max,
+        _ => 1,
+    };
+    shape.events_max().min(most)
+}
+
+fn little_endian(ids: &[u128]) -> Vec<zerocopy::little_endian::U128> {
+    ids.iter().map(|id| (*id).into()).collect()
+}
+
+fn because(cause: Option<&ClientError>) -> String {
+    match cause {
+        None => String::new(),
+        Some(ClientError::TimedOut) => {
+            ": no answer in time; check that the addresses are those of nodes, and that no firewall blocks them".to_owned()
+        }
+        Some(cause) => format!(": {cause}"),
+    }
+}
+
+/// Returns the text that explains a refusal to the caller.
+fn explain(reason: Reason) -> &'static str {
+    match reason {
+        Reason::NoSession => "the session is unknown",
+        Reason::ReleaseTooLow => "this client is too old for the cluster",
+        Reason::ReleaseTooHigh => "this client is too new for the cluster",
+        Reason::InvalidOperation => {
+            "the operation is unknown; if the cluster runs a state machine of your own, put `engine::gateway::with_sessions` \
+             around its ledger"
+        }
+        Reason::InvalidBody => "the request is invalid for its operation",
+        Reason::InvalidBodySize => "the request is too long",
+        Reason::SessionTooLow => "the session was replaced by a newer one",
+        Reason::ReleaseMismatch => "the session was registered by another release",
+    }
+}

@@ -1,0 +1,112 @@
+//! Constructors for ledger clients that pay to other regions, read from followers, or wait for more
+//! copies of a write.
+//!
+//! Each such client has its own thread and queue, so its calls and ordinary calls never wait for
+//! each other. Create it once and clone it.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use net::demand::{Demand, Durability, Freshness};
+
+use crate::config::Layout;
+use crate::network::tls::Tls;
+use crate::service::ledger_client::demands::Demands;
+use crate::service::ledger_client::gateways::Gateways;
+use crate::service::ledger_client::worker::{Route, Worker};
+use crate::service::ledger_client::{LedgerClient, LedgerClientError};
+
+/// How long connecting may take, for each gateway.
+const PATIENCE: Duration = Duration::from_secs(15);
+
+/// The reason why a consistency or durability option cannot be applied to a client.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum DemandError {
+    /// The cluster has fewer nodes than the requested copies, or lacks the requested node.
+    #[error(
+        "{durability:?} cannot be met: choose among the nodes {nodes:?}, or connect again if more have joined"
+    )]
+    Impossible {
+        /// The requested durability.
+        durability: Durability,
+        /// The ids of the nodes.
+        nodes: Vec<u32>,
+    },
+    /// The client uses gateways, which do not support these options.
+    #[error("gateways support no freshness or durability options: connect to the nodes")]
+    Gateways,
+    /// The operating system refuses a thread or a poll.
+    #[error("the client's thread cannot be started")]
+    Thread(#[source] std::io::Error),
+}
+
+impl LedgerClient {
+    /// Connects a client whose chains may reach other regions. The client sends its calls to the
+    /// gateways of its own region, whose addresses are the `--tigerbeetle` addresses of the nodes.
+    ///
+    /// # Errors
+    /// Returns `NoNode`, `Refused` or `Thread`, and `TimedOut` while the cluster has no leader.
+    pub fn connect_to_gateways(
+        cluster: u64,
+        addresses: &[SocketAddr],
+        tls: Option<Tls>,
+    ) -> Result<Self, LedgerClientError> {
+        if addresses.is_empty() {
+            return Err(LedgerClientError::NoNode(None));
+        }
+        let route = Route::Gateways(Box::new(Gateways::new(cluster, addresses, tls)));
+        let worker = Worker::start(Layout::new(cluster, Vec::new(), 1, 1), None, route);
+        let worker = Arc::new(worker.map_err(LedgerClientError::Thread)?);
+        let client = Self {
+            reader: Arc::clone(&worker),
+            worker,
+            cluster: None,
+        };
+        client
+            .lookup_accounts(&[])?
+            .wait_for(PATIENCE.saturating_mul(addresses.len() as u32))?;
+        Ok(client)
+    }
+
+    /// Returns a client whose reads are answered by the nearest node, with the given bound on
+    /// staleness. Time-ordered queries over several groups still go to the leaders.
+    ///
+    /// # Errors
+    /// Returns `Gateways` or `Thread`.
+    pub fn with_freshness(&self, freshness: Freshness) -> Result<Self, DemandError> {
+        let reader = self.demanding(Demand::Fresh(freshness))?;
+        Ok(Self {
+            reader,
+            ..self.clone()
+        })
+    }
+
+    /// Returns a client whose writes are acknowledged only when they have the given durable copies.
+    /// Writes wait while that is impossible, or while the leader runs a version without this
+    /// option.
+    ///
+    /// # Errors
+    /// Returns `Impossible`, `Gateways` or `Thread`.
+    pub fn with_durability(&self, durability: Durability) -> Result<Self, DemandError> {
+        let worker = self.demanding(Demand::Durable(durability))?;
+        Ok(Self {
+            worker,
+            ..self.clone()
+        })
+    }
+
+    fn demanding(&self, demand: Demand) -> Result<Arc<Worker>, DemandError> {
+        let (layout, tls) = self.cluster.as_deref().ok_or(DemandError::Gateways)?;
+        let nodes: Vec<u32> = layout.nodes.iter().map(|node| node.id).collect();
+        if let Demand::Durable(durability) = demand
+            && !durability.is_met_by(nodes.iter().copied())
+        {
+            return Err(DemandError::Impossible { durability, nodes });
+        }
+        let route = Route::Demanding(Demands::new(demand, nodes.len()));
+        let worker = Worker::start(layout.clone(), tls.clone(), route);
+        worker.map(Arc::new).map_err(DemandError::Thread)
+    }
+}

@@ -1,0 +1,241 @@
+//! The ledger client's connection to a gateway, which executes its requests and can reach other
+//! regions.
+//!
+//! - The client uses one gateway at a time. If that gateway fails or is silent, all unanswered
+//!   requests go to the next one.
+//! - A cross-region payment may take long, so pings check that the gateway is alive. A gateway that
+//!   answers pings but not requests is also abandoned, after a timeout that doubles each time.
+
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind, Read, Write};
+use std::net::SocketAddr;
+
+use bytes::{Buf, Bytes, BytesMut};
+use mio::net::TcpStream;
+use mio::{Interest, Registry, Token};
+use net::tigerbeetle::Release;
+use net::tigerbeetle::message::{Envelope, Message, Ping, Request};
+use net::tigerbeetle::reader::Reader;
+use net::tls::credentials::Protocol;
+use net::tls::stream::Wire;
+use raft::ids::Time;
+
+use crate::network::tls::Tls;
+use crate::service::gateway::limits::{REDIAL_NS, SILENT_NS};
+
+const TOKEN: Token = Token(usize::MAX - 1);
+const PING_NS: u64 = SILENT_NS / 4;
+/// The initial timeout for a request at one gateway.
+const PATIENCE_NS: u64 = transaction::regions::PATIENCE_NS_DEFAULT;
+
+struct Connection {
+    wire: Wire<TcpStream>,
+    reader: Reader,
+    unsent: BytesMut,
+    heard_at: Time,
+    pinged_at: Time,
+}
+
+/// A request without an answer.
+struct Open {
+    request: Request,
+    bytes: Vec<u8>,
+    sent_at: Time,
+}
+
+/// An answer from a gateway: the id of the client that it is for, the message, and its body.
+pub(super) type Told = (u128, Message, Bytes);
+
+/// The gateway connection of one worker, with its unanswered requests.
+pub(super) struct Gateways {
+    envelope: Envelope,
+    addresses: Vec<SocketAddr>,
+    tls: Option<Tls>,
+    connection: Option<Connection>,
+    failures: usize,
+    redial_at: Time,
+    was_reached: bool,
+    patience: u64,
+    /// The unanswered request of each session, by client id.
+    open: BTreeMap<u128, Open>,
+}
+
+impl Gateways {
+    pub(super) fn new(cluster: u64, addresses: &[SocketAddr], tls: Option<Tls>) -> Self {
+        Self {
+            // The view stays 0, because a gateway serves a client with an outdated view itself and
+            // does not leave it to the leader's gateway.
+            envelope: Envelope {
+                cluster: cluster.into(),
+                view: 0,
+                release: Release::MAX,
+                replica: 0,
+            },
+            addresses: addresses.to_vec(),
+            tls,
+            connection: None,
+            failures: 0,
+            redial_at: Time(0),
+            was_reached: false,
+            patience: PATIENCE_NS,
+            open: BTreeMap::new(),
+        }
+    }
+
+    /// Queues a request; `turn` sends it.
+    pub(super) fn request(&mut self, request: Request, body: &[u8], now: Time) {
+        let header = Message::Request(request).encode(&self.envelope, body);
+        let bytes = [&header[..], body].concat();
+        if let Some(connection) = &mut self.connection {
+            connection.unsent.extend_from_slice(&bytes);
+            if self.open.is_empty() {
+                connection.heard_at = now;
+            }
+        }
+        self.open.insert(
+            request.client,
+            Open {
+                request,
+                bytes,
+                sent_at: now,
+            },
+        );
+    }
+
+    /// Reads and writes what it can, and returns the answers.
+    ///
+    /// # Errors
+    /// The last failure, if every gateway was tried and none has ever answered.
+    pub(super) fn turn(&mut self, registry: &Registry, now: Time) -> io::Result<Vec<Told>> {
+        let mut told = Vec::new();
+        if let Err(error) = self.exchange(registry, now, &mut told) {
+            let address = self.address();
+            self.failures += 1;
+            self.redial_at = now.plus(REDIAL_NS);
+            if !self.was_reached && self.failures >= self.addresses.len() {
+                let text = format!(
+                    "{address}: {error}; check the cluster's number, and that this is the address after --tigerbeetle"
+                );
+                return Err(io::Error::new(error.kind(), text));
+            }
+        }
+        Ok(told)
+    }
+
+    fn address(&self) -> SocketAddr {
+        self.addresses[self.failures % self.addresses.len()]
+    }
+
+    /// Connects if necessary, reads answers, checks timeouts and writes. An error drops the
+    /// connection.
+    fn exchange(&mut self, registry: &Registry, now: Time, told: &mut Vec<Told>) -> io::Result<()> {
+        let mut connection = match self.connection.take() {
+            Some(connection) => connection,
+            None if self.open.is_empty() || now < self.redial_at => return Ok(()),
+            None => self.dial(registry, now)?,
+        };
+        until_blocked(self.read(&mut connection, now, told))?;
+        if let Some(oldest) = self.open.values().min_by_key(|open| open.sent_at) {
+            let is_late = now.since(oldest.sent_at) > self.patience;
+            if is_late {
+                self.patience = self.patience.saturating_mul(2);
+            }
+            if is_late || now.since(connection.heard_at) > SILENT_NS {
+                return Err(ErrorKind::TimedOut.into());
+            }
+            if now.since(connection.pinged_at) > PING_NS {
+                let Request {
+                    client, session, ..
+                } = oldest.request;
+                let ping = Message::Ping(Ping {
+                    client,
+                    session,
+                    sent_at: now.0,
+                });
+                connection
+                    .unsent
+                    .extend_from_slice(&ping.encode(&self.envelope, &[]));
+                connection.pinged_at = now;
+            }
+        } else {
+            self.patience = PATIENCE_NS;
+        }
+        until_blocked(connection.write())?;
+        self.connection = Some(connection);
+        Ok(())
+    }
+
+    fn dial(&mut self, registry: &Registry, now: Time) -> io::Result<Connection> {
+        let mut stream = TcpStream::connect(self.address())?;
+        stream.set_nodelay(true)?;
+        registry.register(&mut stream, TOKEN, Interest::READABLE | Interest::WRITABLE)?;
+        let wire = match &self.tls {
+            None => Wire::plain(stream),
+            Some(tls) => Wire::dialled(stream, tls.credentials(), Protocol::TigerBeetle)
+                .map_err(io::Error::other)?,
+        };
+        let mut unsent = BytesMut::new();
+        for open in self.open.values_mut() {
+            unsent.extend_from_slice(&open.bytes);
+            open.sent_at = now;
+        }
+        Ok(Connection {
+            wire,
+            reader: Reader::default(),
+            unsent,
+            heard_at: now,
+            pinged_at: now,
+        })
+    }
+
+    fn read(
+        &mut self,
+        connection: &mut Connection,
+        now: Time,
+        told: &mut Vec<Told>,
+    ) -> io::Result<()> {
+        loop {
+            let Some(frame) = connection.reader.next_frame().map_err(io::Error::other)? else {
+                match connection.wire.read(connection.reader.space())? {
+                    0 => return Err(io::Error::other("it closed the connection")),
+                    count => connection.reader.filled(count),
+                }
+                connection.heard_at = now;
+                continue;
+            };
+            self.was_reached = true;
+            let message = frame.announced.message;
+            let (client, answers) = match message {
+                Message::Reply(reply) => (reply.client, Some((reply.number, reply.operation))),
+                Message::Eviction(eviction) => (eviction.client, None),
+                Message::Ping(_) | Message::Pong(_) | Message::Request(_) => continue,
+            };
+            if let Some(Open { request, .. }) = self.open.get(&client)
+                && answers.is_none_or(|answers| answers == (request.number, request.operation))
+            {
+                self.open.remove(&client);
+                told.push((client, message, frame.body));
+            }
+        }
+    }
+}
+
+impl Connection {
+    fn write(&mut self) -> io::Result<()> {
+        while !self.unsent.is_empty() {
+            match self.wire.write(&self.unsent)? {
+                0 => return Err(ErrorKind::WriteZero.into()),
+                count => self.unsent.advance(count),
+            }
+        }
+        self.wire.flush()
+    }
+}
+
+/// Turns the errors that only mean "try again later" into success.
+fn until_blocked(outcome: io::Result<()>) -> io::Result<()> {
+    outcome.or_else(|error| match error.kind() {
+        ErrorKind::WouldBlock | ErrorKind::NotConnected | ErrorKind::Interrupted => Ok(()),
+        _ => Err(error),
+    })
+}

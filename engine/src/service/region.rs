@@ -1,0 +1,193 @@
+//! The region of a node: its entry in the map of regions, and its certificate for other regions.
+//!
+//! ```text
+//! abroad         other regions for a gateway: their ledgers and addresses
+//! peering_port   accepts requests of other regions, by the rules in `transaction::border`
+//! foreign        sends requests to other regions, one at a time, for the resolver
+//! watch          checks that other regions still have their payments, and reports troubles
+//! ```
+
+pub(crate) mod abroad;
+pub(crate) mod foreign;
+pub(crate) mod host_name;
+pub mod peering_port;
+pub(crate) mod watch;
+
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use net::tls::name::{Holder, Label};
+use net::tls::stream::Reception;
+use raft::ids::NodeId;
+use transaction::regions::Regions;
+use transaction::resolver::Home;
+
+use crate::config::Layout;
+use crate::config::error::EngineError;
+pub use crate::config::error::region::RegionError;
+use crate::network::tls::Tls;
+use crate::telemetry::trouble::Trouble;
+
+/// The map of all regions, and the certificates of the local region.
+#[derive(Clone, Debug)]
+pub struct Region {
+    path: PathBuf,
+    map: Arc<Regions>,
+    tls: Tls,
+    listen: Option<SocketAddr>,
+    /// The troubles with cross-region payments that the node has detected. Clones share them.
+    findings: Arc<Mutex<Vec<Trouble>>>,
+}
+
+impl Region {
+    /// Reads the map; `tls` are the region's certificates, not the node's.
+    ///
+    /// # Errors
+    /// `Region`, with the error in the map and its line.
+    pub fn open(path: &Path, tls: Tls) -> Result<Self, EngineError> {
+        let told = |source| EngineError::Region {
+            path: path.to_owned(),
+            source,
+        };
+        let bytes = std::fs::read(path).map_err(|error| told(RegionError::File(error)))?;
+        let map = Regions::parse(&bytes).map_err(|error| told(error.into()))?;
+        Ok(Self {
+            path: path.to_owned(),
+            map: Arc::new(map),
+            tls,
+            listen: None,
+            findings: Arc::default(),
+        })
+    }
+
+    /// Returns the parts of the map for `quorate status`, each with its line in the file and a
+    /// hash.
+    pub(crate) fn parts(&self) -> impl Iterator<Item = serde_json::Value> {
+        self.map.parts().map(|(what, line, hash)| {
+            let origin = format!("{}, line {line}", self.path.display());
+            serde_json::json!({ "what": what, "origin": origin, "hash": hash })
+        })
+    }
+
+    /// Sets the listening address of the peering port, if it differs from the one in the map.
+    #[must_use]
+    pub fn listening_on(mut self, address: Option<SocketAddr>) -> Self {
+        self.listen = address;
+        self
+    }
+
+    /// Returns the map of regions.
+    #[must_use]
+    pub fn map(&self) -> &Arc<Regions> {
+        &self.map
+    }
+
+    /// File and line of the region at this position, for messages.
+    pub(crate) fn origin(&self, place: usize) -> String {
+        format!("{}, line {}", self.path.display(), self.map.line_of(place))
+    }
+
+    /// Returns the troubles with payments that the node's watch has found.
+    pub(crate) fn findings(&self) -> MutexGuard<'_, Vec<Trouble>> {
+        self.findings.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the region's certificates.
+    pub(crate) fn tls(&self) -> &Tls {
+        &self.tls
+    }
+
+    /// Returns the position of this cluster's region in the map, and checks that its groups and the
+    /// certificate match the map.
+    ///
+    /// # Errors
+    /// Returns `Region` if the map lacks the cluster or does not match it.
+    pub(crate) fn place_of(&self, layout: &Layout) -> Result<usize, EngineError> {
+        let told = |source| EngineError::Region {
+            path: self.path.clone(),
+            source,
+        };
+        let cluster = layout.cluster;
+        let place = self
+            .map
+            .all
+            .iter()
+            .position(|region| region.cluster == cluster);
+        let place = place.ok_or_else(|| told(RegionError::NotThere { cluster }))?;
+        let region = &self.map.all[place];
+        let name = region.name.clone();
+        if region.groups != layout.groups {
+            return Err(told(RegionError::Groups {
+                region: name,
+                told: region.groups,
+                found: layout.groups,
+            }));
+        }
+        let holder = self.tls.certificate().name.holder;
+        if Label::new(&name).map(Holder::Region) != Some(holder) {
+            return Err(told(RegionError::Certificate {
+                found: holder.to_string(),
+                region: name,
+                cluster,
+            }));
+        }
+        Ok(place)
+    }
+
+    /// The listening address of the node's peering port.
+    ///
+    /// # Errors
+    /// `Region`.
+    pub(crate) fn address_of(
+        &self,
+        layout: &Layout,
+        node: NodeId,
+    ) -> Result<SocketAddr, EngineError> {
+        let region = &self.map.all[self.place_of(layout)?];
+        let place = layout.nodes.iter().position(|known| known.id == node.0);
+        let place = place.expect("a folder's node is in its layout");
+        if let Some(address) = self.listen {
+            return Ok(address);
+        }
+        let told = |source| EngineError::Region {
+            path: self.path.clone(),
+            source,
+        };
+        let peering = region.peering.get(place).ok_or_else(|| {
+            told(RegionError::NoAddress {
+                region: region.name.clone(),
+                count: region.peering.len(),
+                place: place + 1,
+            })
+        })?;
+        let found = host_name::place(peering).resolve();
+        let found = found.map_err(|error| told(RegionError::Name(error)))?;
+        let outward = found.iter().find(|address| !address.ip().is_loopback());
+        Ok(*outward.unwrap_or(&found[0]))
+    }
+
+    /// Returns the description of the local region that the transaction resolver needs.
+    pub(crate) fn home(&self, layout: &Layout) -> Home {
+        Home {
+            cluster: layout.cluster as u32,
+            patience_ns: self.map.patience_ns,
+        }
+    }
+
+    /// Secures connections so that both ends must show a region's certificate.
+    pub(crate) fn reception(&self) -> Reception {
+        Reception {
+            credentials: Arc::clone(self.tls.credentials()),
+            takes_plain: false,
+        }
+    }
+}
+
+/// Returns the name of a cluster for messages.
+fn name_of(map: &Regions, cluster: u32) -> String {
+    match map.of_cluster(cluster) {
+        Some(region) => format!("region {}", region.name),
+        None => format!("cluster {cluster}, which this node's map lacks,"),
+    }
+}

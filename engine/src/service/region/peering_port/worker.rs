@@ -1,0 +1,202 @@
+//! Sends the requests of other regions to this cluster's groups, combined by group.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::mpsc::SyncSender;
+use std::time::Duration;
+
+use bytes::Bytes;
+use ledger::capacity::Reserved;
+use ledger::instruction::operation;
+use ledger::transaction::reserves;
+use mio::Waker;
+use net::request::{RequestHead, Status};
+use net::transport::ConnectionId;
+use raft::ids::GroupId;
+use transaction::border::{self, Verdict};
+use transaction::decisions;
+use transaction::regions::Regions;
+use zerocopy::{FromBytes, IntoBytes};
+
+use crate::client::{Client, ClientError};
+use crate::config::Layout;
+use crate::config::clock::SystemClock;
+use crate::network::tls::Tls;
+use crate::service::region::peering_port::queue::Queue;
+use crate::service::region::peering_port::shares::Shares;
+
+/// The timeout for a request to a local group. After it, the remote region retries.
+const PATIENCE: Duration = Duration::from_secs(2);
+const LOOK: Duration = Duration::from_secs(1);
+
+/// A request of another region.
+pub(super) struct Question {
+    pub(super) connection: ConnectionId,
+    /// The region's position in the map.
+    pub(super) from: usize,
+    pub(super) cluster: u64,
+    pub(super) head: RequestHead,
+    pub(super) verdicts: Vec<Verdict>,
+    /// The part of the body that passed the peering policy and goes to the group.
+    pub(super) passed: Vec<u8>,
+    /// True if the local cluster is a decision cluster.
+    pub(super) decides: bool,
+}
+
+/// The answer to a remote region's request.
+pub(super) struct Done {
+    pub(super) connection: ConnectionId,
+    pub(super) from: usize,
+    pub(super) head: RequestHead,
+    pub(super) status: Status,
+    pub(super) body: Bytes,
+    pub(super) is_beyond_share: bool,
+}
+
+pub(super) struct Worker {
+    client: Client,
+    /// The map, while this decision cluster still has to create the accounts in which it records
+    /// the regions' decisions.
+    founds: Option<Arc<Regions>>,
+    shares: Arc<Shares>,
+    answers: SyncSender<Done>,
+    waker: Arc<Waker>,
+}
+
+impl Worker {
+    pub(super) fn new(
+        layout: &Layout,
+        tls: Option<Tls>,
+        founds: Option<Arc<Regions>>,
+        shares: Arc<Shares>,
+        (answers, waker): (SyncSender<Done>, Arc<Waker>),
+    ) -> Self {
+        let identity = u128::from(SystemClock.wall()) << 64 | 1 << 63;
+        let mut client = Client::new(layout.clone(), identity);
+        if let Some(tls) = tls {
+            client = client.with_tls(tls);
+        }
+        client.set_patience(PATIENCE);
+        Self {
+            client,
+            founds,
+            shares,
+            answers,
+            waker,
+        }
+    }
+
+    /// Runs until the port is closed.
+    pub(super) fn run(mut self, queue: &Queue<Question>) {
+        while let Some(regions) = self.founds.as_ref().filter(|_| !queue.is_closed()) {
+            let accounts = decisions::accounts(regions).as_bytes().to_vec();
+            match self
+                .client
+                .request(GroupId(0), operation::CREATE_ACCOUNTS, accounts)
+            {
+                Ok(_) => self.founds = None,
+                Err(_) => std::thread::park_timeout(LOOK),
+            }
+        }
+        let mut done = None;
+        while let Some((kind, together)) = queue.next(done) {
+            self.ask(kind.1, together);
+            done = Some(kind);
+        }
+    }
+
+    fn ask(&mut self, operation: u8, mut together: Vec<Question>) {
+        let head = together[0].head;
+        for (cluster, events) in reservations(&together) {
+            let status = match self.fits((head.group, cluster), events) {
+                Ok(true) => continue,
+                Ok(false) => Status::Busy,
+                Err(status) => status,
+            };
+            for question in together.extract_if(.., |question| question.cluster == cluster) {
+                self.answer(&question, status, Vec::new(), status == Status::Busy);
+            }
+        }
+        let body: Vec<u8> = together
+            .iter()
+            .flat_map(|question| &question.passed)
+            .copied()
+            .collect();
+        let (group, body) = (GroupId(head.group), Bytes::from(body));
+        let answered = match body.is_empty() {
+            true => Ok(Bytes::new()),
+            false => self.client.request(group, operation, body.clone()),
+        };
+        let answered = match answered {
+            // A leader of an older version does not know the read-only operation that was
+            // substituted, so send the original operation.
+            Err(ClientError::Refused(Status::UnknownOperation)) if operation != head.operation => {
+                self.client.request(group, head.operation, body)
+            }
+            answered => answered,
+        };
+        let (status, answers) = match answered {
+            Ok(answers) => (Status::Ok, answers),
+            Err(ClientError::Refused(status)) => (status, Bytes::new()),
+            Err(_) => (Status::Unavailable, Bytes::new()),
+        };
+        let mut answers = &answers[..];
+        for question in together {
+            let body = match status {
+                Status::Ok => border::reply(&question.verdicts, &mut answers, question.decides),
+                _ => Vec::new(),
+            };
+            self.answer(&question, status, body, false);
+        }
+        // Waking fails only if the kernel's counter is full, and then the port wakes anyway.
+        let _ = self.waker.wake();
+    }
+
+    /// Returns whether `events` more reservations of a remote cluster fit into its share of a
+    /// group.
+    fn fits(&mut self, key @ (group, cluster): (u64, u64), events: u64) -> Result<bool, Status> {
+        if self.shares.take(key, events) {
+            return Ok(true);
+        }
+        let body = cluster.to_le_bytes().to_vec();
+        match self
+            .client
+            .request(GroupId(group), operation::GET_RESERVED, body)
+        {
+            Ok(answer) => {
+                let reserved =
+                    Reserved::read_from_bytes(&answer).map_err(|_| Status::Unavailable)?;
+                Ok(self.shares.grant(key, events, reserved))
+            }
+            // The leader runs an older version that does not count reservations, so no limit
+            // applies.
+            Err(ClientError::Refused(Status::UnknownOperation)) => Ok(true),
+            Err(_) => Err(Status::Unavailable),
+        }
+    }
+
+    fn answer(&self, question: &Question, status: Status, body: Vec<u8>, is_beyond_share: bool) {
+        // The send fails only if the port has closed.
+        let _ = self.answers.send(Done {
+            connection: question.connection,
+            from: question.from,
+            head: question.head,
+            status,
+            body: body.into(),
+            is_beyond_share,
+        });
+    }
+}
+
+/// Returns the number of reservations that these requests ask for, by cluster.
+fn reservations(questions: &[Question]) -> BTreeMap<u64, u64> {
+    let mut counts = BTreeMap::new();
+    for question in questions {
+        let asked =
+            (question.head.operation == operation::RESERVE).then(|| reserves(&question.passed));
+        for (_, events) in asked.flatten().into_iter().flatten() {
+            *counts.entry(question.cluster).or_default() += events.len() as u64;
+        }
+    }
+    counts
+}

@@ -1,0 +1,155 @@
+//! Watches a region's payments with other regions, on a thread of its own beside the resolver.
+//!
+//! - It asks the partners of each group whether they still have what was posted here
+//!   ([`transaction::history_check`]), and reports `region_went_back` if one does not.
+//! - It reports `transaction_stuck` if a reservation is open long after resolvers should have ended
+//!   it.
+//! - It reads the node's own replicas, so every node reports what the groups have recorded.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use ledger::instruction::operation;
+use ledger::partners::PartnerPayment;
+use ledger::transaction::{OpenFilter, OpenTransaction};
+use raft::ids::{GroupId, NodeId};
+use transaction::address;
+use transaction::history_check::HistoryCheck;
+use zerocopy::{FromBytes, IntoBytes};
+
+use crate::client::Client;
+use crate::config::Layout;
+use crate::service::region::foreign::Foreign;
+use crate::service::region::{Region, name_of};
+use crate::service::resolver::unfinished;
+use crate::telemetry::trouble::Trouble;
+
+/// A reservation is stuck when its age exceeds this multiple of the map's `patience` timeout.
+const STUCK_AFTER_PATIENCES: u64 = 3;
+
+/// The checker of cross-region payments. Each node of a region has one.
+pub(crate) struct Watch {
+    region: Region,
+    layout: Layout,
+    node: NodeId,
+    client: Client,
+    /// Separate connections to remote regions, so that an unresponsive partner does not delay the
+    /// resolver.
+    foreign: Foreign,
+    checks: Vec<HistoryCheck>,
+    /// For each group, the partner clusters that were missing a payment at the last check.
+    went_back: BTreeMap<u64, BTreeSet<u32>>,
+}
+
+impl Watch {
+    pub(crate) fn new(region: &Region, layout: &Layout, node: NodeId, client: Client) -> Self {
+        let check = |group| HistoryCheck::new(layout.cluster as u32, group);
+        Self {
+            region: region.clone(),
+            layout: layout.clone(),
+            node,
+            client,
+            foreign: Foreign::new(region.clone()),
+            checks: (0..layout.groups).map(check).collect(),
+            went_back: BTreeMap::new(),
+        }
+    }
+
+    /// Checks all groups once, and publishes the troubles. A request that fails is repeated in the
+    /// next round.
+    pub(crate) fn round(&mut self) {
+        for group in 0..self.layout.groups {
+            self.check_partners(group);
+        }
+        let went_back: BTreeSet<u32> = self.went_back.values().flatten().copied().collect();
+        let mut troubles: Vec<Trouble> = went_back.iter().map(|one| self.went_back(*one)).collect();
+        troubles.extend(self.stuck_deciders().iter().map(|one| self.stuck(*one)));
+        let before = std::mem::replace(&mut *self.region.findings(), troubles.clone());
+        for trouble in troubles.iter().filter(|trouble| !before.contains(trouble)) {
+            log::warn!("{}; {}", trouble.text, trouble.what_to_do);
+        }
+    }
+
+    fn check_partners(&mut self, group: u64) {
+        let Some(reply) = self.read(GroupId(group), operation::GET_PARTNER_PAYMENTS, &[]) else {
+            return;
+        };
+        let payments = <[PartnerPayment]>::ref_from_bytes(&reply).unwrap_or_default();
+        let missing = payments.iter().filter(|payment| payment.is_missing());
+        let clusters = missing.map(|payment| address::cluster(payment.partner.get()));
+        self.went_back.insert(group, clusters.collect());
+        let check = &mut self.checks[group as usize];
+        for inquiry in check.inquiries(payments, self.region.map()) {
+            if let Some(mark) = check.answered(&inquiry, &self.foreign.ask(&inquiry.ask)) {
+                drop(
+                    self.client
+                        .request(GroupId(group), mark.operation, mark.body),
+                );
+            }
+        }
+    }
+
+    /// Returns the clusters whose decision a stuck reservation waits for.
+    fn stuck_deciders(&mut self) -> BTreeSet<u32> {
+        let age_ns = self
+            .region
+            .map()
+            .patience_ns
+            .saturating_mul(STUCK_AFTER_PATIENCES);
+        let mut deciders = BTreeSet::new();
+        for (group, time) in unfinished(&mut self.client, self.node, &self.layout) {
+            let filter = OpenFilter {
+                before: time.saturating_sub(age_ns).into(),
+                limit: 1_000.into(),
+                ..OpenFilter::default()
+            };
+            let reply = self.read(group, operation::GET_OPEN_TRANSACTIONS, filter.as_bytes());
+            let reply = reply.unwrap_or_default();
+            let open = <[OpenTransaction]>::ref_from_bytes(&reply).unwrap_or_default();
+            deciders.extend(
+                open.iter()
+                    .map(|one| address::cluster(one.first_group.get())),
+            );
+        }
+        // A group of this cluster that cannot decide has no leader, which is a trouble of its own.
+        deciders.retain(|cluster| ![0, self.layout.cluster as u32].contains(cluster));
+        deciders
+    }
+
+    fn read(&mut self, group: GroupId, operation: u8, body: &[u8]) -> Option<Bytes> {
+        self.client
+            .read_local(self.node, group, operation, body.to_vec())
+            .ok()
+    }
+
+    fn went_back(&self, cluster: u32) -> Trouble {
+        let partner = name_of(self.region.map(), cluster);
+        Trouble {
+            what: "region_went_back",
+            is_failure: true,
+            text: format!(
+                "{partner} no longer has a payment that was posted here: it, or the cluster that \
+                 decided the payment, was restored from a backup or formatted again, so the books disagree"
+            ),
+            what_to_do: format!(
+                "quorate transactions shows since when; settle the difference between the regions, \
+                 then run quorate transactions --dismiss {cluster}"
+            ),
+        }
+    }
+
+    fn stuck(&self, cluster: u32) -> Trouble {
+        let decider = name_of(self.region.map(), cluster);
+        Trouble {
+            what: "transaction_stuck",
+            is_failure: false,
+            text: format!(
+                "money stays reserved because {decider} does not report how a payment ended"
+            ),
+            what_to_do:
+                "quorate transactions lists the payments; start that cluster, or add it to \
+                         `lost` in the map if it is gone permanently"
+                    .to_owned(),
+        }
+    }
+}

@@ -1,0 +1,8 @@
+//! A node's data folder, its logs and encryption keys, and its uploads to the object store.
+
+pub mod folder;
+pub mod keys;
+pub mod log;
+pub(crate) mod offload_thread;
+pub(crate) mod set_aside;
+pub(crate) mod uploads;

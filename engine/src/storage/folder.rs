@@ -1,0 +1,635 @@
+//! The data folder of one node, which is formatted once, locked while in use, and validated before
+//! anything is read.
+//!
+//! ```text
+//! DIR/
+//!   LOCK            held with flock(2) while a process has the folder open; names that process
+//!   quorate.toml    this node's id and the cluster's layout; written last by `format`
+//!   core-000/       the log of core 0
+//!   core-001/ ..    one for each core
+//! ```
+//!
+//! - `quorate.toml`, the folder's *description*, is written atomically: it is written under another
+//!   name, synced and renamed, and then the folder is synced. A folder without it was never
+//!   formatted completely and is never started.
+//! - The description's first line is the format version, which is read before anything else. Its
+//!   last line is the CRC-32 of all bytes before that line.
+//! - At most one process has a folder open. The lock is released when that process ends.
+
+use std::ffi::OsStr;
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Read, Write};
+use std::path::{Path, PathBuf};
+
+use raft::ids::NodeId;
+use rustix::fs::{FlockOperation, flock};
+use shard::entry::LEVEL;
+
+use crate::config::error::EngineError;
+use crate::config::files::{replace_file, sync_dir};
+use crate::config::{ConfigError, Layout};
+
+/// The format that `format` writes.
+pub const FORMAT_VERSION: u64 = 1;
+/// The format of an encrypted folder, and the newest that `Folder::open` reads.
+const FORMAT_ENCRYPTED: u64 = 2;
+
+const DESCRIPTION: &str = "quorate.toml";
+/// Folder of snapshots and chapters in a core's folder.
+pub(crate) const ARCHIVE: &str = "archive";
+const LOCK: &str = "LOCK";
+const VERSION_LINE: &str = "# quorate data folder, format ";
+const NODE_LINE: &str = "# node ";
+const LEVEL_LINE: &str = "# level ";
+const FOUNDERS_LINE: &str = "# founders ";
+const CHECKSUM_LINE: &str = "# crc32 ";
+/// The size limit of a description file. A valid one has at most a few hundred bytes per node.
+const DESCRIPTION_BYTES_MAX: u64 = 64 << 10;
+
+/// The options for formatting a data folder.
+#[derive(Clone, Debug)]
+pub struct FormatOptions {
+    /// The cluster's layout.
+    pub layout: Layout,
+    /// The id of the node that will use the folder.
+    pub node: u32,
+    /// The bytes of log to preallocate with zeros for each core, in complete segments and at least
+    /// two. Preallocation helps because writes to a growing log are slower.
+    pub prewrite_bytes: u64,
+}
+
+impl FormatOptions {
+    /// Returns the options for `node` of this layout, with the minimum of preallocated log.
+    #[must_use]
+    pub fn new(layout: Layout, node: u32) -> Self {
+        Self {
+            layout,
+            node,
+            prewrite_bytes: 0,
+        }
+    }
+}
+
+/// An open, locked data folder. Dropping it releases the lock.
+#[derive(Debug)]
+pub struct Folder {
+    dir: PathBuf,
+    node: NodeId,
+    layout: Layout,
+    /// The number of leading nodes of the layout that founded the cluster. It is one less than the
+    /// number of nodes if this node joined later.
+    pub(crate) founders: usize,
+    /// The format level of the version that formatted the folder, or 0 if that version did not
+    /// record it.
+    pub(crate) level: u8,
+    _lock: Lock,
+}
+
+/// Makes `dir` the data folder of a node; creates it when it is missing.
+///
+/// `make_log` is called with each core's new folder and prepares its log there.
+///
+/// # Errors
+/// `Config`, `FolderNotEmpty`, `FolderInUse`, `File`, and whatever `make_log` returns.
+pub(crate) fn format_with<E: From<EngineError>>(
+    dir: &Path,
+    options: &FormatOptions,
+    founders: usize,
+    mut make_log: impl FnMut(u16, &Path) -> Result<(), E>,
+) -> Result<(), E> {
+    let layout = &options.layout;
+    layout.check().map_err(EngineError::from)?;
+    let node = options.node;
+    if layout.address_of(NodeId(node), 0).is_none() {
+        return Err(EngineError::from(ConfigError::UnknownNode { id: node }).into());
+    }
+    fs::create_dir_all(dir).map_err(EngineError::file("create", dir))?;
+    let entries = fs::read_dir(dir).map_err(EngineError::file("read", dir))?;
+    let is_empty = |entry: &fs::DirEntry| is_of_file_system(&entry.file_name());
+    let mut others = entries.filter(|entry| !entry.as_ref().is_ok_and(is_empty));
+    if others.next().is_some() {
+        return Err(EngineError::FolderNotEmpty {
+            dir: dir.to_owned(),
+        }
+        .into());
+    }
+    let _lock = lock(dir)?;
+    for core in 0..layout.cores {
+        let path = core_dir(dir, core);
+        fs::create_dir(&path).map_err(EngineError::file("create", &path))?;
+        make_log(core, &path)?;
+        sync_dir(&path)?;
+    }
+    write_description(dir, &describe(layout, node, founders))?;
+    Ok(())
+}
+
+impl Folder {
+    /// Opens and locks the data folder at `dir`. Changes nothing in the folder except the process
+    /// id in `LOCK`.
+    ///
+    /// # Errors
+    /// Returns `FolderNotFormatted`, `FolderInUse`, `FolderNewer`, `FolderDamaged`,
+    /// `FolderMalformed`, `WrongCluster` (when `cluster` is given), `Config` or `File`.
+    pub fn open(dir: &Path, cluster: Option<u64>) -> Result<Self, EngineError> {
+        let (node, layout, text, lock) = Self::read(dir, cluster, lock)?;
+        Ok(Self {
+            dir: dir.to_owned(),
+            node,
+            founders: noted(&text, FOUNDERS_LINE)
+                .unwrap_or(usize::MAX)
+                .clamp(1, layout.nodes.len()),
+            level: noted(&text, LEVEL_LINE).unwrap_or(0),
+            layout,
+            _lock: lock,
+        })
+    }
+
+    /// Reads the layout of a folder without locking it, so its node may be running.
+    ///
+    /// # Errors
+    /// Returns the errors of `open`, except `FolderInUse`.
+    pub fn peek(dir: &Path, cluster: Option<u64>) -> Result<Layout, EngineError> {
+        Ok(Self::read(dir, cluster, |_| Ok(()))?.1)
+    }
+
+    fn read<L>(
+        dir: &Path,
+        cluster: Option<u64>,
+        lock: fn(&Path) -> Result<L, EngineError>,
+    ) -> Result<(NodeId, Layout, String, L), EngineError> {
+        let path = dir.join(DESCRIPTION);
+        let found = match fs::metadata(&path) {
+            Err(error) if wal::Shortage::of_io(&error).is_some() => {
+                return Err(EngineError::file("open", &path)(error));
+            }
+            found => found,
+        };
+        if !found.is_ok_and(|found| found.is_file()) {
+            let interrupted = dir.join(LOCK).is_file();
+            return Err(EngineError::FolderNotFormatted {
+                dir: dir.to_owned(),
+                interrupted,
+            });
+        }
+        let lock = lock(dir)?;
+        let text = read_description(&path)?;
+        let (node, layout) = undescribe(dir, &path, &text)?;
+        if let Some(asked) = cluster.filter(|&asked| asked != layout.cluster) {
+            let found = layout.cluster;
+            return Err(EngineError::WrongCluster {
+                dir: dir.to_owned(),
+                found,
+                asked,
+            });
+        }
+        Ok((node, layout, text, lock))
+    }
+
+    /// Returns the id of the node that owns this folder.
+    #[must_use]
+    pub fn node(&self) -> NodeId {
+        self.node
+    }
+
+    /// Returns the cluster's layout at the time of formatting.
+    #[must_use]
+    pub fn layout(&self) -> &Layout {
+        &self.layout
+    }
+
+    /// Returns the layout with only the founding nodes. Its digest is what nodes compare in the
+    /// handshake, so it must not change when nodes join.
+    pub(crate) fn founding(&self) -> Layout {
+        let mut layout = self.layout.clone();
+        layout.nodes.truncate(self.founders);
+        layout
+    }
+
+    /// Returns the identity that a core's log must carry.
+    #[must_use]
+    pub fn log_identity(&self, core: u16) -> wal::Identity {
+        crate::storage::log::identity(&self.layout, self.node, core)
+    }
+
+    /// Returns the folder of a core's log.
+    #[must_use]
+    pub fn core_dir(&self, core: u16) -> PathBuf {
+        core_dir(&self.dir, core)
+    }
+
+    /// Returns the folder of a core's snapshots, chapters and sealed segments.
+    #[must_use]
+    pub fn archive_dir(&self, core: u16) -> PathBuf {
+        self.core_dir(core).join(ARCHIVE)
+    }
+
+    /// Raises the folder's format version to that of encrypted folders, so that versions without
+    /// encryption refuse to open it.
+    pub(crate) fn mark_encrypted(&self) -> Result<(), EngineError> {
+        if is_marked_encrypted(&self.dir) {
+            return Ok(());
+        }
+        let text = read_description(&self.dir.join(DESCRIPTION))?;
+        let (from, to) = (text.find('\n'), text.rfind(CHECKSUM_LINE));
+        let body = &text[from.unwrap_or(0)..to.unwrap_or(text.len())];
+        write_description(
+            &self.dir,
+            &guarded(format!("{VERSION_LINE}{FORMAT_ENCRYPTED}{body}")),
+        )
+    }
+}
+
+/// Returns whether the folder has the format version of encrypted folders.
+pub(crate) fn is_marked_encrypted(dir: &Path) -> bool {
+    let line = format!("{VERSION_LINE}{FORMAT_ENCRYPTED}\n");
+    read_description(&dir.join(DESCRIPTION)).is_ok_and(|text| text.starts_with(&line))
+}
+
+/// Returns the cluster number and the node id of a folder, without locking it.
+pub(crate) fn owner(dir: &Path) -> Result<(u64, u32), EngineError> {
+    let path = dir.join(DESCRIPTION);
+    let (node, layout) = undescribe(dir, &path, &read_description(&path)?)?;
+    Ok((layout.cluster, node.0))
+}
+
+fn core_dir(dir: &Path, core: u16) -> PathBuf {
+    dir.join(format!("core-{core:03}"))
+}
+
+/// Returns true for names that file systems, desktops and storage devices create on every new
+/// mount. A folder that contains only such files counts as empty.
+#[must_use]
+pub fn is_of_file_system(name: &OsStr) -> bool {
+    const NAMES: [&str; 14] = [
+        "lost+found",
+        ".snapshot",
+        ".snapshots",
+        "#snapshot",
+        ".zfs",
+        ".Trash",
+        ".Trashes",
+        "#recycle",
+        "@Recycle",
+        "@eaDir",
+        ".DS_Store",
+        ".fseventsd",
+        "System Volume Information",
+        "$RECYCLE.BIN",
+    ];
+    let name = name.to_str().unwrap_or_default();
+    // Trash folders carry a user id, as in `.Trash-0` for root.
+    let is_trash =
+        |user: &str| !user.is_empty() && user.bytes().all(|digit| digit.is_ascii_digit());
+    NAMES.iter().any(|one| one.eq_ignore_ascii_case(name))
+        || name.strip_prefix(".Trash-").is_some_and(is_trash)
+}
+
+#[derive(Debug)]
+struct Lock(File);
+
+impl Drop for Lock {
+    fn drop(&mut self) {
+        // Closing is not enough while a child process that is being started has a copy of the
+        // descriptor.
+        let _ = flock(&self.0, FlockOperation::Unlock);
+    }
+}
+
+/// Takes the folder's lock and records this process's id in the lock file.
+fn lock(dir: &Path) -> Result<Lock, EngineError> {
+    use io::ErrorKind::{PermissionDenied, ReadOnlyFilesystem};
+    let path = dir.join(LOCK);
+    let mut options = OpenOptions::new();
+    let options = options.read(true).write(true).create(true).truncate(false);
+    // A read-only folder can still be locked for inspection, without recording the process id. A
+    // node would fail later, when it opens its log.
+    let opened = options.open(&path).or_else(|error| match error.kind() {
+        PermissionDenied | ReadOnlyFilesystem => File::open(&path).map_err(|_| error),
+        _ => Err(error),
+    });
+    let mut file = opened.map_err(EngineError::file("open", &path))?;
+    match flock(&file, FlockOperation::NonBlockingLockExclusive) {
+        Ok(()) => {}
+        Err(rustix::io::Errno::WOULDBLOCK) => {
+            let mut holder = String::new();
+            // The process id is optional: without it the error is still right.
+            let read = file.take(32).read_to_string(&mut holder);
+            let pid = read.ok().and_then(|_| holder.trim().parse().ok());
+            return Err(EngineError::FolderInUse {
+                dir: dir.to_owned(),
+                pid,
+            });
+        }
+        Err(errno) => return Err(EngineError::file("lock", &path)(io::Error::from(errno))),
+    }
+    let name = format!("{}\n", std::process::id());
+    // Recording the id is best effort, because the disk may be full or read-only. The old id is
+    // overwritten in place, which needs no new space.
+    let _ = file
+        .write_all(name.as_bytes())
+        .and_then(|()| file.set_len(name.len() as u64));
+    Ok(Lock(file))
+}
+
+/// Parses the rest of the first line of a description that begins with `start`.
+fn noted<T: std::str::FromStr>(text: &str, start: &str) -> Option<T> {
+    text.lines()
+        .find_map(|line| line.strip_prefix(start))?
+        .parse()
+        .ok()
+}
+
+fn describe(layout: &Layout, node: u32, founders: usize) -> String {
+    let text = format!(
+        "{VERSION_LINE}{FORMAT_VERSION}\n# Written by format; the last line guards every byte above it.\n\
+         {NODE_LINE}{node}\n{FOUNDERS_LINE}{founders}\n{LEVEL_LINE}{LEVEL}\n\n{}\n",
+        layout.to_toml()
+    );
+    guarded(text)
+}
+
+/// Appends the line with the checksum.
+fn guarded(mut text: String) -> String {
+    let crc = crc32fast::hash(text.as_bytes());
+    text.push_str(&format!("{CHECKSUM_LINE}{crc:08x}\n"));
+    text
+}
+
+fn write_description(dir: &Path, text: &str) -> Result<(), EngineError> {
+    replace_file(dir, DESCRIPTION, text)
+}
+
+fn read_description(path: &Path) -> Result<String, EngineError> {
+    let file = File::open(path).map_err(EngineError::file("open", path))?;
+    let mut bytes = Vec::new();
+    file.take(DESCRIPTION_BYTES_MAX + 1)
+        .read_to_end(&mut bytes)
+        .map_err(EngineError::file("read", path))?;
+    let malformed = || EngineError::FolderMalformed {
+        path: path.to_owned(),
+    };
+    if bytes.len() as u64 > DESCRIPTION_BYTES_MAX {
+        return Err(malformed());
+    }
+    String::from_utf8(bytes).map_err(|_| malformed())
+}
+
+/// Parses arbitrary text as a description, both as it is and with a valid version line and checksum
+/// added. This is for fuzzing.
+#[doc(hidden)]
+pub fn check_description(text: &str) {
+    let (path, sealed) = (Path::new(""), guarded(format!("{VERSION_LINE}1\n{text}")));
+    let _ = [text, &sealed].map(|text| undescribe(path, path, text));
+}
+
+/// Parses a description. Checks the version first, then the checksum, then the content.
+fn undescribe(dir: &Path, path: &Path, text: &str) -> Result<(NodeId, Layout), EngineError> {
+    let malformed = || EngineError::FolderMalformed {
+        path: path.to_owned(),
+    };
+    let version = text
+        .lines()
+        .next()
+        .and_then(|line| line.strip_prefix(VERSION_LINE));
+    let found: u64 = version
+        .and_then(|version| version.parse().ok())
+        .ok_or_else(malformed)?;
+    if found > FORMAT_ENCRYPTED {
+        let supported = FORMAT_ENCRYPTED;
+        return Err(EngineError::FolderNewer {
+            dir: dir.to_owned(),
+            found,
+            supported,
+        });
+    }
+    let guarded = text.rfind(CHECKSUM_LINE).ok_or_else(malformed)?;
+    let (body, guard) = text.split_at(guarded);
+    let guard = guard
+        .strip_prefix(CHECKSUM_LINE)
+        .and_then(|guard| guard.strip_suffix('\n'));
+    let guard = guard.and_then(|guard| u32::from_str_radix(guard, 16).ok());
+    let expected = guard.ok_or_else(malformed)?;
+    let found = crc32fast::hash(body.as_bytes());
+    if found != expected {
+        return Err(EngineError::FolderDamaged {
+            path: path.to_owned(),
+            found,
+            expected,
+        });
+    }
+    let node: u32 = noted(body, NODE_LINE).ok_or_else(malformed)?;
+    let layout = Layout::parse(body)?;
+    if layout.address_of(NodeId(node), 0).is_none() {
+        return Err(ConfigError::UnknownNode { id: node }.into());
+    }
+    Ok((NodeId(node), layout))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::path::Path;
+
+    use raft::ids::NodeId;
+
+    use super::{FORMAT_ENCRYPTED, Folder, FormatOptions, format_with};
+    use crate::config::error::EngineError;
+    use crate::config::{ConfigError, Layout, NodeAddress};
+
+    fn options() -> FormatOptions {
+        let address = |id, port| NodeAddress {
+            id,
+            address: ([127, 0, 0, 1], port).into(),
+        };
+        let layout = Layout::new(42, vec![address(1, 7000), address(2, 7100)], 2, 8);
+        FormatOptions::new(layout, 2)
+    }
+
+    fn format_here(dir: &Path, options: &FormatOptions) -> Result<(), EngineError> {
+        format_with(dir, options, options.layout.nodes.len(), |_, path| {
+            fs::write(path.join("log"), b"log").map_err(EngineError::file("write", path))
+        })
+    }
+
+    fn formatted() -> tempfile::TempDir {
+        let dir = tempfile::tempdir().expect("a temporary folder");
+        format_here(dir.path(), &options()).expect("an empty folder can be formatted");
+        dir
+    }
+
+    /// Edits the description and, if requested, updates its checksum.
+    fn edit(dir: &Path, from: &str, to: &str, guard: bool) {
+        let path = dir.join("quorate.toml");
+        let text = fs::read_to_string(&path).expect("it was formatted");
+        assert!(text.contains(from), "{from:?} is in the description");
+        let mut text = text.replacen(from, to, 1);
+        if guard {
+            text.truncate(text.rfind("# crc32").expect("the guard is there"));
+            let crc = crc32fast::hash(text.as_bytes());
+            text.push_str(&format!("# crc32 {crc:08x}\n"));
+        }
+        fs::write(path, text).expect("the description can be written");
+    }
+
+    #[test]
+    fn a_formatted_folder_opens_with_what_was_asked_for() {
+        let dir = formatted();
+        let folder = Folder::open(dir.path(), Some(42)).expect("it was formatted");
+        assert_eq!(folder.node(), NodeId(2));
+        assert_eq!(*folder.layout(), options().layout);
+        assert!(folder.core_dir(1).join("log").is_file());
+        assert!(!folder.core_dir(2).exists());
+    }
+
+    /// The worked example of docs/formats-folder.md is what `format` writes.
+    #[test]
+    fn the_documented_example_is_true() {
+        let document = include_str!("../../../docs/formats-folder.md");
+        let text = super::describe(&options().layout, 2, options().layout.nodes.len());
+        assert!(
+            document.contains(&format!("```toml\n{text}```\n")),
+            "{text}"
+        );
+        let guarded = text.rfind("# crc32").expect("the guard is there");
+        assert!(
+            document.contains(&format!("guards the {guarded} bytes above it")),
+            "{guarded}"
+        );
+    }
+
+    #[test]
+    fn a_folder_that_holds_something_is_not_formatted() {
+        let dir = formatted();
+        let again = format_here(dir.path(), &options());
+        assert!(
+            matches!(again, Err(EngineError::FolderNotEmpty { .. })),
+            "{again:?}"
+        );
+    }
+
+    #[test]
+    fn a_node_outside_the_layout_is_not_formatted() {
+        let dir = tempfile::tempdir().expect("a temporary folder");
+        let stranger = FormatOptions {
+            node: 3,
+            ..options()
+        };
+        let refused = format_here(dir.path(), &stranger);
+        assert!(matches!(
+            refused,
+            Err(EngineError::Config(ConfigError::UnknownNode { id: 3 }))
+        ));
+        assert_eq!(fs::read_dir(dir.path()).expect("it is there").count(), 0);
+    }
+
+    #[test]
+    fn an_interrupted_format_is_never_started() {
+        let dir = tempfile::tempdir().expect("a temporary folder");
+        let broken = format_with(dir.path(), &options(), 1, |core, path| match core {
+            0 => Ok(()),
+            _ => Err(EngineError::file("write", path)(std::io::Error::other(
+                "disk full",
+            ))),
+        });
+        assert!(matches!(
+            broken,
+            Err(EngineError::File {
+                action: "write",
+                ..
+            })
+        ));
+        let opened = Folder::open(dir.path(), None);
+        assert!(matches!(
+            opened,
+            Err(EngineError::FolderNotFormatted {
+                interrupted: true,
+                ..
+            })
+        ));
+        let empty = tempfile::tempdir().expect("a temporary folder");
+        let opened = Folder::open(empty.path(), None);
+        assert!(matches!(
+            opened,
+            Err(EngineError::FolderNotFormatted {
+                interrupted: false,
+                ..
+            })
+        ));
+    }
+
+    #[test]
+    fn a_second_opener_is_told_who_holds_the_folder() {
+        let dir = formatted();
+        let first = Folder::open(dir.path(), None).expect("nobody holds it");
+        match Folder::open(dir.path(), None) {
+            Err(EngineError::FolderInUse { pid, .. }) => assert_eq!(pid, Some(std::process::id())),
+            other => panic!("the folder is in use: {other:?}"),
+        }
+        let _as_in_a_child = first._lock.0.try_clone().expect("a free descriptor");
+        drop(first);
+        Folder::open(dir.path(), None).expect("it was released");
+    }
+
+    #[test]
+    fn a_newer_format_is_refused_before_its_checksum_is_judged() {
+        let dir = formatted();
+        edit(dir.path(), "format 1\n", "format 9\n", false);
+        match Folder::open(dir.path(), None) {
+            Err(EngineError::FolderNewer {
+                found: 9,
+                supported: FORMAT_ENCRYPTED,
+                ..
+            }) => {}
+            other => panic!("a newer format was expected: {other:?}"),
+        }
+    }
+
+    #[test]
+    fn every_flipped_byte_of_the_description_is_noticed() {
+        let dir = formatted();
+        let path = dir.path().join("quorate.toml");
+        let good = fs::read(&path).expect("it was formatted");
+        for at in 0..good.len() {
+            let mut bad = good.clone();
+            bad[at] ^= 0x02;
+            fs::write(&path, &bad).expect("the description can be written");
+            let opened = Folder::open(dir.path(), None);
+            assert!(
+                opened.is_err(),
+                "byte {at} of {:?}",
+                String::from_utf8_lossy(&bad)
+            );
+        }
+        for length in 0..good.len() {
+            fs::write(&path, &good[..length]).expect("the description can be written");
+            assert!(Folder::open(dir.path(), None).is_err(), "cut at {length}");
+        }
+    }
+
+    #[test]
+    fn another_cluster_and_a_forged_description_are_refused() {
+        let dir = formatted();
+        let other = Folder::open(dir.path(), Some(43));
+        assert!(matches!(
+            other,
+            Err(EngineError::WrongCluster {
+                found: 42,
+                asked: 43,
+                ..
+            })
+        ));
+        edit(dir.path(), "cores = 2", "cores = 0", true);
+        let forged = Folder::open(dir.path(), None);
+        assert!(matches!(
+            forged,
+            Err(EngineError::Config(ConfigError::OutOfRange { .. }))
+        ));
+        edit(dir.path(), "cores = 0", "cores = 2", false);
+        let unguarded = Folder::open(dir.path(), None);
+        assert!(
+            matches!(unguarded, Err(EngineError::FolderDamaged { .. })),
+            "{unguarded:?}"
+        );
+    }
+}

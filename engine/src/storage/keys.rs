@@ -1,0 +1,209 @@
+//! Encryption at rest: opens the keys of a data folder, encrypts a folder for the first time, and
+//! rotates keys.
+//!
+//! - The key provider is called before a start and for objects in the object store, but never on
+//!   the path of a request.
+//! - Before anything is encrypted, the keyring is made durable and the folder gets a format version
+//!   that binaries without encryption refuse. Every step may be interrupted safely.
+//! - A node does not start with wrong keys, because it would mistake its files for damaged and
+//!   replace them.
+
+mod error;
+mod keyring_files;
+mod provider;
+
+use std::fs::File;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use wal::archive::encrypting;
+use wal::cipher::DataKeys;
+use wal::cipher::file::EncryptedFile;
+use wal::cipher::keyring::{Keyring, Stage};
+use wal::cipher::log::LogKeys;
+
+pub use self::error::KeysError;
+use self::keyring_files::KeyringFiles;
+pub use self::keyring_files::damaged_keyrings;
+pub use self::provider::Provider;
+use crate::config::error::EngineError;
+use crate::runtime::memory;
+use crate::storage::folder::{self, Folder};
+
+/// Decrypted parts of files use at most `1 / MEMORY_SHARE` of the memory.
+const MEMORY_SHARE: u64 = 8;
+
+/// The open keys of one data folder, for [`crate::security::Security::with_keys`].
+#[derive(Clone, Debug)]
+pub struct FolderKeys {
+    dir: PathBuf,
+    provider: Provider,
+    keyring: Keyring,
+    /// The number of unencrypted records that the logs contained when they were opened.
+    clear_records: Arc<AtomicU64>,
+}
+
+impl FolderKeys {
+    /// Opens the keys of a folder whose node is not running. The first call creates the keys and
+    /// encrypts the folder's files, which cannot be undone.
+    ///
+    /// # Errors
+    /// Fails if the keys or the folder cannot be used. If [`KeysError::is_passing`] is true, the
+    /// error is transient and the call can be retried later.
+    pub fn open(
+        dir: &Path,
+        cluster: Option<u64>,
+        mut provider: Provider,
+    ) -> Result<Self, KeysError> {
+        let folder = Folder::open(dir, cluster)?;
+        provider.check_apart(dir)?;
+        let files = KeyringFiles::lock(dir)?;
+        let mut keyring = if is_encrypted(dir) {
+            files.open(&mut provider)?
+        } else {
+            let (key, wrapped) = provider.new_key()?;
+            let keyring = Keyring::new(key.0, wrapped.0);
+            files.write(&keyring)?;
+            keyring
+        };
+        for core in 0..folder.layout().cores {
+            if keyring.stage() > Stage::ClearFiles {
+                check_archive(&folder.archive_dir(core), &keyring.keys())?;
+            }
+        }
+        files.repair()?;
+        folder.mark_encrypted()?;
+        if keyring.stage() == Stage::ClearFiles {
+            for core in 0..folder.layout().cores {
+                encrypt_archive(&folder.archive_dir(core), &keyring.keys())?;
+            }
+            keyring.reach(Stage::ClearRecords);
+            files.write(&keyring)?;
+        }
+        wal::mapping::decrypted::limit_memory((memory::bytes() / MEMORY_SHARE) as usize);
+        Ok(Self {
+            dir: dir.canonicalize().map_err(EngineError::file("open", dir))?,
+            provider,
+            keyring,
+            clear_records: Arc::default(),
+        })
+    }
+
+    /// Refuses to start an encrypted folder without its own keys.
+    pub(crate) fn check(keys: Option<&Self>, dir: &Path) -> Result<(), EngineError> {
+        let why = match keys {
+            None if is_encrypted(dir) => KeysError::Forgotten,
+            Some(keys) if !dir.canonicalize().is_ok_and(|dir| dir == keys.dir) => {
+                KeysError::Keyring(keys.dir.join("keyring"))
+            }
+            _ => return Ok(()),
+        };
+        Err(EngineError::file("decrypt", dir)(io::Error::other(why)))
+    }
+
+    pub(crate) fn provider(&self) -> Provider {
+        self.provider.clone()
+    }
+
+    pub(crate) fn of_files(&self) -> DataKeys {
+        self.keyring.keys()
+    }
+
+    /// Returns the keys for opening one log, with a fresh random salt.
+    pub(crate) fn of_log(&self) -> Result<LogKeys, EngineError> {
+        let salt = wal::cipher::random().map_err(EngineError::file("encrypt", &self.dir))?;
+        let keys = LogKeys::new(self.keyring.keys(), salt);
+        Ok(match self.keyring.stage() {
+            Stage::Encrypted => keys,
+            _ => keys.accepting_clear(Arc::clone(&self.clear_records)),
+        })
+    }
+
+    /// Returns whether the logs still contained unencrypted records when the node started.
+    pub(crate) fn has_clear_records(&self) -> bool {
+        self.clear_records.load(Ordering::Relaxed) > 0
+    }
+
+    /// Records, once all logs are open, that none of them had an unencrypted record. Later starts
+    /// then refuse such records.
+    pub(crate) fn opened(&self) {
+        if self.keyring.stage() == Stage::ClearRecords
+            && !self.has_clear_records()
+            && let Ok(files) = KeyringFiles::lock(&self.dir)
+            && let Some(mut keyring) = files.reopen(&self.keyring)
+        {
+            keyring.reach(Stage::Encrypted);
+            // If the write fails, the next start tries again.
+            let _ = files.write(&keyring);
+        }
+    }
+}
+
+/// Returns whether a data folder was ever started with keys.
+#[must_use]
+pub fn is_encrypted(dir: &Path) -> bool {
+    keyring_files::exist(dir) || folder::is_marked_encrypted(dir)
+}
+
+fn open_keyring<'a>(
+    dir: &'a Path,
+    provider: &mut Provider,
+) -> Result<(KeyringFiles<'a>, Keyring), KeysError> {
+    let files = KeyringFiles::lock(dir)?;
+    if !is_encrypted(dir) {
+        return Err(KeysError::NotEncrypted(dir.to_owned()));
+    }
+    let keyring = files.open(provider)?;
+    Ok((files, keyring))
+}
+
+/// Checks that the provider can unwrap all keys of a folder. The folder's node may be running.
+///
+/// # Errors
+/// Fails if the folder is not encrypted or its keyring cannot be opened.
+pub fn check(dir: &Path, provider: &mut Provider) -> Result<(), KeysError> {
+    open_keyring(dir, provider).map(drop)
+}
+
+/// Puts all keys of a folder under the provider's newest key, and adds a data key that is used from
+/// the next start on. The node may run; no data is rewritten.
+///
+/// # Errors
+/// When the keyring cannot be opened or written. The folder still opens with the provider's keys
+/// then.
+pub fn rotate(dir: &Path, provider: &mut Provider) -> Result<(), KeysError> {
+    provider.check_apart(dir)?;
+    let (files, mut keyring) = open_keyring(dir, provider)?;
+    loop {
+        let (key, wrapped) = provider.new_key()?;
+        if keyring.add(key.0, wrapped.0) {
+            return Ok(files.write(&keyring)?);
+        }
+    }
+}
+
+fn encrypt_archive(archive: &Path, keys: &DataKeys) -> Result<(), EngineError> {
+    let files = encrypting::files(archive).map_err(EngineError::file("list", archive))?;
+    if files.is_empty() {
+        return Ok(());
+    }
+    log::info!("encrypts {} files in {}", files.len(), archive.display());
+    for (name, path) in files {
+        encrypting::encrypt(&path, name, keys).map_err(EngineError::file("encrypt", &path))?;
+    }
+    crate::config::files::sync_dir(archive)
+}
+
+/// Fails if an intact archive file is encrypted with a key that the keyring lacks. Damaged files
+/// are ignored, because the cores detect and replace them.
+fn check_archive(archive: &Path, keys: &DataKeys) -> Result<(), KeysError> {
+    for (name, path) in encrypting::files(archive).map_err(EngineError::file("list", archive))? {
+        let file = File::open(&path).and_then(|file| EncryptedFile::open(file, Some(name)));
+        if file.is_ok_and(|file| file.with_keys(keys).is_err()) {
+            return Err(KeysError::UnknownKey(path));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,4 @@
+//! Reports what a node does: its log lines, and the problems that it shows in its status.
+
+pub mod notices;
+pub(crate) mod trouble;
