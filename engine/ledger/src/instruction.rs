@@ -7,9 +7,8 @@
 use zerocopy::little_endian::U128;
 use zerocopy::{FromBytes, Immutable, KnownLayout, Unaligned};
 
+pub use crate::operations::OPERATIONS;
 use crate::operations::records::*;
-use crate::operations::{Body, Operation};
-use crate::records::selection::{Selects, Timed};
 use crate::records::transaction::{Framed, Open, Reserves, Resolves, Seen};
 
 /// The type of a parsed body.
@@ -36,50 +35,6 @@ macro_rules! parse {
             bytes: $body.len(),
             element: $framed::ELEMENT_BYTES,
         })
-    };
-}
-
-/// Expands to the `Body` value that describes the layout of an operation's body.
-macro_rules! layout {
-    (() $reply:tt) => {
-        Body::Elements {
-            bytes: 1,
-            elements_max: 0,
-        }
-    };
-    ([$element:ident; $max:ident] $reply:tt) => {
-        Body::Elements {
-            bytes: size_of::<$element>(),
-            elements_max: $max,
-        }
-    };
-    (($filter:ident) ($result:ident)) => {
-        Body::Filter {
-            bytes: size_of::<$filter>(),
-            selection: |body| Some($filter::ref_from_bytes(body).ok()?.selection()),
-            time_at: $result::TIME_AT,
-        }
-    };
-    ({$framed:ident} $reply:tt) => {
-        Body::Framed
-    };
-}
-
-macro_rules! bytes_of {
-    (()) => {
-        0
-    };
-    (($result:ident)) => {
-        size_of::<$result>()
-    };
-}
-
-macro_rules! has_calls {
-    ({}) => {
-        false
-    };
-    ({$rust:ident, $c:ident}) => {
-        true
     };
 }
 
@@ -111,26 +66,6 @@ macro_rules! define {
         pub(crate) enum Read<'a> {
             $($Read(view!('a $read_body)),)*
         }
-
-        /// Every operation of the ledger.
-        pub const OPERATIONS: &[Operation] = &[
-            $(Operation {
-                number: $write,
-                name: stringify!($WRITE),
-                writes: true,
-                body: layout!($write_body $write_reply),
-                reply_bytes: bytes_of!($write_reply),
-                has_calls: has_calls!($write_calls),
-            },)*
-            $(Operation {
-                number: $read,
-                name: stringify!($READ),
-                writes: false,
-                body: layout!($read_body $read_reply),
-                reply_bytes: bytes_of!($read_reply),
-                has_calls: has_calls!($read_calls),
-            },)*
-        ];
 
         impl<'a> Request<'a> {
             /// Parses a request without copying its body.

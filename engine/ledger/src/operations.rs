@@ -1,108 +1,110 @@
-//! The table of all ledger operations, from which their constants, parsers and metadata are
-//! generated.
+//! Describes each operation of the ledger for code that forwards requests without executing them:
+//! the layout of its body, the roles that may send it, and its numbers within a session.
 //!
-//! To add an operation, add a row. The compiler then reports the functions that are missing.
-//!
-//! ```text
-//! number NAME Variant  body => element of the reply {Rust client method, C function};
-//!
-//! [T; max]   an array of up to `max` elements    (F)   one filter
-//! ()         no body, or no reply                {T}   a transaction request with its own parser
-//! ```
-//!
-//! A row generates the constant in [`instruction::operation`](crate::instruction::operation), the
-//! variant that `Ledger` executes (`Write` may change the state, `Read` may not), the parser of its
-//! body, and the [`Operation`] that the gateway, the clients and the simulator use. The functions
-//! that it names must exist in `LedgerClient` and in `engine/c`.
-//!
-//! - Numbers below 200 are TigerBeetle's operations, with plain arrays as bodies.
-//! - Numbers from 240 on belong to sessions, the gateway and the history. The gateway checks that
-//!   all numbers are unique.
-pub use crate::instruction::OPERATIONS;
-use crate::records::selection::Selection;
+//! All of this is generated from one table, in which an operation is one row.
 
-/// Invokes the macro `$to` with the table of operations as its input.
-#[macro_export]
-macro_rules! operations {
-    ($to:ident) => {
-        $to! {
-            writes {
-                /// Expires pending transfers whose timeout has passed.
-                128 PULSE Pulse () => () {};
-                /// Creates accounts.
-                146 CREATE_ACCOUNTS CreateAccounts [Account; EVENTS_MAX] => (CreateResult)
-                    {create_accounts, quorate_create_accounts};
-                /// Creates transfers.
-                147 CREATE_TRANSFERS CreateTransfers [Transfer; EVENTS_MAX] => (CreateResult)
-                    {create_transfers, quorate_create_transfers};
-                /// Reserves this group's part of a cross-group transaction, as the prepare phase of
-                /// two-phase commit; see [`crate::transaction`].
-                204 RESERVE Reserve {Reserves} => (Answer) {};
-                /// Posts or voids this group's part of a cross-group transaction.
-                205 RESOLVE Resolve {Resolves} => (Answer) {};
-                /// Advances the group's clock past the given timestamp and returns the new time.
-                /// All later events of the group have greater timestamps.
-                207 CLOSE_TIME CloseTime {Seen} => (U64) {};
-                /// Sets the credit limits of accounts.
-                208 SET_CREDIT_LIMITS SetCreditLimits [CreditLimit; EVENTS_MAX] => (CreateResult)
-                    {set_credit_limits, quorate_set_credit_limits};
-                /// Raises the limits of the group's tables.
-                211 RAISE_LIMITS RaiseLimits [TableRows; RAISES_MAX] => (Capacity) {};
-                /// Marks payments that another region no longer has, or dismisses such marks.
-                216 MARK_PARTNER_PAYMENTS MarkPartnerPayments [PartnerPayment; EVENTS_MAX] => () {};
+mod table;
+
+use zerocopy::FromBytes;
+
+use self::records::*;
+use crate::records::selection::{Selection, Selects, Timed};
+
+/// Expands to the `Body` value that describes the layout of an operation's body.
+macro_rules! layout {
+    (() $reply:tt) => {
+        Body::Elements {
+            bytes: 1,
+            elements_max: 0,
+        }
+    };
+    ([$element:ident; $max:ident] $reply:tt) => {
+        Body::Elements {
+            bytes: size_of::<$element>(),
+            elements_max: $max,
+        }
+    };
+    (($filter:ident) ($result:ident)) => {
+        Body::Filter {
+            bytes: size_of::<$filter>(),
+            selection: |body| Some($filter::ref_from_bytes(body).ok()?.selection()),
+            time_at: $result::TIME_AT,
+        }
+    };
+    ({$framed:ident} $reply:tt) => {
+        Body::Framed
+    };
+}
+
+macro_rules! bytes_of {
+    (()) => {
+        0
+    };
+    (($result:ident)) => {
+        size_of::<$result>()
+    };
+}
+
+macro_rules! has_calls {
+    ({}) => {
+        false
+    };
+    ({$rust:ident, $c:ident}) => {
+        true
+    };
+}
+
+macro_rules! describe {
+    ($($section:ident {$(
+        $(#[doc = $doc:literal])*
+        $number:literal $NAME:ident $Variant:ident $body:tt => $reply:tt $calls:tt
+        by [$($role:ident)*] $(once [$once:literal $told:literal])?;
+    )*})*) => {
+        /// All operations of the ledger.
+        pub const OPERATIONS: &[Operation] = &[$($(Operation {
+            number: $number,
+            name: stringify!($NAME),
+            writes: matches!(stringify!($section).as_bytes(), b"writes"),
+            body: layout!($body $reply),
+            reply_bytes: bytes_of!($reply),
+            has_calls: has_calls!($calls),
+        },)*)*];
+
+        impl Operation {
+            /// Returns whether a certificate with this role may send the operation.
+            #[must_use]
+            pub fn is_allowed_for(&self, role: Role) -> bool {
+                match self.number {
+                    $($($number => [$(Role::$role),*].contains(&role),)*)*
+                    _ => false,
+                }
             }
-            reads {
-                /// Returns the changes within a time range, in TigerBeetle's format.
-                137 GET_CHANGE_EVENTS GetChangeEvents (ChangeEventsFilter) => (ChangeEvent) {};
-                /// Returns the accounts with the given ids.
-                140 LOOKUP_ACCOUNTS LookupAccounts [U128; EVENTS_MAX] => (Account)
-                    {lookup_accounts, quorate_lookup_accounts};
-                /// Returns the transfers with the given ids.
-                141 LOOKUP_TRANSFERS LookupTransfers [U128; EVENTS_MAX] => (Transfer)
-                    {lookup_transfers, quorate_lookup_transfers};
-                /// Returns the transfers of one account.
-                142 GET_ACCOUNT_TRANSFERS GetAccountTransfers (AccountFilter) => (Transfer)
-                    {account_transfers, quorate_account_transfers};
-                /// Returns an account's balances after each of its transfers.
-                143 GET_ACCOUNT_BALANCES GetAccountBalances (AccountFilter) => (AccountBalance)
-                    {account_balances, quorate_account_balances};
-                /// Returns the accounts that match a filter.
-                144 QUERY_ACCOUNTS QueryAccounts (QueryFilter) => (Account)
-                    {query_accounts, quorate_query_accounts};
-                /// Returns the transfers that match a filter.
-                145 QUERY_TRANSFERS QueryTransfers (QueryFilter) => (Transfer)
-                    {query_transfers, quorate_query_transfers};
-                /// Checks the books and returns counts and sums.
-                200 AUDIT Audit () => (Audit) {};
-                /// Returns the change stream from a given sequence number or timestamp on.
-                201 GET_CHANGES GetChanges (ChangesFilter) => (Change) {};
-                /// Returns the balances of accounts at given points in time.
-                202 GET_BALANCES_AT GetBalancesAt [Moment; MOMENTS_MAX] => (BalanceAt)
-                    {balances_at, quorate_balances_at};
-                /// Returns the sums and counts of an account's transfers for each period.
-                203 GET_ACCOUNT_SUMS GetAccountSums (SumsFilter) => (AccountSums)
-                    {account_sums, quorate_account_sums};
-                /// Returns the cross-group transactions that this group has reserved but not yet
-                /// resolved.
-                206 GET_OPEN_TRANSACTIONS GetOpenTransactions {Open} => (OpenTransaction) {};
-                /// Returns the changes of an account's credit limit, newest first.
-                209 GET_CREDIT_LIMITS GetCreditLimits (CreditLimitFilter) => (CreditLimit)
-                    {credit_limits, quorate_credit_limits};
-                /// Returns the transfers that match a filter and a range of amounts.
-                210 FIND_TRANSFERS FindTransfers (TransferFilter) => (Transfer)
-                    {find_transfers, quorate_find_transfers};
-                /// Returns the usage and the limits of the group's tables.
-                212 GET_LIMITS GetLimits () => (Capacity) {};
-                /// Returns, for each given cluster, the number of open reservations of the
-                /// transactions that it began.
-                213 GET_RESERVED GetReserved [U64; EVENTS_MAX] => (Reserved) {};
-                /// Returns the state of cross-group transactions without changing them.
-                214 GET_TRANSACTION_STATES GetTransactionStates {Resolves} => (Answer) {};
-                /// Returns the newest payments with other regions; see [`crate::partners`].
-                215 GET_PARTNER_PAYMENTS GetPartnerPayments () => (PartnerPayment) {};
+
+            /// Returns the two numbers under which a session executes this write exactly once. With
+            /// the second one, the session's origin follows the body.
+            #[must_use]
+            pub const fn session_numbers(&self) -> Option<[u8; 2]> {
+                match self.number {
+                    $($($($number => Some([$once, $told]),)?)*)*
+                    _ => None,
+                }
             }
         }
     };
+}
+
+crate::operation_table!(describe);
+
+/// The role of a certificate, as far as it matters for the ledger's operations.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Role {
+    /// An application, which moves money.
+    Client,
+    /// A reader of the books.
+    Auditor,
+    /// An administrator of the cluster.
+    Operator,
 }
 
 /// The types and limits that the table of operations refers to.

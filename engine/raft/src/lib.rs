@@ -32,6 +32,7 @@ pub mod effects;
 pub mod freshness;
 pub mod ids;
 pub mod invariants;
+pub mod levels;
 pub mod liveness;
 pub mod membership;
 pub mod message;

@@ -40,6 +40,7 @@ pub mod metrics;
 pub mod mutants;
 #[cfg(not(feature = "mutants"))]
 mod mutants;
+pub mod operations;
 pub mod peers;
 pub mod recovery;
 pub mod sessions;

@@ -42,13 +42,9 @@ use zerocopy::little_endian::{U32, U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use crate::limits::SESSIONS_MAX;
+pub use crate::operations::{REGISTER, SESSION_OF};
 use crate::sessions::snapshot::Restoring;
 use crate::sessions::table::{Asked, Found, Table};
-
-/// The operation that opens a session. Only group 0 accepts it.
-pub const REGISTER: u8 = 240;
-/// The read operation that returns a client's current session.
-pub const SESSION_OF: u8 = 241;
 
 /// The description of an operation that is executed at most once per request number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,58 +1,40 @@
 //! Role-based access control: the operations that each role in a certificate's name may send.
 
-use ledger::instruction::operation;
-use ledger::operations::Operation;
+use ledger::operations::{OPERATIONS, Operation, Role};
 use net::tls::name::Holder;
-use shard::history::ENTRIES;
-use shard::sessions::{REGISTER, SESSION_OF};
-use shard::shard::orders::{NODES, ORDER};
-
-/// The operations that an auditor may send in addition to the ledger's reads. None changes an
-/// account or a transfer. The session operations are included because a reader needs a session to
-/// retry safely.
-const READS: [u8; 5] = [
-    // This only advances a group's clock, within the ledger's limit. Paging through the results of
-    // several groups needs it.
-    operation::CLOSE_TIME,
-    REGISTER,
-    SESSION_OF,
-    ENTRIES,
-    NODES,
-];
-
-fn reads(operation: u8) -> bool {
-    Operation::find(operation).is_some_and(|row| !row.writes) || READS.contains(&operation)
-}
+use shard::operations::{ENTRIES, NODES, ORDER, REGISTER, SESSION_OF};
 
 /// Returns true if a connection with this certificate may send this operation to a core.
+///
+/// The table of operations has the rights to the ledger's operations.
 #[must_use]
 pub fn allows(holder: &Holder, operation: u8) -> bool {
-    match holder {
+    let (role, otherwise) = match holder {
         // The sending node's gateway has already checked the rights of its clients.
-        Holder::Node(_) => true,
+        Holder::Node(_) => return true,
+        Holder::Region(_) => return false,
         // A client may not administer the cluster, nor read the log, which contains other clients'
-        // requests.
-        Holder::Client(_) => !matches!(
-            operation,
-            ENTRIES | ORDER | operation::RAISE_LIMITS | operation::MARK_PARTNER_PAYMENTS
+        // requests. It may send the operations of any other state machine.
+        Holder::Client(_) => (Role::Client, !matches!(operation, ENTRIES | ORDER)),
+        // A reader needs a session to retry safely.
+        Holder::Auditor(_) => (
+            Role::Auditor,
+            matches!(operation, REGISTER | SESSION_OF | ENTRIES | NODES),
         ),
-        Holder::Auditor(_) => reads(operation),
-        Holder::Operator(_) => matches!(
-            operation,
-            NODES
-                | ORDER
-                | operation::RAISE_LIMITS
-                | operation::GET_LIMITS
-                | operation::GET_OPEN_TRANSACTIONS
-                | operation::GET_PARTNER_PAYMENTS
-                | operation::MARK_PARTNER_PAYMENTS
-        ),
-        Holder::Region(_) => false,
-    }
+        Holder::Operator(_) => (Role::Operator, matches!(operation, NODES | ORDER)),
+    };
+    let in_session = |row: &&Operation| {
+        row.session_numbers()
+            .is_some_and(|both| both.contains(&operation))
+    };
+    let row = Operation::find(operation).or_else(|| OPERATIONS.iter().find(in_session));
+    row.map_or(otherwise, |row| row.is_allowed_for(role))
 }
 
 #[test]
 fn nobody_but_clients_and_nodes_moves_money() {
+    use ledger::instruction::operation;
+
     let label = net::tls::name::Label::new("x").expect("a name");
     for moves in [
         operation::CREATE_ACCOUNTS,

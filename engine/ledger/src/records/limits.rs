@@ -5,6 +5,10 @@
 //!   they determine when an event is refused as "full".
 //! - Limits bound the use of memory, but no memory is allocated in advance.
 
+pub(crate) use raft::levels::{CREDIT_LIMITS_LEVEL, TRANSACTIONS_LEVEL};
+pub use raft::levels::{
+    LANES_LEVEL, LONG_BOOKS_LEVEL, PACKING_LEVEL, SAFE_RETRIES_LEVEL, SPARSE_LEVEL,
+};
 use thiserror::Error;
 
 /// The maximum number of events or ids in one request. This many 128-byte events fit into a message
@@ -79,28 +83,6 @@ pub(crate) const PARTS: usize = 1 << FANOUT_BITS;
 
 /// The number of tier-0 chapters that are written between two parts of a top-tier index.
 pub(crate) const PART_EVERY: u64 = 16;
-
-/// The first level at which chapters store their rows packed (see `StateMachine::raise`).
-pub const PACKING_LEVEL: u8 = 1;
-
-/// The first level at which a group takes part in cross-group transactions.
-pub(crate) const TRANSACTIONS_LEVEL: u8 = 1;
-
-/// The first level at which accounts may have credit limits.
-pub(crate) const CREDIT_LIMITS_LEVEL: u8 = 1;
-
-/// The first level at which row numbers have 64 bits, limits can be raised, and top-tier indexes
-/// are written in parts.
-pub const LONG_BOOKS_LEVEL: u8 = 2;
-
-/// The first level at which each group assigns only the timestamps of its own lane.
-pub const LANES_LEVEL: u8 = 3;
-
-/// The first level at which indexes above tier 0 are sparse.
-pub const SPARSE_LEVEL: u8 = 4;
-
-/// The first level at which a group follows the rules that make retries and restores safe.
-pub const SAFE_RETRIES_LEVEL: u8 = 5;
 
 /// The maximum number of groups whose timestamps are disjoint. Each of them can still assign 15
 /// million timestamps per second, which is more than a core can apply.

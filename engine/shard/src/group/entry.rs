@@ -35,7 +35,11 @@ use crate::limits;
 /// A state machine learns of a higher level from the first entry that carries it
 /// ([`raft::state_machine::StateMachine::raise`]), so all replicas change their formats at the same
 /// entry.
-pub const LEVEL: u8 = net::handshake::LEVEL_MAX;
+pub const LEVEL: u8 = raft::levels::LEVEL_MAX;
+
+// The handshake needs two of the levels, and its crate does not depend on `raft`.
+const _: () = assert!(net::handshake::LEVEL_MAX == LEVEL);
+const _: () = assert!(net::handshake::LEVEL_OF_MEMBERS == raft::levels::MEMBERS_LEVEL);
 
 /// The size of an entry's head in bytes.
 pub const HEAD_BYTES: usize = size_of::<EntryHead>();

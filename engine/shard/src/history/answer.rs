@@ -25,12 +25,9 @@
 //! beginning.
 
 use crate::group::entry::HEAD_BYTES;
+pub use crate::operations::ENTRIES;
 use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
-
-/// The operation that reads a group's history. The shard handles it itself, so no state machine may
-/// use this number.
-pub const ENTRIES: u8 = 255;
 
 /// The position in a group's history at which a read begins or continues.
 #[derive(

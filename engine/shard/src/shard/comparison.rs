@@ -22,6 +22,7 @@ use net::transport::{Outgoing, Transport};
 use raft::config::Damage;
 use raft::effects::Role;
 use raft::ids::{EntryId, Index, NodeId, Term, Time};
+use raft::levels::COMPARISONS_LEVEL;
 use raft::message::{Body, Message};
 use raft::state_machine::StateMachine;
 use wal::Device;
@@ -34,8 +35,6 @@ use crate::peers::{Peer, inquiry};
 use crate::shard::Shard;
 use crate::turn::decide;
 
-/// The format level from which a version answers requests to compare logs.
-const LEVEL_OF_COMPARISONS: u8 = 5;
 /// The maximum number of comparisons that one heartbeat advances.
 const SHARE: usize = 4096;
 /// The pause after a failed attempt to save a copy of the core's data, in nanoseconds.
@@ -47,7 +46,7 @@ pub type SetAside = Box<dyn FnMut() -> Result<(), String> + Send>;
 
 /// Returns whether the peer's version can compare logs.
 pub(super) const fn can_compare(peer: &Peer) -> bool {
-    peer.level >= LEVEL_OF_COMPARISONS
+    peer.level >= COMPARISONS_LEVEL
 }
 
 /// The state of one replica's comparison of its log with those of its peers.

@@ -4,6 +4,7 @@
 use net::fetch::{FetchHead, PartHead, PartStatus};
 use net::transport::{ConnectionId, Transport};
 use raft::ids::{NodeId, Time};
+use raft::levels::RELAY_LEVEL;
 use raft::state_machine::StateMachine;
 use wal::Device;
 
@@ -11,9 +12,6 @@ use crate::peers::distances::{self, Trips};
 use crate::peers::inquiry;
 use crate::peers::question::DISTANCES;
 use crate::shard::Shard;
-
-/// The format level from which a version understands relayed packets.
-const RELAY_LEVEL: u8 = 2;
 
 impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     /// Updates the compression and the relays from the measured round-trip times, and periodically

@@ -28,17 +28,13 @@ use wal::Device;
 
 use crate::group::entry::LEVEL;
 use crate::group::replica::{Replica, Stamps};
+pub use crate::operations::{NODES, ORDER};
 use crate::shard::Shard;
 use crate::shard::members::newest_target;
 use crate::turn::reply::Position;
 
 /// The group number that addresses the core itself. No real group has such a high number.
 pub const CORE: u64 = 0xFF_FFFF;
-/// The operation that returns the nodes of the cluster.
-pub const NODES: u8 = 246;
-/// The operation that sets a target configuration and returns the progress towards it. With an
-/// empty body it only returns the progress.
-pub const ORDER: u8 = 247;
 
 /// The nodes of a cluster, as one core knows them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

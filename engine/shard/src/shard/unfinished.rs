@@ -13,11 +13,9 @@ use raft::state_machine::StateMachine;
 use wal::Device;
 
 use crate::group::replica::Stamps;
+pub use crate::operations::UNFINISHED;
 use crate::shard::Shard;
 use crate::turn::reply::Position;
-
-/// The operation that lists a core's groups with unfinished transactions.
-pub const UNFINISHED: u8 = 254;
 
 impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     pub(crate) fn asked_for_unfinished(

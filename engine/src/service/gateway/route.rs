@@ -7,7 +7,6 @@
 //!   accounts that spans groups is refused before anything is sent.
 //! - Splitting is deterministic, so a retry sends the same sub-requests and is harmless.
 
-pub(crate) mod credit;
 pub mod crossing;
 mod join;
 mod ledgers;
@@ -16,7 +15,8 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use ledger::account::{Account, AccountFlags};
-use ledger::status::{CreateAccountStatus, CreateResult, CreateTransferStatus};
+use ledger::credit_limit::CreditLimit;
+use ledger::status::{CreateAccountStatus, CreateResult, CreateTransferStatus, CreditLimitStatus};
 use ledger::transfer::{Transfer, TransferFlags};
 use net::tigerbeetle::batches::{self, Batches};
 use rustc_hash::FxHashMap;
@@ -78,6 +78,17 @@ impl Event for Account {
         Seen {
             ledger: self.ledger.get(),
             linked: self.flags().has(AccountFlags::LINKED),
+        }
+    }
+}
+
+impl Event for CreditLimit {
+    const ABROAD: u32 = CreditLimitStatus::AccountNotFound.number();
+
+    fn seen(&self) -> Seen {
+        Seen {
+            ledger: self.ledger.get(),
+            linked: false,
         }
     }
 }
@@ -183,12 +194,39 @@ fn names_no_ledger(transfer: &Transfer) -> bool {
 /// Splits accounts over groups.
 #[must_use]
 pub fn accounts(body: &Bytes, batches: &Batches<'_>, groups: u64) -> Spread {
-    accounts_among(body, batches, Ledgers::at_home(groups))
+    by_ledger::<Account>(body, batches, Ledgers::at_home(groups))
 }
 
-pub(crate) fn accounts_among(body: &Bytes, batches: &Batches<'_>, ledgers: Ledgers<'_>) -> Spread {
-    spread::<Account>(body, batches, ledgers, &[], |account| account.seen().ledger)
+/// Splits events by the ledgers that they name.
+fn by_ledger<T: Event>(body: &Bytes, batches: &Batches<'_>, ledgers: Ledgers<'_>) -> Spread {
+    spread::<T>(body, batches, ledgers, &[], |event| event.seen().ledger)
 }
+
+macro_rules! split_write {
+    (@element [$element:ident; $max:ident]) => { ledger::operations::records::$element };
+    ($($section:ident {$(
+        $(#[doc = $doc:literal])*
+        $number:literal $NAME:ident $Variant:ident $body:tt => $reply:tt $calls:tt
+        by $roles:tt $(once [$once:literal $told:literal])?;
+    )*})*) => {
+        /// Splits the events of a write by group. Returns `None` for any other operation.
+        pub(crate) fn split_write(
+            operation: u8,
+            body: &Bytes,
+            batches: &Batches<'_>,
+            ledgers: Ledgers<'_>,
+        ) -> Option<Spread> {
+            match operation {
+                $($($($number | $once => {
+                    Some(by_ledger::<split_write!(@element $body)>(body, batches, ledgers))
+                })?)*)*
+                _ => None,
+            }
+        }
+    };
+}
+
+ledger::operation_table!(split_write);
 
 /// Splits transfers over groups. `known` has the ledgers of pending transfers that were looked up;
 /// the group of ledger 0 answers for those that were not found.

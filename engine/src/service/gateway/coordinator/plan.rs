@@ -208,14 +208,6 @@ pub(super) fn parts(
             };
             (Phase::Whole, vec![ask])
         }
-        operation::CREATE_ACCOUNTS => {
-            let accounts = route::accounts_among(body, &batches(), ledgers);
-            spread(operation, accounts, origin)
-        }
-        inner::SET_CREDIT_LIMITS => {
-            let changes = route::credit::credit_limits(body, &batches(), ledgers);
-            spread(operation, changes, origin)
-        }
         operation::CREATE_TRANSFERS => match Lookups::of(&batches(), ledgers) {
             Some((lookups, asks)) => (Phase::Lookups(lookups), asks),
             None => {
@@ -224,6 +216,9 @@ pub(super) fn parts(
             }
         },
         _ if !shape.filters => {
+            if let Some(events) = route::split_write(operation, body, &batches(), ledgers) {
+                return spread(operation, events, origin);
+            }
             let ids = body.slice(..batches().elements().len());
             let asks = if ids.is_empty() {
                 Vec::new()

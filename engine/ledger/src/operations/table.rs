@@ -1,0 +1,129 @@
+//! The table of all ledger operations. Adding an operation means adding one row here, after which
+//! the compiler reports the functions that are missing.
+//!
+//! ```text
+//! number NAME Variant body => (element of the reply) {Rust method, C function}
+//!     by [the roles that may send it] once [its two numbers within a session];
+//!
+//! [T; max]   an array of up to `max` elements    (F)   one filter
+//! ()         no body, or no reply                {T}   a transaction request with its own parser
+//! ```
+//!
+//! A row generates the operation's constant, its parser, the variant that the ledger executes, its
+//! access rights and its exactly-once variants. Its routing follows from the row too: the events of
+//! a write with `once` go to the groups of their ledgers, an array of a read goes to all groups,
+//! and a filter goes to the groups that can match it.
+//!
+//! - Numbers below 200 are TigerBeetle's operations, with plain arrays as bodies.
+//! - `shard::operations` lists the numbers that shards handle themselves. The gateway checks at
+//!   compile time that no number of the two lists is used twice.
+
+/// Invokes a macro with the table of operations, after any further tokens that are given.
+///
+/// The table's columns may change between versions. Other programs use [`operations!`].
+#[doc(hidden)]
+#[macro_export]
+macro_rules! operation_table {
+    ($to:path $(, $first:tt)?) => {
+        $to! {
+            $($first)?
+            writes {
+                /// Expires pending transfers whose timeout has passed.
+                128 PULSE Pulse () => () {} by [Client];
+                /// Creates accounts.
+                146 CREATE_ACCOUNTS CreateAccounts [Account; EVENTS_MAX] => (CreateResult)
+                    {create_accounts, quorate_create_accounts} by [Client] once [250 252];
+                /// Creates transfers.
+                147 CREATE_TRANSFERS CreateTransfers [Transfer; EVENTS_MAX] => (CreateResult)
+                    {create_transfers, quorate_create_transfers} by [Client] once [251 253];
+                /// Reserves this group's part of a cross-group transaction, as the prepare phase of
+                /// two-phase commit; see [`crate::transaction`].
+                204 RESERVE Reserve {Reserves} => (Answer) {} by [Client];
+                /// Posts or voids this group's part of a cross-group transaction.
+                205 RESOLVE Resolve {Resolves} => (Answer) {} by [Client];
+                /// Advances the group's clock past the given timestamp and returns the new time.
+                /// All later events of the group have greater timestamps.
+                207 CLOSE_TIME CloseTime {Seen} => (U64) {} by [Client Auditor];
+                /// Sets the credit limits of accounts.
+                208 SET_CREDIT_LIMITS SetCreditLimits [CreditLimit; EVENTS_MAX] => (CreateResult)
+                    {set_credit_limits, quorate_set_credit_limits} by [Client] once [248 249];
+                /// Raises the limits of the group's tables.
+                211 RAISE_LIMITS RaiseLimits [TableRows; RAISES_MAX] => (Capacity) {} by [Operator];
+                /// Marks payments that another region no longer has, or dismisses such marks.
+                216 MARK_PARTNER_PAYMENTS MarkPartnerPayments [PartnerPayment; EVENTS_MAX] => () {}
+                    by [Operator];
+            }
+            reads {
+                /// Returns the changes within a time range, in TigerBeetle's format.
+                137 GET_CHANGE_EVENTS GetChangeEvents (ChangeEventsFilter) => (ChangeEvent) {}
+                    by [Client Auditor];
+                /// Returns the accounts with the given ids.
+                140 LOOKUP_ACCOUNTS LookupAccounts [U128; EVENTS_MAX] => (Account)
+                    {lookup_accounts, quorate_lookup_accounts} by [Client Auditor];
+                /// Returns the transfers with the given ids.
+                141 LOOKUP_TRANSFERS LookupTransfers [U128; EVENTS_MAX] => (Transfer)
+                    {lookup_transfers, quorate_lookup_transfers} by [Client Auditor];
+                /// Returns the transfers of one account.
+                142 GET_ACCOUNT_TRANSFERS GetAccountTransfers (AccountFilter) => (Transfer)
+                    {account_transfers, quorate_account_transfers} by [Client Auditor];
+                /// Returns an account's balances after each of its transfers.
+                143 GET_ACCOUNT_BALANCES GetAccountBalances (AccountFilter) => (AccountBalance)
+                    {account_balances, quorate_account_balances} by [Client Auditor];
+                /// Returns the accounts that match a filter.
+                144 QUERY_ACCOUNTS QueryAccounts (QueryFilter) => (Account)
+                    {query_accounts, quorate_query_accounts} by [Client Auditor];
+                /// Returns the transfers that match a filter.
+                145 QUERY_TRANSFERS QueryTransfers (QueryFilter) => (Transfer)
+                    {query_transfers, quorate_query_transfers} by [Client Auditor];
+                /// Checks the books and returns counts and sums.
+                200 AUDIT Audit () => (Audit) {} by [Client Auditor];
+                /// Returns the change stream from a given sequence number or timestamp on.
+                201 GET_CHANGES GetChanges (ChangesFilter) => (Change) {} by [Client Auditor];
+                /// Returns the balances of accounts at given points in time.
+                202 GET_BALANCES_AT GetBalancesAt [Moment; MOMENTS_MAX] => (BalanceAt)
+                    {balances_at, quorate_balances_at} by [Client Auditor];
+                /// Returns the sums and counts of an account's transfers for each period.
+                203 GET_ACCOUNT_SUMS GetAccountSums (SumsFilter) => (AccountSums)
+                    {account_sums, quorate_account_sums} by [Client Auditor];
+                /// Returns the cross-group transactions that this group has reserved but not yet
+                /// resolved.
+                206 GET_OPEN_TRANSACTIONS GetOpenTransactions {Open} => (OpenTransaction) {}
+                    by [Client Auditor Operator];
+                /// Returns the changes of an account's credit limit, newest first.
+                209 GET_CREDIT_LIMITS GetCreditLimits (CreditLimitFilter) => (CreditLimit)
+                    {credit_limits, quorate_credit_limits} by [Client Auditor];
+                /// Returns the transfers that match a filter and a range of amounts.
+                210 FIND_TRANSFERS FindTransfers (TransferFilter) => (Transfer)
+                    {find_transfers, quorate_find_transfers} by [Client Auditor];
+                /// Returns the usage and the limits of the group's tables.
+                212 GET_LIMITS GetLimits () => (Capacity) {} by [Client Auditor Operator];
+                /// Returns, for each given cluster, the number of open reservations of the
+                /// transactions that it began.
+                213 GET_RESERVED GetReserved [U64; EVENTS_MAX] => (Reserved) {} by [Client Auditor];
+                /// Returns the state of cross-group transactions without changing them.
+                214 GET_TRANSACTION_STATES GetTransactionStates {Resolves} => (Answer) {}
+                    by [Client Auditor];
+                /// Returns the newest payments with other regions; see [`crate::partners`].
+                215 GET_PARTNER_PAYMENTS GetPartnerPayments () => (PartnerPayment) {}
+                    by [Client Auditor Operator];
+            }
+        }
+    };
+}
+
+/// Invokes the macro `$to` with the table of operations, without the columns `by` and `once`.
+#[macro_export]
+macro_rules! operations {
+    ($to:ident) => {
+        $crate::operation_table!($crate::operations, $to);
+    };
+    ($to:ident $($section:ident {$(
+        $(#[doc = $doc:literal])*
+        $number:literal $NAME:ident $Variant:ident $body:tt => $reply:tt $calls:tt
+        by $roles:tt $(once $once:tt)?;
+    )*})*) => {
+        $to! {
+            $($section {$($(#[doc = $doc])* $number $NAME $Variant $body => $reply $calls;)*})*
+        }
+    };
+}
