@@ -17,6 +17,7 @@
 
 pub mod batches;
 pub mod checksum;
+pub mod client;
 pub mod header;
 pub mod message;
 pub mod older;
