@@ -1,7 +1,8 @@
-//! The replicas under test, and the certificates for connections to them.
+//! The addresses of the replicas under test, together with the TLS certificates for connecting to
+//! them.
 //!
-//! - The load has a client's certificate. The checks have a node's, because no other role may read both the status and the
-//!   ledger.
+//! - The load uses a client's certificate. The verification uses a node's, because no other role
+//!   may read both the status and the ledger.
 
 use std::fs;
 use std::io;
@@ -13,8 +14,9 @@ use net::tls::credentials::{Credentials, Files};
 use crate::error::BenchError;
 use crate::target::Target;
 
-/// Makes the certificates of a run: given a folder, the cluster's number and how many nodes there are, it fills the folders
-/// `node-1`, `node-2` and so on and `client-bench` in it, each with what `quorate start --tls` takes.
+/// A function that makes the certificates of a run, given a folder, the cluster id and the number
+/// of nodes. It must create the subfolders `node-1`, `node-2` and so on, and `client-bench`, each
+/// with the files that `quorate start --tls` expects.
 pub type Certify<'a> = &'a dyn Fn(&Path, u64, u32) -> io::Result<()>;
 
 /// The certificates that a run uses for its replicas.
@@ -41,7 +43,7 @@ impl Keys {
         })
     }
 
-    /// The folder of a node's certificate.
+    /// Returns the folder with the certificate of the node with this id.
     pub(crate) fn of_node(&self, node: u32) -> PathBuf {
         self.folder.join(format!("node-{node}"))
     }
@@ -50,11 +52,7 @@ impl Keys {
 fn open(folder: &Path) -> Result<Credentials, BenchError> {
     let read = |name| {
         let path = folder.join(name);
-        fs::read(&path).map_err(|source| BenchError::File {
-            doing: "reading",
-            path,
-            source,
-        })
+        fs::read(&path).map_err(BenchError::file("reading", &path))
     };
     let files = Files {
         certificate: read("cert.pem")?,
@@ -67,7 +65,7 @@ fn open(folder: &Path) -> Result<Credentials, BenchError> {
         .map_err(|error| BenchError::io("opening certificates")(io::Error::other(error)))
 }
 
-/// The replicas' addresses, and how to connect to them.
+/// The replicas' addresses, and the certificates for them if they use TLS.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Access<'a> {
     pub(crate) target: &'a Target,

@@ -1,7 +1,11 @@
-//! The outcome of each batch: one byte per batch, and a bit per transfer only where a batch was split.
+//! The acknowledgement log, which records the outcome of every batch that the load has sent.
 //!
-//! - A batch is in doubt from the moment it may have left until its answer is here.
-//! - One log per stream, kept by its load thread and handed to the proof at the end.
+//! It takes one byte per batch. Only a batch that was partly refused also takes one bit per
+//! transfer.
+//!
+//! - A batch is in doubt from the moment at which it may have been sent until its reply arrives.
+//! - A stream is the sequence of batches from one load thread to one group. Each stream has its own
+//!   log, which the final verification compares with the replicas.
 
 use crate::error::ProtocolFault;
 use crate::workload::BatchKey;
@@ -9,32 +13,33 @@ use ledger::status::{CreateResult, CreateTransferStatus};
 use std::collections::BTreeMap;
 use zerocopy::FromBytes;
 
-/// What became of a batch.
+/// The outcome of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Fate {
-    /// It may have left; no answer is here.
+    /// The batch may have been sent, and no reply has arrived.
     InDoubt = 0,
-    /// All its transfers were acknowledged.
+    /// All transfers of the batch were acknowledged.
     Acknowledged = 1,
-    /// Some were acknowledged, the others refused.
+    /// Some transfers of the batch were acknowledged, and the others were refused.
     Split = 2,
-    /// All were refused.
+    /// All transfers of the batch were refused.
     Refused = 3,
 }
 
-/// What became of a transfer.
+/// The state in which the replicas must have a transfer, given its outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Due {
-    /// It was acknowledged: every replica must hold it.
+    /// The transfer was acknowledged, so every replica must have it.
     Present,
-    /// It was refused: no replica may hold it.
+    /// The transfer was refused, so no replica may have it.
     Absent,
-    /// Unknown, but all replicas must agree.
+    /// The outcome is unknown, so either all replicas have the transfer or none does.
     Either,
 }
 
-/// The outcomes of one stream's batches, from one load thread to one group, in the order in which they were started.
+/// The outcomes of the batches that one load thread has sent to one group, in the order in which
+/// they were started.
 #[derive(Clone, Debug)]
 pub struct StreamLog {
     stream: u16,
@@ -43,14 +48,14 @@ pub struct StreamLog {
     refused: BTreeMap<u32, Positions>,
 }
 
-/// A set of positions in a batch.
+/// A set of indexes of transfers within a batch, stored as a bitmap.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Positions {
     bits: Vec<u64>,
 }
 
 impl StreamLog {
-    /// No batch yet.
+    /// Returns an empty log for a stream that goes to `group`.
     pub fn new(stream: u16, group: u32) -> Self {
         Self {
             stream,
@@ -60,17 +65,17 @@ impl StreamLog {
         }
     }
 
-    /// Its number.
+    /// Returns the number of the stream.
     pub fn stream(&self) -> u16 {
         self.stream
     }
 
-    /// The group that its batches go to.
+    /// Returns the group to which the stream's batches go.
     pub fn group(&self) -> u32 {
         self.group
     }
 
-    /// Starts the next batch, whose outcome is unknown until its reply.
+    /// Records a new batch as in doubt, and returns its key.
     pub fn begin(&mut self) -> BatchKey {
         let sequence =
             u32::try_from(self.fates.len()).expect("four billion batches take longer than a day");
@@ -81,7 +86,7 @@ impl StreamLog {
         }
     }
 
-    /// The name of a batch.
+    /// Returns the key of the batch with this sequence number.
     pub fn key(&self, sequence: u32) -> BatchKey {
         BatchKey {
             stream: self.stream,
@@ -89,24 +94,24 @@ impl StreamLog {
         }
     }
 
-    /// All transfers of the batch were acknowledged.
+    /// Records that all transfers of a batch were acknowledged.
     pub fn acknowledged(&mut self, sequence: u32) {
         self.fates[sequence as usize] = Fate::Acknowledged;
     }
 
-    /// All transfers of the batch were refused.
+    /// Records that all transfers of a batch were refused.
     pub fn refused(&mut self, sequence: u32) {
         self.fates[sequence as usize] = Fate::Refused;
     }
 
-    /// These transfers of the batch were refused, the others acknowledged.
+    /// Records that the given transfers of a batch were refused, and the others acknowledged.
     pub fn split(&mut self, sequence: u32, refused: Positions) {
         self.fates[sequence as usize] = Fate::Split;
         self.refused.insert(sequence, refused);
     }
 
-    /// Takes the ledger's results for a batch of this size; returns the number of acknowledged transfers. `refused` gets
-    /// the status of each of the others.
+    /// Records the ledger's results for a batch of `batch` transfers, and returns how many were
+    /// acknowledged. Calls `refused` with the status of each other transfer.
     pub(crate) fn answered(
         &mut self,
         sequence: u32,
@@ -146,7 +151,7 @@ impl StreamLog {
         Ok(acknowledged)
     }
 
-    /// The batches with their fates, in order.
+    /// Iterates over all batches and their outcomes, in order.
     pub fn batches(&self) -> impl Iterator<Item = (BatchKey, Fate)> {
         (0..).zip(&self.fates).map(|(sequence, &fate)| {
             (
@@ -159,7 +164,7 @@ impl StreamLog {
         })
     }
 
-    /// The outcome of one transfer of a batch.
+    /// Returns whether the replicas must have, must lack, or may have one transfer of a batch.
     pub fn due(&self, key: BatchKey, fate: Fate, position: u32) -> Due {
         match fate {
             Fate::InDoubt => Due::Either,
@@ -170,7 +175,7 @@ impl StreamLog {
         }
     }
 
-    /// Transfers acknowledged, refused and in doubt, for batches of this size.
+    /// Counts the transfers by outcome, given that every batch has `batch` transfers.
     pub fn totals(&self, batch: u32) -> Totals {
         let batch = u64::from(batch);
         let mut totals = Totals::default();
@@ -190,36 +195,36 @@ impl StreamLog {
     }
 }
 
-/// Transfers by what became of them.
+/// The numbers of transfers by outcome.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Totals {
-    /// Acknowledged.
+    /// The number of acknowledged transfers.
     pub acknowledged: u64,
-    /// Refused.
+    /// The number of refused transfers.
     pub refused: u64,
-    /// Without an answer.
+    /// The number of transfers that got no reply.
     pub in_doubt: u64,
 }
 
 impl Positions {
-    /// None of a batch of this size.
+    /// Returns an empty set for a batch of `batch` transfers.
     pub fn none(batch: u32) -> Self {
         Self {
             bits: vec![0; batch.div_ceil(64) as usize],
         }
     }
 
-    /// Adds a position.
+    /// Adds an index to the set.
     pub fn insert(&mut self, position: u32) {
         self.bits[(position / 64) as usize] |= 1 << (position % 64);
     }
 
-    /// Whether the position is in it.
+    /// Returns whether the set contains an index.
     pub fn contains(&self, position: u32) -> bool {
         self.bits[(position / 64) as usize] & (1 << (position % 64)) != 0
     }
 
-    /// Positions in it.
+    /// Returns the number of indexes in the set.
     pub fn len(&self) -> u64 {
         self.bits
             .iter()
@@ -227,7 +232,7 @@ impl Positions {
             .sum()
     }
 
-    /// Whether none is in it.
+    /// Returns whether the set is empty.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }

@@ -1,36 +1,38 @@
-//! What linked chains over two groups took, beside plain requests, and whether each was whole.
+//! The part of the report about cross-group transactions: their latency and their atomicity.
 
 use crate::report::Summary;
 use serde::Serialize;
 
-/// Chains over two groups.
+/// The results for cross-group transactions, each a chain of two linked transfers in two groups.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Across {
-    /// Of a thousand requests so many were chains of two linked transfers in two groups.
+    /// The number of requests per thousand that were chains of two linked transfers in two groups.
     pub per_thousand: u32,
-    /// Chains acknowledged in the window.
+    /// The number of chains that were acknowledged in the measured window.
     pub accepted: u64,
-    /// Chains refused in the window.
+    /// The number of chains that were refused in the measured window.
     pub refused: u64,
-    /// From the intended instant to the last answer, per chain.
+    /// The latency of a chain, from its scheduled start to its last reply.
     pub latency: Summary,
-    /// Their median latency as a multiple of that of plain requests (`latency.client_e2e`); null where one of them is missing.
+    /// The median latency of chains divided by that of ordinary requests (`latency.client_e2e`). It
+    /// is null if either kind did not occur.
     pub p50_ratio: Option<f64>,
-    /// The same of the 99th percentiles.
+    /// The 99th percentile latency of chains divided by that of ordinary requests.
     pub p99_ratio: Option<f64>,
-    /// Acknowledged chains looked up on each replica.
+    /// The number of acknowledged chains that were looked up on each replica.
     pub verified: u64,
-    /// Chains of which a replica holds one transfer without the other, over all replicas.
+    /// The number of chains of which a replica has one transfer without the other, summed over all
+    /// replicas.
     pub halves: u64,
-    /// Chains that were never answered for.
+    /// The number of chains whose outcome the client never learned.
     pub in_doubt: u64,
-    /// How many of them took place, on the first replica.
+    /// The number of those chains that were committed, according to the first replica.
     pub in_doubt_applied: u64,
 }
 
-/// What the proof found of them.
+/// The counts of chains that the final verification produces. `Across` describes each of them.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Wholeness {
+pub(crate) struct Atomicity {
     pub(crate) verified: u64,
     pub(crate) halves: u64,
     pub(crate) in_doubt: u64,
@@ -38,12 +40,13 @@ pub(crate) struct Wholeness {
 }
 
 impl Across {
-    /// So many of a thousand, as the load and the proof found them; `plain` is the latency of the other requests.
+    /// Combines the counts of the load with those of the verification. `latency` belongs to the
+    /// chains, and `plain` to ordinary requests.
     pub(crate) fn new(
         per_thousand: u32,
         (accepted, refused): (u64, u64),
         (latency, plain): (Summary, &Summary),
-        found: Wholeness,
+        found: Atomicity,
     ) -> Self {
         let both = latency.count > 0 && plain.count > 0;
         let ratio = |chains: u64, plain: u64| both.then(|| chains as f64 / plain.max(1) as f64);

@@ -1,6 +1,6 @@
 //! Creates the report of a run from its measurements.
 
-use crate::across::{Across, Wholeness};
+use crate::across::{Across, Atomicity};
 use crate::clock::Clock;
 use crate::hlog::Interval;
 use crate::honesty::{judge_latency, warnings, with_repeats};
@@ -21,21 +21,21 @@ use ledger::status::CreateTransferStatus;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// What one run has brought.
+/// The raw measurements of one run.
 pub(crate) struct Measured {
     pub(crate) loaded: Loaded,
     pub(crate) correctness: Correctness,
-    pub(crate) chains: Wholeness,
+    pub(crate) chains: Atomicity,
     pub(crate) clock: Clock,
     pub(crate) disk: Option<Disk>,
     pub(crate) target: Target,
-    /// Whether all connections were secured.
+    /// True if all connections used TLS.
     pub(crate) is_secured: bool,
     pub(crate) run_id: u64,
 }
 
 impl Measured {
-    /// What the servers' stages took in the window.
+    /// Returns the servers' latency histograms by stage, for the measured window only.
     fn stages(&self) -> Stages {
         self.loaded
             .closed
@@ -44,12 +44,13 @@ impl Measured {
             .since(&self.loaded.opened.stages)
     }
 
-    /// Seconds between the two snapshots.
+    /// Returns the seconds between the snapshots at the start and at the end of the measured
+    /// window.
     fn between_s(&self) -> f64 {
         (self.loaded.closed.at - self.loaded.opened.at) as f64 / 1e9
     }
 
-    /// Transfers acknowledged between them.
+    /// Returns the number of transfers that were acknowledged between the two snapshots.
     fn between(&self) -> u64 {
         self.loaded.closed.acknowledged - self.loaded.opened.acknowledged
     }
@@ -58,7 +59,7 @@ impl Measured {
         (self.loaded.timeline.close - self.loaded.timeline.open) as f64 / 1e9
     }
 
-    /// What a counter of the nodes has grown by, all together.
+    /// Returns the increase of a counter during the measured window, summed over all nodes.
     fn grown(&self, counter: impl Fn(&NodeSnapshot) -> Option<u64>) -> Option<u64> {
         let nodes = self
             .loaded
@@ -71,7 +72,7 @@ impl Measured {
             .sum()
     }
 
-    /// Lines for the interval log.
+    /// Returns the histograms for the HdrHistogram interval log.
     pub(crate) fn intervals(&self) -> Vec<Interval> {
         let (tally, timeline) = (&self.loaded.tally, &self.loaded.timeline);
         let (open, length) = (
@@ -105,7 +106,7 @@ impl Measured {
     }
 }
 
-/// The report of one run.
+/// Builds the report of one run.
 pub(crate) fn assemble(options: &Options, measured: &Measured) -> Report {
     let stages = measured.stages();
     let mut report = Report {
@@ -184,19 +185,19 @@ fn claim(options: &Options, measured: &Measured) -> Claim {
     }
 }
 
-/// Without the last second where the window ends within it.
+/// Returns the counts per second without the last one, if the window ended within that second.
 fn whole_seconds<'a>(options: &Options, by_second: &'a [u64]) -> &'a [u64] {
     let seconds = usize::try_from(options.duration.as_secs()).unwrap_or(usize::MAX);
     &by_second[..by_second.len().min(seconds)]
 }
 
-/// A ledger's status for a reader.
+/// Returns the name of a transfer status, or its number if the status is unknown.
 fn status_name(status: u32) -> String {
     let known = CreateTransferStatus::from_number(status).map(|status| status.name().to_owned());
     known.unwrap_or_else(|| status.to_string())
 }
 
-/// How the servers make records durable, if all report the same.
+/// Returns the servers' durability mode, such as `fsync`, if all of them report the same one.
 fn stated_mode(measured: &Measured) -> Option<String> {
     let mut modes = measured
         .loaded

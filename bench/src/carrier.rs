@@ -1,7 +1,8 @@
-//! Sessions that share a connection, each with a bounded number of requests in flight.
+//! A carrier is one connection of the load, with the client sessions that share it.
 //!
-//! - `exists` is success: a request may have been sent twice.
-//! - Requests are drawn from the workload whenever they leave; nothing but their keys is remembered.
+//! - Each session has a bounded number of requests in flight, which is its window.
+//! - The status `exists` counts as success, because a request may have been sent twice.
+//! - Only the key of a request is stored. Its transfers are generated again each time it is sent.
 
 use crate::access::Access;
 use crate::acks::StreamLog;
@@ -17,7 +18,7 @@ use mio::{Registry, Token};
 use net::request::{Consistency, ReplyHead, RequestHead, Status};
 use std::collections::VecDeque;
 
-/// What all carriers of a thread share.
+/// The state that all connections of one load thread share.
 #[derive(Debug)]
 pub(crate) struct Shared<'a> {
     pub(crate) target: Access<'a>,
@@ -26,17 +27,17 @@ pub(crate) struct Shared<'a> {
     pub(crate) registry: Registry,
     pub(crate) pool: Pool,
     pub(crate) tally: Tally,
-    /// What became of the batches, by stream.
+    /// The outcomes of the batches, with one log per stream.
     pub(crate) logs: Vec<StreamLog>,
     pub(crate) acknowledged: u64,
 }
 
-/// The poll's events for a connection.
+/// The events that epoll has reported for a connection.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Readiness {
-    /// The kernel takes more bytes.
+    /// True if the socket can accept more bytes.
     pub(crate) writable: bool,
-    /// The other end has closed its side.
+    /// True if the peer has closed its side.
     pub(crate) ended: bool,
 }
 
@@ -44,14 +45,15 @@ pub(crate) struct Readiness {
 #[derive(Clone, Copy, Debug)]
 struct Flight {
     sequence: u32,
-    /// Its session.
+    /// The number of the session that sent the request.
     client: u32,
     departure: Departure,
     left: u64,
     tries: u32,
 }
 
-/// Sessions that share a connection: the first, how many, and how many requests each may have in flight.
+/// The sessions that share a connection: the number of the first, their count, and the number of
+/// requests that each may have in flight.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Party {
     pub(crate) first: u32,
@@ -66,20 +68,21 @@ pub(crate) struct Carrier {
     sessions: Sessions,
 }
 
-/// The sessions of a connection, and what they ask.
+/// The requests in flight of all sessions on one connection.
 #[derive(Debug)]
 struct Sessions {
     group: u32,
-    /// Position of its stream's log.
+    /// The index of this connection's stream in `Shared::logs`.
     stream: usize,
-    /// In order of sequence.
+    /// The requests in flight, ordered by sequence number.
     flights: VecDeque<Flight>,
-    /// A session's number for each request that may still be begun.
+    /// The free slots in the sessions' windows. Each entry is the number of a session.
     free: Vec<u32>,
 }
 
 impl Carrier {
-    /// A connection for these sessions of this stream, which first uses the node at this position.
+    /// Creates a carrier for the sessions of `party`. It first connects to the node with index
+    /// `node`.
     pub(crate) fn new(token: Token, stream: usize, group: u32, node: usize, party: Party) -> Self {
         let sessions = party.first..party.first + party.count;
         let free: Vec<u32> = (0..party.window).flat_map(|_| sessions.clone()).collect();
@@ -94,34 +97,34 @@ impl Carrier {
         }
     }
 
-    /// Requests that may still be begun.
+    /// Returns the number of further requests that the sessions' windows allow.
     pub(crate) fn free(&self) -> usize {
         self.sessions.free.len()
     }
 
-    /// Whether every request has its answer.
+    /// Returns whether every request has been answered.
     pub(crate) fn is_settled(&self) -> bool {
         self.sessions.flights.is_empty()
     }
 
-    /// Whether requests can be sent at all.
+    /// Returns whether the connection has completed its handshake.
     pub(crate) fn is_greeted(&self) -> bool {
         self.line.is_greeted()
     }
 
-    /// The time at which it must run again, returned once for each pause.
+    /// Returns the time at which the current backoff ends. Each backoff is returned only once.
     pub(crate) fn take_pause(&mut self) -> Option<u64> {
         self.line.take_pause()
     }
 
-    /// The node it talks to.
+    /// Returns the index of the node that the carrier currently uses.
     pub(crate) fn node(&self) -> usize {
         self.line.node()
     }
 
-    /// Starts a request; it leaves with the next `pump`.
+    /// Queues a new request, which the next call of `pump` sends.
     pub(crate) fn begin(&mut self, departure: Departure, logs: &mut [StreamLog]) {
-        let client = self.take_place();
+        let client = self.take_slot();
         let BatchKey { sequence, .. } = logs[self.sessions.stream].begin();
         self.sessions.flights.push_back(Flight {
             sequence,
@@ -133,22 +136,23 @@ impl Carrier {
         self.line.send(sequence);
     }
 
-    /// Takes the place of a request that somebody else carries: its session, to be given back.
-    pub(crate) fn take_place(&mut self) -> u32 {
+    /// Reserves a window slot for a cross-group transaction, which uses other connections. Returns
+    /// the slot's session, which must later be passed to `give_back`.
+    pub(crate) fn take_slot(&mut self) -> u32 {
         self.sessions.free.pop().expect("the caller asked before")
     }
 
-    /// That request is answered.
+    /// Frees a window slot that `take_slot` has reserved.
     pub(crate) fn give_back(&mut self, client: u32) {
         self.sessions.free.push(client);
     }
 
-    /// Does what can be done at this instant: connects, and sends what has to be sent.
+    /// Connects if necessary and sends the queued requests, without blocking.
     pub(crate) fn pump(&mut self, now: u64, shared: &mut Shared) -> Result<(), ProtocolFault> {
         self.line.pump(now, &mut self.sessions, shared)
     }
 
-    /// The poll reports that its connection can be read or written.
+    /// Handles an event that says that the connection is readable or writable.
     pub(crate) fn ready(
         &mut self,
         readiness: Readiness,
@@ -182,7 +186,7 @@ impl Requests for Sessions {
             operation: CREATE_TRANSFERS,
             consistency: Consistency::Linearizable,
             sent_at: now,
-            // Zero names nobody.
+            // Client ids begin at 1, because 0 means that a request has no client.
             client: u128::from(flight.client) + 1,
             number: sequence.into(),
         };
@@ -211,7 +215,8 @@ impl Requests for Sessions {
             shared.acknowledged += acknowledged;
             shared.tally.accepts(acknowledged, now);
         } else {
-            // This attempt was not carried out, but an earlier one whose answer was lost may have been.
+            // The server did not execute this attempt. It may have executed an earlier one whose
+            // reply was lost, so only a first attempt counts as refused.
             if self.flights[place].tries == 1 {
                 shared.logs[self.stream].refused(sequence);
             }
@@ -231,7 +236,7 @@ impl Requests for Sessions {
 }
 
 impl Sessions {
-    /// Where the flight with this sequence is.
+    /// Returns the index in `flights` of the request with this sequence number.
     fn find(&self, sequence: u32) -> Option<usize> {
         self.flights
             .binary_search_by_key(&sequence, |flight| flight.sequence)

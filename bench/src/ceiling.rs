@@ -1,6 +1,8 @@
-//! Measures the load generator itself, against a server that only checks frames.
+//! Measures the highest rate of the load generator itself, against a server that only checks
+//! frames.
 //!
-//! Not asserted, printed: `cargo test --release -p quorate-bench ceiling -- --ignored --nocapture`.
+//! The test prints its results and asserts no rate. Run it with `cargo test --release -p
+//! quorate-bench ceiling -- --ignored --nocapture`.
 
 use crate::clock::Clock;
 use crate::load::Plan;
@@ -26,7 +28,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 const CLUSTER: u64 = 1;
-const ROOM: usize = 1 << 21;
+const INBOX_BYTES: usize = 1 << 21;
 
 struct Peer {
     stream: TcpStream,
@@ -36,7 +38,7 @@ struct Peer {
     sent: usize,
 }
 
-/// Serves until the process ends; publishes its processor time.
+/// Answers requests until the process exits, and keeps this thread's CPU time in `cpu_ns`.
 fn serve(mut listener: TcpListener, cpu_ns: &AtomicU64) {
     let mut poll = Poll::new().expect("a poll");
     poll.registry()
@@ -55,7 +57,7 @@ fn serve(mut listener: TcpListener, cpu_ns: &AtomicU64) {
                         .register(&mut stream, token, interest)
                         .expect("a stream");
                     stream.set_nodelay(true).expect("a stream");
-                    let inbox = vec![0; ROOM];
+                    let inbox = vec![0; INBOX_BYTES];
                     peers.push(Peer {
                         stream,
                         inbox,
@@ -79,7 +81,7 @@ fn serve(mut listener: TcpListener, cpu_ns: &AtomicU64) {
 impl Peer {
     fn serve(&mut self) {
         loop {
-            let wanted = ROOM - self.filled;
+            let wanted = INBOX_BYTES - self.filled;
             let read = match self.stream.read(&mut self.inbox[self.filled..]) {
                 Ok(read) => read,
                 Err(error) if error.kind() == ErrorKind::WouldBlock => 0,

@@ -1,9 +1,13 @@
-//! Proves chains over two groups: each whole or absent on every replica, and nothing left reserved.
+//! Verifies that cross-group transactions were atomic.
 //!
-//! - A transfer of a chain is stored as the post of a reservation, which its `pending_id` names. A chain that was given up leaves
-//!   a reservation and its void (`ledger::transaction`).
+//! Every replica must have either both transfers of a chain or neither, and no money may stay
+//! reserved.
+//!
+//! - Two-phase commit (`ledger::transaction`) stores each transfer of a chain as two rows: a
+//!   reservation, and a posting transfer whose `pending_id` names that reservation. An aborted
+//!   chain leaves the reservation and a row that voids it.
 
-use crate::across::Wholeness;
+use crate::across::Atomicity;
 use crate::chains::{ChainFate, ChainLog};
 use crate::clock::nanos;
 use crate::control::Control;
@@ -21,17 +25,19 @@ use ledger::transaction::number;
 use ledger::transfer::{Transfer, TransferFlags};
 use zerocopy::FromBytes;
 
-/// How often the replicas are asked whether what nobody carries on has ended.
-const ASK_NS: u64 = 50_000_000;
-/// What is added to a transaction's number for the ids of its first reservation, and of what voids that one.
+/// The interval at which replicas are polled until abandoned chains are resolved, in nanoseconds.
+const POLL_NS: u64 = 50_000_000;
+/// The bits that are added to a transaction's number to get the id of its first reservation, and
+/// the id of the row that voids that reservation.
 const RESERVATION: u128 = 1 << 4;
 const VOID: u128 = 2 << 4;
-/// Rows that a group may hold of a chain: the transfer, its reservation, and the void of that one.
+/// The number of rows that one group may have for a chain: the transfer, its reservation, and the
+/// row that voids the reservation.
 const ROWS: usize = 3;
 
-/// A transfer of a chain, in its group.
+/// One of the two transfers of a chain.
 struct Part {
-    /// Position of the chain among all.
+    /// The index of the chain among all chains of the run.
     chain: usize,
     event: usize,
     id: u128,
@@ -39,17 +45,17 @@ struct Part {
     moved: Move,
 }
 
-/// Which transfers of each chain a replica holds: a bit for each.
+/// One byte per chain, with a bit for each of its transfers that a replica has.
 pub(crate) type Held = Vec<u8>;
 
-const WHOLE: u8 = (1 << CHAIN_EVENTS) - 1;
+const COMPLETE: u8 = (1 << CHAIN_EVENTS) - 1;
 
 fn all(logs: &[ChainLog]) -> impl Iterator<Item = (BatchKey, ChainFate)> {
     logs.iter().flat_map(ChainLog::chains)
 }
 
 impl Inquiry<'_> {
-    /// Looks the group's part of each chain up; what is there counts into `sums`.
+    /// Looks up this group's transfer of every chain, and adds the rows that exist to `sums`.
     pub(crate) fn chains(
         &self,
         group: u32,
@@ -125,7 +131,7 @@ impl Inquiry<'_> {
         Ok(())
     }
 
-    /// Whether a stored row is this transfer of a chain.
+    /// Returns whether a stored row has the fields that this transfer of a chain must have.
     fn is_chained(&self, group: u32, part: &Part, row: &Transfer) -> bool {
         let plain = Transfer {
             pending_id: 0.into(),
@@ -139,15 +145,17 @@ impl Inquiry<'_> {
                 .is_stored_as(group, part.moved, &zerocopy::transmute!(plain))
     }
 
-    /// All groups are asked: which chains are not as they should be?
+    /// Records a finding for each chain that is incomplete or contradicts its reply. It must be
+    /// called after all groups of the node have been read.
     pub(crate) fn judge_chains(&self, node: u32, tally: &mut NodeTally) {
         for (chain, (key, fate)) in all(self.chains).enumerate() {
             let held = tally.held[chain];
-            tally.halves += u64::from(held != 0 && held != WHOLE);
+            tally.halves += u64::from(held != 0 && held != COMPLETE);
             for (event, (group, _)) in self.workload.chain(key).into_iter().enumerate() {
                 let is_held = held & (1 << event) != 0;
                 let id = format!("{:032x}", self.workload.chain_id(key, event));
-                // Of half a chain the other half is missing, whatever was answered.
+                // If one transfer of a chain exists, the other one counts as lost, whatever the
+                // reply was.
                 if !is_held && (fate == ChainFate::Acknowledged || held != 0) {
                     tally.lost += 1;
                     tally.find(Finding::Lost { node, group, id });
@@ -160,22 +168,23 @@ impl Inquiry<'_> {
     }
 }
 
-/// What the replicas hold of all chains together.
-pub(crate) fn wholeness(logs: &[ChainLog], tallies: &[NodeTally]) -> Wholeness {
+/// Sums up the results for the chains over all replicas.
+pub(crate) fn atomicity(logs: &[ChainLog], tallies: &[NodeTally]) -> Atomicity {
     let first = tallies.first().map_or(&[][..], |tally| &tally.held);
-    let mut found = Wholeness {
+    let mut found = Atomicity {
         halves: tallies.iter().map(|tally| tally.halves).sum(),
-        ..Wholeness::default()
+        ..Atomicity::default()
     };
     for ((_, fate), held) in all(logs).zip(first) {
         found.verified += u64::from(fate == ChainFate::Acknowledged);
         found.in_doubt += u64::from(fate == ChainFate::InDoubt);
-        found.in_doubt_applied += u64::from(fate == ChainFate::InDoubt && *held == WHOLE);
+        found.in_doubt_applied += u64::from(fate == ChainFate::InDoubt && *held == COMPLETE);
     }
     found
 }
 
-/// Waits until the nodes have ended the chains that nobody carries on; whatever stays reserved is found later.
+/// Waits until the nodes have resolved all abandoned chains, or until the timeout. Money that is
+/// still reserved then is reported by the later checks.
 pub(crate) fn await_ends(
     case: &Case,
     chains: &[ChainLog],
@@ -185,7 +194,7 @@ pub(crate) fn await_ends(
         return Ok(());
     }
     let deadline = case.clock.now().saturating_add(nanos(case.limit));
-    let ticker = Ticker::every(ASK_NS)?;
+    let ticker = Ticker::every(POLL_NS)?;
     while case.clock.now() < deadline && are_reserved(case)? {
         if progress.cancelled() {
             return Err(BenchError::Cancelled {
@@ -197,7 +206,7 @@ pub(crate) fn await_ends(
     Ok(())
 }
 
-/// Whether a group of a replica still holds money for a chain.
+/// Returns whether any group on any replica still has an open reservation.
 fn are_reserved(case: &Case) -> Result<bool, BenchError> {
     for node in 0..case.target.nodes.len() {
         for group in 0..case.target.groups {

@@ -1,7 +1,9 @@
-//! Linked chains of two transfers in two groups, among the requests of a load thread.
+//! The cross-group transactions of a load thread, each a chain of two linked transfers in two
+//! groups.
 //!
-//! - They are carried out as clients do it, by the rules of [`transaction`]; each question goes to whoever leads its group.
-//! - A chain takes the place of a request in a session's window until it has ended.
+//! - The load thread coordinates the two-phase commit itself, as a client does, with the rules of
+//!   [`transaction`]. Each sub-request goes to the leader of its group.
+//! - A chain occupies one slot in a session's window until it has ended.
 
 use crate::carrier::{Readiness, Shared};
 use crate::error::ProtocolFault;
@@ -17,30 +19,30 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 use transaction::carrier::{Carrier, Chain};
 
-/// Pause before a group that was busy with a chain is asked again.
+/// The time to wait before a chain is retried at a group that was busy, in nanoseconds.
 const PAUSE_NS: u64 = 2_000_000;
 
-/// What became of a chain.
+/// The outcome of a chain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ChainFate {
-    /// It has begun; no answer is here.
+    /// The chain has started, and its outcome is not known.
     InDoubt,
     /// Both transfers were acknowledged.
     Acknowledged,
-    /// It was refused: neither may be there.
+    /// The chain was refused, so neither transfer may exist.
     Refused,
 }
 
-/// The fates of one load thread's chains, in the order they were begun.
+/// The outcomes of one load thread's chains, in the order in which they were started.
 #[derive(Clone, Debug)]
 pub(crate) struct ChainLog {
-    /// Names the thread: no other has a stream with this number.
+    /// The number of one of the thread's streams, which makes the ids of its chains unique.
     pub(crate) stream: u16,
     pub(crate) fates: Vec<ChainFate>,
 }
 
 impl ChainLog {
-    /// The chains with their fates.
+    /// Iterates over all chains and their outcomes.
     pub(crate) fn chains(&self) -> impl Iterator<Item = (BatchKey, ChainFate)> {
         let stream = self.stream;
         let fates = (0..).zip(&self.fates);
@@ -48,10 +50,10 @@ impl ChainLog {
     }
 }
 
-/// A session's place in its window: the connection's position, and the session.
+/// A slot in a session's window: the index of the connection, and the number of the session.
 pub(crate) type Place = (usize, u32);
 
-/// Where something went wrong, and what.
+/// A protocol violation, with the index of the node that committed it.
 pub(crate) type Fault = (usize, ProtocolFault);
 
 /// The chains of a load thread.
@@ -59,33 +61,34 @@ pub(crate) struct Chains {
     per_thousand: u32,
     seed: u64,
     drawn: u64,
-    /// By group.
+    /// The leader connection and the open sub-requests of each group.
     lines: Vec<(Line, Questions)>,
-    /// By sequence.
+    /// The chains in progress, by sequence number.
     running: BTreeMap<u32, Running>,
-    /// Chains for which a group was busy, by the instant at which they go on.
+    /// The chains that found a group busy, ordered by the time of their next attempt.
     waiting: BinaryHeap<Reverse<(u64, u32)>>,
-    /// The latest moment that answers have shown.
+    /// The highest timestamp in any reply so far. New chains are ordered after it.
     after: u64,
     log: ChainLog,
     ended: Vec<Place>,
 }
 
-/// A chain on its way.
+/// A chain in progress.
 struct Running {
     carrier: Carrier,
     place: Place,
     departure: Departure,
-    /// To the questions under way, in their order.
+    /// The replies to the current round of sub-requests, in the order of those sub-requests.
     answers: Vec<Option<Vec<u8>>>,
 }
 
-/// Questions to one group.
+/// The sub-requests to one group.
 struct Questions {
     group: u32,
     next: u32,
     open: BTreeMap<u32, Question>,
-    /// Chain, place among its questions, and the answer: none where the group refused to hear it.
+    /// New replies: the chain's sequence number, the index of the sub-request within its round, and
+    /// the reply's body, which is `None` if the group rejected the sub-request.
     answered: Vec<(u32, usize, Option<Vec<u8>>)>,
 }
 
@@ -97,7 +100,8 @@ struct Question {
 }
 
 impl Chains {
-    /// So many of a thousand requests. `first` is the token of the first group's line, `leaders` has a node for each group.
+    /// Prepares to send `per_thousand` of every thousand requests as chains. `first` is the poll
+    /// token of the connection to group 0, and `leaders` has the node index of each group's leader.
     pub(crate) fn new(
         per_thousand: u32,
         seed: u64,
@@ -131,34 +135,34 @@ impl Chains {
         }
     }
 
-    /// Whether the thread's next request is a chain.
+    /// Decides at random whether the thread's next request is a chain.
     pub(crate) fn are_next(&mut self) -> bool {
         self.drawn += 1;
         mix(self.seed ^ self.drawn) % 1000 < self.per_thousand.into()
     }
 
-    /// Connections that are not made yet.
+    /// Returns the number of connections that have not completed their handshake.
     pub(crate) fn missing(&self) -> usize {
         let lines = self.lines.iter();
         lines.filter(|(line, _)| !line.is_greeted()).count()
     }
 
-    /// Whether every chain has ended.
+    /// Returns whether every chain has ended.
     pub(crate) fn are_settled(&self) -> bool {
         self.running.is_empty()
     }
 
-    /// What became of them.
+    /// Returns the outcomes of all chains.
     pub(crate) fn into_log(self) -> ChainLog {
         self.log
     }
 
-    /// Places of the chains that have ended since the last call.
+    /// Returns the window slots of the chains that have ended since the last call.
     pub(crate) fn take_ended(&mut self) -> Vec<Place> {
         std::mem::take(&mut self.ended)
     }
 
-    /// Begins a chain; it leaves with the next `pump`.
+    /// Starts a chain, whose first sub-requests the next call of `pump` sends.
     pub(crate) fn begin(&mut self, place: Place, departure: Departure, shared: &mut Shared) {
         let sequence = u32::try_from(self.log.fates.len()).expect("as with batches");
         self.log.fates.push(ChainFate::InDoubt);
@@ -180,7 +184,7 @@ impl Chains {
         self.ask(sequence, shared);
     }
 
-    /// Asks what is to be asked next of a chain; where that is nothing, it has ended.
+    /// Queues the next round of sub-requests of a chain. If there are none, the chain has ended.
     fn ask(&mut self, sequence: u32, shared: &mut Shared) {
         let running = self.running.get_mut(&sequence).expect("it has not ended");
         let asks = running.carrier.asks();
@@ -224,7 +228,7 @@ impl Chains {
         self.ended.push(ended.place);
     }
 
-    /// Does what can be done at this instant.
+    /// Retries the chains whose wait is over, and sends the queued sub-requests.
     pub(crate) fn pump(&mut self, now: u64, shared: &mut Shared) -> Result<(), Fault> {
         while let Some(&Reverse((at, sequence))) = self.waiting.peek()
             && at <= now
@@ -241,7 +245,7 @@ impl Chains {
         Ok(())
     }
 
-    /// The poll says that this group's line can be read or written.
+    /// Handles an event that says that the connection to a group is readable or writable.
     pub(crate) fn ready(
         &mut self,
         group: usize,
@@ -260,7 +264,8 @@ impl Chains {
         self.pump(now, shared)
     }
 
-    /// A question of a chain is answered; with the last one it goes on.
+    /// Stores the reply to a sub-request. Once its round is complete, the chain takes the next
+    /// step.
     fn answered(
         &mut self,
         sequence: u32,
@@ -273,7 +278,7 @@ impl Chains {
             return Ok(());
         };
         let Some(answer) = answer else {
-            // Nobody carries it on: it stays in doubt, and the nodes end it.
+            // The client abandons the chain. It stays in doubt, and the nodes' resolver ends it.
             let given_up = self.running.remove(&sequence).expect("found above");
             self.ended.push(given_up.place);
             return Ok(());
@@ -294,7 +299,7 @@ impl Chains {
         Ok(())
     }
 
-    /// The instant at which it wants to be pumped.
+    /// Returns the time at which `pump` must be called next.
     pub(crate) fn next_due(&self) -> u64 {
         let waiting = self.waiting.peek().map(|Reverse((at, _))| *at);
         let paused = self.lines.iter().filter_map(|(line, _)| line.paused());
@@ -319,7 +324,8 @@ impl Requests for Questions {
             operation: question.operation,
             consistency: Consistency::Linearizable,
             sent_at: now,
-            // Repeated questions are known by what they ask.
+            // No session is needed, because a group recognises a repeated sub-request by its
+            // content.
             client: 0,
             number: 0,
         };

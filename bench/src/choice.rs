@@ -1,18 +1,20 @@
-//! Chooses accounts: all alike, or a few far more often than the rest.
+//! Chooses the accounts of transfers from a uniform or a Zipf distribution.
 //!
-//! - A choice is a pure function of 64 random bits, so a transfer can be drawn again from its key.
+//! - A choice is a pure function of 64 random bits, so a transfer can be generated again from its
+//!   key.
 
 /// A distribution over `0..count`.
 #[derive(Clone, Debug)]
 pub enum Choice {
-    /// Every account alike.
+    /// Every account is equally likely.
     Uniform {
-        /// Accounts to choose from.
+        /// The number of accounts.
         count: u32,
     },
-    /// Account `k` with weight `1 / (k + 1)^theta`, by Walker's alias method.
+    /// Account `k` has the weight `1 / (k + 1)^theta`. It is sampled by Walker's alias method.
     Zipf {
-        /// Per column: keep it where the coin is below `keep`, else take `other`.
+        /// The alias table. A draw picks a column, and returns its index if a random number is
+        /// below `keep`, and `other` otherwise.
         columns: Vec<Column>,
     },
 }
@@ -25,13 +27,13 @@ pub struct Column {
 }
 
 impl Choice {
-    /// Uniform over `count` accounts.
+    /// Returns the uniform distribution over `count` accounts.
     pub fn uniform(count: u32) -> Self {
         assert!(count > 0, "nothing to choose from");
         Choice::Uniform { count }
     }
 
-    /// Zipf over `count` accounts: exact, not an approximation, and one table look-up per draw.
+    /// Returns the exact Zipf distribution over `count` accounts. A draw takes one table lookup.
     pub fn zipf(count: u32, theta: f64) -> Self {
         assert!(count > 0, "nothing to choose from");
         let weights: Vec<f64> = (1..=count)
@@ -47,7 +49,8 @@ impl Choice {
             .collect();
         let (mut small, mut large): (Vec<u32>, Vec<u32>) =
             (0..count).partition(|&column| shares[column as usize] < 1.0);
-        // Each step fills one small column to the brim from a large one.
+        // Each step fills up one column whose share is below 1 from a column whose share is
+        // above 1.
         while let (Some(&giver), Some(taker)) = (large.last(), small.pop()) {
             let share = shares[taker as usize];
             columns[taker as usize] = Column {
@@ -63,7 +66,7 @@ impl Choice {
         Choice::Zipf { columns }
     }
 
-    /// The account that these random bits choose.
+    /// Returns the account that these random bits select.
     #[inline]
     pub fn draw(&self, bits: u64) -> u32 {
         let (low, high) = (bits as u32, (bits >> 32) as u32);

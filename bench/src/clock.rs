@@ -1,7 +1,8 @@
-//! The clock of the benchmark: the one file that reads it.
+//! The clock of the benchmark.
 //!
-//! - Instants are nanoseconds since the clock was made; they never go back.
-//! - One per run, copied to every thread, so that all their instants compare.
+//! - An instant is the number of nanoseconds since the clock was started. Instants never decrease.
+//! - A run has one clock and copies it to every thread, so that the instants of all threads are
+//!   comparable.
 
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
@@ -13,7 +14,7 @@ pub struct Clock {
 }
 
 impl Clock {
-    /// A clock that reads zero at this moment.
+    /// Starts a clock that reads zero at this moment.
     #[expect(
         clippy::disallowed_methods,
         reason = "the benchmark's one reader of the clock"
@@ -25,18 +26,19 @@ impl Clock {
         }
     }
 
-    /// Nanoseconds since the origin.
+    /// Returns the nanoseconds since the clock was started.
     #[inline]
     pub fn now(&self) -> u64 {
         u64::try_from(self.origin.elapsed().as_nanos()).expect("a run is shorter than 584 years")
     }
 
-    /// Wall time of the origin.
+    /// Returns the wall-clock time at which the clock was started.
     pub fn started(&self) -> SystemTime {
         self.started
     }
 
-    /// Milliseconds from the Unix epoch to the origin; 0 where the wall clock is before it.
+    /// Returns the start time in milliseconds since the Unix epoch, or 0 if it lies before the
+    /// epoch.
     pub fn started_unix_ms(&self) -> u64 {
         self.started.duration_since(UNIX_EPOCH).map_or(0, |since| {
             u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
@@ -44,7 +46,7 @@ impl Clock {
     }
 }
 
-/// Nanoseconds of a duration, as far as 64 bits reach.
+/// Converts a duration to nanoseconds, saturating at `u64::MAX`.
 pub fn nanos(duration: std::time::Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }

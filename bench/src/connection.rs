@@ -1,10 +1,10 @@
-//! One session's connection: never blocks, reads and writes as much as the kernel takes at a time.
+//! A non-blocking connection of the load generator to one core of a node.
 //!
-//! - Edge-triggered: after an event, read until the kernel has no more.
-//! - The outbox is taken from a pool while there is something to send, so that the one in use stays in the processor's
-//!   cache however many sessions there are.
+//! - Its events are edge-triggered, so after an event the caller must read until no bytes are left.
+//! - A connection borrows a send buffer from a pool only while it has bytes to send. The same few
+//!   buffers therefore stay in the CPU cache, however many connections there are.
 //!
-//! Hot file: one read and one write per reply where replies are small.
+//! This file is on the hot path. A small reply costs one read and one write.
 
 use crate::access::Access;
 use crate::error::ProtocolFault;
@@ -19,26 +19,26 @@ use net::tls::stream::Wire;
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::SocketAddr;
 
-/// Room in an inbox beyond the frame that is due.
+/// The bytes of free space that the receive buffer has beyond the end of the expected frame.
 const READ_AHEAD: usize = 4096;
 
-/// Why a connection is over.
+/// The reason why a connection has ended.
 #[derive(Debug)]
 pub(crate) enum Lost {
-    /// The other end, or the network between, closed or refused it.
+    /// The peer or the network closed or refused the connection.
     Closed,
-    /// The other end broke the protocol.
+    /// The peer violated the protocol.
     Fault(ProtocolFault),
 }
 
 impl From<io::Error> for Lost {
     fn from(_: io::Error) -> Self {
-        // Every error of a connection is handled by a new connection.
+        // Every I/O error is handled in the same way, by reconnecting.
         Lost::Closed
     }
 }
 
-/// How far the greeting is.
+/// The progress of the protocol's handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Greeting {
     Connecting,
@@ -53,21 +53,21 @@ pub(crate) struct Connection {
     cluster: u64,
     greeting: Greeting,
     inbox: Vec<u8>,
-    /// Bytes of the inbox that are taken from, and that are filled.
+    /// `inbox[taken..filled]` holds the bytes that were received and are not yet consumed.
     taken: usize,
     filled: usize,
     outbox: Option<Outbox>,
     sent: usize,
 }
 
-/// Outboxes not in use.
+/// The send buffers that are not in use.
 #[derive(Debug, Default)]
 pub(crate) struct Pool {
     free: Vec<Outbox>,
 }
 
 impl Pool {
-    /// An empty outbox, the one returned last.
+    /// Returns an empty send buffer. It prefers the most recently used one, which is in the cache.
     pub(crate) fn take(&mut self) -> Outbox {
         self.free.pop().unwrap_or_default()
     }
@@ -79,7 +79,7 @@ impl Pool {
 }
 
 impl Connection {
-    /// Begins to connect.
+    /// Starts to connect, without blocking.
     pub(crate) fn open(
         address: SocketAddr,
         target: Access,
@@ -104,22 +104,24 @@ impl Connection {
         })
     }
 
-    /// Whether requests may be sent: greeted, and nothing left to write.
+    /// Returns whether requests can be sent: the handshake is complete, and no bytes wait to be
+    /// written.
     pub(crate) fn is_writable(&self) -> bool {
         self.greeting == Greeting::Done && self.outbox.is_none()
     }
 
-    /// Whether its TLS handshake is under way: `writable` goes on with it, whatever the poll has told.
+    /// Returns whether the TLS handshake is in progress. While it is, every event must call
+    /// `writable`, which drives that handshake.
     pub(crate) fn is_securing(&self) -> bool {
         self.wire.is_greeting()
     }
 
-    /// Whether the greeting is done.
+    /// Returns whether the protocol's handshake is complete.
     pub(crate) fn is_greeted(&self) -> bool {
         self.greeting == Greeting::Done
     }
 
-    /// Sends these frames as far as the kernel takes them; the rest follows when it is ready.
+    /// Writes as much of these frames as the socket accepts. `writable` writes the rest later.
     pub(crate) fn send(&mut self, outbox: Outbox, pool: &mut Pool) -> Result<(), Lost> {
         debug_assert!(self.outbox.is_none(), "one outbox at a time");
         self.outbox = Some(outbox);
@@ -127,7 +129,7 @@ impl Connection {
         self.flush(pool)
     }
 
-    /// The kernel may take more.
+    /// Continues the handshake or a partial write, after the socket has become writable.
     pub(crate) fn writable(&mut self, pool: &mut Pool) -> Result<(), Lost> {
         if self.greeting == Greeting::Connecting {
             let stream = self.wire.socket();
@@ -165,8 +167,9 @@ impl Connection {
         Ok(())
     }
 
-    /// Reads once into the inbox; returns whether there may be more. `ended`: the other end has closed its side, so that
-    /// no later event will report the rest.
+    /// Reads once into the receive buffer, and returns whether more bytes may be available. `ended`
+    /// says that the peer has closed its side, so that no later event will announce the remaining
+    /// bytes.
     pub(crate) fn fill(&mut self, ended: bool) -> Result<bool, Lost> {
         if self.greeting == Greeting::Connecting || self.is_securing() {
             return Ok(false);
@@ -188,8 +191,8 @@ impl Connection {
                 Ok(0) => return Err(Lost::Closed),
                 Ok(read) => {
                     self.filled += read;
-                    // A short read has emptied the kernel's buffer: the next bytes bring their own event. A secured wire
-                    // may hold more.
+                    // A short read has emptied the kernel's buffer, so the next bytes will raise a
+                    // new event. With TLS, more bytes may still wait in the TLS layer.
                     return Ok(read == wanted || ended || !self.wire.is_plain());
                 }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(false),
@@ -199,7 +202,8 @@ impl Connection {
         }
     }
 
-    /// The next whole frame of the inbox, where there is one; its ranges are valid until `fill`.
+    /// Consumes the next complete frame in the receive buffer, if there is one. Its byte ranges are
+    /// valid until the next call of `fill`.
     pub(crate) fn take(&mut self) -> Result<Option<Found>, Lost> {
         let Next::Frame(found) = self.look()? else {
             return Ok(None);
@@ -216,7 +220,8 @@ impl Connection {
                 self.take()
             }
             Kind::GOODBYE => match Refusal::decode(head) {
-                // These are temporary, or another node can be asked; the others are errors of the benchmark.
+                // These three refusals are temporary, so the client reconnects. Any other one stops
+                // the benchmark.
                 Ok(Refusal::ShuttingDown | Refusal::TooManyConnections(_) | Refusal::TooSlow) => {
                     Err(Lost::Closed)
                 }
@@ -231,14 +236,14 @@ impl Connection {
         next(&self.inbox[..self.filled], self.taken, self.cluster).map_err(Lost::Fault)
     }
 
-    /// Bytes of the inbox, for the ranges of a frame.
+    /// Returns the receive buffer, to which the byte ranges of a frame refer.
     pub(crate) fn bytes(&self) -> &[u8] {
         &self.inbox
     }
 
-    /// Ends the connection.
+    /// Closes the connection and returns its send buffer to the pool.
     pub(crate) fn close(mut self, registry: &Registry, pool: &mut Pool) {
-        // Closing the descriptor takes it out of the poll as well.
+        // A failure is harmless, because closing the descriptor also removes it from the poll.
         let _ = registry.deregister(self.wire.socket_mut());
         if let Some(outbox) = self.outbox.take() {
             pool.give(outbox);

@@ -1,6 +1,7 @@
-//! A connection for one question at a time: accounts, status, histograms, look-ups.
+//! A blocking connection for everything but the load: creating accounts, lookups, status and
+//! histograms.
 //!
-//! - It blocks, but never for longer than its limit.
+//! - It sends one request at a time, and every call has a timeout.
 
 use crate::access::Access;
 use crate::error::{BenchError, ProtocolFault};
@@ -16,10 +17,10 @@ use net::transport::Frame;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// How long one answer may take.
-const ANSWER_LIMIT: Duration = Duration::from_secs(30);
-/// How long a connection may take.
-const CONNECT_LIMIT: Duration = Duration::from_secs(2);
+/// The default timeout for a reply.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
+/// The default timeout for connecting.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A connection to one core of one node.
 #[derive(Debug)]
@@ -32,14 +33,15 @@ pub(crate) struct Control {
     records: Bytes,
 }
 
-/// A client across connections, and the number of its request. The default means no client.
+/// The client id and request number by which a server recognises a repeated request. The default
+/// value means that the request has no client.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Caller {
     pub(crate) client: u128,
     pub(crate) number: u64,
 }
 
-/// A question to a group.
+/// The target group, the operation and the consistency option of a request.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Question {
     pub(crate) group: u32,
@@ -48,14 +50,15 @@ pub(crate) struct Question {
 }
 
 impl Control {
-    /// Connects to a core of the node at this position.
+    /// Connects to a core of the node with this index.
     pub(crate) fn connect(access: Access, node: usize, core: u32) -> Result<Self, BenchError> {
-        let mut control = Self::connect_within(access, node, core, CONNECT_LIMIT)?;
-        control.answer_limit = ANSWER_LIMIT;
+        let mut control = Self::connect_within(access, node, core, CONNECT_TIMEOUT)?;
+        control.answer_limit = REPLY_TIMEOUT;
         Ok(control)
     }
 
-    /// The same where the node may stand still: neither connecting nor an answer takes longer than this.
+    /// Connects to a node that may be paused. `limit` is the timeout for connecting and for each
+    /// reply.
     pub(crate) fn connect_within<'a>(
         access: impl Into<Access<'a>>,
         node: usize,
@@ -88,12 +91,13 @@ impl Control {
         })
     }
 
-    /// The node's id.
+    /// Returns the id of the node.
     pub(crate) fn node(&self) -> u32 {
         self.node
     }
 
-    /// Sends a request of `bulk` bytes that `fill` writes: the reply's head. Its records are in `records`.
+    /// Sends a request with a body of `bulk` bytes, which `fill` writes, and returns the head of
+    /// the reply. `records` then returns the reply's body.
     pub(crate) fn ask(
         &mut self,
         question: Question,
@@ -103,7 +107,7 @@ impl Control {
         self.ask_as(Caller::default(), question, bulk, fill)
     }
 
-    /// The same on behalf of a client.
+    /// Sends a request as `ask` does, with the client id and request number of `caller`.
     pub(crate) fn ask_as(
         &mut self,
         caller: Caller,
@@ -135,28 +139,28 @@ impl Control {
         Ok(reply)
     }
 
-    /// The records of the last reply.
+    /// Returns the body of the last reply.
     pub(crate) fn records(&self) -> &[u8] {
         &self.records
     }
 
-    /// The core's status.
+    /// Requests and parses the status of the core.
     pub(crate) fn status(&mut self) -> Result<status::Status, BenchError> {
         let report = self.status_text()?;
         status::Status::parse(&report).map_err(|fault| self.fault(fault))
     }
 
-    /// The same in its own words, which are JSON.
+    /// Requests the status of the core, and returns it as JSON text.
     pub(crate) fn status_text(&mut self) -> Result<Bytes, BenchError> {
         let report = self.inspect(Topic::Status, "its status")?;
-        // A core that still reads its log has not started yet.
+        // A core that is still reading its log is treated as if it had not answered.
         if is_starting(&report) {
             return Err(self.failed(ClientError::TimedOut));
         }
         Ok(report)
     }
 
-    /// What the core's stages have taken since it started.
+    /// Requests the core's latency histograms by stage, which count from the start of the core.
     pub(crate) fn stages(&mut self) -> Result<Stages, BenchError> {
         let report = self.inspect(Topic::Histograms, "its histograms")?;
         Stages::parse(&report).map_err(|fault| self.fault(fault))
@@ -189,7 +193,8 @@ impl Control {
     }
 
     fn receive(&mut self, kind: u8) -> Result<Frame, BenchError> {
-        // The last answer's buffer may be needed for this one.
+        // Release the buffer of the previous reply, because the connection may need it for this
+        // one.
         self.records = Bytes::new();
         let frame = self
             .connection
@@ -218,7 +223,7 @@ impl Control {
     }
 }
 
-/// Whether the report is that of a starting core.
+/// Returns whether a status report comes from a core that is still starting.
 fn is_starting(report: &[u8]) -> bool {
     const SAID: &[u8] = br#""storage":"starting""#;
     const BYTES_MAX: usize = 4 << 10;

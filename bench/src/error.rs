@@ -1,203 +1,237 @@
-//! Errors that prevent a benchmark from running. A run with a wrong result is a failed report instead.
+//! The errors that prevent a benchmark from running. A wrong result is a failed report, not an
+//! error.
 
 use crate::progress::Phase;
+use net::tigerbeetle::client::ClientError;
 use std::io;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 use std::time::Duration;
 use thiserror::Error;
 
-/// What stopped the benchmark.
+/// The reason why a benchmark could not be completed.
 #[derive(Debug, Error)]
 pub enum BenchError {
     /// An option is out of its range.
     #[error("option {option} is {given}; it must be {wanted}")]
     Option {
-        /// Name of the option, as on the command line.
+        /// The name of the option on the command line.
         option: &'static str,
-        /// What was given.
+        /// The value that was given.
         given: String,
-        /// What is allowed.
+        /// A description of the allowed values.
         wanted: &'static str,
     },
-    /// No run of free loopback ports was found.
-    #[error("no {wanted} consecutive free ports on loopback")]
+    /// Not enough consecutive loopback ports are free.
+    #[error("cannot find {wanted} consecutive free ports on the loopback interface")]
     NoPorts {
-        /// Ports needed in a row.
+        /// The number of consecutive ports that were needed.
         wanted: u16,
     },
-    /// The operating system refused something.
+    /// A system call or an I/O operation failed.
     #[error("{doing}: {source}")]
     Io {
-        /// What was being done.
+        /// The action that failed.
         doing: &'static str,
-        /// Its answer.
+        /// The underlying error.
         source: io::Error,
     },
     /// A file or folder of the run could not be used.
     #[error("{doing} {}: {source}", path.display())]
     File {
-        /// What was being done.
+        /// The action that failed.
         doing: &'static str,
-        /// To which file.
+        /// The path of the file or folder.
         path: PathBuf,
-        /// The answer of the operating system.
+        /// The error of the operating system.
         source: io::Error,
     },
-    /// The server program could not be started.
+    /// The `quorate` binary could not be started.
     #[error("cannot run {}: {source}", program.display())]
     Program {
-        /// The program.
+        /// The path of the binary.
         program: PathBuf,
-        /// The answer of the operating system.
+        /// The error of the operating system.
         source: io::Error,
     },
-    /// `quorate format` failed.
+    /// `quorate format` or `quorate cert new` failed.
     #[error("formatting node {node} failed ({status}); it said:\n{stderr}")]
     Format {
-        /// The node.
+        /// The id of the node, or 0 for `quorate cert new`.
         node: u32,
-        /// How it ended.
+        /// The exit status of the command.
         status: ExitStatus,
-        /// The end of what it wrote to stderr.
+        /// The command's stderr.
         stderr: String,
     },
-    /// A server process ended while it was needed.
+    /// A node's process exited while it should have been running.
     #[error("node {node} ended during {during} ({status}); it said:\n{stderr}")]
     Exited {
-        /// The node.
+        /// The id of the node.
         node: u32,
-        /// How it ended.
+        /// The exit status of the process.
         status: ExitStatus,
-        /// What the benchmark was doing.
+        /// The phase in which the exit was noticed.
         during: Phase,
-        /// The end of what it wrote to stderr.
+        /// The end of the process's stderr.
         stderr: String,
     },
-    /// Something that must happen soon did not happen.
+    /// A phase of the benchmark timed out.
     #[error("{phase} did not finish within {limit:?}: {missing}")]
     Late {
-        /// What the benchmark was doing.
+        /// The phase that timed out.
         phase: Phase,
-        /// The deadline given to it.
+        /// The timeout.
         limit: Duration,
-        /// What was still missing, for a reader.
+        /// A description of what the benchmark was still waiting for.
         missing: String,
     },
     /// A server could not be reached, or did not answer.
     #[error("cannot reach node {node} at {address}: {source}")]
     Connection {
-        /// The node.
+        /// The id of the node.
         node: u32,
-        /// Its address.
+        /// The address of the node's core.
         address: SocketAddr,
-        /// Why.
+        /// The error of the connection.
         source: net::client::ClientError,
     },
     /// A server answered in a way the protocol does not allow.
     #[error("node {node} broke the protocol: {fault}")]
     Protocol {
-        /// The node.
+        /// The id of the node.
         node: u32,
-        /// How.
+        /// The kind of violation.
         fault: ProtocolFault,
     },
     /// A server refused a request that the benchmark cannot do without.
     #[error("node {node} refused {what}: {status:?}")]
     Refused {
-        /// The node.
+        /// The id of the node.
         node: u32,
-        /// The request.
+        /// A description of the request.
         what: &'static str,
-        /// Status of its reply.
+        /// The status of the reply.
         status: net::request::Status,
     },
-    /// The ledger refused an account.
+    /// The ledger refused to create an account.
     #[error("node {node} refused an account of group {group}: ledger status {status}")]
     AccountRefused {
-        /// The node.
+        /// The id of the node.
         node: u32,
-        /// The group.
+        /// The group of the account.
         group: u32,
-        /// The ledger's status.
+        /// The ledger's status for the account.
         status: u32,
     },
-    /// The replicas can hold no more: what follows would be refusals, not work.
+    /// The replicas are full, so the rest of the run would only measure refusals.
     #[error(
-        "the replicas refused transfers as {status} {after:.1?} after the load began; give a limit above what the run makes, or a shorter --duration"
+        "the replicas were full {after:.1?} after the load began, and refused transfers with the status {status}; raise their limit or shorten --duration"
     )]
     Full {
-        /// How the refusals name it.
+        /// The name of the status with which transfers were refused.
         status: String,
-        /// Since the load began.
+        /// The time from the start of the load to the first refusal.
         after: Duration,
     },
     /// A thread of the benchmark panicked, which is a bug.
-    #[error("a thread of the benchmark died: {thread}")]
+    #[error("a thread of the benchmark panicked: {thread}")]
     Thread {
-        /// Which.
+        /// The name of the thread.
         thread: &'static str,
     },
-    /// Another error, and what the replicas wrote to stderr meanwhile.
+    /// Another error, together with the replicas' stderr.
     #[error("{error}; the replicas said:\n{stderr}")]
     WithStderr {
-        /// The error.
+        /// The original error.
         error: Box<BenchError>,
-        /// The end of what each wrote.
+        /// The end of each replica's stderr.
         stderr: String,
     },
-    /// The user stopped it.
+    /// The user stopped the benchmark.
     #[error("stopped on request during {during}")]
     Cancelled {
-        /// What the benchmark was doing.
+        /// The phase in which it was stopped.
         during: Phase,
     },
 }
 
-/// In what way a server broke the protocol.
+/// The way in which a server violated the protocol.
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
 pub enum ProtocolFault {
-    /// Its bytes are no frame.
+    /// The server sent bytes that are not a valid frame.
     #[error(transparent)]
     Frame(net::frame::FrameError),
-    /// A head or a bulk that was damaged on the way.
+    /// The checksum of a frame's head or records does not match.
     #[error("a checksum does not match")]
     Checksum,
-    /// A compressed frame, though the handshake allows none.
+    /// The server sent a compressed frame, although the handshake did not allow compression.
     #[error("a compressed frame")]
     Codec,
-    /// A head that is not what its kind promises.
+    /// The head of a frame is not valid for the frame's kind.
     #[error("a head that is invalid for its kind of frame")]
     Head,
-    /// It refused the connection.
+    /// The server refused the connection.
     #[error("refused the connection: {0}")]
     Goodbye(net::refusal::Refusal),
-    /// A frame of a kind no client expects.
+    /// The server sent a kind of frame that is not meant for clients.
     #[error("frame kind {0} is not for clients")]
     Kind(u8),
-    /// A reply to a request never made.
+    /// The server replied to a request that was never sent.
     #[error("reply to unknown request {0}")]
     UnknownReply(u64),
-    /// A reply whose body has the wrong length.
-    #[error("reply body of {found} bytes where {wanted} were due")]
+    /// The body of a reply has the wrong length.
+    #[error("a reply has {found} bytes instead of {wanted}")]
     Length {
-        /// Bytes found.
+        /// The actual length, in bytes.
         found: usize,
-        /// Bytes expected.
+        /// The expected length, in bytes.
         wanted: usize,
     },
-    /// Status is no JSON of the documented form.
+    /// The status is not valid JSON, or the named field is missing or invalid.
     #[error("status without a valid {0}")]
     Status(&'static str),
-    /// Histograms in no known form.
+    /// The server's histograms cannot be parsed.
     #[error("histograms that cannot be read")]
     Histograms,
 }
 
 impl BenchError {
-    /// Wraps an error of the operating system with what was being done.
+    /// Wraps an error of the operating system with the action that failed.
     pub(crate) fn io(doing: &'static str) -> impl FnOnce(io::Error) -> Self {
         move |source| Self::Io { doing, source }
+    }
+
+    /// Wraps an error of the operating system with the action that failed and its path.
+    pub(crate) fn file(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self + use<> {
+        let path = path.to_owned();
+        move |source| Self::File {
+            doing,
+            path,
+            source,
+        }
+    }
+
+    /// Adds the nodes' stderr, which often shows the cause, unless the user has stopped the run.
+    pub(crate) fn with_stderr(self, stderr: String) -> Self {
+        match self {
+            Self::Cancelled { .. } => self,
+            _ => Self::WithStderr {
+                error: Box::new(self),
+                stderr,
+            },
+        }
+    }
+}
+
+impl From<ClientError> for BenchError {
+    fn from(error: ClientError) -> Self {
+        match error {
+            ClientError::Stopped => Self::Cancelled {
+                during: Phase::Load,
+            },
+            _ => Self::io("sending a request to a region")(io::Error::other(error)),
+        }
     }
 }

@@ -1,27 +1,30 @@
-//! Injects faults of machines and disks into real processes, and proves that nothing acknowledged is lost.
+//! Injects machine and disk faults into real node processes, and verifies that no acknowledged
+//! transfer is lost.
 //!
-//! A case is one fault and one seed. It starts nodes on the loopback, has clients write to every group, injects the fault,
-//! waits until all nodes are healthy, and compares the ledgers of each with the clients' results: every acknowledged
-//! transfer is there once, no refused one is, money is conserved, and the nodes' states are equal.
+//! A *case* is one fault with one seed. It starts nodes on the loopback interface, lets clients
+//! write to every group, and injects the fault. Once all nodes are healthy again, it compares each
+//! node's ledger with the results that the clients saw. Every acknowledged transfer must exist
+//! once, no refused one may exist, money must be conserved, and the nodes' states must be equal.
 //!
-//! A *procedure* is something that an operator does. Its case runs a bank of two regions whose
-//! clients pay with chains over groups and regions, and two judges check the bank's answers and its
-//! health reports.
+//! A *procedure* is something that an operator does, such as restoring a backup. Its case runs a
+//! bank of two regions, whose clients pay with cross-group and cross-region transactions. Two
+//! checkers then test that the bank's replies and its health reports were truthful.
 //!
-//! | file | holds |
+//! | module | contents |
 //! |---|---|
-//! | `lab`, `nodes` | the cluster of a case: facts to wait for and the proof; its processes |
-//! | `writers` | clients that go on whatever happens, and note every answer |
-//! | `everyday`, `unwell`, `disks`, `lone` | what each fault does |
-//! | `links`, `small_disk`, `damage` | what they do it with |
-//! | `bank`, `cluster` | the clusters of a procedure; the processes and addresses of one of them |
-//! | `payers`, `monitor` | clients that pay and repeat; observers of health reports and writes |
+//! | `lab` | the cluster of a fault, the conditions to wait for, and the final verification |
+//! | `writers` | clients that keep writing through all faults, and record every reply |
+//! | `everyday`, `unwell`, `disks`, `lone` | the steps of each fault |
+//! | `small_disk`, `damage` | tools that fill disks and corrupt logs |
+//! | `bank`, `cluster` | the clusters of a procedure, and their processes and addresses |
+//! | `payers`, `monitor` | clients that pay and retry, and observers of health reports |
 //! | `regions`, `repairs` | the procedures between regions, and those within one |
-//! | `answers`, `health` | the two judges |
-//! | `dice`, `trouble` | choices by seed; why a case has not passed |
+//! | `answers`, `health` | the two checkers |
+//! | `dice`, `trouble` | the seeded random choices, and the reasons why a case fails |
 //!
-//! - A seed repeats the same choices. Processes race differently each time: a rare failure may need several runs.
-//! - Even seeds run on glommio, odd ones on threads.
+//! - A seed repeats the same choices, but the processes race differently each time. A rare failure
+//!   may therefore need several runs to appear again.
+//! - Even seeds use the `glommio` driver, and odd seeds the `threads` driver.
 
 mod answers;
 mod bank;
@@ -32,10 +35,8 @@ mod disks;
 mod everyday;
 mod health;
 mod lab;
-mod links;
 mod lone;
 mod monitor;
-mod nodes;
 mod payers;
 mod regions;
 mod repairs;
@@ -52,24 +53,24 @@ use lab::{Lab, Shape};
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-/// Something that happens to machines or disks, or that an operator does.
+/// A machine or disk fault, or an operator's procedure, that can be run as a test case.
 #[derive(Clone, Copy, Debug)]
 pub struct Fault {
-    /// Its name on the command line.
+    /// The name of the fault on the command line.
     pub name: &'static str,
-    /// What it does.
+    /// A description of the fault.
     pub does: &'static str,
-    /// What must hold afterwards, beside the books.
+    /// A description of what must hold in addition to correct ledgers.
     pub holds: &'static str,
     strike: Strike,
 }
 
-/// How a fault strikes.
+/// The kind of a case, with the shape of its cluster and the function that injects the fault.
 #[derive(Clone, Copy, Debug)]
 enum Strike {
-    /// Nothing acknowledged may be missing afterwards.
+    /// A fault after which no acknowledged transfer may be missing.
     Survived(Shape, fn(&mut Lab) -> Result<(), Trouble>),
-    /// Transfers of the group that it returns may be missing.
+    /// A fault that loses data. Its function returns the one group whose transfers may be missing.
     Accepted(Shape, fn(&mut Lab) -> Result<u32, Trouble>),
     /// An operator acts on a bank, whose answers and health reports must stay truthful.
     Procedure(Plan, fn(&mut Bank) -> Result<(), Trouble>),
@@ -85,7 +86,7 @@ const LINKED: Shape = Shape {
     has_links: true,
     ..THREE
 };
-/// Large batches fill a disk soon.
+/// A cluster with small disks. Its batches are large, so that they fill a disk quickly.
 const SMALL: Shape = Shape {
     batch: 400,
     has_small_disks: true,
@@ -93,92 +94,91 @@ const SMALL: Shape = Shape {
 };
 const ONE: Shape = Shape { nodes: 1, ..THREE };
 
-/// Every fault of machines and disks.
+/// All machine and disk faults.
 pub const FAULTS: &[Fault] = &[
     Fault {
         name: "kill",
         does: "Kills one, two or all nodes and starts them again in any order, some of them late.",
-        holds: "A majority takes writes without the others.",
+        holds: "A majority accepts writes without the others.",
         strike: Strike::Survived(THREE, everyday::kill),
     },
     Fault {
         name: "pause",
-        does: "Stands one or two nodes still and lets them go on.",
-        holds: "A majority takes writes without the others.",
+        does: "Pauses one or two nodes with SIGSTOP and resumes them.",
+        holds: "A majority accepts writes without the others.",
         strike: Strike::Survived(THREE, everyday::pause),
     },
     Fault {
         name: "cut",
         does: "Cuts the links between two nodes, or all links of one, and heals them.",
-        holds: "Every group takes writes meanwhile.",
+        holds: "Every group accepts writes meanwhile.",
         strike: Strike::Survived(LINKED, everyday::cut),
     },
     Fault {
         name: "starve",
-        does: "Gives a leader a twentieth of a processor, in short turns.",
-        holds: "Others lead its groups soon, and go on to lead them.",
+        does: "Lets a leader run for a twentieth of the time, in short bursts.",
+        holds: "Other nodes soon lead its groups, and keep leading them.",
         strike: Strike::Survived(THREE, unwell::starve),
     },
     Fault {
         name: "flap",
-        does: "Closes all links of a leader and opens them again, each second.",
-        holds: "Others lead its groups soon, and go on to lead them.",
+        does: "Closes all links of a leader and opens them again, once a second.",
+        holds: "Other nodes soon lead its groups, and keep leading them.",
         strike: Strike::Survived(LINKED, unwell::flap),
     },
     Fault {
         name: "full-disk",
-        does: "Fills the disks of some nodes, and makes room again.",
-        holds: "Nodes say that their disks are full, and go on by themselves when there is room.",
+        does: "Fills the disks of some nodes, and frees space again.",
+        holds: "The nodes report their full disks, and continue by themselves once there is space.",
         strike: Strike::Survived(SMALL, everyday::full_disk),
     },
     Fault {
         name: "full-disk-restart",
-        does: "Fills the disks of some nodes, kills and starts these, and makes room then.",
-        holds: "Nodes with full disks start, answer, and go on by themselves when there is room.",
+        does: "Fills the disks of some nodes, restarts those nodes, and then frees space.",
+        holds: "Nodes with full disks start, answer, and continue by themselves once there is space.",
         strike: Strike::Survived(SMALL, everyday::full_disk_restart),
     },
     Fault {
         name: "zeroed-tail",
-        does: "Makes the end of a node's newest log file zeros; it and a node that lags start first.",
-        holds: "The two of them lead no group without what was acknowledged.",
+        does: "Zeroes the end of a node's newest log file. That node and a lagging one start first.",
+        holds: "They elect no leader that lacks acknowledged entries.",
         strike: Strike::Survived(THREE, disks::zeroed_tail),
     },
     Fault {
         name: "cut-tail",
-        does: "Cuts a node's newest log file shorter or removes it; it and a node that lags start first.",
-        holds: "The two of them lead no group without what was acknowledged; the node starts and is repaired.",
+        does: "Truncates or deletes a node's newest log file. That node and a lagging one start first.",
+        holds: "They elect no leader that lacks acknowledged entries, and the damaged node is repaired.",
         strike: Strike::Survived(THREE, disks::cut_tail),
     },
     Fault {
         name: "scattered",
-        does: "Damages the logs of all nodes, each in another place.",
-        holds: "Every group comes back by itself.",
+        does: "Corrupts a different log entry on every node.",
+        holds: "Every group recovers by itself.",
         strike: Strike::Survived(THREE, disks::scattered),
     },
     Fault {
         name: "old-folder",
-        does: "Puts an earlier copy of a node's folder back, or of its logs, or of one core; it and a node that lags \
-               start first.",
-        holds: "The two of them lead no group without what was acknowledged.",
+        does: "Rolls back a node's folder, its logs or one core. That node and a lagging one start first.",
+        holds: "They elect no leader that lacks acknowledged entries.",
         strike: Strike::Survived(THREE, disks::old_folder),
     },
     Fault {
         name: "new-disk",
-        does: "Empties a node's folder and formats it anew under the same number; it and a node that lags start first.",
-        holds: "The two of them lead no group without what was acknowledged.",
+        does: "Formats a node again with the same id. That node and a lagging one start first.",
+        holds: "They elect no leader that lacks acknowledged entries.",
         strike: Strike::Survived(THREE, disks::new_disk),
     },
     Fault {
         name: "lost-disk",
-        does: "The same, and the node is started with --lost-disk.",
-        holds: "The two of them lead no group without what was acknowledged.",
+        does: "Formats a node again and gives it --lost-disk. That node and a lagging one start first.",
+        holds: "They elect no leader that lacks acknowledged entries.",
         strike: Strike::Survived(THREE, disks::lost_disk),
     },
     Fault {
         name: "lone-node",
-        does: "Damages an entry of a cluster of one node; later the loss is accepted with --accept-loss.",
-        holds: "The start and `quorate status` say which group lacks what; the other groups go on meanwhile, and this one \
-                once the loss is accepted.",
+        does: "Corrupts a log entry in a cluster of one node, and later restarts it with --accept-loss.",
+        holds: "The node's log and `quorate status` name the group and the entry. The other groups continue, \
+                and the damaged one does once the loss is accepted.",
         strike: Strike::Accepted(ONE, lone::lone_node),
     },
 ];
@@ -197,7 +197,7 @@ const TWO_DECIDERS: Plan = Plan {
     deciders: &[2],
     ..ANY_DECIDER
 };
-/// No payment expires because the machine is busy.
+/// A plan whose payment timeout is so long that no payment expires, even on a busy machine.
 const PATIENT: Plan = Plan {
     patience: "60s",
     ..ANY_DECIDER
@@ -211,30 +211,30 @@ const SNAPSHOTS: Plan = Plan {
     ..ANY_DECIDER
 };
 
-/// Every procedure of an operator.
+/// All operators' procedures.
 pub const PROCEDURES: &[Fault] = &[
     Fault {
         name: "repeats",
-        does: "Strikes nothing: clients repeat their requests from new sessions, also at the same moment.",
+        does: "Injects no fault. Clients repeat their requests from new sessions, some from two at once.",
         holds: "No valid payment is refused.",
         strike: Strike::Procedure(PATIENT, regions::repeats),
     },
     Fault {
         name: "restore-region",
-        does: "Stops and copies a region, lets it pay, and puts the copy back.",
-        holds: "Payments go on, and the other region reports region_went_back.",
+        does: "Backs up a stopped region, lets it make payments, and restores the backup.",
+        holds: "Payments continue, and the other region reports region_went_back.",
         strike: Strike::Procedure(ANY_DECIDER, regions::restore_region),
     },
     Fault {
         name: "restore-decider",
-        does: "Stops and copies the decision cluster, lets it decide, and puts the copy back.",
-        holds: "Payments go on, and a region reports region_went_back.",
+        does: "Backs up the stopped decision cluster, lets it decide payments, and restores the backup.",
+        holds: "Payments continue, and a region reports region_went_back.",
         strike: Strike::Procedure(ONE_DECIDER, regions::restore_decider),
     },
     Fault {
         name: "refound",
         does: "Formats all nodes of a region or of the decision cluster again, under the same cluster number.",
-        holds: "Payments go on, and a region reports region_went_back.",
+        holds: "Payments continue, and a region reports region_went_back.",
         strike: Strike::Procedure(ONE_DECIDER, regions::refound),
     },
     Fault {
@@ -264,7 +264,7 @@ pub const PROCEDURES: &[Fault] = &[
     Fault {
         name: "second-copy",
         does: "Starts old copies of one or all nodes at other addresses while the region runs, and pays through them.",
-        holds: "No trial payment reaches the region, and the region goes on.",
+        holds: "No trial payment reaches the region, and the region continues.",
         strike: Strike::Procedure(ANY_DECIDER, repairs::second_copy),
     },
     Fault {
@@ -287,25 +287,27 @@ pub const PROCEDURES: &[Fault] = &[
     },
 ];
 
-/// A case that was passed.
+/// The result of a case that has passed.
 #[derive(Clone, Copy, Debug)]
 pub struct Passed {
-    /// Acknowledged transfers, each found once: on every node, or in its region after a procedure.
+    /// The number of acknowledged transfers that were verified: on every node after a fault, or in
+    /// their region after a procedure.
     pub transfers: u64,
 }
 
-/// A case that was not.
+/// The description of a case that has failed.
 #[derive(Debug)]
 pub struct Failed {
-    /// The fault.
+    /// The name of the fault.
     pub fault: &'static str,
-    /// The seed.
+    /// The seed of the case.
     pub seed: u64,
-    /// Why.
+    /// The reason for the failure.
     pub trouble: Trouble,
-    /// What was done before.
+    /// The steps that the case took before it failed.
     pub story: Vec<String>,
-    /// The nodes' folders, which are kept; none if there were none yet.
+    /// The folder with the nodes' data, which is kept. It is `None` if the case failed during its
+    /// setup.
     pub folder: Option<PathBuf>,
 }
 
@@ -332,16 +334,17 @@ impl Fault {
         FAULTS.iter().chain(PROCEDURES)
     }
 
-    /// The one of this name.
+    /// Returns the fault or procedure with this name.
     #[must_use]
     pub fn named(name: &str) -> Option<&'static Fault> {
         Self::all().find(|fault| fault.name == name)
     }
 
-    /// Runs one case with nodes of this program.
+    /// Runs one case, whose nodes run the binary `program`.
     ///
     /// # Errors
-    /// A failed check, or something that this machine cannot do (`Trouble::Impossible`).
+    /// Fails if a check fails, or with `Trouble::Impossible` if this machine cannot inject the
+    /// fault.
     pub fn run(&self, program: &Path, seed: u64) -> Result<Passed, Box<Failed>> {
         let mut evidence = Evidence::default();
         let dice = Dice::new(seed, self.name);

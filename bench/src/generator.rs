@@ -1,9 +1,9 @@
-//! One load thread: many sessions on one poll, in closed or open loop.
+//! One load thread, which drives many client sessions with one epoll instance.
 //!
-//! - Closed loop: a session begins a request when one of its places is free.
-//! - Open loop: requests are begun by the schedule; those for which no place is free are held back, and
-//!   their latency counts from the intended instant all the same.
-//! - No request is begun outside the timeline's load; what is in flight at its end is waited for.
+//! - In a closed loop, a session starts a request as soon as its window has a free slot.
+//! - In an open loop, requests start on a schedule. A request that finds no free slot is held back,
+//!   but its latency still counts from its scheduled time. This avoids coordinated omission.
+//! - No request starts after the end of the load. The thread then waits for those in flight.
 
 use crate::access::Access;
 use crate::acks::StreamLog;
@@ -27,11 +27,12 @@ use std::os::fd::AsRawFd;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// Events taken from the kernel at once.
+/// The largest number of events that one poll returns.
 const EVENTS: usize = 1024;
-/// A thread looks at least this often whether it shall stop.
-const LOOK_NS: u64 = 50_000_000;
-/// Waits shorter than this are not waited for: setting a timer takes about as long.
+/// The longest time between two checks of the stop flag, in nanoseconds.
+const POLL_NS: u64 = 50_000_000;
+/// The thread spins through waits that are shorter than this many nanoseconds, because setting a
+/// timer takes about as long.
 const SPIN_NS: u64 = 2_000;
 
 /// A load thread's state.
@@ -39,18 +40,19 @@ pub(crate) struct Generator<'a> {
     poll: Poll,
     ticker: Ticker,
     carriers: Vec<Carrier>,
-    /// Its connections have the tokens after those of the carriers.
+    /// The cross-group transactions. The poll tokens of their connections follow those of the
+    /// carriers.
     chains: Option<Chains>,
     shared: Shared<'a>,
     schedule: Option<Schedule>,
     intervals: bool,
-    /// Whether the first requests of closed loop are under way.
+    /// True once a closed loop has started its first requests.
     started: bool,
-    /// Whether no request will be begun any more.
+    /// True once the load has ended, so that no further request starts.
     closed: bool,
-    /// Sessions by the free places they have, in open loop: one entry each.
+    /// The free window slots in an open loop. Each entry is the index of a carrier.
     places: VecDeque<usize>,
-    /// Since when there has been a free place.
+    /// The time since which `places` has not been empty.
     free_since: u64,
     pauses: BinaryHeap<Reverse<(u64, usize)>>,
     timer_at: u64,
@@ -60,7 +62,7 @@ pub(crate) struct Generator<'a> {
 const TICKER: Token = Token(usize::MAX);
 
 impl<'a> Generator<'a> {
-    /// Makes the carriers; none is connected yet.
+    /// Creates the carriers, without connecting them.
     pub(crate) fn new(
         task: &Task,
         target: Access<'a>,
@@ -132,7 +134,7 @@ impl<'a> Generator<'a> {
         })
     }
 
-    /// Makes all connections within this time.
+    /// Opens all connections, and fails if that takes longer than `limit`.
     pub(crate) fn connect(&mut self, limit: Duration) -> Result<(), BenchError> {
         let until = self.shared.clock.now().saturating_add(nanos(limit));
         let mut events = Events::with_capacity(EVENTS);
@@ -144,7 +146,7 @@ impl<'a> Generator<'a> {
         while self.missing() > 0 {
             let now = self.shared.clock.now();
             if now > until || self.signals.stop.load(Ordering::Relaxed) {
-                let missing = format!("{} connections are not made", self.missing());
+                let missing = format!("{} connections could not be opened", self.missing());
                 let phase = Phase::Load;
                 return Err(BenchError::Late {
                     phase,
@@ -157,14 +159,15 @@ impl<'a> Generator<'a> {
         Ok(())
     }
 
-    /// Carries out the load, and waits for the last replies.
+    /// Runs the load, and waits for the last replies.
     pub(crate) fn run(mut self, timeline: Timeline) -> Result<Done, BenchError> {
         self.shared.tally = Tally::new(timeline, self.intervals);
         let mut events = Events::with_capacity(EVENTS);
         loop {
             let now = self.shared.clock.now();
             let loading = now < timeline.close;
-            // Once more after the close: what was due before it, and the thread was late for.
+            // This runs once more after the load has ended, to start requests that were scheduled
+            // before the end and that the thread was late for.
             if now >= timeline.begin && !std::mem::replace(&mut self.closed, !loading) {
                 self.begin_due(now, &timeline)?;
             }
@@ -190,7 +193,7 @@ impl<'a> Generator<'a> {
         })
     }
 
-    /// Connections that are not made yet.
+    /// Returns the number of connections that have not completed their handshake.
     fn missing(&self) -> usize {
         let chains = self.chains.as_ref().map_or(0, Chains::missing);
         let carriers = self.carriers.iter();
@@ -202,23 +205,24 @@ impl<'a> Generator<'a> {
         chains && self.carriers.iter().all(Carrier::is_settled)
     }
 
-    /// Begins the next request of a session on this connection: a batch, or a chain over two groups.
+    /// Starts the next request of a session on this carrier, either a batch or a cross-group chain.
     fn begin(&mut self, index: usize, departure: Departure) {
         let carrier = &mut self.carriers[index];
         if let Some(chains) = &mut self.chains
             && chains.are_next()
         {
-            let place = (index, carrier.take_place());
+            let place = (index, carrier.take_slot());
             chains.begin(place, departure, &mut self.shared);
         } else {
             carrier.begin(departure, &mut self.shared.logs);
         }
     }
 
-    /// Begins what is due in closed loop at the start, and by the schedule at any time.
+    /// Starts the requests that are due: the first ones of a closed loop, or the scheduled ones of
+    /// an open loop.
     fn begin_due(&mut self, now: u64, timeline: &Timeline) -> Result<(), BenchError> {
         if self.schedule.is_none() {
-            // Later ones are begun where their places become free.
+            // Later requests of a closed loop start in `freed`, when a reply frees their slot.
             if !std::mem::replace(&mut self.started, true) {
                 for index in 0..self.carriers.len() {
                     self.begin_free(index, now, timeline)?;
@@ -240,7 +244,7 @@ impl<'a> Generator<'a> {
         self.pump_chains(now)
     }
 
-    /// Begins as many requests as the carrier has free places, in closed loop.
+    /// Starts a request for each free window slot of a carrier, in a closed loop.
     fn begin_free(
         &mut self,
         index: usize,
@@ -261,7 +265,7 @@ impl<'a> Generator<'a> {
         self.pump_chains(now)
     }
 
-    /// Counts what the schedule still held for the window.
+    /// Counts the scheduled requests that were never sent as dropped.
     fn drop_rest(&mut self, timeline: &Timeline) {
         if let Some(schedule) = &mut self.schedule {
             while timeline.begin + schedule.peek() < timeline.close {
@@ -286,11 +290,12 @@ impl<'a> Generator<'a> {
         edge.max(now)
     }
 
-    /// Waits for events until this instant and handles them; afterwards resumes those that paused.
+    /// Waits for events until the time `until` and handles them. Then resumes the connections whose
+    /// backoff has ended.
     fn turn(&mut self, now: u64, until: u64, events: &mut Events) -> Result<(), BenchError> {
         let paused = self.pauses.peek().map_or(u64::MAX, |Reverse((at, _))| *at);
         let chains = self.chains.as_ref().map_or(u64::MAX, Chains::next_due);
-        let until = until.min(paused).min(chains).max(now).min(now + LOOK_NS);
+        let until = until.min(paused).min(chains).max(now).min(now + POLL_NS);
         let spin = until <= now + SPIN_NS;
         if !spin && (self.timer_at <= now || until < self.timer_at) {
             self.ticker.once_in(until - now)?;
@@ -327,7 +332,7 @@ impl<'a> Generator<'a> {
         Ok(())
     }
 
-    /// A connection is ready.
+    /// Handles an event of the connection with the poll token `index`.
     fn serve(&mut self, index: usize, readiness: Readiness, now: u64) -> Result<(), BenchError> {
         if let Some(group) = index.checked_sub(self.carriers.len()) {
             let chains = self.chains.as_mut().expect("the connection is theirs");
@@ -342,7 +347,8 @@ impl<'a> Generator<'a> {
         self.freed(index, freed)
     }
 
-    /// So many places of a connection's sessions have become free.
+    /// Handles `freed` newly free window slots of a carrier. A closed loop fills them at once, and
+    /// an open loop keeps them for its schedule.
     fn freed(&mut self, index: usize, freed: usize) -> Result<(), BenchError> {
         if freed == 0 {
             return Ok(());
@@ -372,7 +378,8 @@ impl<'a> Generator<'a> {
         self.after_chains(pumped)
     }
 
-    /// Names the node of a fault, and gives the places of chains back that have ended.
+    /// Converts a protocol violation into an error that names the node, and frees the window slots
+    /// of the chains that have ended.
     fn after_chains(&mut self, done: Result<(), (usize, ProtocolFault)>) -> Result<(), BenchError> {
         done.map_err(|(node, fault)| {
             let node = self.shared.target.nodes[node].id;
@@ -386,7 +393,8 @@ impl<'a> Generator<'a> {
         Ok(())
     }
 
-    /// Names the node of a fault, and remembers a pause.
+    /// Converts a protocol violation into an error that names the node, and schedules the end of
+    /// the carrier's backoff, if it has started one.
     fn after(&mut self, index: usize, done: Result<(), ProtocolFault>) -> Result<(), BenchError> {
         let carrier = &mut self.carriers[index];
         let node = self.shared.target.nodes[carrier.node()].id;

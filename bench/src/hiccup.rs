@@ -1,6 +1,8 @@
-//! A probe of the host: measures how late a thread wakes that sleeps until each millisecond.
+//! A probe that measures the machine's scheduling jitter.
 //!
-//! It separates delays of the machine from those of the servers: latencies below its own percentiles mean little.
+//! Its thread sleeps until each millisecond and records how late it wakes. This separates delays of
+//! the machine from delays of the servers: a latency below the probe's own percentile says little
+//! about the servers.
 
 use crate::clock::Clock;
 use crate::error::BenchError;
@@ -32,7 +34,7 @@ impl Probe {
         })
     }
 
-    /// Ends the probe: the lateness of each of its wake-ups, in nanoseconds.
+    /// Stops the probe, and returns a histogram of the delays of its wake-ups, in nanoseconds.
     pub fn finish(mut self) -> Result<Histogram<u64>, BenchError> {
         self.signal();
         let thread = self.thread.take().expect("only taken here and in drop");
@@ -42,7 +44,7 @@ impl Probe {
     }
 
     fn signal(&self) {
-        // An eventfd refuses a write only when its counter is full, which has the same effect.
+        // A write to an eventfd fails only if its counter is full, which also wakes the thread.
         let _ = rustix::io::write(&self.stop, &1u64.to_ne_bytes());
     }
 }

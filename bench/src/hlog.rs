@@ -1,7 +1,9 @@
-//! The interval log: histograms as text lines that HdrHistogram's tools read in any language.
+//! Writes histograms as an HdrHistogram interval log, a text format that its tools read.
 //!
-//! - One line per interval and tag; the tag is the name of the stage. The maximum column is in milliseconds.
-//! - Servers' stages are one interval, the whole window; the client's are one per second.
+//! - Each line holds one interval of one stage, and its tag is the name of the stage. The column of
+//!   maxima is in milliseconds.
+//! - The client's end-to-end latency has one interval per second. Every other histogram has a
+//!   single interval, which covers the measured window.
 
 use hdrhistogram::Histogram;
 use hdrhistogram::serialization::V2DeflateSerializer;
@@ -14,17 +16,17 @@ use std::time::{Duration, SystemTime};
 /// One line of the log.
 #[derive(Clone, Debug)]
 pub struct Interval {
-    /// Name of the stage.
+    /// The name of the stage.
     pub stage: String,
-    /// From the start of the log to that of the interval.
+    /// The time from the start of the log to the start of the interval.
     pub start: Duration,
-    /// Length of the interval.
+    /// The length of the interval.
     pub length: Duration,
-    /// What was recorded, in nanoseconds.
+    /// The latencies in the interval, in nanoseconds.
     pub histogram: Histogram<u64>,
 }
 
-/// Writes the log.
+/// Writes an interval log whose times count from `started`.
 pub fn write(
     out: &mut impl io::Write,
     started: SystemTime,
@@ -39,7 +41,7 @@ pub fn write(
         .with_max_value_divisor(1e6);
     let mut log = builder.begin_log_with(out, &mut serializer)?;
     for interval in intervals {
-        // A tag is a word without commas and blanks; stages are named so.
+        // A tag must have no commas or spaces, and no stage name has any.
         let tag = Tag::new(&interval.stage);
         let written =
             log.write_histogram(&interval.histogram, interval.start, interval.length, tag);

@@ -1,19 +1,20 @@
-//! Checks a report against the rules of honest reporting: invalid figures, warnings, and the first line.
+//! Derives the parts of a report that keep it from misleading: validity marks, warnings and the
+//! headline.
 
 use crate::report::{Repeats, Report};
 use crate::text::{duration, short};
 use crate::warning::Warning;
 
-/// Durable writes of a core that may be in flight when counters are read.
+/// The number of durable writes per core that may be in flight while the counters are read.
 const FSYNCS_IN_FLIGHT: u64 = 64;
-/// Later requests than this share make latencies void, in percent.
+/// Latencies are invalid if at least this percentage of the requests was sent late.
 const LATE_PCT_MAX: f64 = 1.0;
-/// Runs from which on the machine's drift is taken to be excluded.
+/// A report with fewer runs than this gets a warning, because the machine's speed may have drifted.
 const REPEATS_MIN: u32 = 5;
-/// A rate that falls by less over the run, in percent, is a steady one.
-const FALL_PCT_TOLD: f64 = 10.0;
+/// The headline mentions a falling rate if it falls by at least this percentage during the run.
+const FALL_PCT_REPORTED: f64 = 10.0;
 
-/// The report with the rates of all runs in it.
+/// Adds the rates of all runs and their statistics to the report, and writes its headline.
 pub(crate) fn with_repeats(mut report: Report, rates: Vec<f64>) -> Report {
     let mut sorted = rates.clone();
     sorted.sort_by(f64::total_cmp);
@@ -36,10 +37,12 @@ pub(crate) fn with_repeats(mut report: Report, rates: Vec<f64>) -> Report {
     report
 }
 
-/// Values of a sorted sample between which its median lies with a confidence of at least 95 %.
+/// Returns a 95 % confidence interval for the median of a sorted sample, or `None` if the sample is
+/// too small.
 fn median_bounds(sorted: &[f64]) -> Option<[f64; 2]> {
     let n = sorted.len();
-    // Outside of ranks k and n-1-k lies twice the binomial tail of fewer than k+1 heads in n throws.
+    // The probability that the true median lies outside the values of ranks k and n-1-k is twice
+    // the probability of at most k heads in n coin tosses.
     let (mut tail, mut term) = (0.0, 0.5f64.powi(i32::try_from(n).ok()?));
     let mut best = None;
     for k in 0..n / 2 {
@@ -53,7 +56,8 @@ fn median_bounds(sorted: &[f64]) -> Option<[f64; 2]> {
     best
 }
 
-/// Latencies are valid only from an open loop that kept its schedule.
+/// Marks the latencies as valid or invalid. Only an open loop that kept its schedule gives valid
+/// ones.
 pub(crate) fn judge_latency(report: &mut Report) {
     let late = report.generator.late_pct.unwrap_or(0.0);
     let why_not = if !report.generator.open_loop {
@@ -68,7 +72,10 @@ pub(crate) fn judge_latency(report: &mut Report) {
             "the generator was late for {late:.2} % of requests, 1 % is allowed"
         ))
     } else if report.generator.dropped != Some(0) {
-        Some("part of the offered load never left: the rate is beyond what is served".to_owned())
+        Some(
+            "some scheduled requests were never sent: the rate is more than the cluster can serve"
+                .to_owned(),
+        )
     } else {
         None
     };
@@ -76,7 +83,8 @@ pub(crate) fn judge_latency(report: &mut Report) {
     report.latency.why_not = why_not;
 }
 
-/// All warnings that apply to the report's numbers. `in_memory`: the data folder is in memory.
+/// Returns all warnings that apply to a report. `in_memory` is true if the data folder is on a file
+/// system in memory.
 pub(crate) fn warnings(report: &Report, in_memory: bool) -> Vec<Warning> {
     let durability = &report.durability;
     let allowed =
@@ -132,7 +140,7 @@ pub(crate) fn warnings(report: &Report, in_memory: bool) -> Vec<Warning> {
         .collect()
 }
 
-/// The result in one line, with everything beside the number that it depends on.
+/// Returns the result in one line: the rate, and the conditions on which it depends.
 fn headline(report: &Report) -> String {
     let mut marks = String::new();
     if !report.passed {
@@ -179,7 +187,7 @@ fn headline(report: &Report) -> String {
         parts.push(format!("median of {} runs", report.repeats.n));
     }
     if let Some(trend) = &report.claim.trend
-        && trend.falls_pct >= FALL_PCT_TOLD
+        && trend.falls_pct >= FALL_PCT_REPORTED
     {
         let last = short(trend.last_tx_per_s);
         parts.insert(0, format!("falling, {last} at the end"));

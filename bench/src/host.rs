@@ -1,20 +1,23 @@
-//! The machine under the measurement: processor time, load, flushes, and hardware.
+//! Reads facts about the machine that runs the benchmark: CPU time, load, disk flushes and
+//! hardware.
 //!
-//! - Everything is read from /proc and /sys; unknown values are `None`, never a guess.
+//! - Everything comes from /proc and /sys. A value that cannot be read is `None`, never a guess.
 
 use crate::error::BenchError;
 use rustix::fs::{major, minor};
 use std::fs;
 use std::path::Path;
 
-/// Processor time used by a process so far, in nanoseconds (a multiple of the kernel's tick, 10 ms).
+/// Returns the CPU time that a process has used, in nanoseconds. Its resolution is the kernel's
+/// tick, usually 10 ms.
 pub fn process_cpu_ns(pid: u32) -> Option<u64> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     parse_process_cpu(&stat, rustix::param::clock_ticks_per_second())
 }
 
 fn parse_process_cpu(stat: &str, ticks_per_s: u64) -> Option<u64> {
-    // The name, in parentheses, may hold anything; fields count from after it: utime is the 12th.
+    // The process name in parentheses may contain any character, so fields are counted from its
+    // closing parenthesis. The 12th is utime, and the 13th is stime.
     let fields: Vec<&str> = stat
         .get(stat.rfind(')')? + 1..)?
         .split_ascii_whitespace()
@@ -24,14 +27,14 @@ fn parse_process_cpu(stat: &str, ticks_per_s: u64) -> Option<u64> {
     Some((user + system) * (1_000_000_000 / ticks_per_s.max(1)))
 }
 
-/// Resident memory of a process in bytes.
+/// Returns the resident memory of a process, in bytes.
 pub fn process_resident(pid: u32) -> Option<u64> {
     let statm = fs::read_to_string(format!("/proc/{pid}/statm")).ok()?;
     let pages: u64 = statm.split_ascii_whitespace().nth(1)?.parse().ok()?;
     Some(pages * rustix::param::page_size() as u64)
 }
 
-/// Does a process have a thread of this name?
+/// Returns whether a process has a thread with this name.
 pub fn has_thread(pid: u32, name: &str) -> bool {
     let threads = fs::read_dir(format!("/proc/{pid}/task"));
     let mut threads = threads.into_iter().flatten().flatten();
@@ -39,14 +42,14 @@ pub fn has_thread(pid: u32, name: &str) -> bool {
     threads.any(|thread| named(thread.path()).is_ok_and(|found| found.trim_end() == name))
 }
 
-/// Ticks of all processors since boot.
+/// The clock ticks since boot, summed over all processors.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ProcessorTicks {
-    /// Taken by the hypervisor for others.
+    /// The ticks that the hypervisor gave to other virtual machines.
     pub steal: u64,
-    /// Idle, waiting for disks included.
+    /// The idle ticks, including those spent waiting for disks.
     pub idle: u64,
-    /// All of them.
+    /// The ticks of all kinds.
     pub total: u64,
 }
 
@@ -63,7 +66,7 @@ fn parse_processor_ticks(stat: &str) -> Option<ProcessorTicks> {
         .map_while(|field| field.parse().ok())
         .collect();
     let at = |index: usize| ticks.get(index).copied().unwrap_or(0);
-    // Guest time (from the 9th on) is included in user time.
+    // The fields from the 9th on are guest time, which the user time already includes.
     Some(ProcessorTicks {
         steal: at(7),
         idle: at(3) + at(4),
@@ -71,7 +74,7 @@ fn parse_processor_ticks(stat: &str) -> Option<ProcessorTicks> {
     })
 }
 
-/// The one-minute load average.
+/// Returns the one-minute load average.
 pub fn load_average() -> Option<f64> {
     first_number(&fs::read_to_string("/proc/loadavg").ok()?)
 }
@@ -80,19 +83,20 @@ fn first_number(text: &str) -> Option<f64> {
     text.split_ascii_whitespace().next()?.parse().ok()
 }
 
-/// The disk under a folder.
+/// The disk that holds a folder.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Disk {
-    /// Its name in /proc/diskstats; flushes are counted for whole disks, not for partitions.
+    /// The name of the disk in /proc/diskstats. It is never a partition, because the kernel counts
+    /// flushes only for entire disks.
     pub device: Option<String>,
-    /// Type of the file system.
+    /// The type of the file system.
     pub file_system: Option<String>,
-    /// Whether the device reports a volatile write cache.
+    /// True if the device reports a volatile write cache.
     pub volatile_cache: Option<bool>,
 }
 
 impl Disk {
-    /// The disk under `path`.
+    /// Finds the disk that holds `path`.
     pub fn under(path: &Path) -> Result<Self, BenchError> {
         let stat = rustix::fs::stat(path).map_err(|errno| {
             BenchError::io("looking for the disk under the data folder")(errno.into())
@@ -111,12 +115,13 @@ impl Disk {
         })
     }
 
-    /// Whether what is written here is lost when the power fails, whatever is flushed.
+    /// Returns whether the file system is in memory, so that even flushed writes are lost in a
+    /// power failure.
     pub fn in_memory(&self) -> bool {
         matches!(self.file_system.as_deref(), Some("tmpfs" | "ramfs"))
     }
 
-    /// Flush requests that the device has completed since boot.
+    /// Returns the number of flush requests that the device has completed since boot.
     pub fn flushes(&self) -> Option<u64> {
         parse_flushes(
             &fs::read_to_string("/proc/diskstats").ok()?,
@@ -145,7 +150,7 @@ fn file_system_of(mounts: &str, major: u32, minor: u32) -> Option<String> {
 }
 
 fn parse_flushes(diskstats: &str, device: &str) -> Option<u64> {
-    // A folder of /sys has no slash in its name, and the device of a RAID controller has.
+    // Some RAID devices have a slash in their name, which /sys writes as an exclamation mark.
     let device = device.replace('!', "/");
     let line = diskstats
         .lines()
@@ -153,12 +158,12 @@ fn parse_flushes(diskstats: &str, device: &str) -> Option<u64> {
     line.split_ascii_whitespace().nth(18)?.parse().ok()
 }
 
-/// Processors this process may run on.
+/// Returns the number of processors that this process may use.
 pub fn processors() -> usize {
     std::thread::available_parallelism().map_or(1, std::num::NonZero::get)
 }
 
-/// The first value of a key in /proc/cpuinfo or /proc/meminfo.
+/// Returns the first value of a key in /proc/cpuinfo or /proc/meminfo.
 fn value_of(file: &str, key: &str) -> Option<String> {
     let text = fs::read_to_string(file).ok()?;
     let value = text
@@ -167,12 +172,12 @@ fn value_of(file: &str, key: &str) -> Option<String> {
     Some(value.trim().to_owned())
 }
 
-/// Model of the first processor.
+/// Returns the model name of the first processor.
 pub fn processor_model() -> Option<String> {
     value_of("/proc/cpuinfo", "model name")
 }
 
-/// Memory in bytes.
+/// Returns the machine's total memory, in bytes.
 pub fn memory() -> Option<u64> {
     let kib: u64 = value_of("/proc/meminfo", "MemTotal")?
         .strip_suffix("kB")?
@@ -182,7 +187,7 @@ pub fn memory() -> Option<u64> {
     Some(kib * 1024)
 }
 
-/// Memory in bytes that can be had without swapping.
+/// Returns the memory that is available without swapping, in bytes.
 pub fn memory_available() -> Option<u64> {
     let kib: u64 = value_of("/proc/meminfo", "MemAvailable")?
         .strip_suffix("kB")?
@@ -192,22 +197,22 @@ pub fn memory_available() -> Option<u64> {
     Some(kib * 1024)
 }
 
-/// Release of the kernel.
+/// Returns the release of the kernel.
 pub fn kernel() -> Option<String> {
     trimmed("/proc/sys/kernel/osrelease")
 }
 
-/// The clock source in use.
+/// Returns the name of the kernel's current clock source.
 pub fn clock_source() -> Option<String> {
     trimmed("/sys/devices/system/clocksource/clocksource0/current_clocksource")
 }
 
-/// The frequency governor of the first processor.
+/// Returns the frequency governor of the first processor.
 pub fn governor() -> Option<String> {
     trimmed("/sys/devices/system/cpu/cpu0/cpufreq/scaling_governor")
 }
 
-/// Whether a hypervisor is under the kernel.
+/// Returns whether the kernel runs under a hypervisor.
 pub fn virtual_machine() -> Option<bool> {
     Some(
         value_of("/proc/cpuinfo", "flags")?
@@ -216,7 +221,8 @@ pub fn virtual_machine() -> Option<bool> {
     )
 }
 
-/// Vulnerabilities that the kernel mitigates, and those that it does not.
+/// Returns a text with the number of CPU vulnerabilities that the kernel mitigates, and the names
+/// of those that it does not.
 pub fn mitigations() -> Option<String> {
     let mut found: Vec<(String, String)> = fs::read_dir("/sys/devices/system/cpu/vulnerabilities")
         .ok()?
@@ -246,7 +252,8 @@ pub fn mitigations() -> Option<String> {
     Some(format!("{mitigated} mitigated; vulnerable: {open}"))
 }
 
-/// Whether this process runs in a container, by the marks the usual ones leave.
+/// Returns whether this process runs in a container, judging by the files and variables that common
+/// runtimes leave.
 pub fn container() -> bool {
     Path::new("/.dockerenv").exists()
         || Path::new("/run/.containerenv").exists()

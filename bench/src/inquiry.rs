@@ -1,6 +1,8 @@
-//! The proof of one replica: looks up every transfer and every account, and compares them.
+//! Verifies one replica, by looking up every transfer and account and comparing it with the
+//! workload.
 //!
-//! - One request at a time, with at most as many ids as a full batch; results are in the order of the ids.
+//! - It sends one lookup at a time, with at most a full batch of ids. The results come in the order
+//!   of the ids.
 
 use crate::access::Access;
 use crate::acks::{Due, StreamLog};
@@ -21,11 +23,11 @@ use std::mem::discriminant;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use zerocopy::{FromBytes, Immutable, KnownLayout, Unaligned};
 
-/// Most findings of one kind kept per replica.
+/// The largest number of findings of one kind that are kept for a replica.
 const FINDINGS_MAX: usize = 3;
-/// Interval and number of repeated requests to a busy replica.
-const AGAIN_NS: u64 = 5_000_000;
-const AGAIN_MAX: u32 = 2_000;
+/// The interval in nanoseconds, and the largest number of attempts, for retrying a busy replica.
+const RETRY_NS: u64 = 5_000_000;
+const RETRIES_MAX: u32 = 2_000;
 
 /// The transfers and accounts to look up at one replica.
 pub(crate) struct Inquiry<'a> {
@@ -33,11 +35,11 @@ pub(crate) struct Inquiry<'a> {
     pub(crate) workload: &'a Workload,
     pub(crate) logs: &'a [StreamLog],
     pub(crate) chains: &'a [ChainLog],
-    /// Position of the node.
+    /// The index of the node.
     pub(crate) node: usize,
 }
 
-/// What one replica holds, compared with what it should.
+/// The differences between the contents of one replica and the expected contents.
 #[derive(Debug, Default)]
 pub(crate) struct NodeTally {
     pub(crate) lost: u64,
@@ -45,10 +47,11 @@ pub(crate) struct NodeTally {
     pub(crate) refused_but_present: u64,
     pub(crate) duplicates: u64,
     pub(crate) conserved: bool,
-    /// By group, of each transfer in doubt, in order: whether it is here.
+    /// For each group, one flag per transfer in doubt, which is true if this replica has the
+    /// transfer.
     pub(crate) doubtful: Vec<Vec<bool>>,
     pub(crate) held: Held,
-    /// Chains of which it holds one transfer without the other.
+    /// The number of chains of which this replica has one transfer without the other.
     pub(crate) halves: u64,
     pub(crate) findings: Vec<Finding>,
 }
@@ -60,17 +63,18 @@ struct Expected {
     due: Due,
 }
 
-/// What the transfers found in a group add up to.
+/// The totals of the transfers that were found in a group.
 pub(crate) struct Sums {
     found: u64,
-    /// Sum of the hashes of their ids, as the ledger sums them.
+    /// The sum of the hashes of the transfers' ids, computed as the ledger's audit computes it.
     ids: u128,
-    /// Debits and credits by account.
+    /// The debits and credits of each account.
     balances: Vec<(u128, u128)>,
 }
 
 impl Inquiry<'_> {
-    /// Checks all groups. `asked` counts transfers; `stop` ends it early with an error.
+    /// Verifies all groups of the replica. It counts the transfers that it has looked up in
+    /// `asked`, and returns an error early if `stop` is set.
     pub(crate) fn run(
         &self,
         asked: &AtomicU64,
@@ -134,7 +138,7 @@ impl Inquiry<'_> {
         Ok(sums)
     }
 
-    /// Looks these transfers up, and forgets them.
+    /// Looks up and checks the transfers in `expected`, and empties that list.
     fn look_up(
         &self,
         group: u32,
@@ -173,7 +177,7 @@ impl Inquiry<'_> {
         }
         match records.len() {
             0 => Ok(()),
-            // Unexpected records, or another order.
+            // The reply has records that were not requested, or that are out of order.
             left => {
                 let fault = ProtocolFault::Length {
                     found: left * RECORD_SIZE,
@@ -273,7 +277,8 @@ impl Inquiry<'_> {
         Ok(())
     }
 
-    /// Compares the replica's own sums for the whole group with the records found.
+    /// Compares the replica's own totals for a group with the totals of the transfers that were
+    /// found.
     fn audit(
         &self,
         group: u32,
@@ -330,20 +335,21 @@ impl NodeTally {
 }
 
 impl Sums {
-    /// A row is there.
+    /// Counts a stored transfer with this id.
     pub(crate) fn count(&mut self, id: u128) {
         self.found += 1;
         self.ids = self.ids.wrapping_add(id_hash(id).into());
     }
 
-    /// Money has moved.
+    /// Adds the amount of a transfer to the balances of its two accounts.
     pub(crate) fn moves(&mut self, moved: Move) {
         self.balances[moved.debit as usize].0 += u128::from(moved.amount);
         self.balances[moved.credit as usize].1 += u128::from(moved.amount);
     }
 }
 
-/// Asks this replica alone; where it is busy, again.
+/// Sends a local read to this replica and returns the reply's body. It retries while the replica is
+/// busy.
 pub(crate) fn ask(
     control: &mut Control,
     group: u32,
@@ -356,8 +362,8 @@ pub(crate) fn ask(
         operation,
         consistency: Consistency::Local,
     };
-    let ticker = Ticker::every(AGAIN_NS)?;
-    for _ in 0..AGAIN_MAX {
+    let ticker = Ticker::every(RETRY_NS)?;
+    for _ in 0..RETRIES_MAX {
         let reply = control.ask(question, bulk, &fill)?;
         match reply.status {
             Status::Ok => return Ok(control.records()),
@@ -380,7 +386,7 @@ pub(crate) fn ask(
     })
 }
 
-/// The records of an answer.
+/// Interprets the body of a reply as a slice of records.
 pub(crate) fn records_of<T: FromBytes + Immutable + KnownLayout + Unaligned>(
     records: &[u8],
 ) -> Result<&[T], ProtocolFault> {
@@ -390,7 +396,7 @@ pub(crate) fn records_of<T: FromBytes + Immutable + KnownLayout + Unaligned>(
     })
 }
 
-/// Whether the account has these posted debits and credits, and nothing pending.
+/// Returns whether an account has these posted debits and credits, and no pending amounts.
 fn has_balance(record: &[u8; RECORD_SIZE], (debits, credits): (u128, u128)) -> bool {
     let amount =
         |at: usize| u128::from_le_bytes(*record[at..].first_chunk().expect("inside the record"));

@@ -1,4 +1,9 @@
-//! Measures a cluster from outside: lays it out, loads it, proves the run, reports.
+//! Benchmarks and fault tests that run real node processes and observe them from outside.
+//!
+//! `run()` starts a cluster, loads it, verifies every transfer on every replica, and returns a
+//! report. The module `roll` replaces or upgrades nodes under load, `world` runs regions with
+//! realistic delays between them, and `faults` injects failures. All four start their nodes with
+//! the same launcher.
 #![forbid(unsafe_code)]
 
 mod access;
@@ -23,11 +28,14 @@ pub mod hlog;
 mod honesty;
 pub mod host;
 mod inquiry;
+mod launcher;
 mod line;
 mod load;
 pub mod options;
+mod ports;
 pub mod progress;
 mod proof;
+mod relay;
 mod render;
 pub mod report;
 pub mod roll;
@@ -47,6 +55,7 @@ pub mod trend;
 pub mod verdict;
 pub mod warning;
 pub mod wire;
+mod worker;
 pub mod workload;
 pub mod world;
 

@@ -1,7 +1,8 @@
-//! A connection that follows the leader of a group: what is asked over it is sent until it is answered for good.
+//! A connection that follows the leader of a group, and retries each request until it has a final
+//! reply.
 //!
-//! - A request is sent again under the same number after "busy", after a change of leader and after a lost connection.
-//!   So an answer is never taken for granted nor given up.
+//! - A request is sent again with the same number after a "busy" reply, a change of leader, or a
+//!   lost connection. It is never assumed to have succeeded, and never given up.
 
 use crate::carrier::{Readiness, Shared};
 use crate::connection::{Connection, Lost};
@@ -14,24 +15,24 @@ use net::request::{ReplyHead, Status};
 use std::collections::VecDeque;
 use std::ops::Range;
 
-/// Small requests are written together up to this many bytes.
+/// Small requests are combined into one write of up to this many bytes.
 const WRITE_BYTES: usize = 64 * 1024;
-/// First and longest pause before a request is tried again.
+/// The shortest and the longest backoff before a retry, in nanoseconds.
 const PAUSE_NS_MIN: u64 = 100_000;
 const PAUSE_NS_MAX: u64 = 50_000_000;
 
-/// What is asked over a line, by number.
+/// The source of the requests that a `Line` sends. Each request is identified by a number.
 pub(crate) trait Requests {
-    /// Numbers of those without an answer, in order.
+    /// Iterates over the numbers of the unanswered requests, in order.
     fn open(&self) -> impl Iterator<Item = u32>;
 
-    /// Whether this one has no answer yet.
+    /// Returns whether the request with this number is unanswered.
     fn is_open(&self, number: u32) -> bool;
 
-    /// Writes the frame of one that leaves at this instant.
+    /// Appends the frame of a request to `outbox`. The frame is sent at the time `now`.
     fn write(&mut self, number: u32, now: u64, outbox: &mut Outbox, shared: &mut Shared);
 
-    /// Takes the answer for good: a result, or a refusal that asking again would not change.
+    /// Handles the final reply to a request: a result, or a refusal that a retry would not change.
     fn answered(
         &mut self,
         number: u32,
@@ -41,7 +42,7 @@ pub(crate) trait Requests {
     ) -> Result<(), ProtocolFault>;
 }
 
-/// A connection to whoever leads a group.
+/// A connection to the current leader of a group.
 #[derive(Debug)]
 pub(crate) struct Line {
     token: Token,
@@ -51,13 +52,13 @@ pub(crate) struct Line {
     connected_before: bool,
     unsent: VecDeque<u32>,
     failures: u32,
-    /// Nothing is sent before this instant, and no connection is made.
+    /// The end of the current backoff. Before it, the line neither sends nor connects.
     paused_until: u64,
     pause_told: u64,
 }
 
 impl Line {
-    /// One that first turns to the node at this position.
+    /// Creates a line that first connects to the node with index `node`.
     pub(crate) fn new(token: Token, group: u32, node: usize) -> Self {
         Self {
             token,
@@ -72,34 +73,34 @@ impl Line {
         }
     }
 
-    /// The node it talks to.
+    /// Returns the index of the node that the line currently uses.
     pub(crate) fn node(&self) -> usize {
         self.node
     }
 
-    /// Whether requests can be sent at all.
+    /// Returns whether the connection has completed its handshake.
     pub(crate) fn is_greeted(&self) -> bool {
         self.connection.as_ref().is_some_and(Connection::is_greeted)
     }
 
-    /// The time at which it must run again, returned once for each pause.
+    /// Returns the time at which the current backoff ends. Each backoff is returned only once.
     pub(crate) fn take_pause(&mut self) -> Option<u64> {
         let news = self.paused_until > self.pause_told;
         self.pause_told = self.pause_told.max(self.paused_until);
         news.then_some(self.paused_until)
     }
 
-    /// Until when it pauses, if it does.
+    /// Returns the end of the current backoff, if there is one.
     pub(crate) fn paused(&self) -> Option<u64> {
         Some(self.paused_until).filter(|&until| until > 0)
     }
 
-    /// The request with this number leaves with the next `pump`.
+    /// Queues the request with this number, which the next call of `pump` sends.
     pub(crate) fn send(&mut self, number: u32) {
         self.unsent.push_back(number);
     }
 
-    /// Does what can be done at this instant: connects, and sends what has to be sent.
+    /// Connects if necessary and sends the queued requests, unless a backoff is in progress.
     pub(crate) fn pump(
         &mut self,
         now: u64,
@@ -121,7 +122,7 @@ impl Line {
         Ok(())
     }
 
-    /// The poll reports that its connection can be read or written.
+    /// Handles an event that says that the connection is readable or writable.
     pub(crate) fn ready(
         &mut self,
         readiness: Readiness,
@@ -180,7 +181,7 @@ impl Line {
         }
     }
 
-    /// Sends all that waits, small requests many at a time.
+    /// Sends the queued requests until the socket is full. Small requests share a write.
     fn write(&mut self, requests: &mut impl Requests, shared: &mut Shared) -> Result<(), Lost> {
         while !self.unsent.is_empty() {
             let Some(connection) = &mut self.connection else {
@@ -195,7 +196,7 @@ impl Line {
                 let before = outbox.as_bytes().len();
                 requests.write(number, now, &mut outbox, shared);
                 let bytes = outbox.as_bytes().len();
-                // Another one like this would be too much.
+                // Stop if one more request of this size would exceed the limit.
                 if bytes + (bytes - before) > WRITE_BYTES {
                     break;
                 }
@@ -205,7 +206,7 @@ impl Line {
         Ok(())
     }
 
-    /// Takes a reply that lies in the connection's inbox.
+    /// Handles a reply, whose head and body are given as ranges of the receive buffer.
     fn replied(
         &mut self,
         head: Range<usize>,
@@ -239,7 +240,7 @@ impl Line {
         Ok(())
     }
 
-    /// Changes to the node that leads, or to the next one if the leader is unknown.
+    /// Switches to the node that a reply has named as leader, or to the next node if it named none.
     fn turn_to(&mut self, leader: u32, now: u64, requests: &impl Requests, shared: &mut Shared) {
         let told = shared
             .target
@@ -255,7 +256,7 @@ impl Line {
         }
     }
 
-    /// Closes the connection: whatever was not answered on it will be sent again.
+    /// Closes the connection, and queues all unanswered requests to be sent again.
     fn disconnect(&mut self, requests: &impl Requests, shared: &mut Shared) {
         if let Some(connection) = self.connection.take() {
             connection.close(&shared.registry, &mut shared.pool);
@@ -276,7 +277,8 @@ impl Line {
             Err(Lost::Fault(fault)) => Err(fault),
             Err(Lost::Closed) => {
                 self.disconnect(requests, shared);
-                // The same node first: it may have dropped the connection only.
+                // After the first failure the same node is tried again, because it may only have
+                // dropped the connection.
                 if self.failures > 0 {
                     self.node = shared.target.next_node(self.node);
                 }
@@ -286,7 +288,7 @@ impl Line {
         }
     }
 
-    /// Waits before the next attempt, longer each time, with a random part so that clients do not retry together.
+    /// Starts an exponential backoff, with jitter so that clients do not retry at the same moment.
     fn pause(&mut self, now: u64) {
         let longest = (PAUSE_NS_MIN << self.failures.min(16)).min(PAUSE_NS_MAX);
         let spread = mix(now ^ self.token.0 as u64) % (longest / 2 + 1);

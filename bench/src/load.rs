@@ -1,4 +1,5 @@
-//! Runs the load threads through connection, warm-up, window and drain, and reports progress.
+//! Runs the load threads: they connect, warm up, run the measured window, and await the last
+//! replies.
 
 use crate::access::Access;
 use crate::acks::StreamLog;
@@ -23,9 +24,9 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::{Builder, Scope, ScopedJoinHandle};
 
-/// From the last connection to the first request.
+/// The time between opening the last connection and sending the first request, in nanoseconds.
 const LEAD_IN_NS: u64 = 2_000_000;
-/// How often progress is shown.
+/// The interval between two progress updates, in nanoseconds.
 const SHOW_NS: u64 = 50_000_000;
 
 /// The parameters of the load.
@@ -35,15 +36,15 @@ pub(crate) struct Plan<'a> {
     pub(crate) workload: &'a Workload,
     pub(crate) disk: Option<&'a Disk>,
     pub(crate) clock: Clock,
-    /// Position of each group's leader.
+    /// The node index of each group's leader.
     pub(crate) leaders: &'a [usize],
 }
 
-/// What the load has brought.
+/// The results of all load threads, and the snapshots at both ends of the measured window.
 pub(crate) struct Loaded {
     pub(crate) tally: Tally,
     pub(crate) logs: Vec<StreamLog>,
-    /// What became of chains, by load thread.
+    /// The outcomes of the cross-group chains, with one log per load thread.
     pub(crate) chains: Vec<ChainLog>,
     pub(crate) timeline: Timeline,
     pub(crate) threads: u32,
@@ -53,7 +54,7 @@ pub(crate) struct Loaded {
 }
 
 impl Plan<'_> {
-    /// Carries the load out.
+    /// Runs the load and returns its results.
     pub(crate) fn run(
         &self,
         observers: &mut Observers,
@@ -100,7 +101,7 @@ impl Plan<'_> {
         })
     }
 
-    /// Deals the connections, each with its sessions, out to the threads in turn.
+    /// Distributes the connections and their sessions over the load threads.
     fn tasks(&self) -> Vec<Task> {
         let options = self.options;
         let threads = options.threads_resolved(host::processors());
@@ -122,7 +123,8 @@ impl Plan<'_> {
                     .get(thread as usize % options.pin.len().max(1))
                     .copied(),
             };
-            // Connections go round the groups, and of each group round the threads.
+            // Connections are assigned round-robin to the groups, and those of a group round-robin
+            // to the threads.
             let connections = options.connections_resolved();
             let sharing = options.clients / connections;
             for nth in (0..connections).filter(|nth| nth / options.groups % threads == thread) {
@@ -162,7 +164,7 @@ impl Plan<'_> {
             let mut generator =
                 Generator::new(task, self.target, self.workload, self.clock, signals)?;
             generator.connect(self.options.start_limit)?;
-            // The main thread waits for as many of these as there are threads, or for an end of one.
+            // The main thread waits until every load thread has sent this message or has ended.
             let told = ready.send(());
             drop(ready);
             match (told, started.recv()) {
@@ -190,7 +192,7 @@ impl Plan<'_> {
         watch: Watch,
     ) -> Result<Looked, BenchError> {
         for _ in 0..crew.threads.len() {
-            // An error: a thread has ended before it was ready; joining it returns the cause.
+            // An error means that a thread ended before it was ready. Joining it returns the cause.
             are_ready.recv().map_err(|_| BenchError::Cancelled {
                 during: Phase::Load,
             })?;
@@ -230,7 +232,7 @@ impl Plan<'_> {
 
 type Looked = (Snapshot, Snapshot, Histogram<u64>, Timeline);
 
-/// The load threads, seen from the main thread.
+/// The main thread's handles to the load threads.
 struct Crew<'scope> {
     signals: &'scope [Signals],
     starts: Vec<Sender<Timeline>>,
@@ -252,7 +254,8 @@ impl Crew<'_> {
             .sum()
     }
 
-    /// Joins the threads, early after an error. A thread's own error says more than the main thread's.
+    /// Joins the threads, and stops them first if the main thread has failed. It prefers a node's
+    /// exit as the error, and then a load thread's error, because these name the cause.
     fn end<T>(mut self, looked: Result<T, BenchError>) -> Result<(Vec<Done>, T), BenchError> {
         if looked.is_err() {
             self.starts.clear();
@@ -279,7 +282,7 @@ impl Crew<'_> {
     }
 }
 
-/// The main thread while the others work.
+/// The state with which the main thread supervises the load and shows its progress.
 struct Look<'a, 'b, 'scope> {
     plan: &'a Plan<'b>,
     crew: &'a Crew<'scope>,
@@ -289,7 +292,8 @@ struct Look<'a, 'b, 'scope> {
 }
 
 impl Look<'_, '_, '_> {
-    /// Shows progress until this instant.
+    /// Shows the progress of a phase that lasts from the time `from` to the time `to`, and returns
+    /// at its end.
     fn until(&mut self, phase: Phase, from: u64, to: u64) -> Result<(), BenchError> {
         self.progress
             .begin(phase, to.saturating_sub(from) / 1_000_000);

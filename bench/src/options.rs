@@ -1,28 +1,29 @@
-//! What to measure and how; the knobs of `quorate bench`.
+//! The options of `quorate bench`.
 
 use crate::error::BenchError;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Most transfers in one request: 1 MiB less the room of the head.
+/// The largest number of transfers in a request, which is what fits into 1 MiB beside the header.
 pub const BATCH_MAX: u32 = 8189;
-/// Most sessions of a run; a session's number has 16 bits in a transfer's id.
+/// The largest number of sessions. A transfer's id has 16 bits for the number of its stream, and
+/// there may be one stream per session.
 pub const CLIENTS_MAX: u32 = 65_535;
-/// Most requests in flight per session.
+/// The largest number of requests in flight per session.
 pub const WINDOW_MAX: u32 = 1024;
 
-/// How the replicas do input and output.
+/// The I/O driver of the replicas.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Io {
-    /// io_uring under glommio.
+    /// The driver that uses io_uring through glommio.
     #[default]
     Glommio,
-    /// Plain threads, pread/pwrite and epoll.
+    /// The driver that uses plain threads, pread, pwrite and epoll.
     Threads,
 }
 
 impl Io {
-    /// Its name on the command line.
+    /// Returns the name of the driver on the command line.
     pub fn as_str(self) -> &'static str {
         match self {
             Io::Glommio => "glommio",
@@ -31,18 +32,18 @@ impl Io {
     }
 }
 
-/// How requests arrive in open loop.
+/// The arrival process of requests in an open loop.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Arrival {
-    /// Independent of each other: gaps are exponential.
+    /// Requests arrive independently, so the gaps between them are exponentially distributed.
     #[default]
     Poisson,
-    /// One gap as long as the other.
+    /// Requests arrive at equal intervals.
     Uniform,
 }
 
 impl Arrival {
-    /// Its name on the command line.
+    /// Returns the name of the arrival process on the command line.
     pub fn as_str(self) -> &'static str {
         match self {
             Arrival::Poisson => "poisson",
@@ -51,74 +52,77 @@ impl Arrival {
     }
 }
 
-/// Everything a run depends on. `Options::default()` is the main job: three replicas, full batches,
-/// closed loop.
+/// The parameters of a run. The default is a closed loop of full batches against three replicas.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Replicas, each a process: 1, 3 or 5.
+    /// The number of replicas, which is 1, 3 or 5. Each is a process.
     pub replicas: u32,
-    /// Cores per replica.
+    /// The number of cores per replica.
     pub cores: u32,
-    /// Raft groups, spread over the cores.
+    /// The number of Raft groups, which are spread over the cores.
     pub groups: u32,
-    /// Sessions: each has its own requests in flight with the leader of one group.
+    /// The number of client sessions. Each sends its requests to the leader of one group.
     pub clients: u32,
-    /// Connections that the sessions share evenly. 0: each has its own.
+    /// The number of connections, which the sessions share evenly. 0 gives each session its own.
     pub connections: u32,
-    /// Requests in flight per session. 0: one in closed loop, 64 in open loop.
+    /// The number of requests in flight per session. 0 means one in a closed loop and 64 in an open
+    /// loop.
     pub window: u32,
-    /// Threads that carry the sessions. 0: one per four processors.
+    /// The number of load threads. 0 means one for every four processors.
     pub threads: u32,
-    /// Processors to pin those threads to, in turn; empty: the scheduler decides.
+    /// The processors to which the load threads are pinned, round-robin. If it is empty, they are
+    /// not pinned.
     pub pin: Vec<usize>,
-    /// Transfers in a request.
+    /// The number of transfers in a request.
     pub batch: u32,
-    /// Accounts per group.
+    /// The number of accounts per group.
     pub accounts: u32,
-    /// Skew of the choice of accounts (0.99 is YCSB's); `None`: uniform.
+    /// The Zipf exponent for choosing accounts (YCSB uses 0.99). `None` chooses them uniformly.
     pub zipf: Option<f64>,
-    /// Linked chains of two transfers in two groups, of a thousand requests.
+    /// The number of requests per thousand that are chains of two linked transfers in two groups.
     pub across: u32,
-    /// Length of the measured window.
+    /// The length of the measured window.
     pub duration: Duration,
-    /// Load before it that is proved but not measured.
+    /// The length of the load before the measured window. Its transfers are verified but not
+    /// measured.
     pub warmup: Duration,
-    /// Transfers per second to offer; `None`: closed loop.
+    /// The transfers per second that an open loop offers. `None` selects a closed loop.
     pub rate: Option<f64>,
-    /// How they arrive where a rate is given.
+    /// The arrival process of an open loop.
     pub arrival: Arrival,
-    /// Drives the replicas.
+    /// The I/O driver of the replicas.
     pub io: Io,
-    /// Folder in which the run's own temporary folder is made; `None`: the system's.
+    /// The folder in which the run makes its temporary folder. `None` selects the system's.
     pub data_dir: Option<PathBuf>,
-    /// Drives every choice of the workload.
+    /// The seed of all random choices of the workload.
     pub seed: u64,
-    /// The server program; `None`: this program.
+    /// The binary that the replicas run. `None` selects the running binary.
     pub program: Option<PathBuf>,
-    /// Where to write interval histograms, one line per second and stage.
+    /// The path of an HdrHistogram interval log to write.
     pub hlog: Option<PathBuf>,
-    /// Whole runs, each on new replicas; the report is the median one's.
+    /// The number of runs, each on new replicas. The report describes the run with the median rate.
     pub repeats: u32,
-    /// Most accounts a replica holds; `None`: as many as are created.
+    /// The limit of accounts per group. `None` selects the number that the run creates.
     pub accounts_max: Option<u64>,
-    /// Most transfers a replica holds; `None`: ample for the run.
+    /// The limit of transfers per group. `None` selects a limit that the run will not reach.
     pub transfers_max: Option<u64>,
-    /// Flags that every `start` of a replica is given besides.
+    /// Further flags for the `quorate start` of every replica.
     pub start_flags: Vec<String>,
-    /// Bytes of log to lay out beforehand, per core; `None`: as much as the run is expected to write.
+    /// The bytes of log to preallocate per core. `None` selects what the run is expected to write.
     pub preallocate: Option<u64>,
-    /// Transfers per group whose memory the replicas prefault; `None`: as many as the run is expected to make, within half
-    /// of the machine's memory.
+    /// The number of transfers per group for which the replicas prefault memory. `None` selects the
+    /// number that the run is expected to make, limited to an eighth of the available memory.
     pub reserve: Option<u64>,
-    /// Whether to run once more without preallocated logs and prefaulted memory, to report their effect.
+    /// True to run once more without preallocated logs and prefaulted memory, to report their
+    /// effect.
     pub unprepared_too: bool,
-    /// How long the replicas may take to elect their leaders.
+    /// The timeout for the replicas to start and elect their leaders.
     pub start_limit: Duration,
-    /// How long the last replies, and the replicas' levelling, may take.
+    /// The timeout for the last replies, and for all replicas to catch up after the load.
     pub settle_limit: Duration,
     /// The command line, for the report.
     pub argv: Vec<String>,
-    /// The commit measured, for the report.
+    /// The commit that is measured, for the report.
     pub commit: Option<String>,
 }
 
@@ -162,7 +166,7 @@ impl Default for Options {
 }
 
 impl Options {
-    /// Refuses values that no run can honour.
+    /// Returns an error if an option is out of range or contradicts another one.
     pub fn check(&self) -> Result<(), BenchError> {
         in_range("--replicas", self.replicas, 1, 5, "1, 3 or 5")?;
         if self.replicas.is_multiple_of(2) {
@@ -187,10 +191,10 @@ impl Options {
             self.across,
             0,
             1000,
-            "0 to 1,000, of a thousand",
+            "0 to 1,000 (requests per thousand)",
         )?;
         if self.across > 0 && self.groups < 2 {
-            let wanted = "at least two where chains reach over groups (--across)";
+            let wanted = "at least 2 with --across";
             return Err(outside("--groups", self.groups, wanted));
         }
         if self.clients < self.groups {
@@ -198,7 +202,7 @@ impl Options {
         }
         let connections = self.connections_resolved();
         if !self.clients.is_multiple_of(connections) || connections < self.groups {
-            let wanted = "at least one per group, and each with as many of --clients";
+            let wanted = "at least --groups, and a divisor of --clients";
             return Err(outside("--connections", connections, wanted));
         }
         if self.duration < Duration::from_millis(100) || self.duration > Duration::from_secs(86_400)
@@ -223,7 +227,7 @@ impl Options {
         Ok(())
     }
 
-    /// Requests in flight per session, the default resolved.
+    /// Returns the number of requests in flight per session, with 0 replaced by its default.
     pub fn window_resolved(&self) -> u32 {
         match (self.window, self.rate) {
             (0, None) => 1,
@@ -232,7 +236,7 @@ impl Options {
         }
     }
 
-    /// Connections, the default resolved.
+    /// Returns the number of connections, with 0 replaced by its default.
     pub fn connections_resolved(&self) -> u32 {
         match self.connections {
             0 => self.clients,
@@ -240,7 +244,8 @@ impl Options {
         }
     }
 
-    /// Load threads, the default resolved for a machine of this many processors.
+    /// Returns the number of load threads for a machine with this many processors. It is never more
+    /// than the number of connections.
     pub fn threads_resolved(&self, processors: usize) -> u32 {
         let by_processors = u32::try_from(processors / 4).unwrap_or(u32::MAX).max(1);
         let wanted = if self.threads == 0 {

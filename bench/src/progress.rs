@@ -1,4 +1,4 @@
-//! The progress of a run, for its observer.
+//! The phases of a run, and the interface through which a run reports its progress.
 
 use indicatif::{ProgressBar, ProgressStyle};
 use std::fmt;
@@ -9,19 +9,19 @@ use std::sync::atomic::{AtomicBool, Ordering};
 /// The steps of a run, in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Phase {
-    /// Formatting the replicas' folders.
+    /// The replicas' folders are being formatted.
     Format,
-    /// Starting the processes, until every group has a leader.
+    /// The processes are starting, until every group has a leader.
     Start,
-    /// Creating the accounts.
+    /// The accounts are being created.
     Accounts,
-    /// Load that is not measured.
+    /// The load runs, but is not measured yet.
     Warmup,
-    /// Load that is measured.
+    /// The load runs and is measured.
     Load,
-    /// Waiting for the last replies and for the replicas to be level.
+    /// The benchmark waits for the last replies, and for all replicas to catch up.
     Settle,
-    /// Looking every acknowledged transfer up on every replica.
+    /// The benchmark verifies every transfer on every replica.
     Proof,
 }
 
@@ -39,25 +39,26 @@ impl fmt::Display for Phase {
     }
 }
 
-/// Watches a run.
+/// An observer that receives the progress of a run and can cancel it.
 pub trait Progress {
-    /// A phase begins; `total` is its length in the unit of `advance`, 0 where it is unknown.
+    /// Reports that a phase begins. `total` is its length in the unit of `advance`, or 0 if
+    /// unknown.
     fn begin(&mut self, phase: Phase, total: u64);
 
-    /// How far the phase is: milliseconds in warm-up and load, items elsewhere; `transfers` have been
-    /// acknowledged since the load began.
+    /// Reports progress within the phase. `done` counts milliseconds during warm-up and load, and
+    /// items otherwise. `transfers` is the number acknowledged since the load began.
     fn advance(&mut self, done: u64, transfers: u64);
 
-    /// The run is over, well or not.
+    /// Reports that the run has ended, successfully or not.
     fn finish(&mut self) {}
 
-    /// Whether to stop the run. Called many times a second.
+    /// Returns true to stop the run. It is called many times a second.
     fn cancelled(&self) -> bool {
         false
     }
 }
 
-/// Watches nothing.
+/// An observer that ignores all progress.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Silent;
 
@@ -66,7 +67,7 @@ impl Progress for Silent {
     fn advance(&mut self, _done: u64, _transfers: u64) {}
 }
 
-/// A progress bar on stderr where that is a terminal, and nothing elsewhere.
+/// An observer that draws a progress bar on stderr if that is a terminal.
 #[derive(Debug)]
 pub struct Bar {
     bar: ProgressBar,
@@ -74,7 +75,7 @@ pub struct Bar {
 }
 
 impl Bar {
-    /// Once this is true the run shall stop.
+    /// Makes the run stop as soon as `flag` becomes true.
     pub fn stopped_by(&mut self, flag: Arc<AtomicBool>) {
         self.is_stopped = flag;
     }

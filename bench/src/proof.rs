@@ -1,14 +1,17 @@
-//! Proves a run: every acknowledged transfer on every replica, nothing twice, money conserved, states equal.
+//! The final verification of a run, which the report calls the proof.
 //!
-//! - It reads each replica separately (local reads).
-//! - Each transfer is generated again from the workload and compared field by field; each balance is compared with the sum
-//!   of the transfers found, and so are the replica's own counts and sums.
-//! - Transfers without an answer may be there or not, but on all replicas alike.
+//! It checks that every replica has every acknowledged transfer exactly once, that money is
+//! conserved, and that the replicas' state digests are equal.
+//!
+//! - Each replica is read separately, with local reads.
+//! - Each transfer is generated again from the workload and compared field by field. Each balance,
+//!   and the replica's own totals, are compared with the sums of the transfers that were found.
+//! - A transfer that got no reply may exist or not, but all replicas must agree.
 
 use crate::access::Access;
 use crate::acks::{Due, Fate, StreamLog};
-use crate::across::Wholeness;
-use crate::chain_proof::{await_ends, wholeness};
+use crate::across::Atomicity;
+use crate::chain_proof::{atomicity, await_ends};
 use crate::chains::ChainLog;
 use crate::clock::{Clock, nanos};
 use crate::error::BenchError;
@@ -24,12 +27,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::ScopedJoinHandle;
 use std::time::Duration;
 
-/// How often to check whether the replicas have caught up.
-const ASK_NS: u64 = 10_000_000;
-/// Most findings in a report.
+/// The interval at which the verification polls the replicas and its own threads, in nanoseconds.
+const POLL_NS: u64 = 10_000_000;
+/// The largest number of findings in a report.
 const FINDINGS_MAX: usize = 50;
 
-/// What is to be proved.
+/// The inputs of the verification: the cluster, the workload, and the outcomes that the clients
+/// saw.
 pub(crate) struct Case<'a> {
     pub(crate) target: Access<'a>,
     pub(crate) workload: &'a Workload,
@@ -38,7 +42,8 @@ pub(crate) struct Case<'a> {
     pub(crate) limit: Duration,
 }
 
-/// Proves the run. An error means that a replica did not answer; failed checks are in the result.
+/// Verifies a run. Failed checks are part of the result; an error means that a replica did not
+/// answer.
 pub(crate) fn prove(
     case: &Case,
     observers: &mut Observers,
@@ -47,13 +52,13 @@ pub(crate) fn prove(
     prove_with(case, &[], observers, progress).map(|(correctness, _)| correctness)
 }
 
-/// The same of a run that had chains over two groups.
+/// Verifies a run as `prove` does, including its cross-group chains.
 pub(crate) fn prove_with(
     case: &Case,
     chains: &[ChainLog],
     observers: &mut Observers,
     progress: &mut dyn Progress,
-) -> Result<(Correctness, Wholeness), BenchError> {
+) -> Result<(Correctness, Atomicity), BenchError> {
     let began = case.clock.now();
     progress.begin(Phase::Settle, 0);
     await_ends(case, chains, progress)?;
@@ -63,7 +68,7 @@ pub(crate) fn prove_with(
     let mut correctness = Correctness {
         conservation: tallies.iter().all(|tally| tally.conserved),
         replica_digests_equal,
-        checker: "each transfer looked up on each replica, each balance summed anew",
+        checker: "each transfer looked up on each replica, each balance recomputed",
         replicas_checked: u32::try_from(tallies.len()).expect("few replicas"),
         ..Correctness::default()
     };
@@ -72,7 +77,7 @@ pub(crate) fn prove_with(
         correctness.verified += totals.acknowledged;
         correctness.in_doubt += totals.in_doubt;
     }
-    let chains = wholeness(chains, &tallies);
+    let chains = atomicity(chains, &tallies);
     correctness.verified += chains.verified * CHAIN_EVENTS as u64;
     correctness.in_doubt += chains.in_doubt * CHAIN_EVENTS as u64;
     for tally in &tallies {
@@ -93,14 +98,15 @@ pub(crate) fn prove_with(
     Ok((correctness, chains))
 }
 
-/// Waits until all replicas of each group have applied the same index: what differs then, or is missing.
+/// Waits until all replicas of each group have applied the same index, and returns a finding for
+/// each digest that differs. After the timeout it returns the replicas that lag instead.
 fn level(
     case: &Case,
     observers: &mut Observers,
     progress: &mut dyn Progress,
 ) -> Result<Vec<Finding>, BenchError> {
     let deadline = case.clock.now().saturating_add(nanos(case.limit));
-    let ticker = Ticker::every(ASK_NS)?;
+    let ticker = Ticker::every(POLL_NS)?;
     loop {
         if progress.cancelled() {
             return Err(BenchError::Cancelled {
@@ -166,7 +172,7 @@ fn differing(group: u32, replicas: &[(u32, GroupStatus)]) -> Vec<Finding> {
         .collect()
 }
 
-/// Asks all replicas at once, each on a thread of its own.
+/// Verifies all replicas in parallel, each on its own thread.
 fn inquire(
     case: &Case,
     chains: &[ChainLog],
@@ -180,7 +186,7 @@ fn inquire(
     let total = each * u64::from(case.workload.batch()) * case.target.nodes.len() as u64;
     progress.begin(Phase::Proof, total);
     let (asked, stop) = (AtomicU64::new(0), AtomicBool::new(false));
-    let ticker = Ticker::every(ASK_NS)?;
+    let ticker = Ticker::every(POLL_NS)?;
     std::thread::scope(|scope| {
         let ask = |node| {
             let inquiry = Inquiry {
@@ -214,14 +220,16 @@ fn inquire(
     })
 }
 
-/// What became of the transfers that were never answered for.
+/// The numbers of unanswered transfers that the first replica has, and on which the replicas
+/// disagree.
 #[derive(Default)]
 struct Doubtful {
     applied: u64,
     split: u64,
 }
 
-/// Compares the replicas' answers about them, which are all in one order.
+/// Checks that all replicas agree on each unanswered transfer. Their tallies list these transfers
+/// in the same order.
 fn compare_doubtful(case: &Case, tallies: &[NodeTally], findings: &mut Vec<Finding>) -> Doubtful {
     let mut doubtful = Doubtful::default();
     let mut places = vec![0usize; case.target.groups as usize];

@@ -1,4 +1,4 @@
-//! The report as text for a terminal: headline, rate, percentiles by stage, and the fine print.
+//! Renders the report as text for a terminal.
 
 use crate::report::{Prepared, Report, StageSummary, Summary};
 use crate::stages::{CHAIN, SERVER_E2E};
@@ -6,7 +6,7 @@ use crate::text::{bytes, duration, grouped, short};
 use std::fmt::{self, Display, Write};
 
 impl Report {
-    /// The whole report as text.
+    /// Returns the entire report as text.
     pub fn to_text(&self) -> String {
         let mut text = String::new();
         self.write_text(&mut text).expect("writing to a string");
@@ -318,14 +318,14 @@ impl Report {
         self.write_host(out)
     }
 
-    /// What was made ready before the load, and what the rate is without.
+    /// Writes the preallocation and prefaulting before the load, and the rate without them.
     fn write_prepared(&self, out: &mut String, prepared: &Prepared) -> fmt::Result {
         let ready = format!(
-            "memory of {} transfers a group touched, {} of log a core laid out, before the load",
+            "memory for {} transfers per group prefaulted, {} of log per core preallocated",
             grouped(prepared.reserve_transfers),
             bytes(prepared.preallocate_bytes)
         );
-        row(out, "made ready", ready)?;
+        row(out, "prepared", ready)?;
         let without = match prepared.tx_per_s_without {
             Some(rate) => format!("{} transfers/s, one run", grouped(rate as u64)),
             None if prepared.reserve_transfers == 0 && prepared.preallocate_bytes == 0 => {
@@ -333,7 +333,7 @@ impl Report {
             }
             None => "not measured; --unprepared-too measures it".to_owned(),
         };
-        row(out, "without that", without)
+        row(out, "unprepared", without)
     }
 
     fn write_host(&self, out: &mut String) -> fmt::Result {

@@ -1,7 +1,9 @@
-//! The report of a run: every field of the JSON, and the rules of honest reporting.
+//! The report of a run, whose types define every field of the JSON output.
 //!
-//! - `docs/report.md` is written from the comments here: `QUORATE_REWRITE=1`.
-//! - What was not measured is null, never zero. What may mislead says so beside itself: `valid`, `why_not`, `warnings`.
+//! - `docs/report.md` is generated from the comments of these fields. Run this crate's tests with
+//!   `QUORATE_REWRITE=1` after changing one.
+//! - A value that was not measured is null, never zero. The fields `valid`, `why_not` and
+//!   `warnings` mark numbers that could mislead.
 
 use crate::across::Across;
 use crate::stages::{CHAIN, SERVER_E2E, Stages, sum};
@@ -12,170 +14,175 @@ use hdrhistogram::Histogram;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
-/// Version of the JSON: grows when a field changes its meaning or goes.
+/// The version of the JSON format. It increases when a field is removed or changes its meaning.
 pub const SCHEMA_VERSION: u32 = 1;
 
 /// The report of a run.
 #[derive(Clone, Debug, Serialize)]
 pub struct Report {
-    /// Version of this form.
+    /// The version of the JSON format.
     pub schema_version: u32,
-    /// The result in one line that hides nothing.
+    /// The result in one line, with the conditions on which it depends.
     pub headline: String,
-    /// Whether everything proved right. A fast wrong run is a failed run.
+    /// True if some transfers were acknowledged and the final verification found no error.
     pub passed: bool,
     /// Warnings that affect the meaning of the numbers.
     pub warnings: Vec<Warning>,
-    /// Which run this is.
+    /// The identity and the parameters of the run.
     pub run: Run,
-    /// The rate.
+    /// The throughput.
     pub claim: Claim,
-    /// What an acknowledgement is worth.
+    /// The evidence that acknowledged transfers were durable.
     pub durability: Durability,
-    /// How many copies, and where.
+    /// The number and the placement of the replicas.
     pub replication: Replication,
-    /// What was made ready before the load; null: the replicas were found as they are.
+    /// The preallocation before the load. It is null if the replicas were already running.
     pub prepared: Option<Prepared>,
-    /// How long it took.
+    /// The latencies at the clients and in the servers.
     pub latency: Latency,
-    /// Chains over two groups; null where the load had none (`--across`).
+    /// The results for cross-group transactions. It is null unless `--across` was given.
     pub across: Option<Across>,
-    /// How the load was made.
+    /// The configuration and the behaviour of the load generator.
     pub generator: Generator,
-    /// Whether the stages explain the whole.
+    /// A check that the latencies of the stages add up to the end-to-end latency.
     pub closure: Closure,
-    /// The use of the processors.
+    /// The CPU usage.
     pub cpu: Cpu,
-    /// Turns of the servers over their budget; null: not collected.
+    /// Reserved for turns of the servers' event loops that took too long. It is always null.
     pub stalls: Option<Vec<String>>,
-    /// How late the host woke a thread that sleeps until each millisecond.
+    /// The machine's scheduling jitter: how late it woke a thread that sleeps until each
+    /// millisecond.
     pub hiccup: Hiccup,
-    /// What the proof found.
+    /// The results of the final verification.
     pub correctness: Correctness,
-    /// The machine.
+    /// The machine on which the benchmark ran.
     pub env: Env,
-    /// All runs, where there were several.
+    /// The rates of all runs, if `--repeats` asked for several.
     pub repeats: Repeats,
-    /// Files written beside the report.
+    /// The paths of further files that the run has written.
     pub files: Vec<String>,
 }
 
-/// Which run this is.
+/// The identity and the parameters of a run.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Run {
-    /// Upper half of the ids of its transfers, in hexadecimal.
+    /// The id of the run in hexadecimal, which is also the upper half of its transfers' ids.
     pub id: String,
-    /// Seed of the workload.
+    /// The seed of the workload.
     pub seed: u64,
-    /// Start, milliseconds since the Unix epoch.
+    /// The start time, in milliseconds since the Unix epoch.
     pub started_unix_ms: u64,
-    /// Length of the measured window in seconds, as it was.
+    /// The length of the measured window, in seconds.
     pub duration_s: f64,
-    /// Load before it, not measured, in seconds.
+    /// The length of the warm-up before the measured window, in seconds.
     pub warmup_s: f64,
-    /// Version of the program.
+    /// The version of Quorate.
     pub version: String,
-    /// The commit it was built from, where known.
+    /// The commit from which the binary was built, if it is known.
     pub commit: Option<String>,
-    /// `release` or `debug`.
+    /// The build profile, `release` or `debug`.
     pub profile: String,
-    /// The command.
+    /// The command line.
     pub argv: Vec<String>,
 }
 
-/// The rate.
+/// The throughput of a run.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Claim {
-    /// Transfers acknowledged per second of the window.
+    /// The transfers that were acknowledged per second in the measured window.
     pub tx_per_s: f64,
-    /// What one "tx" is.
+    /// The unit that "tx" stands for, which is `transfer`.
     pub unit: &'static str,
-    /// Requests acknowledged per second.
+    /// The requests that were acknowledged per second.
     pub batches_per_s: f64,
-    /// Transfers in a request.
+    /// The number of transfers in a request.
     pub batch: u32,
-    /// Transfers offered per second; null in closed loop.
+    /// The transfers that were offered per second. It is null in a closed loop.
     pub offered_tx_per_s: Option<f64>,
-    /// Transfers acknowledged in the window.
+    /// The number of transfers that were acknowledged in the measured window.
     pub accepted: u64,
-    /// Transfers refused in the window.
+    /// The number of transfers that were refused in the measured window.
     pub rejected: u64,
-    /// The same by the ledger's status; whole requests refused count under `request:<status>`.
+    /// The refused transfers by the ledger's status. Those of a request that was refused entirely
+    /// count under `request:<status>`.
     pub rejected_by_code: BTreeMap<String, u64>,
-    /// Acknowledged in each second of the window.
+    /// The number of transfers that were acknowledged in each second of the measured window.
     pub tx_by_second: Vec<u64>,
-    /// How the rate changed over the window; null if it was too short.
+    /// The change of the rate during the measured window. It is null if the window was too short.
     pub trend: Option<Trend>,
-    /// Whether the servers acknowledge what is not durable yet.
+    /// True if the servers acknowledge transfers that are not durable yet.
     pub acked_before_durable: bool,
 }
 
-/// What an acknowledgement is worth.
+/// The evidence that acknowledged transfers were durable.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Durability {
-    /// How the servers make records durable: `fsync`, `fua`, `none`, `unstated`.
+    /// The way in which the servers make writes durable: `fsync`, `fua`, `none` or `unstated`.
     pub mode: String,
-    /// Durable writes that the servers completed in the window, all replicas together.
+    /// The number of durable writes that all replicas together completed in the measured window.
     pub fsyncs: Option<u64>,
-    /// Durable writes that they began.
+    /// The number of durable writes that all replicas together started in the measured window.
     pub fsyncs_issued: Option<u64>,
-    /// Bytes that they wrote to their logs.
+    /// The bytes that all replicas together wrote to their logs in the measured window.
     pub bytes: Option<u64>,
-    /// Durable writes per second, all replicas together.
+    /// The durable writes per second of all replicas together.
     pub fsync_per_s: Option<f64>,
-    /// Transfers acknowledged per durable write of one replica.
+    /// The average number of acknowledged transfers per durable write of one replica.
     pub entries_per_fsync: Option<f64>,
-    /// Flushes that the device completed in the window, of any program.
+    /// The number of flushes that the disk completed in the measured window, for any process.
     pub device_flushes_seen: Option<u64>,
-    /// Whether the device has a volatile cache, so that flushes matter.
+    /// True if the disk has a volatile write cache, so that durability depends on flushes.
     pub volatile_cache: Option<bool>,
 }
 
-/// How many copies, and where.
+/// The number and the placement of the replicas.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Replication {
-    /// Copies of each group.
+    /// The number of replicas of each group.
     pub replicas: u32,
-    /// Copies that must be durable before an acknowledgement.
+    /// The number of replicas on which a transfer must be durable before it is acknowledged.
     pub quorum: u32,
-    /// Raft groups.
+    /// The number of Raft groups.
     pub groups: u32,
-    /// Cores per replica.
+    /// The number of cores per replica.
     pub cores: u32,
-    /// Hosts they run on.
+    /// The number of machines on which the replicas run.
     pub hosts: u32,
-    /// Server processes.
+    /// The number of server processes.
     pub processes: u32,
-    /// Whether replicas share a host, so that no network is between them.
+    /// True if all replicas run on one machine, so that no network lies between them.
     pub same_host: bool,
-    /// `none` (loopback), `real`, `delay-line` or `virtual-time`.
+    /// The network between the replicas: `none` (loopback), `real`, `delay-line` or `virtual-time`.
     pub wan: &'static str,
-    /// Whether nodes and clients speak TLS.
+    /// True if nodes and clients use TLS.
     pub tls: bool,
-    /// Terms in which leaders changed during the window.
+    /// The number of new Raft terms during the measured window, summed over all groups.
     pub elections: u64,
 }
 
-/// How long it took.
+/// The latencies of a run.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Latency {
-    /// Whether the percentiles of the clients mean what they seem to.
+    /// True if the clients' percentiles are valid latencies, which needs an open loop that kept its
+    /// schedule.
     pub valid: bool,
-    /// Why not.
+    /// The reason why `valid` is false.
     pub why_not: Option<String>,
-    /// From the intended instant to the reply, at the client, per request.
+    /// The time from the scheduled start of a request to its reply, measured at the client.
     pub client_e2e: Summary,
-    /// The part of it in which no server had the request: sockets, schedulers, the client itself.
+    /// The part of a request's round trip that was spent outside the server: in sockets, the
+    /// scheduler and the client.
     pub outside: Summary,
-    /// From the first byte of a request to the last of its reply, on the leader.
+    /// The time from the first byte of a request to the last byte of its reply, measured on the
+    /// leader.
     pub server_e2e: Option<Summary>,
-    /// How late requests left.
+    /// The delay between the scheduled and the actual start of a request.
     pub lag: Summary,
-    /// What the servers measured, by stage.
+    /// The latencies that the servers measured, by stage.
     pub stages: BTreeMap<String, StageSummary>,
 }
 
-/// A histogram in few numbers; nanoseconds.
+/// The count, the mean and the percentiles of a latency histogram, in nanoseconds.
 #[derive(Clone, Debug, Default, Serialize)]
 #[expect(missing_docs, reason = "each field is what its name says")]
 pub struct Summary {
@@ -189,85 +196,90 @@ pub struct Summary {
     pub max_ns: u64,
 }
 
-/// A stage in few numbers.
+/// The latency of one stage in the servers.
 #[derive(Clone, Debug, Serialize)]
 pub struct StageSummary {
-    /// Its histogram.
+    /// The count, the mean and the percentiles of the stage's latency.
     #[serde(flatten)]
     pub summary: Summary,
-    /// Its time in percent of `server_e2e`'s; null for stages that are not consecutive parts of it.
+    /// The stage's time as a percentage of `server_e2e`. It is null for a stage that is not one of
+    /// the consecutive parts of a request.
     pub share_pct: Option<f64>,
-    /// Tag of its lines in the interval log.
+    /// The tag of the stage's lines in the interval log.
     pub hlog_ref: Option<String>,
 }
 
-/// How the load was made.
+/// The configuration and the behaviour of the load generator.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Generator {
-    /// Whether requests left by a schedule, whatever the replies did.
+    /// True if requests were sent on a schedule, regardless of the replies.
     pub open_loop: bool,
-    /// `poisson`, `uniform` or `closed`.
+    /// The arrival process: `poisson`, `uniform` or `closed`.
     pub arrival: &'static str,
-    /// Sessions.
+    /// The number of client sessions.
     pub clients: u32,
-    /// Connections that they share.
+    /// The number of connections that the sessions share.
     pub connections: u32,
-    /// Most requests in flight per session.
+    /// The largest number of requests in flight per session.
     pub window: u32,
-    /// Load threads.
+    /// The number of load threads.
     pub threads: u32,
-    /// Requests that left over a millisecond late by the generator's own fault, in percent.
+    /// The percentage of requests that the generator itself sent more than a millisecond late.
     pub late_pct: Option<f64>,
-    /// Requests that had to wait since all windows were full, in percent.
+    /// The percentage of requests that had to wait because all sessions had their limit of requests
+    /// in flight.
     pub held_pct: Option<f64>,
-    /// Requests of the schedule that never left.
+    /// The number of scheduled requests that were never sent.
     pub dropped: Option<u64>,
-    /// How probable the gaps between departures are if arrivals are independent (Kolmogorov-Smirnov).
+    /// The p-value of a Kolmogorov-Smirnov test that the gaps between requests are exponentially
+    /// distributed.
     pub ks_p: Option<f64>,
-    /// Requests sent again since the server was busy.
+    /// The number of requests that were sent again because the server was busy.
     pub busy: u64,
-    /// Requests sent again elsewhere since the server did not lead.
+    /// The number of requests that were sent to another node because the server was not the leader.
     pub not_leader: u64,
-    /// Connections made again after the first ones.
+    /// The number of times that a connection was opened again.
     pub reconnects: u64,
 }
 
-/// Whether the stages explain the whole.
+/// A check that the latencies of the stages add up to the end-to-end latency.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Closure {
-    /// Share of the servers' end-to-end time that no stage accounts for.
+    /// The percentage of the servers' end-to-end time that no stage accounts for.
     pub unaccounted_pct: Option<f64>,
 }
 
-/// The use of the processors.
+/// The CPU usage in the measured window.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Cpu {
-    /// One entry per process: the client (this program), then the nodes.
+    /// One entry per process: first the benchmark's client, then the nodes.
     pub processes: Vec<ProcessCpu>,
-    /// Processor time of all of them per transfer.
+    /// The CPU time of all these processes per acknowledged transfer, in nanoseconds.
     pub total_ns_per_transfer: Option<f64>,
-    /// Share of all processors that was in use in the window.
+    /// The percentage of the time of all processors that was not idle.
     pub host_busy_pct: Option<f64>,
-    /// Share that the hypervisor gave to others.
+    /// The percentage of the time of all processors that the hypervisor gave to other virtual
+    /// machines.
     pub steal_pct: Option<f64>,
 }
 
-/// Processor time of one process in the window.
+/// The CPU usage of one process in the measured window.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct ProcessCpu {
-    /// `client`, `leader`, `follower` or `mixed` (leads some groups and follows in others).
+    /// The role of the process: `client`, `leader`, `follower`, or `mixed` if it leads only some
+    /// groups.
     pub role: &'static str,
-    /// Node id; null for the client.
+    /// The id of the node. It is null for the client.
     pub node: Option<u32>,
-    /// Nanoseconds per transfer acknowledged.
+    /// The CPU time per acknowledged transfer, in nanoseconds.
     pub ns_per_transfer: Option<f64>,
-    /// Processors in use on average, in percent of one.
+    /// The average CPU usage, as a percentage of one processor.
     pub busy_pct: Option<f64>,
-    /// Resident memory at the end of the window.
+    /// The resident memory at the end of the measured window, in bytes.
     pub resident_bytes: Option<u64>,
 }
 
-/// How late the host woke the probe.
+/// The percentiles of the delay with which the machine woke a sleeping thread, in nanoseconds.
 #[derive(Clone, Debug, Default, Serialize)]
 #[expect(missing_docs, reason = "each field is what its name says")]
 pub struct Hiccup {
@@ -277,81 +289,82 @@ pub struct Hiccup {
     pub max_ns: u64,
 }
 
-/// The machine.
+/// The machine on which the benchmark ran.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Env {
-    /// Model of the processor.
+    /// The model of the processor.
     pub cpu: Option<String>,
-    /// Processors.
+    /// The number of processors.
     pub cores: usize,
-    /// Release of the kernel.
+    /// The release of the kernel.
     pub kernel: Option<String>,
-    /// Memory in bytes.
+    /// The total memory, in bytes.
     pub memory_bytes: Option<u64>,
-    /// Device under the data folder.
+    /// The disk that holds the data folder.
     pub disk: Option<String>,
-    /// File system of the data folder.
+    /// The file system of the data folder.
     pub fs: Option<String>,
-    /// Mitigations of the processor's faults.
+    /// The kernel's mitigations of CPU vulnerabilities.
     pub mitigations: Option<String>,
-    /// Frequency governor.
+    /// The CPU frequency governor.
     pub governor: Option<String>,
-    /// Whether the machine is a virtual one.
+    /// True if the machine is a virtual machine.
     pub virt: Option<bool>,
-    /// Whether this is a container.
+    /// True if the benchmark ran in a container.
     pub container: bool,
-    /// Clock source.
+    /// The kernel's clock source.
     pub clocksource: Option<String>,
-    /// Load average at the start of the load.
+    /// The load average at the start of the measured window.
     pub loadavg_start: Option<f64>,
-    /// And at its end.
+    /// The load average at the end of the measured window.
     pub loadavg_end: Option<f64>,
-    /// Drives the servers: `glommio` or `threads`.
+    /// The I/O driver of the servers, `glommio` or `threads`.
     pub io: &'static str,
 }
 
-/// What the replicas had ready before the load, each of them, and what that is worth.
+/// The memory and log space that each replica prepared before the load, and the rate without them.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Prepared {
-    /// Transfers per group whose memory was prefaulted.
+    /// The number of transfers per group whose memory was prefaulted.
     pub reserve_transfers: u64,
-    /// Bytes of log per core that were laid out beforehand.
+    /// The bytes of log that were preallocated per core.
     pub preallocate_bytes: u64,
-    /// Rate of one more run with nothing made ready; null: not measured.
+    /// The rate of a further run without preallocation and prefaulting. It is null unless
+    /// `--unprepared-too` was given.
     pub tx_per_s_without: Option<f64>,
 }
 
-/// All runs, where there were several.
+/// The rates of all repetitions of a run.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Repeats {
-    /// Runs.
+    /// The number of runs.
     pub n: u32,
-    /// Rate of each, in the order they ran.
+    /// The transfers per second of each run, in the order of the runs.
     pub tx_per_s: Vec<f64>,
-    /// Median rate.
+    /// The median rate.
     pub median: f64,
-    /// Worst rate.
+    /// The lowest rate.
     pub worst: f64,
-    /// Bounds between which the median lies with a confidence of 95 %; null for fewer than 6 runs.
+    /// A 95 % confidence interval for the median rate. It is null for fewer than 6 runs.
     pub ci95: Option<[f64; 2]>,
 }
 
 impl Report {
-    /// The whole report as pretty-printed JSON, with a final newline.
+    /// Returns the report as pretty-printed JSON, with a final newline.
     pub fn to_json(&self) -> String {
         let mut json = serde_json::to_string_pretty(self).expect("numbers, texts and maps of them");
         json.push('\n');
         json
     }
 
-    /// Whether everything proved right.
+    /// Returns whether some transfers were acknowledged and the final verification found no error.
     pub fn passed(&self) -> bool {
         self.passed
     }
 }
 
 impl Summary {
-    /// The histogram in few numbers.
+    /// Summarises a latency histogram.
     pub fn of(histogram: &Histogram<u64>) -> Self {
         let at = |quantile| histogram.value_at_quantile(quantile);
         Self {
@@ -368,7 +381,7 @@ impl Summary {
 }
 
 impl Hiccup {
-    /// The probe's histogram in few numbers.
+    /// Summarises the histogram of the hiccup probe.
     pub fn of(histogram: &Histogram<u64>) -> Self {
         let at = |quantile| histogram.value_at_quantile(quantile);
         Self {
@@ -380,7 +393,8 @@ impl Hiccup {
     }
 }
 
-/// The servers' stages in few numbers each.
+/// Summarises the histogram of each stage. If `hlog` is true, each summary names its tag in the
+/// interval log.
 pub fn summarise(stages: &Stages, hlog: bool) -> BTreeMap<String, StageSummary> {
     let total = stages.get(SERVER_E2E).map(sum);
     let summarised = stages.ordered().map(|(name, histogram)| {

@@ -1,11 +1,11 @@
-//! A cluster is changed under load: every node is replaced by a new one, or its program by a newer one.
+//! The benchmark of rolling changes, which replaces or upgrades every node of a cluster under load.
 //!
-//! ```text
-//! capacity -> open load at half of it: undisturbed, then the changes, with leaders and commands killed -> proof
-//! ```
+//! It first measures the cluster's capacity, and then offers half of that rate in an open loop.
+//! After an undisturbed period it makes the changes, during which it also kills leaders and the
+//! commands that make the changes. At the end it verifies the ledger.
 //!
-//! - The nodes are changed by the commands that an operator would type.
-//! - One client runs from the first transfer to the last, and is told of no change.
+//! - The nodes are changed with the commands that an operator would type.
+//! - One client runs from the first transfer to the last, and is not informed of any change.
 
 mod fleet;
 mod load;
@@ -23,7 +23,8 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-/// Runs the benchmark: an upgrade from the `older` program if there is one. It stops once `stopped` is true.
+/// Runs the benchmark. It upgrades the nodes from the binary `older` if that is given, and replaces
+/// them otherwise. It stops early if `stopped` becomes true.
 pub fn run(
     options: &Options,
     older: Option<&Path>,
@@ -36,7 +37,8 @@ pub fn run(
             wanted: "3 or more with --roll",
         });
     }
-    // On nodes of its own, or every newcomer would have to catch up with these transfers too.
+    // The capacity is measured on a separate cluster. Otherwise every joining node would have to
+    // catch up with those transfers too.
     let capacity = options.rate.is_none();
     let capacity = capacity.then(|| operate(options, older, stopped, Operator::capacity));
     let capacity = capacity.transpose()?;
@@ -45,7 +47,7 @@ pub fn run(
     })
 }
 
-/// Works with a new cluster; an error comes with what its nodes said.
+/// Starts a new cluster and runs `work` on it. The nodes' stderr is added to any error.
 fn operate<'a, T>(
     options: &'a Options,
     older: Option<&Path>,
@@ -60,18 +62,12 @@ fn operate<'a, T>(
         clock,
         dice: Dice::new(options.seed, "roll"),
         events: Vec::new(),
-        order_ms: 500,
+        change_ms: 500,
     };
     let started = operator.fleet.await_all();
     started
         .and_then(|()| work(&mut operator))
-        .map_err(|error| match error {
-            BenchError::Cancelled { .. } => error,
-            error => BenchError::WithStderr {
-                error: Box::new(error),
-                stderr: operator.fleet.said(),
-            },
-        })
+        .map_err(|error| error.with_stderr(operator.fleet.stderr()))
 }
 
 struct Operator<'a> {
@@ -80,8 +76,9 @@ struct Operator<'a> {
     clock: Clock,
     dice: Dice,
     events: Vec<Event>,
-    /// How long the last order took after its disturbances.
-    order_ms: usize,
+    /// The milliseconds that the last membership change or upgrade took once it was left
+    /// undisturbed.
+    change_ms: usize,
 }
 
 impl Operator<'_> {
@@ -90,10 +87,11 @@ impl Operator<'_> {
         older: Option<&Path>,
         capacity: Option<f64>,
     ) -> Result<RollReport, BenchError> {
-        // Before the load: formatting fills files with zeros, and here all nodes share one disk.
+        // The joining nodes are formatted before the load, because formatting writes many zeros to
+        // the disk that all nodes share.
         let replaced = (1..=self.options.replicas).filter(|_| older.is_none());
-        let newcomers = replaced
-            .map(|old| self.fleet.join(old + self.options.replicas))
+        let joining = replaced
+            .map(|_| self.fleet.join())
             .collect::<Result<Vec<_>, _>>()?;
         let mut load = Load::open(self.options, &self.fleet.addresses(), self.clock)?;
         let rate = self
@@ -107,7 +105,7 @@ impl Operator<'_> {
             let changed = self.pause(3).and_then(|()| match older {
                 Some(older) => self.upgrade(older),
                 None => (1..)
-                    .zip(newcomers)
+                    .zip(joining)
                     .try_for_each(|(old, address)| self.replace(old, address)),
             });
             is_over.store(true, Ordering::Relaxed);
@@ -126,7 +124,8 @@ impl Operator<'_> {
         ))
     }
 
-    /// Transfers a second that can last: the time for their chapters counts too, which nodes put off while they have memory.
+    /// Measures the sustainable rate in transfers per second. The time includes writing the
+    /// chapters, which nodes postpone while they have free memory.
     fn capacity(&mut self) -> Result<f64, BenchError> {
         let mut load = Load::open(self.options, &self.fleet.addresses(), self.clock)?;
         let began = self.clock.now();
@@ -139,17 +138,20 @@ impl Operator<'_> {
         let new = old + self.options.replicas;
         self.note(format!("node {new} joins to replace node {old}"), false);
         self.fleet.start(new, None)?;
-        self.order_disturbed(&["members", "--replace", &format!("{old}={new}={address}")])?;
-        // Its folder stays: deleting it would stall the disk that all nodes share here.
+        self.change_disturbed(&["members", "--replace", &format!("{old}={new}={address}")])?;
+        // The node's folder is kept, because deleting it would stall the disk that all nodes share.
         self.fleet.stop(old)?;
         self.note(format!("node {old} is removed and stopped"), false);
-        // The killed leader may still catch up; with the next one killed, that would be two failures.
+        // The killed leader may still be catching up. Killing the next one now would be a second
+        // failure.
         self.fleet.await_all()?;
-        // Short, since the next newcomer must catch up with it.
+        // The pause is short, because the next joining node must catch up with all its transfers.
         self.pause(1)
     }
 
-    /// From the last node to the first, which leads: an older program may stop without handing over.
+    /// Upgrades the nodes one by one, downgrades and upgrades one of them again, and raises the
+    /// level. Node 1 comes last, because it leads, and an older version may stop without handing
+    /// over its leadership.
     fn upgrade(&mut self, older: &Path) -> Result<(), BenchError> {
         let last = self.options.replicas;
         let forth = (1..=last).rev().map(|node| (node, None));
@@ -165,17 +167,18 @@ impl Operator<'_> {
             self.fleet.await_all()?;
             self.pause(3)?;
         }
-        self.order_disturbed(&["upgrade"])?;
+        self.change_disturbed(&["upgrade"])?;
         self.note("the level is raised".to_owned(), false);
         self.pause(3)
     }
 
-    /// Kills the command and a leader, in any order and at any moment; then gives the order again.
-    fn order_disturbed(&mut self, words: &[&str]) -> Result<(), BenchError> {
+    /// Starts a `quorate` command, and kills both the command and a leader, in random order and at
+    /// random times. Then runs the command again to its end.
+    fn change_disturbed(&mut self, words: &[&str]) -> Result<(), BenchError> {
         self.fleet.begin_command(words)?;
         for victim in self.dice.order(2) {
             self.fleet.wait(Duration::from_millis(
-                self.dice.within(0..self.order_ms / 2 + 1) as u64,
+                self.dice.within(0..self.change_ms / 2 + 1) as u64,
             ))?;
             if victim == 0 {
                 if self.fleet.kill_command() {
@@ -196,11 +199,11 @@ impl Operator<'_> {
         let began = self.clock.now();
         self.fleet.begin_command(words)?;
         self.fleet.await_command()?;
-        self.order_ms = ((self.clock.now() - began) / 1_000_000) as usize;
+        self.change_ms = ((self.clock.now() - began) / 1_000_000) as usize;
         Ok(())
     }
 
-    /// So many fifteenths of the run's duration without a change.
+    /// Waits for `parts` fifteenths of the run's duration, without changing the cluster.
     fn pause(&mut self, parts: u32) -> Result<(), BenchError> {
         self.fleet.wait(self.options.duration / 15 * parts)
     }

@@ -1,13 +1,15 @@
-//! A benchmark from start to end: sets up the cluster, loads it, proves the result, reports, and removes everything.
+//! Runs the main benchmark from start to end: it starts a cluster, loads it, verifies it, and
+//! removes it.
 
 use crate::access::{Access, Certify};
 use crate::assemble::{Measured, assemble};
 use crate::clock::Clock;
-use crate::cluster::{self, Cluster};
+use crate::cluster::Cluster;
 use crate::error::BenchError;
 use crate::hlog;
 use crate::honesty::with_repeats;
 use crate::host::{self, Disk};
+use crate::launcher::unique_cluster;
 use crate::load::Plan;
 use crate::options::Options;
 use crate::progress::{Phase, Progress};
@@ -23,24 +25,25 @@ use std::io::BufWriter;
 use std::path::Path;
 use std::time::Duration;
 
-/// Transfers per second that room is left for where no rate is given.
+/// The transfers per second for which the replicas' limit is sized if no rate is given.
 const RATE_MAX: f64 = 16e6;
-/// Memory of a transfer in a replica, indexes included, rounded up.
+/// The bytes of memory that a transfer takes in a replica, including its indexes and rounded up.
 const TRANSFER_BYTES: u64 = 192;
-/// Transfers that there is room for at least.
+/// The lowest limit of transfers that the replicas get.
 const TRANSFERS_MIN: u64 = 1_000_000;
-/// Part of the memory in which transfers wait for the history at most, as in `quorate start`: that of more is used again.
+/// At most one part in this many of the available memory is prefaulted. `quorate start` keeps that
+/// share for transfers that are not in chapters yet, and reuses it afterwards.
 const WAITING_SHARE: u64 = 8;
 
-/// What a run may have besides its [`Options`]. Begin with the default, which has none of it.
+/// Optional features of a run, in addition to its [`Options`]. The default enables none of them.
 #[derive(Clone, Copy, Default)]
 #[non_exhaustive]
 pub struct Extras<'a> {
-    /// Makes the certificates of each run; then every connection is over TLS.
+    /// A function that makes the certificates of each run. If it is given, all connections use TLS.
     pub certify: Option<Certify<'a>>,
-    /// The metrics of every replica are read at this interval.
+    /// The interval at which the metrics of every replica are scraped during the run.
     pub scrape: Option<Duration>,
-    /// Transfers have random ids instead of rising ones.
+    /// True to give transfers random ids instead of increasing ones.
     pub random_ids: bool,
 }
 
@@ -53,18 +56,19 @@ impl std::fmt::Debug for Extras<'_> {
     }
 }
 
-/// Lays out replicas, starts them as processes, loads them, proves the run and takes them down.
+/// Formats and starts replicas as processes, loads them, verifies the result, and removes them.
 ///
 /// # Errors
-/// Whatever kept the run from being made. A run that was made and found wrong is a report that has not passed.
+/// Fails if the run could not be completed. A completed run with a wrong result is not an error; it
+/// returns a report that has not passed.
 pub fn run(options: &Options, progress: &mut dyn Progress) -> Result<Report, BenchError> {
     run_with(options, None, None, progress)
 }
 
-/// The same with every connection over TLS. `certify` makes the certificates of each run.
+/// Runs the benchmark as `run` does, with TLS on all connections. `certify` makes the certificates.
 ///
 /// # Errors
-/// As for `run`, and what `certify` says.
+/// Fails as `run` does, or if `certify` fails.
 pub fn run_secured(
     options: &Options,
     certify: Certify,
@@ -73,10 +77,11 @@ pub fn run_secured(
     run_with(options, Some(certify), None, progress)
 }
 
-/// Either of them; with `scrape`, the metrics of every replica are read at that interval.
+/// Runs the benchmark, with TLS if `certify` is given. If `scrape` is given, it also reads the
+/// metrics of every replica at that interval.
 ///
 /// # Errors
-/// As for `run_secured`, and when metrics cannot be read.
+/// Fails as `run_secured` does, or if metrics cannot be read.
 pub fn run_with(
     options: &Options,
     certify: Option<Certify>,
@@ -91,10 +96,10 @@ pub fn run_with(
     run_with_extras(options, extras, progress)
 }
 
-/// A run with any of the extras.
+/// Runs the benchmark with any combination of the optional features.
 ///
 /// # Errors
-/// As for `run_with`.
+/// Fails as `run_with` does.
 pub fn run_with_extras(
     options: &Options,
     extras: Extras,
@@ -115,7 +120,7 @@ pub fn run_with_extras(
         };
         let other = repeat(&cold, progress, |progress| whole(&cold, extras, progress))?;
         if !other.passed() {
-            // A wrong run is the result, whichever it is.
+            // A failed verification must be reported, even if it comes from this additional run.
             return Ok(other);
         }
         without = Some(other.claim.tx_per_s);
@@ -128,7 +133,7 @@ pub fn run_with_extras(
     Ok(report)
 }
 
-/// One run on replicas of its own.
+/// Makes one run on a new cluster.
 fn whole(
     options: &Options,
     extras: Extras,
@@ -136,8 +141,7 @@ fn whole(
 ) -> Result<Measured, BenchError> {
     progress.begin(Phase::Format, 0);
     let clock = Clock::start();
-    // Differs from run to run, so that a replica of another run is not taken for one of this.
-    let id = (clock.started_unix_ms() ^ (u64::from(std::process::id()) << 40)) >> 1;
+    let id = unique_cluster(clock);
     let scraper = extras
         .scrape
         .map(|every| Scraper::start(options.replicas, every))
@@ -145,8 +149,8 @@ fn whole(
     let flags = scraper.as_ref().map_or(&[][..], |scraper| &scraper.flags);
     let mut cluster = Cluster::start_with(options, id, extras.certify, flags)?;
     let disk = cluster.disk().clone();
-    let (access, replicas) = cluster.split();
-    let mut watch = |during| cluster::check(replicas, during);
+    let (access, nodes) = cluster.split();
+    let mut watch = |during| nodes.check(during);
     let measured = measure(
         options,
         extras,
@@ -162,13 +166,7 @@ fn whole(
             error @ (BenchError::Late { .. }
             | BenchError::Connection { .. }
             | BenchError::Protocol { .. }),
-        ) => {
-            let stderr = cluster.stderr();
-            return Err(BenchError::WithStderr {
-                error: Box::new(error),
-                stderr,
-            });
-        }
+        ) => return Err(error.with_stderr(cluster.stderr())),
         measured => measured?,
     };
     scraper.map(Scraper::finish).transpose()?;
@@ -176,11 +174,11 @@ fn whole(
     Ok(measured)
 }
 
-/// Runs the benchmark on replicas that are already running, and leaves them running. The transfers of the run must be the
-/// only ones they hold.
+/// Runs the benchmark on replicas that are already running, and leaves them running. They must have
+/// no transfers other than those of this run.
 ///
 /// # Errors
-/// As for `run`.
+/// Fails as `run` does.
 pub fn run_against(
     target: &Target,
     options: &Options,
@@ -263,7 +261,8 @@ fn measure(
     })
 }
 
-/// Runs the requested number of times; the report is the median run's.
+/// Makes `options.repeats` runs. Returns the report of the first one that failed its verification,
+/// or else of the one with the median rate.
 fn repeat(
     options: &Options,
     progress: &mut dyn Progress,
@@ -299,24 +298,25 @@ fn repeat(
     Ok(report)
 }
 
-/// Position of the median, the lower of two.
+/// Returns the index of the median rate. Of two middle values it chooses the lower one.
 fn median_position(rates: &[f64]) -> usize {
     let mut order: Vec<usize> = (0..rates.len()).collect();
     order.sort_by(|&one, &other| rates[one].total_cmp(&rates[other]));
     order[(order.len() - 1) / 2]
 }
 
-/// Transfers per second that a run on one machine is expected to make at most.
+/// The highest rate of transfers per second that is expected on one machine.
 const RATE_EXPECTED_MAX: f64 = 1_600_000.0;
-/// Batches per second that it is expected to make at most.
+/// The highest rate of batches per second that is expected on one machine.
 const BATCHES_EXPECTED: f64 = 120_000.0;
-/// What a packed transfer takes in the log, and what its batch takes besides.
+/// The bytes that a packed transfer takes in the log, and the further bytes that each batch takes.
 const LOG_BYTES_PER_TRANSFER: u64 = 32;
 const LOG_BYTES_PER_BATCH: u64 = 500;
-/// No more than this is laid out beforehand, per replica.
+/// The largest amount of log that is preallocated per replica, in bytes.
 const LOG_BYTES_MAX: u64 = 4 << 30;
 
-/// Limits of the replicas that the run will not reach, as far as memory allows.
+/// Fills in the options that were left open: limits that the run will not reach, and the amounts of
+/// memory and log to prepare.
 fn with_limits(options: &Options) -> Options {
     let seconds = (options.duration + options.warmup).as_secs_f64() + 1.0;
     let wanted = (options.rate.unwrap_or(RATE_MAX) * seconds * 1.2) as u64;
@@ -325,7 +325,8 @@ fn with_limits(options: &Options) -> Options {
     let per_group = per_group.min(ROWS_MAX as u64);
     let memory = host::memory_available().unwrap_or(u64::MAX) / WAITING_SHARE;
     let waiting = memory / u64::from(options.replicas) / TRANSFER_BYTES;
-    // What the run is expected to make: its memory is touched and its log laid out before it begins.
+    // Memory is prefaulted and the log is preallocated for the number of transfers that is
+    // expected.
     let rate = options
         .rate
         .unwrap_or(RATE_EXPECTED_MAX.min(f64::from(options.batch) * BATCHES_EXPECTED));
@@ -346,13 +347,7 @@ fn with_limits(options: &Options) -> Options {
 }
 
 fn write_hlog(path: &Path, clock: Clock, intervals: &[hlog::Interval]) -> Result<(), BenchError> {
-    let failed = |doing| {
-        move |source| BenchError::File {
-            doing,
-            path: path.to_owned(),
-            source,
-        }
-    };
+    let failed = |doing| BenchError::file(doing, path);
     let file = File::create(path).map_err(failed("making"))?;
     let mut out = BufWriter::new(file);
     hlog::write(&mut out, clock.started(), intervals).map_err(failed("writing"))?;

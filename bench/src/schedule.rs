@@ -1,12 +1,14 @@
-//! When requests are meant to leave in open loop, whatever the replies do.
+//! The schedule on which an open loop sends its requests, regardless of the replies.
 //!
-//! - Intended instants depend on seed, rate and arrival alone; they never decrease.
+//! - The scheduled times depend only on the seed, the rate and the arrival process, and never
+//!   decrease.
 
 use crate::options::Arrival;
 use rand_chacha::ChaCha8Rng;
 use rand_core::{RngCore, SeedableRng};
 
-/// The intended instants of one load thread, in nanoseconds from the start of its load, without end.
+/// The endless sequence of one load thread's send times, in nanoseconds since the start of the
+/// load.
 #[derive(Clone, Debug)]
 pub struct Schedule {
     random: ChaCha8Rng,
@@ -16,7 +18,9 @@ pub struct Schedule {
 }
 
 impl Schedule {
-    /// `requests_per_s` requests each second of this thread; `thread` sets the phase of threads apart.
+    /// Creates the schedule of thread number `thread` out of `threads`, with `requests_per_s` for
+    /// this thread alone. Uniform schedules are staggered, so that the threads do not send at the
+    /// same time.
     pub fn new(
         seed: u64,
         thread: u32,
@@ -40,12 +44,12 @@ impl Schedule {
         schedule
     }
 
-    /// The next intended instant.
+    /// Returns the next scheduled time, without consuming it.
     pub fn peek(&self) -> u64 {
         self.next_ns as u64
     }
 
-    /// Takes the next intended instant.
+    /// Returns the next scheduled time, and advances the schedule.
     pub fn take(&mut self) -> u64 {
         let taken = self.peek();
         self.next_ns += self.draw_gap();
@@ -56,7 +60,8 @@ impl Schedule {
         match self.arrival {
             Arrival::Uniform => self.gap_ns,
             Arrival::Poisson => {
-                // 53 bits, in (0, 1]: its logarithm is finite.
+                // This is a uniform number in (0, 1] with 53 random bits. It is never 0, so its
+                // logarithm is finite.
                 let unit = ((self.random.next_u64() >> 11) + 1) as f64 / (1u64 << 53) as f64;
                 -unit.ln() * self.gap_ns
             }
@@ -64,8 +69,8 @@ impl Schedule {
     }
 }
 
-/// How probable gaps so far from an exponential distribution of this mean are by chance alone
-/// (Kolmogorov and Smirnov). `None` for fewer than 20 gaps. Sorts `gaps`.
+/// Returns the p-value of a Kolmogorov-Smirnov test that `gaps` are exponentially distributed with
+/// this mean, or `None` for fewer than 20 gaps. It sorts `gaps`.
 pub fn exponential_probability(gaps: &mut [u64], mean_ns: f64) -> Option<f64> {
     if gaps.len() < 20 {
         return None;

@@ -1,19 +1,20 @@
 //! Reads the metrics of all replicas during a run, as Prometheus does, to measure what that costs.
 
-use crate::cluster::free_ports;
 use crate::error::BenchError;
+use crate::ports::free_addresses;
+use crate::worker::spawn;
 use std::io::{self, Read, Write};
-use std::net::{Ipv4Addr, SocketAddr, TcpStream};
+use std::net::{SocketAddr, TcpStream};
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
-use std::thread::{self, JoinHandle};
+use std::thread::JoinHandle;
 use std::time::Duration;
 
-/// How long an answer may take; Prometheus waits as long.
+/// The timeout of a scrape, which equals the default of Prometheus.
 const LIMIT: Duration = Duration::from_secs(10);
 
-/// Its thread ends when it is dropped.
+/// A thread that scrapes all replicas periodically. It ends when the scraper is dropped.
 pub(crate) struct Scraper {
-    /// For the start of each replica.
+    /// The `--admin` flag for each replica's `quorate start`.
     pub(crate) flags: Vec<String>,
     stop: Sender<()>,
     thread: JoinHandle<io::Result<()>>,
@@ -21,30 +22,24 @@ pub(crate) struct Scraper {
 
 impl Scraper {
     pub(crate) fn start(replicas: u32, every: Duration) -> Result<Self, BenchError> {
-        let ports = free_ports(replicas, 1)?.bases.into_iter();
-        let addresses: Vec<SocketAddr> = ports
-            .map(|port| (Ipv4Addr::LOCALHOST, port).into())
-            .collect();
+        let addresses = free_addresses(replicas as usize)?;
         let flags = addresses
             .iter()
             .map(|address| format!("--admin={address}"))
             .collect();
         let (stop, stopped) = channel();
-        let thread = thread::Builder::new()
-            .name("scrape".to_owned())
-            .spawn(move || {
-                let all = || addresses.iter().try_for_each(scrape);
-                let mut have_started = false;
-                while stopped.recv_timeout(every) == Err(RecvTimeoutError::Timeout) {
-                    match all() {
-                        Ok(()) => have_started = true,
-                        Err(error) if have_started => return Err(error),
-                        Err(_) => {}
-                    }
+        let thread = spawn("scrape", move || {
+            let all = || addresses.iter().try_for_each(scrape);
+            let mut have_started = false;
+            while stopped.recv_timeout(every) == Err(RecvTimeoutError::Timeout) {
+                match all() {
+                    Ok(()) => have_started = true,
+                    Err(error) if have_started => return Err(error),
+                    Err(_) => {}
                 }
-                all()
-            });
-        let thread = thread.map_err(BenchError::io("starting to read metrics"))?;
+            }
+            all()
+        })?;
         Ok(Self {
             flags,
             stop,
@@ -52,7 +47,8 @@ impl Scraper {
         })
     }
 
-    /// An error if a scrape failed: the run did not measure what it should.
+    /// Stops scraping. Fails if a scrape failed, because the run then did not measure the cost of
+    /// scraping.
     pub(crate) fn finish(self) -> Result<(), BenchError> {
         drop(self.stop);
         self.thread
@@ -74,7 +70,8 @@ pub(crate) fn get(address: &SocketAddr, path: &str, limit: Duration) -> io::Resu
 
 fn scrape(address: &SocketAddr) -> io::Result<()> {
     match get(address, "/metrics", LIMIT)?.as_deref() {
-        // A node that is asked too often refuses; that belongs to what is measured.
+        // A node answers 429 if it is scraped too often, and that rate limit is part of what is
+        // measured.
         Some("200" | "429") => Ok(()),
         status => Err(io::Error::other(format!(
             "{address} answered with status {}",

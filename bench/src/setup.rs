@@ -1,4 +1,4 @@
-//! Before the load: waits until every replica answers and every group is led, and creates the accounts.
+//! Prepares a cluster for the load: waits until every group has a leader, and creates the accounts.
 
 use crate::access::Access;
 use crate::clock::{Clock, nanos};
@@ -17,24 +17,24 @@ use net::request::{Consistency, Status};
 use std::time::Duration;
 use zerocopy::FromBytes;
 
-/// How often the replicas are queried.
-const ASK_NS: u64 = 20_000_000;
-/// The replicas' thread that prefaults memory, until there is as much as requested.
+/// The interval at which the replicas are polled, in nanoseconds.
+const POLL_NS: u64 = 20_000_000;
+/// The name of the thread in a replica that prefaults memory. It exits when it has finished.
 const MEMORY_THREAD: &str = "prefault";
-/// Most missing things named in an error.
+/// The largest number of unreachable nodes and leaderless groups that an error lists.
 const MISSING_MAX: usize = 8;
 
-/// Looks after the processes of a run: an error ends it.
+/// A callback that checks the processes of a run in the given phase. An error ends the run.
 pub(crate) type Watch<'a> = &'a mut dyn FnMut(Phase) -> Result<(), BenchError>;
 
-/// One connection to each core of each node, where there is one.
+/// A cache of control connections, with at most one to each core of each node.
 pub(crate) struct Observers<'a> {
     target: Access<'a>,
     connections: Vec<Option<Control>>,
 }
 
 impl<'a> Observers<'a> {
-    /// No connection yet.
+    /// Creates the cache without opening any connection.
     pub(crate) fn new(target: impl Into<Access<'a>>) -> Self {
         let target = target.into();
         let count = target.nodes.len() * target.cores as usize;
@@ -44,7 +44,7 @@ impl<'a> Observers<'a> {
         }
     }
 
-    /// The connection to this core of the node at this position, made where there is none.
+    /// Returns the connection to a core of the node with this index, and opens it if necessary.
     pub(crate) fn connection(
         &mut self,
         node: usize,
@@ -57,7 +57,8 @@ impl<'a> Observers<'a> {
         }
     }
 
-    /// Sends a question to a core of a node; opens a new connection after a failure.
+    /// Calls `ask` with the connection to a core. After an error it drops the connection, so that
+    /// the next call opens a new one.
     pub(crate) fn ask<T>(
         &mut self,
         node: usize,
@@ -71,7 +72,7 @@ impl<'a> Observers<'a> {
         answer
     }
 
-    /// The status of each core of the node at this position.
+    /// Requests the status of each core of the node with this index.
     pub(crate) fn statuses(&mut self, node: usize) -> Result<Vec<status::Status>, BenchError> {
         (0..self.target.cores)
             .map(|core| self.ask(node, core, Control::status))
@@ -79,7 +80,8 @@ impl<'a> Observers<'a> {
     }
 }
 
-/// Waits until every replica answers and every group has a leader: its position, by group.
+/// Waits until every replica answers and every group has a leader. Returns the node index of each
+/// group's leader.
 pub(crate) fn wait_for_leaders(
     observers: &mut Observers,
     clock: Clock,
@@ -90,7 +92,7 @@ pub(crate) fn wait_for_leaders(
     let target = observers.target;
     progress.begin(Phase::Start, target.groups.into());
     let deadline = clock.now().saturating_add(nanos(limit));
-    let ticker = Ticker::every(ASK_NS)?;
+    let ticker = Ticker::every(POLL_NS)?;
     loop {
         watch(Phase::Start)?;
         if progress.cancelled() {
@@ -143,7 +145,7 @@ fn note_leaders(node: usize, statuses: &[status::Status], leaders: &mut [Option<
     }
 }
 
-/// Creates the accounts of every group, following its leader where that moves.
+/// Creates the accounts of every group, and updates `leaders` if a leader changes.
 pub(crate) fn create_accounts(
     observers: &mut Observers,
     workload: &Workload,
@@ -155,7 +157,7 @@ pub(crate) fn create_accounts(
 ) -> Result<(), BenchError> {
     let per_group = workload.accounts();
     progress.begin(Phase::Accounts, u64::from(per_group) * leaders.len() as u64);
-    let ticker = Ticker::every(ASK_NS)?;
+    let ticker = Ticker::every(POLL_NS)?;
     let mut done = 0;
     for (group, leader) in (0u32..).zip(leaders) {
         let mut from = 0;
@@ -176,7 +178,7 @@ pub(crate) fn create_accounts(
             }
             watch(Phase::Accounts)?;
             if clock.now() > deadline {
-                let missing = format!("group {group} takes no accounts");
+                let missing = format!("group {group} does not accept new accounts");
                 return Err(BenchError::Late {
                     phase: Phase::Accounts,
                     limit,
@@ -189,14 +191,14 @@ pub(crate) fn create_accounts(
     Ok(())
 }
 
-/// Waits until the replicas have prefaulted their memory, which is no part of the load.
+/// Waits until the replicas have prefaulted their memory, so that this work is not measured.
 pub(crate) fn await_memory(
     target: &Target,
     progress: &mut dyn Progress,
     watch: Watch,
 ) -> Result<(), BenchError> {
     let pids: Vec<u32> = target.nodes.iter().filter_map(|node| node.pid).collect();
-    let ticker = Ticker::every(ASK_NS)?;
+    let ticker = Ticker::every(POLL_NS)?;
     while pids.iter().any(|&pid| host::has_thread(pid, MEMORY_THREAD)) {
         watch(Phase::Accounts)?;
         if progress.cancelled() {
@@ -209,7 +211,8 @@ pub(crate) fn await_memory(
     Ok(())
 }
 
-/// Creates some accounts: whether it is done. Where another node leads, `leader` is changed.
+/// Makes one attempt to create a batch of accounts, and returns whether it succeeded. If another
+/// node should be tried, it changes `leader`.
 fn try_accounts(
     observers: &mut Observers,
     workload: &Workload,
@@ -270,7 +273,7 @@ fn try_accounts(
     }
 }
 
-/// The first status that means that the account does not exist.
+/// Returns the status of the first account that was neither created nor already existed.
 fn first_refused(results: &[u8], count: u32) -> Result<Option<u32>, ProtocolFault> {
     let wanted = count as usize * size_of::<CreateResult>();
     let whole = <[CreateResult]>::ref_from_bytes(results).ok();

@@ -1,4 +1,4 @@
-//! The state of the replicas and the host, taken at both ends of the measured window.
+//! Reads the counters of the replicas and the machine, at both ends of the measured window.
 
 use crate::control::Control;
 use crate::error::BenchError;
@@ -8,33 +8,33 @@ use crate::stages::Stages;
 use crate::status::Status;
 use crate::target::Target;
 
-/// Durable writes that were begun, by the names that servers may count them under.
+/// The names under which a server may count the durable writes that it has started.
 const FSYNCS_ISSUED: [&str; 2] = ["fsyncs_issued", "writes_issued"];
-/// Durable writes that completed.
+/// The names under which a server may count the durable writes that it has completed.
 const FSYNCS: [&str; 3] = ["fsyncs", "fsyncs_completed", "writes_completed"];
-/// Bytes written to the log.
+/// The names under which a server may count the bytes that it has written to its log.
 const BYTES: [&str; 3] = ["bytes_written", "log_bytes", "bytes"];
 
-/// Counters at one instant; those of the replicas are sums over cores, by node.
+/// The values of all counters at one time. A node's counters are summed over its cores.
 #[derive(Clone, Debug)]
 pub(crate) struct Snapshot {
-    /// When, on the run's clock.
+    /// The time of the snapshot, on the run's clock.
     pub(crate) at: u64,
-    /// Transfers acknowledged to the load by then.
+    /// The number of transfers that had been acknowledged to the load by that time.
     pub(crate) acknowledged: u64,
-    /// Processor time of this process.
+    /// The CPU time of the benchmark's own process.
     pub(crate) client_cpu_ns: Option<u64>,
-    /// The nodes, in the order of the target.
+    /// The counters of each node, in the order of `Target::nodes`.
     pub(crate) nodes: Vec<NodeSnapshot>,
-    /// All nodes' stages together.
+    /// The latency histograms by stage, merged over all nodes.
     pub(crate) stages: Stages,
     pub(crate) ticks: Option<ProcessorTicks>,
-    /// Flushes of the device.
+    /// The number of flushes that the disk has completed.
     pub(crate) flushes: Option<u64>,
     pub(crate) load_average: Option<f64>,
 }
 
-/// One node's part.
+/// The counters of one node.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct NodeSnapshot {
     pub(crate) cpu_ns: Option<u64>,
@@ -43,9 +43,9 @@ pub(crate) struct NodeSnapshot {
     pub(crate) fsyncs: Option<u64>,
     pub(crate) bytes: Option<u64>,
     pub(crate) durability: Option<String>,
-    /// Groups that it leads.
+    /// The number of groups that the node leads.
     pub(crate) leads: u32,
-    /// Sum of the terms of its groups: grows by one with each election.
+    /// The sum of the Raft terms of the node's groups, which increases with each election.
     pub(crate) terms: u64,
 }
 
@@ -103,7 +103,7 @@ impl NodeSnapshot {
     }
 }
 
-/// What a counter has grown by.
+/// Returns the increase of a counter, or `None` if either value is unknown.
 pub(crate) fn grown(before: Option<u64>, after: Option<u64>) -> Option<u64> {
     Some(after?.saturating_sub(before?))
 }

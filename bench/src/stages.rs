@@ -1,18 +1,21 @@
-//! Histograms of a run: the client's own, and those that the servers keep per stage.
+//! The latency histograms of a run: the client's own, and those that the servers keep for each
+//! stage.
 //!
-//! - Values are nanoseconds. Names are the servers'; the same name of several cores is one histogram.
-//! - The frame's arrival and the six verbs of a turn are consecutive parts of a batch's life on its leader and must add up to
-//!   `server.e2e`; every other name is shown and not added.
+//! - Values are nanoseconds. Histograms with the same name are merged over cores and nodes.
+//! - The arrival of a request and the six stages of a turn follow each other on the leader, so
+//!   their times must add up to `server.e2e`. Any other histogram is shown but is not part of that
+//!   sum.
 //!
-//! A server's answer is a sequence of: length of the name (u16), name, length of the histogram (u32),
-//! histogram in HdrHistogram's V2 encoding; integers little-endian.
+//! A server sends its histograms as a sequence of entries. Each has the length of the name (u16),
+//! the name, the length of the histogram (u32), and the histogram in HdrHistogram's V2 encoding.
+//! Integers are little-endian.
 
 use crate::error::ProtocolFault;
 use hdrhistogram::Histogram;
 use hdrhistogram::serialization::Deserializer;
 use std::collections::BTreeMap;
 
-/// The parts of a batch's life on its leader, in order.
+/// The consecutive stages through which a request passes on its leader.
 pub const CHAIN: [&str; 7] = [
     "arrive",
     "receive",
@@ -22,33 +25,34 @@ pub const CHAIN: [&str; 7] = [
     "apply",
     "reply",
 ];
-/// From the first byte of a request to the last of its reply, on the leader.
+/// The name of the time from the first byte of a request to the last byte of its reply, on the
+/// leader.
 pub const SERVER_E2E: &str = "server.e2e";
-/// From the intended instant of a request to its reply, at the client.
+/// The name of the time from the scheduled start of a request to its reply, at the client.
 pub const CLIENT_E2E: &str = "client.e2e";
-/// From the instant a request could have left to the instant it did, at the client.
+/// The name of the time from when the client could have sent a request to when it did.
 pub const CLIENT_LAG: &str = "client.lag";
-/// Lateness of a timer that should fire each millisecond.
+/// The name of the delay of a timer that should fire every millisecond.
 pub const HICCUP: &str = "hiccup";
 
-/// Most names in one answer.
+/// The largest number of histograms in one reply.
 const NAMES_MAX: usize = 1024;
-/// Longest latency recorded; longer ones count as this.
+/// The longest latency that can be recorded. Longer ones are recorded as this value.
 const LATENCY_MAX_NS: u64 = 3_600_000_000_000;
 
-/// An empty histogram for latencies up to an hour, three digits exact.
+/// Returns an empty histogram for latencies of up to an hour, with three significant digits.
 pub fn latencies() -> Histogram<u64> {
     Histogram::new_with_bounds(1, LATENCY_MAX_NS, 3).expect("the bounds are valid")
 }
 
-/// Histograms by name.
+/// Latency histograms by name.
 #[derive(Clone, Debug, Default)]
 pub struct Stages {
     by_name: BTreeMap<String, Histogram<u64>>,
 }
 
 impl Stages {
-    /// Reads a server's answer.
+    /// Parses a server's reply to a request for its histograms.
     pub fn parse(mut bytes: &[u8]) -> Result<Self, ProtocolFault> {
         let mut stages = Self::default();
         for _ in 0..NAMES_MAX {
@@ -68,7 +72,7 @@ impl Stages {
         Err(ProtocolFault::Histograms)
     }
 
-    /// Adds a histogram to the one of this name.
+    /// Merges a histogram into the one with this name.
     pub fn add(&mut self, name: &str, histogram: &Histogram<u64>) {
         let merged = self.by_name.entry(name.to_owned()).or_insert_with(|| {
             let mut empty = Histogram::new_from(histogram);
@@ -78,15 +82,16 @@ impl Stages {
         merged.add(histogram).expect("it resizes as needed");
     }
 
-    /// Adds all of `other`.
+    /// Merges every histogram of `other` into the one with the same name.
     pub fn merge(&mut self, other: &Stages) {
         for (name, histogram) in &other.by_name {
             self.add(name, histogram);
         }
     }
 
-    /// What was recorded since `earlier` was taken from the same servers. A server that has restarted
-    /// in between has fewer values than before: then its histogram is left as it is.
+    /// Subtracts an earlier reading of the same servers, leaving the values that were recorded
+    /// since. If a server has restarted in between, the subtraction can fail, and that histogram
+    /// stays unchanged.
     pub fn since(mut self, earlier: &Stages) -> Stages {
         for (name, histogram) in &mut self.by_name {
             if let Some(before) = earlier.by_name.get(name) {
@@ -100,12 +105,12 @@ impl Stages {
         self
     }
 
-    /// The histogram of this name.
+    /// Returns the histogram with this name.
     pub fn get(&self, name: &str) -> Option<&Histogram<u64>> {
         self.by_name.get(name)
     }
 
-    /// All of them: the chain in its order, then the others by name.
+    /// Iterates over all histograms: first those of `CHAIN` in its order, then the others by name.
     pub fn ordered(&self) -> impl Iterator<Item = (&str, &Histogram<u64>)> {
         let chain = CHAIN
             .iter()
@@ -117,8 +122,8 @@ impl Stages {
         chain.chain(others.filter(|(name, _)| !CHAIN.contains(name)))
     }
 
-    /// Share of `server.e2e` that no stage of the chain accounts for, in percent; negative where stages
-    /// overlap. `None` without both.
+    /// Returns the percentage of `server.e2e` that no stage of `CHAIN` accounts for, which is
+    /// negative if stages overlap. Returns `None` if `server.e2e` or all stages are missing.
     pub fn unaccounted_pct(&self) -> Option<f64> {
         let total = sum(self.get(SERVER_E2E)?);
         let parts: Vec<f64> = CHAIN
@@ -131,7 +136,7 @@ impl Stages {
     }
 }
 
-/// Sum of all values, as exactly as the buckets allow.
+/// Returns the sum of all values in a histogram, as exactly as its buckets allow.
 pub fn sum(histogram: &Histogram<u64>) -> f64 {
     histogram.mean() * histogram.len() as f64
 }
@@ -215,7 +220,7 @@ mod tests {
         for at in (0..whole.len()).step_by(5) {
             let mut damaged = whole.clone();
             damaged[at] ^= 0x80;
-            // Any answer will do, as long as it is one.
+            // The result does not matter, as long as parsing does not panic.
             let _ = Stages::parse(&damaged);
         }
     }

@@ -1,6 +1,6 @@
-//! The status of a core: its groups, its counters, how it makes records durable.
+//! Parses the status of a core: its groups, its counters and its durability mode.
 //!
-//! - Unknown fields are ignored, so that servers may add some.
+//! - Unknown fields are ignored, so that servers may add fields.
 //! - A counter that a server does not have is absent, never zero.
 
 use crate::error::ProtocolFault;
@@ -12,33 +12,36 @@ use std::collections::BTreeMap;
 pub struct Status {
     /// The groups on this core.
     pub groups: BTreeMap<u32, GroupStatus>,
-    /// Its counters by name.
+    /// The core's counters, by name.
     pub counters: BTreeMap<String, u64>,
-    /// How it makes records durable: `fsync`, `fua`, `none`.
+    /// The way in which the core makes writes durable: `fsync`, `fua` or `none`.
     pub durability: Option<String>,
 }
 
-/// One replica of a group.
+/// The status of one replica of a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupStatus {
-    /// Whether this replica leads.
+    /// True if this replica is the leader.
     pub leads: bool,
-    /// The node it takes for the leader; 0: none.
+    /// The id of the node that this replica believes to be the leader, or 0 if it knows none.
     pub leader: u32,
-    /// Its term.
+    /// The replica's Raft term.
     pub term: u64,
-    /// The last index that it knows to be committed.
+    /// The replica's commit index.
     pub commit: u64,
-    /// The last index it has applied.
+    /// The last index that the replica has applied.
     pub applied: u64,
-    /// Digest of the state at that index.
+    /// The digest of the replica's state at the applied index.
     pub digest: String,
 }
 
 impl Status {
-    /// Reads a status:
-    /// `{"durability":"fsync","counters":{"fsyncs":9},"groups":[{"group":0,"role":"leader","leader":1,
-    /// "term":1,"commit":9,"applied":9,"digest":"c0ffee"}]}`. A digest may be a number.
+    /// Parses a status like the following one, in which a digest may also be a number.
+    ///
+    /// ```json
+    /// {"durability":"fsync","counters":{"fsyncs":9},"groups":[
+    ///   {"group":0,"role":"leader","leader":1,"term":1,"commit":9,"applied":9,"digest":"c0ffee"}]}
+    /// ```
     pub fn parse(json: &[u8]) -> Result<Self, ProtocolFault> {
         let value: Value =
             serde_json::from_slice(json).map_err(|_| ProtocolFault::Status("form"))?;
@@ -67,7 +70,7 @@ impl Status {
         Ok(status)
     }
 
-    /// The first of these counters that the server keeps.
+    /// Returns the value of the first of these counters that the server has.
     pub fn counter(&self, names: &[&str]) -> Option<u64> {
         names
             .iter()

@@ -1,6 +1,7 @@
-//! What one load thread has counted and timed in the measured window.
+//! The counts and latencies that one load thread records in the measured window.
 //!
-//! - Recorded per request, merged once at the end; no other thread looks at it meanwhile.
+//! - Each thread has its own tally, so recording needs no synchronisation. The tallies are merged
+//!   once, after the load.
 
 use crate::stages::latencies;
 use hdrhistogram::Histogram;
@@ -8,27 +9,27 @@ use ledger::status::CreateTransferStatus::{self, PendingsFull, TransfersFull};
 use net::request::Status;
 use std::collections::BTreeMap;
 
-/// Most departures whose gaps are kept for the test of the arrival process.
+/// The largest number of gaps between requests that are kept for testing the arrival process.
 const GAPS_MAX: usize = 20_000;
 const SECOND_NS: u64 = 1_000_000_000;
-/// Requests that leave later than this, by the generator's own fault, are late.
+/// A request counts as late if the generator itself delays it by more than this many nanoseconds.
 const LATE_NS: u64 = 1_000_000;
 
-/// The instants of a run, in nanoseconds of its clock.
+/// The times at which the phases of the load begin, in nanoseconds on the run's clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Timeline {
-    /// The load begins.
+    /// The start of the load, which begins with the warm-up.
     pub(crate) begin: u64,
-    /// The measured window begins.
+    /// The start of the measured window.
     pub(crate) open: u64,
-    /// It ends; no request leaves from here on.
+    /// The end of the measured window. No new request starts after it.
     pub(crate) close: u64,
-    /// Replies that are not here by then will not be waited for.
+    /// The time after which outstanding replies are no longer awaited.
     pub(crate) give_up: u64,
 }
 
 impl Timeline {
-    /// Whether the instant is in the measured window.
+    /// Returns whether a time lies in the measured window.
     pub(crate) fn measures(&self, instant: u64) -> bool {
         (self.open..self.close).contains(&instant)
     }
@@ -42,65 +43,68 @@ impl Timeline {
     }
 }
 
-/// How a request came to leave when it did.
+/// The times at which a request should and could have been sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Departure {
-    /// When it was meant to leave.
+    /// The scheduled time of the request.
     pub(crate) intended: u64,
-    /// When it could: the same, or later where every window was full.
+    /// The earliest time at which the request could be sent. It is later than the scheduled time if
+    /// all sessions had their limit of requests in flight.
     pub(crate) ready: u64,
 }
 
-/// Counts and times of one load thread.
+/// The counts and latencies of one load thread.
 #[derive(Clone, Debug)]
 pub(crate) struct Tally {
     timeline: Timeline,
-    /// From intended instant to reply, of requests meant for the window.
+    /// The time from the scheduled start to the reply, for requests scheduled in the measured
+    /// window.
     pub(crate) e2e: Histogram<u64>,
-    /// The part of it that the server did not have the request: from departure to reply, less the server's time.
+    /// The time from sending a request to its reply, minus the time that it spent in the server.
     pub(crate) outside: Histogram<u64>,
-    /// The same of chains over two groups, which `e2e` leaves out.
+    /// The time from the scheduled start to the end of a cross-group chain. `e2e` excludes chains.
     pub(crate) chains: Histogram<u64>,
-    /// Chains acknowledged and refused in the window.
+    /// The numbers of chains that were acknowledged and refused in the measured window.
     pub(crate) chains_accepted: u64,
     pub(crate) chains_refused: u64,
-    /// From `ready` to departure.
+    /// The time from when a request could be sent to when it was sent.
     pub(crate) lag: Histogram<u64>,
-    /// `e2e` by second of reply, if an interval log is requested.
+    /// The values of `e2e` by the second of the scheduled start. It is empty unless an interval log
+    /// was requested.
     pub(crate) intervals: Vec<Histogram<u64>>,
-    /// Transfers acknowledged in each second of the window.
+    /// The number of transfers that were acknowledged in each second of the measured window.
     pub(crate) by_second: Vec<u64>,
-    /// Transfers acknowledged in the window.
+    /// The number of transfers that were acknowledged in the measured window.
     pub(crate) accepted: u64,
-    /// Requests answered in the window.
+    /// The number of requests that were answered in the measured window.
     pub(crate) requests: u64,
-    /// Transfers refused in the window, by the ledger's status.
+    /// The number of transfers that were refused in the measured window, by the ledger's status.
     pub(crate) refused: BTreeMap<u32, u64>,
-    /// Transfers of whole requests refused, by the request's status.
+    /// The number of transfers in requests that were refused entirely, by the request's status.
     pub(crate) refused_requests: BTreeMap<u8, u64>,
-    /// The table that the replicas reported as full, at any time.
+    /// The name of the first status that reported a full table or disk, at any time of the load.
     pub(crate) full: Option<String>,
-    /// Requests that left for the window.
+    /// The number of requests that were scheduled in the measured window and were sent.
     pub(crate) departed: u64,
-    /// Of these, those that were late by the generator's own fault.
+    /// The number of sent requests that the generator itself delayed by more than `LATE_NS`.
     pub(crate) late: u64,
-    /// Of these, those that had to wait for a free place in a window.
+    /// The number of sent requests that had to wait for a free slot in a session's window.
     pub(crate) held: u64,
-    /// Requests of the schedule that never left.
+    /// The number of scheduled requests that were never sent.
     pub(crate) dropped: u64,
-    /// Gaps between departures, the first ones of the window.
+    /// The gaps between the first requests of the measured window, in nanoseconds.
     pub(crate) gaps: Vec<u64>,
     last_departure: Option<u64>,
-    /// Replies with "busy" or "not available".
+    /// The number of replies with the status `Busy` or `Unavailable`.
     pub(crate) busy: u64,
-    /// Replies that named another leader or core.
+    /// The number of replies with the status `NotLeader` or `ShuttingDown`.
     pub(crate) not_leader: u64,
-    /// Connections made again.
+    /// The number of times that a connection was opened again.
     pub(crate) reconnects: u64,
 }
 
 impl Tally {
-    /// Nothing yet. `intervals`: whether to keep a histogram per second.
+    /// Returns an empty tally. If `intervals` is true, it also keeps a histogram for each second.
     pub(crate) fn new(timeline: Timeline, intervals: bool) -> Self {
         let seconds = timeline.seconds();
         Self {
@@ -134,12 +138,12 @@ impl Tally {
         }
     }
 
-    /// The window it counts in.
+    /// Returns the timeline that defines the measured window.
     pub(crate) fn timeline(&self) -> Timeline {
         self.timeline
     }
 
-    /// A request leaves for the first time.
+    /// Records that a request is sent for the first time.
     pub(crate) fn departs(&mut self, departure: Departure, at: u64) {
         if !self.timeline.measures(departure.intended) {
             return;
@@ -157,7 +161,8 @@ impl Tally {
         self.last_departure = Some(at);
     }
 
-    /// Records the final answer to a request. `server_ns`: the time in the server.
+    /// Records the final reply to a request that was sent at `left`, was answered at `at`, and
+    /// spent `server_ns` in the server.
     pub(crate) fn answered(&mut self, departure: Departure, left: u64, at: u64, server_ns: u64) {
         if self.timeline.measures(departure.intended) {
             let e2e = at.saturating_sub(departure.intended).max(1);
@@ -172,7 +177,7 @@ impl Tally {
         self.requests += u64::from(self.timeline.measures(at));
     }
 
-    /// A chain over two groups has ended.
+    /// Records the end of a cross-group chain.
     pub(crate) fn chain_ended(&mut self, departure: Departure, at: u64, is_created: bool) {
         if self.timeline.measures(departure.intended) {
             let e2e = at.saturating_sub(departure.intended).max(1);
@@ -185,7 +190,7 @@ impl Tally {
         }
     }
 
-    /// Transfers were acknowledged.
+    /// Records that transfers were acknowledged.
     pub(crate) fn accepts(&mut self, transfers: u64, at: u64) {
         if self.timeline.measures(at) {
             self.accepted += transfers;
@@ -193,7 +198,7 @@ impl Tally {
         }
     }
 
-    /// The ledger refused a transfer.
+    /// Records that the ledger refused a transfer.
     pub(crate) fn refuses(&mut self, status: u32, at: u64) {
         let known = CreateTransferStatus::from_number(status);
         if let Some(full @ (TransfersFull | PendingsFull)) = known {
@@ -204,7 +209,7 @@ impl Tally {
         }
     }
 
-    /// A request was refused with all its transfers.
+    /// Records that an entire request was refused, with all its transfers.
     pub(crate) fn refuses_request(&mut self, status: u8, transfers: u64, at: u64) {
         if let Ok(full @ (Status::StateFull | Status::StorageFull)) = Status::try_from(status) {
             self.full.get_or_insert_with(|| format!("{full:?}"));
@@ -214,7 +219,7 @@ impl Tally {
         }
     }
 
-    /// Adds what another thread has counted in the same window.
+    /// Adds the tally of another thread, which must have the same timeline.
     pub(crate) fn merge(&mut self, other: Tally) {
         const SAME: &str = "all histograms have the same bounds";
         self.e2e.add(&other.e2e).expect(SAME);
@@ -241,7 +246,7 @@ impl Tally {
         self.late += other.late;
         self.held += other.held;
         self.dropped += other.dropped;
-        // Gaps of several threads are each exponential with the thread's own mean.
+        // All threads have the same rate, so their gaps are samples of the same distribution.
         self.gaps.extend(other.gaps);
         self.busy += other.busy;
         self.not_leader += other.not_leader;

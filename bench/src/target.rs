@@ -1,4 +1,5 @@
-//! The addresses of the replicas under test, the only thing that the load and the proof need to know about a cluster.
+//! The addresses of the replicas under test, which is all that the load and the verification need
+//! to know about a cluster.
 //!
 //! - Core `c` of a node listens on the node's base port plus `c`.
 
@@ -9,35 +10,35 @@ use net::placement;
 /// One node of the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Node {
-    /// Its id, from 1.
+    /// The id of the node, which counts from 1.
     pub id: u32,
-    /// Address of its core 0.
+    /// The address of the node's core 0.
     pub base: SocketAddr,
-    /// Its process, where it runs on this host.
+    /// The id of the node's process, if it runs on this machine.
     pub pid: Option<u32>,
 }
 
 /// A cluster to measure.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Target {
-    /// Cluster id, which every connection states.
+    /// The id of the cluster, which every connection states in its handshake.
     pub cluster: u64,
-    /// Its nodes; each holds a replica of every group.
+    /// The nodes, each of which has a replica of every group.
     pub nodes: Vec<Node>,
-    /// Cores per node.
+    /// The number of cores per node.
     pub cores: u32,
-    /// Groups.
+    /// The number of Raft groups.
     pub groups: u32,
 }
 
 impl Target {
-    /// The core that has a group.
+    /// Returns the core that runs a group.
     pub fn core_of(&self, group: u32) -> u32 {
         let cores = u16::try_from(self.cores).expect("cores are at most 256");
         placement::core_of(group.into(), cores).into()
     }
 
-    /// Where a node's core listens.
+    /// Returns the listening address of a core of the node with this index.
     pub fn address(&self, node: usize, core: u32) -> SocketAddr {
         let mut address = self.nodes[node].base;
         let offset = u16::try_from(core).expect("cores are at most 256");
@@ -50,12 +51,12 @@ impl Target {
         address
     }
 
-    /// Position of the node with this id.
+    /// Returns the index of the node with this id.
     pub fn position(&self, id: u32) -> Option<usize> {
         self.nodes.iter().position(|node| node.id == id)
     }
 
-    /// A node by its position, counted round.
+    /// Returns the index of the next node, wrapping around after the last one.
     pub fn next_node(&self, node: usize) -> usize {
         (node + 1) % self.nodes.len()
     }

@@ -1,4 +1,4 @@
-//! What a load thread is told to do, what it tells meanwhile, and what it has done.
+//! The interface of a load thread: its assignment, its shared counters, and its results.
 
 use crate::acks::StreamLog;
 use crate::carrier::Party;
@@ -7,33 +7,35 @@ use crate::schedule::Schedule;
 use crate::tally::Tally;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
-/// What one load thread has to do.
+/// The assignment of one load thread.
 #[derive(Clone, Debug)]
 pub(crate) struct Task {
-    /// Its streams, with the group of each.
+    /// The number and the group of each of the thread's streams.
     pub(crate) streams: Vec<(u16, u32)>,
-    /// Its connections: position of the stream, and of the leader of its group, and the sessions that share it.
+    /// The thread's connections. Each has an index into `streams`, the node index of its group's
+    /// leader, and the sessions that share it.
     pub(crate) carriers: Vec<(usize, usize, Party)>,
-    /// Chains over two groups: of a thousand requests so many, and where each group's leader is; `None`: none.
+    /// The number of cross-group chains per thousand requests, and the node index of each group's
+    /// leader. It is `None` if the load has no chains.
     pub(crate) chains: Option<(u32, Vec<usize>)>,
-    /// When requests are meant to leave; `None`: closed loop.
+    /// The schedule of an open loop, or `None` for a closed loop.
     pub(crate) schedule: Option<Schedule>,
-    /// Whether to keep a histogram per second.
+    /// True if the thread keeps a latency histogram for each second.
     pub(crate) intervals: bool,
-    /// The processor to run on.
+    /// The processor to which the thread is pinned.
     pub(crate) pin: Option<usize>,
 }
 
 /// The state that the main thread and a load thread share.
 #[derive(Debug, Default)]
 pub(crate) struct Signals {
-    /// Transfers acknowledged since the load began.
+    /// The number of transfers that were acknowledged since the load began.
     pub(crate) acknowledged: AtomicU64,
-    /// The thread shall end, whatever is in flight.
+    /// The main thread sets this flag to end the load thread, even with requests in flight.
     pub(crate) stop: AtomicBool,
 }
 
-/// What a load thread has done.
+/// The results of a load thread.
 #[derive(Debug)]
 pub(crate) struct Done {
     pub(crate) tally: Tally,

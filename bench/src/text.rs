@@ -1,6 +1,6 @@
 //! Formats numbers for people.
 
-/// `1234567` as `1,234,567`.
+/// Formats a number with thousands separators, as in `1,234,567`.
 pub fn grouped(number: u64) -> String {
     let digits = number.to_string();
     let mut text = String::with_capacity(digits.len() + digits.len() / 3);
@@ -13,7 +13,7 @@ pub fn grouped(number: u64) -> String {
     text
 }
 
-/// A rate, short: `950`, `61.2k`, `412k`, `1.25M`.
+/// Formats a rate with about three digits, as in `950`, `61.2k`, `412k` or `1.25M`.
 pub fn short(number: f64) -> String {
     match number {
         n if n < 1_000.0 => format!("{n:.0}"),
@@ -23,7 +23,7 @@ pub fn short(number: f64) -> String {
     }
 }
 
-/// A duration in nanoseconds with three digits: `950 ns`, `61.2 us`, `1.25 ms`, `2.10 s`.
+/// Formats nanoseconds with three digits, as in `950 ns`, `61.2 us`, `1.25 ms` or `2.10 s`.
 pub fn duration(ns: u64) -> String {
     let (value, unit) = match ns {
         0..1_000 => return format!("{ns} ns"),
@@ -39,7 +39,7 @@ pub fn duration(ns: u64) -> String {
     format!("{value:.decimals$} {unit}")
 }
 
-/// Bytes with a binary unit: `512 B`, `1.5 KiB`, `3.2 GiB`.
+/// Formats a size with a binary unit, as in `512 B`, `1.5 KiB` or `3.2 GiB`.
 pub fn bytes(bytes: u64) -> String {
     let mut value = bytes as f64;
     let mut unit = "B";

@@ -1,18 +1,18 @@
-//! Wakes a waiting thread at instants of its own choosing, finer than a millisecond.
+//! A timer with a finer resolution than the millisecond timeouts of epoll.
 
 use crate::error::BenchError;
 use rustix::event::{PollFd, PollFlags};
 use rustix::fd::{AsRawFd, OwnedFd, RawFd};
 use rustix::time::{Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec};
 
-/// A timer of the kernel, to be waited for like any descriptor.
+/// A timerfd, which can be polled like any other file descriptor.
 #[derive(Debug)]
 pub struct Ticker {
     timer: OwnedFd,
 }
 
 impl Ticker {
-    /// A timer that is not set.
+    /// Creates a timer that is not set.
     pub fn unset() -> Result<Self, BenchError> {
         let flags = TimerfdFlags::CLOEXEC | TimerfdFlags::NONBLOCK;
         let timer = rustix::time::timerfd_create(TimerfdClockId::Monotonic, flags)
@@ -20,14 +20,15 @@ impl Ticker {
         Ok(Self { timer })
     }
 
-    /// A timer that fires each `period_ns`.
+    /// Creates a timer that fires every `period_ns` nanoseconds.
     pub fn every(period_ns: u64) -> Result<Self, BenchError> {
         let ticker = Self::unset()?;
         ticker.set(period_ns, period_ns)?;
         Ok(ticker)
     }
 
-    /// Makes the timer fire once, `delay_ns` from here; at least a nanosecond, for zero would unset it.
+    /// Sets the timer to fire once, after `delay_ns`. A delay of 0 becomes 1, because 0 would unset
+    /// it.
     pub fn once_in(&self, delay_ns: u64) -> Result<(), BenchError> {
         self.set(delay_ns.max(1), 0)
     }
@@ -42,16 +43,17 @@ impl Ticker {
         Ok(())
     }
 
-    /// Waits until the timer fires: how often it has since the last wait. 0: a signal came first.
+    /// Waits until the timer fires, and returns how often it has fired since it was last read.
+    /// Returns 0 if a signal interrupts the wait.
     pub fn wait(&self) -> u64 {
         let woken = rustix::event::poll(&mut [PollFd::new(&self.timer, PollFlags::IN)], None);
         if woken.is_ok() { self.fired() } else { 0 }
     }
 
-    /// How often the timer has fired since the last call.
+    /// Returns how often the timer has fired since it was last read, without waiting.
     pub fn fired(&self) -> u64 {
         let mut count = [0; 8];
-        // Not ready is an error here, and means none.
+        // The read fails with EAGAIN if the timer has not fired.
         rustix::io::read(&self.timer, &mut count).map_or(0, |_| u64::from_ne_bytes(count))
     }
 }
@@ -68,7 +70,7 @@ impl rustix::fd::AsFd for Ticker {
     }
 }
 
-/// Nanoseconds in the kernel's format.
+/// Converts nanoseconds to a `timespec`.
 pub fn timespec(ns: u64) -> Timespec {
     let seconds =
         i64::try_from(ns / 1_000_000_000).expect("64 bits of nanoseconds are few seconds");

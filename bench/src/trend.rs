@@ -1,22 +1,24 @@
-//! Checks whether a rate lasted, by comparing the beginning of a run with its end.
+//! Checks whether a rate was sustained, by comparing the beginning of a run with its end.
 
 use serde::Serialize;
 
-/// How the rate changed over the window.
+/// The change of the rate during the measured window.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub struct Trend {
-    /// Transfers acknowledged per second at the beginning.
+    /// The transfers that were acknowledged per second at the beginning of the window.
     pub first_tx_per_s: f64,
-    /// And at the end.
+    /// The transfers that were acknowledged per second at the end of the window.
     pub last_tx_per_s: f64,
-    /// Seconds that each of the two covers.
+    /// The number of seconds over which each of the two rates is averaged.
     pub seconds: u32,
-    /// By how much it fell, in percent of the beginning; negative where it rose.
+    /// The decrease of the rate, as a percentage of the first rate. It is negative if the rate
+    /// rose.
     pub falls_pct: f64,
 }
 
 impl Trend {
-    /// Of the transfers acknowledged in each whole second: the first and the last sixth, two seconds at least.
+    /// Compares the first and the last sixth of the transfer counts per second. Returns `None` for
+    /// fewer than twelve seconds, or if the first rate is zero.
     #[must_use]
     pub fn of(by_second: &[u64]) -> Option<Self> {
         let seconds = by_second.len() / 6;

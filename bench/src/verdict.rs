@@ -1,41 +1,45 @@
-//! The result of a proof: counts of every kind of error, and the first instances of each.
+//! The result of the final verification: a count for each kind of error, and the first examples.
 
 use serde::Serialize;
 
-/// What the proof found.
+/// The results of the final verification of a run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Correctness {
-    /// On every replica, debits equal credits, and every balance is the sum of its transfers.
+    /// True if on every replica the debits equal the credits, and every balance is the sum of its
+    /// transfers.
     pub conservation: bool,
-    /// Transfers that replicas count beyond those that they hold by id, over all replicas.
+    /// The number of transfers that the replicas count in excess of those that were found by id,
+    /// summed over all replicas.
     pub duplicates: u64,
-    /// Acknowledged transfers missing, over all replicas.
+    /// The number of acknowledged transfers that are missing, summed over all replicas.
     pub lost_acks: u64,
-    /// Transfers found with other fields than were sent, over all replicas.
+    /// The number of transfers whose stored fields differ from those sent, summed over all
+    /// replicas.
     pub altered: u64,
-    /// Transfers present although the ledger refused them, over all replicas.
+    /// The number of transfers that exist although the ledger refused them, summed over all
+    /// replicas.
     pub refused_but_present: u64,
-    /// Transfers never answered for that some replicas hold and others do not.
+    /// The number of unanswered transfers that some replicas have and others lack.
     pub in_doubt_split: u64,
-    /// Whether all replicas reached one index in every group with one state digest.
+    /// True if in every group all replicas reached the same index with the same state digest.
     pub replica_digests_equal: bool,
-    /// The program that checked.
+    /// A description of the method of verification.
     pub checker: &'static str,
-    /// Acknowledged transfers looked up on each replica.
+    /// The number of acknowledged transfers that were looked up on each replica.
     pub verified: u64,
-    /// Transfers that were never answered for.
+    /// The number of transfers that never got a reply.
     pub in_doubt: u64,
-    /// How many of them took place, on the first replica.
+    /// The number of unanswered transfers that were committed, according to the first replica.
     pub in_doubt_applied: u64,
-    /// Replicas that were checked.
+    /// The number of replicas that were verified.
     pub replicas_checked: u32,
-    /// Time that the proof took, in milliseconds.
+    /// The duration of the verification, in milliseconds.
     pub took_ms: u64,
-    /// The first things found wrong, with their places.
+    /// The first errors that were found, each with its location.
     pub findings: Vec<Finding>,
 }
 
-/// One thing that the proof found wrong.
+/// One error that the final verification has found.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case", tag = "kind")]
 #[expect(
@@ -43,28 +47,28 @@ pub struct Correctness {
     reason = "node and group are ids, the rest is in each variant's sentence"
 )]
 pub enum Finding {
-    /// A transfer is missing.
+    /// An acknowledged transfer is missing.
     Lost { node: u32, group: u32, id: String },
-    /// A transfer has other fields than were sent.
+    /// The stored fields of a transfer differ from those that were sent.
     Altered { node: u32, group: u32, id: String },
-    /// A transfer that the ledger refused is there.
+    /// A transfer exists although the ledger refused it.
     RefusedButPresent { node: u32, group: u32, id: String },
-    /// A transfer without an answer is on some replicas only.
+    /// An unanswered transfer exists on some replicas only.
     InDoubtSplit {
         group: u32,
         stream: u16,
         sequence: u32,
     },
-    /// The replica counts other transfers than it holds by id.
+    /// The replica's count of transfers differs from the number that were found by id.
     Count {
         node: u32,
         group: u32,
         counted: u64,
         found: u64,
     },
-    /// The replica counts as many transfers as were found, but others.
+    /// The replica's count of transfers is right, but its checksum of their ids is not.
     Ids { node: u32, group: u32 },
-    /// The replica's debits and credits differ.
+    /// The replica's total debits or credits differ from the sum of its transfers.
     Unbalanced {
         node: u32,
         group: u32,
@@ -85,7 +89,7 @@ pub enum Finding {
 }
 
 impl Correctness {
-    /// Whether nothing was found wrong.
+    /// Returns whether the verification found no error.
     pub fn is_right(&self) -> bool {
         self.conservation
             && self.replica_digests_equal

@@ -1,4 +1,4 @@
-//! Warnings that affect the meaning of the numbers, as names for programs and sentences for people.
+//! The warnings of a report, each with a name for the JSON output and a sentence for the terminal.
 
 use serde::Serialize;
 
@@ -8,38 +8,39 @@ use serde::Serialize;
 pub enum Warning {
     /// Acknowledged transfers do not survive a power failure.
     NotDurable,
-    /// The data folder is in memory: nothing is durable there.
+    /// The data folder is in memory, so no write is durable.
     InMemory,
     /// The servers do not report how they make records durable.
     DurabilityUnstated,
-    /// Durable writes were begun that never completed, beyond those in flight.
+    /// More durable writes were started than completed, beyond those that can be in flight.
     FsyncsUncompleted,
-    /// The device saw no flush in the window although its cache is volatile and the servers wrote.
+    /// The disk has a volatile cache, but completed no flush in the measured window.
     NoDeviceFlush,
-    /// The host's own delays are as long as the latencies reported.
+    /// The machine's scheduling jitter exceeds half of the reported latency, at the 99.9th
+    /// percentile.
     HostLimited,
-    /// The generator was late for more than one request in a hundred.
+    /// The load generator sent at least one percent of the requests late.
     GeneratorLate,
-    /// Some of the offered load never left.
+    /// Some scheduled requests were never sent.
     LoadDropped,
-    /// Another program used the machine, or the hypervisor did.
+    /// The hypervisor gave more than one percent of the CPU time to other virtual machines.
     HostBusy,
-    /// The program was built without optimisation.
+    /// The binary was built without optimisation.
     DebugBuild,
     /// Some transfers were refused.
     Rejections,
-    /// Stages overlap or leave more than one percent of the time unexplained.
+    /// The sum of the stages differs from the end-to-end latency by more than one percent.
     NotClosed,
-    /// The servers gave no times of their stages.
+    /// The servers reported no latencies by stage.
     NoStages,
-    /// Leadership changed in the window.
+    /// An election took place in the measured window.
     Elections,
-    /// Fewer than five runs.
+    /// There were fewer than five runs, so drift in the machine's speed cannot be excluded.
     FewRepeats,
 }
 
 impl Warning {
-    /// All of them.
+    /// All warnings.
     pub const ALL: [Warning; 15] = [
         Warning::NotDurable,
         Warning::InMemory,
@@ -60,7 +61,7 @@ impl Warning {
 }
 
 impl Warning {
-    /// The warning for a reader.
+    /// Returns the warning as a sentence for the terminal.
     pub fn sentence(self) -> &'static str {
         match self {
             Warning::NotDurable => {
@@ -74,14 +75,16 @@ impl Warning {
                 "host-limited: the machine's own delays reach half of the p99.9 above"
             }
             Warning::GeneratorLate => "the generator was late: latencies are not valid",
-            Warning::LoadDropped => "part of the offered load never left",
+            Warning::LoadDropped => "some scheduled requests were never sent",
             Warning::HostBusy => "the hypervisor took processor time from this machine",
             Warning::DebugBuild => "built without optimisation: no number here means anything",
             Warning::Rejections => "some transfers were refused",
-            Warning::NotClosed => "the stages do not add up to the whole within one percent",
-            Warning::NoStages => "the servers gave no times of their stages",
+            Warning::NotClosed => {
+                "the sum of the stages differs from the total latency by over one percent"
+            }
+            Warning::NoStages => "the servers reported no latencies by stage",
             Warning::Elections => "leadership changed during the window",
-            Warning::FewRepeats => "fewer than five runs: the machine's drift is not excluded",
+            Warning::FewRepeats => "fewer than five runs: the machine's speed may have drifted",
         }
     }
 }

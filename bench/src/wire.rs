@@ -1,7 +1,8 @@
-//! The benchmark's frames: built in one buffer, and read in place.
+//! Builds and parses the benchmark's frames in place, without copying their records.
 //!
-//! - A frame is written once, in place: the records first, then the header over them.
-//! - Frames with wrong checksums are refused.
+//! - The records of a frame are written straight into the send buffer. The header, which has their
+//!   checksum, is then written in front of them.
+//! - A frame with a wrong checksum is refused.
 
 use crate::error::ProtocolFault;
 use net::checksum::crc;
@@ -11,12 +12,12 @@ use net::limits::{FrameLimits, HEADER_BYTES};
 use net::request::{REQUEST_HEAD_BYTES, RequestHead};
 use std::ops::Range;
 
-/// Bytes of a request or reply with this many bytes of records.
+/// Returns the size of a request or reply frame that has `bulk` bytes of records.
 pub const fn request_frame_bytes(bulk: usize) -> usize {
     HEADER_BYTES + padded(REQUEST_HEAD_BYTES) + padded(bulk)
 }
 
-/// Frames to send, one behind the other. Its room is kept from use to use.
+/// A send buffer that holds consecutive frames. It keeps its capacity when it is cleared.
 #[derive(Clone, Debug, Default)]
 pub struct Outbox {
     bytes: Vec<u8>,
@@ -24,12 +25,12 @@ pub struct Outbox {
 }
 
 impl Outbox {
-    /// The frames.
+    /// Returns the bytes of all frames.
     pub fn as_bytes(&self) -> &[u8] {
         &self.bytes[..self.len]
     }
 
-    /// Forgets the frames, not the room.
+    /// Removes all frames, and keeps the capacity.
     pub fn clear(&mut self) {
         self.len = 0;
     }
@@ -45,7 +46,7 @@ impl Outbox {
         self.push(Kind::REQUEST, cluster, &head.encode(), bulk, fill);
     }
 
-    /// Appends the first frame of a connection.
+    /// Appends the handshake frame with which a client opens a connection.
     pub fn push_hello(&mut self, cluster: u64) {
         let hello = Hello::from_client(cluster, Codec::None).encode();
         self.push(hello.kind, cluster, &hello.head, 0, |_| {});
@@ -88,29 +89,29 @@ impl Outbox {
     }
 }
 
-/// A whole frame in a receive buffer, verified.
+/// The location of a complete and verified frame in a receive buffer.
 #[derive(Clone, Debug)]
 pub struct Found {
-    /// What it is.
+    /// The kind of the frame.
     pub kind: u8,
-    /// Its head, in the buffer.
+    /// The range of the frame's head in the buffer.
     pub head: Range<usize>,
-    /// Its records, in the buffer.
+    /// The range of the frame's records in the buffer.
     pub bulk: Range<usize>,
-    /// Where the next frame begins.
+    /// The offset at which the next frame begins.
     pub end: usize,
 }
 
-/// What a receive buffer holds.
+/// The result of looking for a frame in a receive buffer.
 #[derive(Clone, Debug)]
 pub enum Next {
-    /// A whole frame.
+    /// The buffer has a complete frame.
     Frame(Found),
-    /// A beginning; the frame will end at this offset, as far as is known.
+    /// The frame is incomplete. The buffer must be filled at least up to this offset.
     Wanting(usize),
 }
 
-/// Looks for a frame at `from`.
+/// Parses and verifies the frame that begins at the offset `from`.
 pub fn next(bytes: &[u8], from: usize, cluster: u64) -> Result<Next, ProtocolFault> {
     let rest = &bytes[from..];
     let Some(header) = rest.first_chunk::<HEADER_BYTES>() else {

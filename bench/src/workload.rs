@@ -1,56 +1,60 @@
-//! The transfers of the load, as a pure function of seed, stream, sequence and position.
+//! Generates the transfers of the load, as a pure function of the seed and each transfer's key.
 //!
-//! Transfers are not stored but generated again: the load writes them into the send buffer, and the proof writes them once
-//! more to compare them with those of the replicas. A batch is laid out in place as 128-byte records; only ids, accounts
-//! and amount differ from one to the next.
+//! The key consists of a stream, the sequence number of a batch in that stream, and an index in
+//! that batch. Transfers are therefore never stored. The load generates them straight into the send
+//! buffer, and the verification generates them again to compare them with the replicas' rows. Only
+//! the id, the accounts and the amount differ from one transfer to the next.
 //!
-//! - Debit and credit differ; the amount is never zero; no account has a limit, so every transfer succeeds.
-//! - Ids are unique in a run and rise in the order in which a load thread begins its batches; ids of another run differ in
-//!   their upper half. Random ids are those, mixed reversibly.
+//! - Every transfer succeeds, because its two accounts differ, its amount is not zero, and no
+//!   account has a limit.
+//! - Ids are unique within a run and increase within a stream. The ids of different runs differ in
+//!   their upper half. Random ids are a reversible permutation of these ids.
 //!
-//! Hot file: `fill` runs once per batch, at a few nanoseconds per transfer.
+//! This file is on the hot path. `fill` runs once per batch and takes a few nanoseconds per
+//! transfer.
 
 use crate::choice::{Choice, scale};
 use crate::options::Options;
 use ledger::transfer::{Transfer, TransferFlags};
 
-/// Bytes of an account or a transfer.
+/// The size of an account or a transfer, in bytes.
 pub const RECORD_SIZE: usize = 128;
-/// Bytes of an id.
+/// The size of an id, in bytes.
 pub const ID_SIZE: usize = 16;
-/// The ledger code of every account and transfer.
+/// The `ledger` field of every account and transfer.
 const LEDGER: u32 = 700;
-/// The purpose code of every account and transfer.
+/// The `code` field of every account and transfer.
 const CODE: u16 = 1;
-/// Amounts are 1 to this.
+/// The largest amount of a transfer. The smallest is 1.
 const AMOUNT_MAX: u64 = 1 << 14;
 
-/// Transfers of a chain over two groups.
+/// The number of transfers in a cross-group chain.
 pub const CHAIN_EVENTS: usize = 2;
-/// Positions from here on are those of chains: no batch is as long.
+/// The index within a batch that stands for the first transfer of a chain. No real batch is this
+/// long, so the ids of chains and batches cannot collide.
 const CHAIN_POSITION: u32 = 0xFFFE;
 
-/// Names a batch: its stream (those of one load thread to one group) and the how-manieth of it.
+/// The identity of a batch. A stream is the sequence of batches from one load thread to one group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct BatchKey {
-    /// The stream, from 0.
+    /// The number of the stream, which counts from 0.
     pub stream: u16,
-    /// Its batches, from 0.
+    /// The number of the batch within its stream, which counts from 0.
     pub sequence: u32,
 }
 
-/// What varies from transfer to transfer. Accounts are numbers within the group, from 0.
+/// The accounts and the amount of a transfer. Accounts are numbered from 0 within their group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Move {
-    /// Account that pays.
+    /// The number of the account that is debited.
     pub debit: u32,
-    /// Account that is paid.
+    /// The number of the account that is credited.
     pub credit: u32,
-    /// How much.
+    /// The amount of the transfer.
     pub amount: u64,
 }
 
-/// The transfers of one run.
+/// The generator of all transfers of one run.
 #[derive(Clone, Debug)]
 pub struct Workload {
     seed: u64,
@@ -63,7 +67,8 @@ pub struct Workload {
 }
 
 impl Workload {
-    /// The workload of these options. `started_unix_ms` makes the ids of runs differ and grow.
+    /// Creates the workload for these options. The start time goes into the transfers' ids, so that
+    /// a later run has higher ones.
     pub fn new(options: &Options, started_unix_ms: u64) -> Self {
         let choice = match options.zipf {
             None => Choice::uniform(options.accounts),
@@ -80,7 +85,7 @@ impl Workload {
         }
     }
 
-    /// The same with ids in no order, in which neighbours share no bits.
+    /// Chooses between increasing ids and random ones, which have no order and no common prefix.
     #[must_use]
     pub(crate) fn with_random_ids(self, has_random_ids: bool) -> Self {
         Self {
@@ -89,22 +94,22 @@ impl Workload {
         }
     }
 
-    /// Upper half of the ids of its transfers.
+    /// Returns the id of the run, which is the upper half of the ids of its transfers.
     pub fn run(&self) -> u64 {
         self.run
     }
 
-    /// Transfers in a batch.
+    /// Returns the number of transfers in a batch.
     pub fn batch(&self) -> u32 {
         self.batch
     }
 
-    /// Accounts in a group.
+    /// Returns the number of accounts in a group.
     pub fn accounts(&self) -> u32 {
         self.accounts
     }
 
-    /// Id of the transfer at this position of this batch.
+    /// Returns the id of the transfer with the index `position` in a batch.
     #[inline]
     pub fn transfer_id(&self, key: BatchKey, position: u32) -> u128 {
         let low =
@@ -118,7 +123,8 @@ impl Workload {
         (u128::from(high) << 64) | u128::from(low)
     }
 
-    /// The batch and position of an id of this run.
+    /// Returns the batch and the index that an id belongs to, or `None` if no batch of this run has
+    /// it.
     pub fn key_of(&self, id: u128) -> Option<(BatchKey, u32)> {
         let (mut high, mut low) = ((id >> 64) as u64, id as u64);
         if self.has_random_ids {
@@ -133,7 +139,7 @@ impl Workload {
         (high == self.run && position < self.batch).then_some((key, position))
     }
 
-    /// What moves at this position of this batch.
+    /// Returns the accounts and the amount of the transfer with the index `position` in a batch.
     #[inline]
     pub fn transfer(&self, key: BatchKey, position: u32) -> Move {
         self.draw(self.batch_seed(key), position)
@@ -150,7 +156,8 @@ impl Workload {
         let more = bits.wrapping_mul(0x9E37_79B9_7F4A_7C15);
         let debit = self.choice.draw(bits);
         let credit = match &self.choice {
-            // A step of 1 to accounts-1 from the debit account reaches each other one alike.
+            // A step of 1 to `count - 1` from the debit account reaches every other account with
+            // equal probability.
             Choice::Uniform { count } => {
                 let step = 1 + scale((bits >> 32) as u32, count - 1);
                 let sum = debit + step;
@@ -172,7 +179,8 @@ impl Workload {
         }
     }
 
-    /// Writes the batch, for this group, into `records`, which must hold exactly its records.
+    /// Writes the transfers of a batch for `group` into `records`, which must have exactly their
+    /// size.
     pub fn fill(&self, group: u32, key: BatchKey, records: &mut [u8]) {
         let (records, rest) = records.as_chunks_mut::<RECORD_SIZE>();
         assert!(
@@ -191,12 +199,14 @@ impl Workload {
         }
     }
 
-    /// Id of a transfer of a chain. Chains have keys of their own: the thread's stream, and the how-manieth chain of it.
+    /// Returns the id of one transfer of a chain. The key of a chain consists of a stream of its
+    /// load thread and the number of the chain in that thread.
     pub fn chain_id(&self, key: BatchKey, event: usize) -> u128 {
         self.transfer_id(key, CHAIN_POSITION + event as u32)
     }
 
-    /// What moves in a chain, each in its own group.
+    /// Returns the group, the accounts and the amount of both transfers of a chain. The groups
+    /// differ.
     pub fn chain(&self, key: BatchKey) -> [(u32, Move); CHAIN_EVENTS] {
         let seed = self.batch_seed(key);
         let bits = mix(seed ^ u64::from(CHAIN_POSITION));
@@ -206,7 +216,7 @@ impl Workload {
         [first, other].map(|group| (group, self.draw(seed, CHAIN_POSITION + group)))
     }
 
-    /// The same as linked transfers, each with its group.
+    /// Builds the linked transfers of a chain, each with its group.
     pub fn chain_transfers(&self, key: BatchKey) -> [(u64, Transfer); CHAIN_EVENTS] {
         let chain = self.chain(key);
         std::array::from_fn(|event| {
@@ -229,7 +239,8 @@ impl Workload {
         })
     }
 
-    /// Whether a stored record, its id and timestamp aside, is this transfer of this group.
+    /// Returns whether a stored record equals this transfer of `group`, ignoring its id and
+    /// timestamp.
     pub fn is_stored_as(&self, group: u32, transfer: Move, record: &[u8; RECORD_SIZE]) -> bool {
         record[16..32] == account_id(group, transfer.debit).to_le_bytes()
             && record[32..48] == account_id(group, transfer.credit).to_le_bytes()
@@ -237,7 +248,7 @@ impl Workload {
             && record[64..120] == transfer_tail()[..56]
     }
 
-    /// Writes accounts `from..` of the group into `records`, as many as it holds.
+    /// Fills `records` with consecutive accounts of `group`, beginning with the number `from`.
     pub fn fill_accounts(&self, group: u32, from: u32, records: &mut [u8]) {
         let (records, rest) = records.as_chunks_mut::<RECORD_SIZE>();
         assert!(rest.is_empty(), "whole accounts");
@@ -250,13 +261,14 @@ impl Workload {
     }
 }
 
-/// Id of an account, from its group and its number in it.
+/// Returns the id of the account with this number in `group`.
 #[inline]
 pub fn account_id(group: u32, number: u32) -> u128 {
     (u128::from(group) << 64) | (u128::from(number) + 1)
 }
 
-/// The second half of every transfer: no pending id, no user data, no timeout, no flags.
+/// Returns the last 64 bytes of a transfer, which are the same for all. Only the ledger and the
+/// code are not zero.
 fn transfer_tail() -> [u8; 64] {
     let mut tail = [0; 64];
     tail[48..52].copy_from_slice(&LEDGER.to_le_bytes());
@@ -264,7 +276,7 @@ fn transfer_tail() -> [u8; 64] {
     tail
 }
 
-/// A bijection of 64 bits that leaves no pattern (the finaliser of SplitMix64).
+/// Mixes 64 bits with the finaliser of SplitMix64, which is a bijection.
 #[inline]
 pub fn mix(bits: u64) -> u64 {
     let bits = bits.wrapping_add(0x9E37_79B9_7F4A_7C15);

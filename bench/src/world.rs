@@ -1,25 +1,27 @@
-//! Simulated distances on one machine: regions pay each other over links with measured delays, which can be cut.
+//! The benchmark of regions that pay each other over long distances, simulated on one machine.
+//!
+//! Each node is placed at a site of an atlas of measured round-trip times. Relays between the nodes
+//! add those delays, and can cut a region off.
 //!
 //! ```text
-//!  customers --> gateways of their region --> nodes, each at its site --> straits: relays that delay --> other regions
+//!  customers --> gateway of their region --> nodes at their sites --> relays --> other regions
 //! ```
 //!
-//! - Open loop: payments follow a schedule, and latency counts from the scheduled time.
-//! - Payments abroad have sessions of their own, so that local ones never wait for them.
+//! - The load is an open loop: payments follow a schedule, and latency counts from the scheduled
+//!   time.
+//! - Payments to remote regions have their own sessions, so that local payments never wait for
+//!   them.
 //! - In the end every payment must be complete or absent, and the debts between regions must match.
 
 pub mod atlas;
 mod bank;
-pub(crate) mod customer;
 mod load;
 pub mod outage;
 pub mod page;
 pub mod picture;
 mod proof;
-pub(crate) mod strait;
 
 use crate::clock::Clock;
-use crate::cluster::tail;
 use crate::error::BenchError;
 use crate::options::Io;
 use crate::progress::Phase;
@@ -34,31 +36,32 @@ use std::time::Duration;
 /// The options of a run.
 #[derive(Clone, Debug)]
 pub struct WorldOptions {
-    /// Measured round trips: see [`Atlas`].
+    /// The path prefix of the two files with the sites and their round-trip times. See [`Atlas`].
     pub atlas: PathBuf,
-    /// Regions, by the two letters of their countries.
+    /// The regions, each named by the two-letter code of its country.
     pub regions: Vec<String>,
-    /// Nodes of each, at sites of the country.
+    /// The number of nodes per region. They are placed at sites in its country.
     pub replicas: u32,
-    /// Nodes of a cluster that decides for them; 0: the payer's region does.
+    /// The number of nodes of a separate decision cluster, which records whether cross-region
+    /// payments commit. With 0, the payer's region records that.
     pub decision_nodes: u32,
-    /// Payments a second in each region.
+    /// The payments per second in each region.
     pub rate: f64,
-    /// How many of a hundred go abroad.
+    /// The percentage of payments that go to another region.
     pub abroad: u32,
-    /// How long.
+    /// The duration of the load.
     pub duration: Duration,
     /// The region that is cut off for a part of the run.
     pub cut: Option<String>,
-    /// A majority of the nodes that decide is dead for a later part.
+    /// True to kill a majority of the decision cluster for a part of the run, after any cut.
     pub kills_deciders: bool,
-    /// Drives the nodes.
+    /// The I/O driver of the nodes.
     pub io: Io,
-    /// Where to make the folder of the run.
+    /// The folder in which the run makes its temporary folder. `None` selects the system's.
     pub data_dir: Option<PathBuf>,
-    /// The program to run; this one by default.
+    /// The binary that the nodes run. `None` selects the running binary.
     pub program: Option<PathBuf>,
-    /// Once this is true the run stops.
+    /// A flag that another thread can set to stop the run.
     pub stopped: Arc<AtomicBool>,
 }
 
@@ -85,23 +88,17 @@ pub fn run(options: &WorldOptions) -> Result<WorldReport, BenchError> {
         });
     }
     let outages = outage::plan(cut, options.kills_deciders, options.duration);
-    let bank = Bank::open(options, &atlas, clock)?;
+    let bank = Bank::open(options, &atlas)?;
     let outcome = load::run(options, &bank, &outages, clock).and_then(|payments| {
         let faults = proof::check(&bank, &payments)?;
         Ok(WorldReport::new(
             options, &atlas, &bank, &payments, &outages, faults,
         ))
     });
-    outcome.map_err(|error| match error {
-        BenchError::Cancelled { .. } => error,
-        error => BenchError::WithStderr {
-            error: Box::new(error),
-            stderr: said(&bank),
-        },
-    })
+    outcome.map_err(|error| error.with_stderr(bank.stderr()))
 }
 
-/// An error once the user has stopped the run.
+/// Returns an error if the user has stopped the run.
 fn check_stopped(stopped: &AtomicBool) -> Result<(), BenchError> {
     match stopped.load(Ordering::Relaxed) {
         false => Ok(()),
@@ -109,18 +106,4 @@ fn check_stopped(stopped: &AtomicBool) -> Result<(), BenchError> {
             during: Phase::Load,
         }),
     }
-}
-
-/// The end of what each process has written.
-fn said(bank: &Bank) -> String {
-    let files = std::fs::read_dir(bank.folder())
-        .into_iter()
-        .flatten()
-        .flatten();
-    let files = files.filter(|file| file.path().extension().is_some_and(|kind| kind == "stderr"));
-    let texts = files.map(|file| {
-        let name = file.file_name();
-        format!("{}:\n{}\n", name.display(), tail(&file.path()))
-    });
-    texts.collect()
 }

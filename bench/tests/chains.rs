@@ -1,4 +1,4 @@
-//! Chains over two groups among the load: timed beside plain requests, and each proved whole.
+//! Tests that cross-group chains in the load are timed separately and verified to be atomic.
 
 use crate::fake::Fault;
 use crate::life::{run, short};

@@ -1,7 +1,10 @@
-//! Replicas in this process: a ledger of maps behind the real frames, with optional faults.
+//! Fake replicas for testing the benchmark: a ledger made of maps behind the real protocol, with
+//! optional faults.
 //!
-//! - The leader applies a request to all replicas at once; faults strike on one of them or on the way back.
-//! - The digest covers the requests, not the faults, so that the proof itself has to find them.
+//! - The leader applies a request to all replicas at once. A fault affects one replica or the
+//!   reply.
+//! - The digest covers the requests but not the faults, so that the verification has to find them
+//!   by its lookups.
 
 mod chains;
 
@@ -30,7 +33,7 @@ pub(crate) const CLUSTER: u64 = 0xFA4E;
 /// The replica on which faults strike; it is not the first leader.
 pub(crate) const VICTIM: usize = 2;
 
-/// What goes wrong, on one transfer in a thousand or one request in ten.
+/// A fault of the fake replicas, which affects one transfer in a thousand or one request in ten.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Fault {
     #[default]
@@ -49,9 +52,9 @@ pub(crate) enum Fault {
     Digest,
     /// The replica stays behind.
     Behind,
-    /// A transfer is refused, yet takes place.
+    /// A transfer is refused, but is applied.
     RefuseAndDo,
-    /// A transfer is refused, as it may be.
+    /// A transfer is refused and not applied, which is correct behaviour.
     Refuse,
     /// The table of transfers is full after a thousand.
     Full,

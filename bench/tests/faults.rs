@@ -1,4 +1,4 @@
-//! Faulty replicas: the proof finds each fault and names it.
+//! Tests that the verification finds and names each fault of the fake replicas.
 
 use crate::fake::{Fake, Fault};
 use crate::life::{run, short};

@@ -1,4 +1,4 @@
-//! Runs that succeed in spite of refusals, retries, lost connections and new leaders.
+//! Tests runs that must succeed in spite of refusals, retries, lost connections and new leaders.
 
 use crate::fake::{Fake, Fault};
 use bench::options::Arrival;

@@ -1,4 +1,4 @@
-//! The benchmark tested against correct and faulty replicas.
+//! Tests the benchmark against correct and faulty replicas.
 
 mod chains;
 mod fake;

@@ -1,4 +1,7 @@
-//! `docs/report.md` is written from the doc comments of the report: `QUORATE_REWRITE=1` writes it anew.
+//! Generates `docs/report.md` from the doc comments of the report, and checks that the file is
+//! current.
+//!
+//! Running this test with `QUORATE_REWRITE=1` rewrites the file.
 
 use std::collections::VecDeque;
 use std::fmt::Write as _;
@@ -16,9 +19,9 @@ const PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/report.md");
 const OPENING: &str = "\
 # The report as JSON
 
-What `quorate bench --output json` prints. Types: `T?` may be null, `[T]` is a list, `{T}` an object with names as keys, other names are sections
-below. `schema_version` grows when a field changes its meaning or goes; new fields may come without. This page is written by a
-test from the comments in `bench/src/report.rs`.
+This page lists the fields that `quorate bench --output json` prints. A type `T?` may be null, `[T]` is a list, and `{T}` is an
+object whose keys are names. Any other type is a section below. `schema_version` increases when a field is removed or changes
+its meaning, but not when a field is added. A test generates this page from the comments in `bench/src/report.rs`.
 ";
 
 /// A struct or an enum: its fields or variants with their types and comments.
@@ -33,7 +36,7 @@ struct Member {
     comment: String,
 }
 
-/// The item of this name, if one of the sources has it. They are formatted, so indentation shows what belongs together.
+/// Finds the struct or enum with this name. It relies on rustfmt's indentation to find its members.
 fn item(name: &str) -> Option<Item> {
     let heads = [
         format!("pub struct {name} {{"),
@@ -154,7 +157,7 @@ fn written() -> String {
         if item.is_enum {
             page.push_str("- `kind` string\n");
             values(&item, &mut page);
-            page.push_str("- `...`: where it was found\n");
+            page.push_str("- `...`: the location of the error, such as `node` and `group`\n");
         } else {
             fields(&item, &mut page, &mut next);
         }
@@ -172,6 +175,6 @@ fn the_page_of_the_report_is_what_the_code_says() {
     let page = std::fs::read_to_string(PATH).unwrap_or_default();
     assert!(
         page == written,
-        "QUORATE_REWRITE=1 writes docs/report.md anew"
+        "docs/report.md is out of date; run this test with QUORATE_REWRITE=1"
     );
 }

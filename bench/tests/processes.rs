@@ -1,4 +1,5 @@
-//! Replicas as processes: their errors are reported, and nothing of them is left.
+//! Tests that errors of the replicas' processes are reported, and that no process or folder is left
+//! behind.
 
 use crate::life::short;
 use bench::progress::{Phase, Silent};
@@ -9,7 +10,7 @@ use std::path::Path;
 use std::time::Duration;
 use tempfile::TempDir;
 
-/// A server program of a few lines of shell, and a run with it.
+/// A shell script that stands in for the `quorate` binary, and the options of a run that uses it.
 struct Lab {
     folder: TempDir,
     options: Options,

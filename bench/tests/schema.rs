@@ -1,4 +1,4 @@
-//! The JSON of a report matches `docs/report.md`.
+//! Tests that the JSON of a report matches `docs/report.md`.
 
 use crate::fake::Fault;
 use crate::life::{run, short};
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 type Tables = BTreeMap<String, BTreeMap<String, String>>;
 
-/// The sections of the document: fields with their types, by the name in the heading.
+/// Parses the page into its sections, each with the types of its fields.
 fn documented() -> Tables {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/report.md");
     let text = std::fs::read_to_string(path).expect("the document is there");
@@ -128,7 +128,7 @@ fn what_was_made_ready_and_what_that_is_worth_is_told() {
     };
     let text = told(None);
     assert!(
-        text.contains("9,000,000 transfers a group touched, 3.0 GiB of log a core laid out"),
+        text.contains("9,000,000 transfers per group prefaulted, 3.0 GiB of log per core"),
         "{text}"
     );
     assert!(text.contains("not measured"), "{text}");

@@ -1,4 +1,4 @@
-// The official Node client against real processes: create, look up, query, two-phase, linked, errors, a killed leader.
+// Tests the official Node client against real processes: create, look up, query, two-phase, linked, errors, a killed leader.
 // check.js CLUSTER_BINARY [--old]
 
 const { spawn } = require('node:child_process');

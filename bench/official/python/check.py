@@ -1,4 +1,4 @@
-"""The official Python client against real processes: create, look up, query, two-phase, errors, threads, a killed leader.
+"""Tests the official Python client against real processes: create, look up, query, two-phase, errors, threads, a killed leader.
 
 check.py CLUSTER_BINARY [--old]; with --old the client is of release 0.16.
 """

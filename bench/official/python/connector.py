@@ -1,4 +1,4 @@
-"""TigerBeetle's `amqp` connector against four groups under load, with a killed leader: every change is published once, in order.
+"""Tests that TigerBeetle's `amqp` connector publishes every change once and in order, with four groups and a killed leader.
 
 connector.py CLUSTER_BINARY TIGERBEETLE_BINARY PORT; a RabbitMQ of your own listens on that port of the loopback. Needs the package pika.
 """

@@ -1,4 +1,5 @@
-//! What a lone transfer cannot do without: one durable write, and a wake-up each way.
+//! Measures the lower bound on the latency of a single transfer: one durable write, and one thread
+//! wake-up in each direction.
 
 use std::fs::OpenOptions;
 use std::io::{self, Read, Write};
@@ -23,7 +24,7 @@ fn median(mut step: impl FnMut(usize) -> io::Result<()>) -> io::Result<Duration>
     Ok(*times.select_nth_unstable(ROUNDS / 2).1)
 }
 
-/// The median time of a direct, durable write into a file that is laid out.
+/// Returns the median time of a direct, durable write to a preallocated file.
 pub fn write(data_dir: &Path) -> io::Result<Duration> {
     let (folder, sector) = (new_folder(data_dir), Sector([1; 4096]));
     let path = folder.path().join("bare");
@@ -37,7 +38,7 @@ pub fn write(data_dir: &Path) -> io::Result<Duration> {
     median(|round| file.write_all_at(&sector.0, (round * size_of::<Sector>()) as u64))
 }
 
-/// The median round trip over the loopback to a thread that sleeps.
+/// Returns the median round-trip time over the loopback interface to a sleeping thread.
 pub fn wake_ups() -> io::Result<Duration> {
     let listener = listen(0)?;
     let mut client = TcpStream::connect(listener.local_addr()?)?;

@@ -1,7 +1,9 @@
-//! Runs nodes as processes, each with a gateway for TigerBeetle's clients, and can kill and restart them; over TLS with a proxy
-//! in front of them.
+//! Runs nodes as processes for the tests with TigerBeetle's official clients.
 //!
-//! - Dropping a cluster ends its processes and removes their folders.
+//! Each node has a gateway, and can be killed and restarted. A cluster with TLS gets a proxy in
+//! front.
+//!
+//! - Dropping a cluster kills its processes and removes their folders.
 //! - Every wait has a timeout and reports what it waited for.
 
 #![expect(
@@ -26,33 +28,34 @@ use tempfile::TempDir;
 const PATIENCE: Duration = Duration::from_secs(100);
 const CLUSTER: u32 = 7;
 
-/// How a cluster is laid out.
+/// The configuration of a cluster.
 #[derive(Clone, Debug)]
 pub struct Plan {
     /// The binary of `quorate`.
     pub quorate: PathBuf,
-    /// Nodes.
+    /// The number of nodes.
     pub replicas: usize,
-    /// Cores of each.
+    /// The number of cores per node.
     pub cores: u16,
-    /// Groups.
+    /// The number of Raft groups.
     pub groups: u64,
-    /// `glommio` or `threads`; the better one of those that work, if empty.
+    /// The I/O driver, `glommio` or `threads`. If it is empty, the better one that works is used.
     pub io: String,
-    /// Accounts and transfers that a group may hold.
+    /// The limit of accounts per group.
     pub accounts_max: u64,
-    /// See `accounts_max`.
+    /// The limit of transfers per group.
     pub transfers_max: u64,
-    /// Transfers of each group whose memory is prefaulted before a node serves; `None`: the nodes' default.
+    /// The number of transfers per group whose memory a node prefaults. `None` selects the nodes'
+    /// default.
     pub reserve_transfers: Option<u64>,
-    /// Bytes of each core's log that are laid out beforehand.
+    /// The bytes of log that are preallocated per core.
     pub preallocate_bytes: u64,
-    /// Where the folders are made; the system's place for such things, if empty.
+    /// The parent of the nodes' folders. If it is empty, the system's temporary folder is used.
     pub data_dir: PathBuf,
 }
 
 impl Plan {
-    /// `replicas` nodes with one core and one group each. The binary comes from `QUORATE`.
+    /// Returns a plan for `replicas` nodes with one core and one group. `QUORATE` names the binary.
     #[must_use]
     pub fn new(replicas: usize) -> Self {
         Self {
@@ -354,7 +357,8 @@ pub fn wait_for(what: &str, mut is_so: impl FnMut() -> bool) {
     }
 }
 
-/// The first of `count` consecutive free ports, none of them among the last given: those are free until their nodes start.
+/// The first of `count` consecutive free ports, none of them among the last given: those are free
+/// until their nodes start.
 fn free_ports(count: u16) -> u16 {
     static GIVEN: Mutex<Vec<u16>> = Mutex::new(Vec::new());
     let mut given = GIVEN.lock().expect("choosing does not panic");

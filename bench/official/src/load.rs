@@ -1,8 +1,8 @@
-//! The load of each client in the speed table: one request in flight, with thousands of transfers.
+//! The load that each client generates in the comparison with TigerBeetle.
 //!
-//! - Closed loop, as in the peer's own benchmark: a client's next request leaves when the last was answered.
-//! - The requests of a client follow from its number alone, so every run moves the same money.
-//! - Everything must be created; one refusal ends the program.
+//! - It is a closed loop, as in TigerBeetle's own benchmark: a client has one request in flight.
+//! - A client's requests depend only on its number, so every run moves the same money.
+//! - Every transfer must be created. A refusal ends the program.
 
 use std::collections::VecDeque;
 use std::time::Instant;
@@ -13,31 +13,31 @@ use tigerbeetle as tb;
 
 use crate::Cluster;
 
-/// Events of a full request.
+/// The number of events in a full request.
 pub const BATCH_MAX: u64 = 8_189;
 
-/// Reservations that a client leaves open, at most.
+/// The largest number of pending transfers that a client leaves open.
 const OPEN_MAX: usize = 100_000;
 
-/// What the clients of one run do.
+/// The parameters of the load in one run.
 #[derive(Clone, Debug)]
 pub struct Load {
-    /// Transfers in a request.
+    /// The number of transfers in a request.
     pub batch: u64,
-    /// Accounts, numbered from 1.
+    /// The number of accounts, whose ids count from 1.
     pub accounts: u64,
-    /// Transfers of each client.
+    /// The number of transfers that each client sends.
     pub per_client: u64,
-    /// Ids are random, where they else rise.
+    /// True if ids are random instead of increasing.
     pub has_random_ids: bool,
-    /// Of a hundred transfers: how many are pending or post one.
+    /// The percentage of transfers that are pending or that post a pending one.
     pub pending_percent: u64,
-    /// How accounts are chosen; uniformly, if there is none.
+    /// The distribution from which accounts are chosen. `None` chooses them uniformly.
     pub zipf: Option<Zipf>,
 }
 
 impl Load {
-    /// Moves all of a client's transfers; how long each request took, in nanoseconds.
+    /// Sends all transfers of one client, and returns the latencies of its requests in nanoseconds.
     ///
     /// # Panics
     /// If a transfer is refused or no answer comes.
@@ -195,7 +195,8 @@ pub fn create_accounts(client: &tb::Client, count: u64, flags: tb::AccountFlags)
     }
 }
 
-/// Looks every account up: what was debited is what was credited; without two-phase transfers, each moved 1.
+/// Looks every account up: what was debited is what was credited; without two-phase transfers, each
+/// moved 1.
 ///
 /// # Panics
 /// If it is not so.

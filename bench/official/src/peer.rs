@@ -1,7 +1,8 @@
-//! TigerBeetle's own server as processes on this machine, for the same client and the same load.
+//! Runs TigerBeetle's own server on this machine, to measure it with the same client and the same
+//! load.
 //!
-//! - The user provides the binary; its release must be the client's or a newer one.
-//! - Formatted and started with its defaults, as its own benchmark does.
+//! - The user provides the binary, whose release must be the client's or a newer one.
+//! - The server is formatted and started with its defaults, as in its own benchmark.
 
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -11,13 +12,13 @@ use tempfile::TempDir;
 
 use crate::{CLUSTER, free_ports, new_folder, wait_for};
 
-/// A disk that is given gigabytes back at once serves slowly for about so long.
+/// The time for which a disk stays slow after gigabytes have been deleted from it.
 const REST: Duration = Duration::from_secs(5);
 
 /// Running replicas of TigerBeetle.
 #[derive(Debug)]
 pub struct Peer {
-    /// Removed when the replicas have ended.
+    /// The folder of the replicas' files, which is removed after they have exited.
     folder: TempDir,
     ports: Vec<u16>,
     replicas: Vec<Child>,
@@ -68,8 +69,8 @@ impl Peer {
         peer
     }
 
-    /// Ends the replicas, removes their files, and gives the disk some time to free their space, so that it does not
-    /// disturb the next run.
+    /// Ends the replicas, removes their files, and gives the disk some time to free their space, so
+    /// that it does not disturb the next run.
     ///
     /// # Panics
     /// If there is no command `sync`.

@@ -5,7 +5,7 @@ use std::time::Duration;
 /// Maximum number of checks whether a process has become idle.
 const SETTLES_MAX: usize = 60;
 
-/// What a node at rest may write in two seconds: its clock and its counters.
+/// The bytes that an idle node may still write in two seconds, for its clock and its counters.
 const QUIET_BYTES: f64 = 65_536.0;
 
 /// Memory that an idle node may still allocate in a second.

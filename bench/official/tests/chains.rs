@@ -1,4 +1,4 @@
-//! Chains over several groups from the official client, while leaders and gateways are killed.
+//! Tests cross-group transactions from the official client, while leaders and gateways are killed.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -11,7 +11,7 @@ use crate::{A, T, account, client, create, create_accounts, transfer, with};
 const THREADS: u64 = 4;
 const LEDGERS: u32 = 3;
 
-/// A payment in each of two or three ledgers.
+/// Builds a chain with one payment in each of two or three ledgers.
 fn chain(thread: u64, number: u64) -> Vec<tb::Transfer> {
     let ledgers = 2 + number % 2;
     let event = |place: u64| {

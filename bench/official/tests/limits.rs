@@ -1,4 +1,5 @@
-//! The official client at limits: a table that is full, and more nodes than the six that it can know.
+//! Tests the official client with a full table, and with more nodes than the six that it can
+//! address.
 
 use official::{Cluster, Plan, wait_for};
 use tigerbeetle as tb;
@@ -11,7 +12,8 @@ fn a_client_waits_at_a_full_table_and_goes_on_when_its_limit_is_raised() {
         transfers_max: 100,
         ..Plan::new(3)
     });
-    // A new cluster has the rules of the first release until its leader has heard from every node.
+    // A new cluster stays at the level of the first release until its leader has heard from every
+    // node.
     wait_for("the level", || {
         cluster.ask(&["limits"])["groups"][0]["transfers"] == 0
     });

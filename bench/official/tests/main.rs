@@ -1,4 +1,4 @@
-//! The official Rust client against real processes: requests, statuses, and a failing leader.
+//! Tests the official Rust client against real processes: requests, statuses, and a failing leader.
 
 #![expect(clippy::disallowed_methods, reason = "a client measures by the clock")]
 
@@ -52,7 +52,7 @@ fn flagged(flags: tb::AccountFlags, account: tb::Account) -> tb::Account {
     tb::Account { flags, ..account }
 }
 
-/// A post or a void.
+/// Builds a transfer that posts or voids a pending one.
 fn resolve(id: u128, pending_id: u128, flags: tb::TransferFlags, amount: u128) -> tb::Transfer {
     tb::Transfer {
         id,
@@ -317,7 +317,8 @@ fn a_leader_that_is_killed_loses_and_doubles_nothing() {
                             &client,
                             &[transfer(id, 1, 1, 2, 1), transfer(other, 2, 3, 4, 1)],
                         );
-                        // Not even "exists": a request that is sent again is answered as the first time.
+                        // Not even "exists": a request that is sent again is answered as the first
+                        // time.
                         assert_eq!(told, [T::Created; 2], "thread {thread}, transfer {count}");
                         count += 1;
                         done.fetch_add(1, Ordering::Relaxed);

@@ -1,5 +1,4 @@
-//! Rules beyond plain transfers, tested with the official Rust client: limits, balancing, closing, imports, expiry,
-//! history.
+//! Tests limits, balancing, closing, imports, expiry and history with the official Rust client.
 
 use std::time::{Duration, Instant};
 
@@ -35,7 +34,8 @@ fn all_hold_in_four_groups() {
     all_hold(4);
 }
 
-/// The parts of one request reach their groups at the same moment.
+/// Checks that paging by timestamp misses no row, although the parts of one request reach their
+/// groups at the same moment.
 #[test]
 fn pages_of_one_row_show_everything_in_four_groups() {
     let cluster = Cluster::start(Plan {
@@ -102,7 +102,8 @@ fn limits_hold_and_balancing_moves_what_there_is(cluster: &Cluster) {
     ];
     assert_eq!(told, expected);
 
-    // 40 are left in account 2: a balancing debit of more moves those, and the next one moves nothing.
+    // 40 are left in account 2: a balancing debit of more moves those, and the next one moves
+    // nothing.
     let balancing = |id| {
         with(
             tb::TransferFlags::BalancingDebit,

@@ -1,4 +1,4 @@
-//! The official client behind `quorate proxy`, with a cluster that requires TLS.
+//! Tests the official client behind `quorate proxy`, with a cluster that requires TLS.
 
 use official::{Cluster, Plan};
 

@@ -1,14 +1,19 @@
-//! Compares the cost of consensus with raft-rs: CPU time per committed entry, with three members.
+//! Compares the CPU time per committed entry of Quorate's Raft core and of raft-rs, with three
+//! members.
 //!
-//! - One operation, for both: `batch` entries of 128 bytes are proposed at the leader one call each, sent to two
-//!   followers, made durable on all three, acknowledged, committed, and applied on all three.
-//! - One turn of a member, for both: take every message that waits, then do all that follows from them.
-//! - No network, no disk, no encoding: messages are handed over as values, and a write is done at once.
-//! - Time is the CPU time of this thread; the sides take turns, so that a busy neighbour meets all of them.
-//! - After each cell every member of every group must have applied everything.
+//! - In one operation, the leader is given `batch` entries of 128 bytes, one per call. They are
+//!   sent to both followers, persisted on all three members, acknowledged, committed, and applied
+//!   on all three.
+//! - In one turn, a member receives all waiting messages and then carries out all their effects.
+//! - There is no network, disk or encoding. Messages are passed as values, and writes complete at
+//!   once.
+//! - The time is this thread's CPU time. The implementations alternate, so that other load on the
+//!   machine affects them equally.
+//! - After each cell of the table, every member of every group must have applied all entries.
 //!
-//! The whole table without arguments, else one cell, or one side of it; OPERATIONS are done without a look at the clock,
-//! for counters of instructions.
+//! Without arguments it measures the entire table. GROUPS and BATCH select one cell, and SIDE one
+//! implementation. OPERATIONS runs a fixed number of operations without reading the clock, which
+//! suits an instruction counter.
 //!
 //! ```text
 //! cargo run --release --manifest-path bench/peers/Cargo.toml --bin consensus -- [GROUPS BATCH [OPERATIONS]] [SIDE]
@@ -21,31 +26,31 @@ mod theirs;
 
 use rustix::time::{ClockId, clock_gettime};
 
-/// Members of a group.
+/// The number of members of a group.
 pub(crate) const MEMBERS: usize = 3;
 pub(crate) const ENTRY_BYTES: u64 = 128;
 
 const GROUPS: [usize; 4] = [1, 64, 1_000, 10_000];
 const BATCHES: [u32; 3] = [1, 16, 256];
-/// How often each side has its turn in a cell; the median is reported.
+/// The number of times that each implementation is measured in a cell. The median is reported.
 const SLICES: usize = 15;
 /// CPU time of one slice, in nanoseconds, unless one operation of each group takes longer.
 const SLICE_NANOS: u64 = 20_000_000;
 
 /// One implementation, with all its groups.
 pub(crate) trait Side {
-    /// Commits `batch` entries of a group. `coming` are the groups that follow.
+    /// Commits `batch` entries of a group. `coming` names the groups of the next operations.
     fn operation(&mut self, group: usize, coming: [usize; 3], batch: u32);
-    /// Entries that every member of a group has applied.
+    /// Returns the number of entries that every member of a group has applied.
     fn applied(&self, group: usize) -> u64;
 }
 
-/// One side's world, and what it has done.
+/// One implementation under test, with its measurements so far.
 struct Contestant {
     name: &'static str,
     side: Box<dyn Side>,
     turn: usize,
-    /// Nanoseconds per entry of each slice.
+    /// The nanoseconds per entry in each slice.
     costs: Vec<f64>,
 }
 

@@ -1,6 +1,6 @@
-//! Our core's side: three replicas of each group, and the messages that wait for each.
+//! Drives Quorate's Raft core in the comparison, with three replicas of each group.
 //!
-//! - The core carries no bytes: an entry is a number and a length.
+//! - The core does not handle payloads. To it, an entry is an index and a length.
 
 use raft::config::{Config, Restored};
 use raft::effects::Effects;
@@ -11,12 +11,12 @@ use raft::raft::Raft;
 
 use crate::{ENTRY_BYTES, MEMBERS, Side};
 
-/// How a batch enters the core.
+/// The way in which a batch is proposed to the core.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Propose {
-    /// One call per entry, as raft-rs has it.
+    /// There is one call per entry, as with raft-rs.
     EachEntry,
-    /// One call for all that a turn brought, as our shard does it.
+    /// There is one call for all entries of a turn, as in Quorate's shard.
     WholeBatch,
 }
 
@@ -60,8 +60,8 @@ impl Groups {
         world
     }
 
-    /// Everything that follows, in turns, from the leader's on. What a member sent in one round is taken by
-    /// the others in the next.
+    /// Everything that follows, in turns, from the leader's on. What a member sent in one round is
+    /// taken by the others in the next.
     fn run(&mut self, group: usize) {
         let members = &mut self.groups[group];
         let (mut asked, mut taken) = (&mut self.asked, &mut self.taken);

@@ -1,7 +1,10 @@
-//! The side of raft-rs: three `RawNode`s of each group over its own in-memory storage, driven as its guide says.
+//! Drives raft-rs in the comparison as its guide describes, with three `RawNode`s per group on its
+//! own in-memory storage.
 //!
-//! - Entries carry their 128 bytes; the log is compacted after every operation, so that it stays short.
-//! - Other settings are the defaults; `max_size_per_msg` and `max_inflight_msgs` are those of TiKV.
+//! - Entries carry their 128 bytes. The log is compacted after every operation, so that it stays
+//!   short.
+//! - `max_size_per_msg` and `max_inflight_msgs` have TiKV's values, and other settings are the
+//!   defaults.
 
 use raft_rs::eraftpb::Message;
 use raft_rs::storage::MemStorage;
@@ -55,7 +58,7 @@ impl Groups {
         world
     }
 
-    /// Everything that follows, in turns, from the leader's on.
+    /// Lets the members of a group take turns, beginning with the leader, until no message is left.
     fn run(&mut self, group: usize) {
         self.carry_out(group, 0);
         loop {

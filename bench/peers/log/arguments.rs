@@ -1,4 +1,4 @@
-//! The command line's arguments.
+//! Parses the command line of the comparison of logs.
 
 use std::path::PathBuf;
 use std::time::Duration;

@@ -1,10 +1,13 @@
-//! The bare device: blocks of the log's sizes to one file, past the page cache, durably, through a ring; nothing is
-//! copied, checksummed or indexed, one buffer serves all writes.
+//! The baseline without a log: durable direct writes of the log's block sizes to one file, through
+//! io_uring.
 //!
-//! - `bare-copied` does one thing more: it copies each entry into the block, as a log must that is given entries one by
-//!   one. No checksum, no index, no groups.
-//! - The file is written with zeros beforehand, as the log's files are.
-//! - Of the depths tried the best counts: with so many writes in flight the entries of the groups are shared out.
+//! Nothing is copied, checksummed or indexed, and one buffer serves all writes.
+//!
+//! - `bare-copied` also copies each entry into its block, as any log must that gets entries one by
+//!   one.
+//! - The file is filled with zeros beforehand, as the log's files are.
+//! - Several queue depths are tried, and the best one counts. The groups' entries are spread over
+//!   the writes in flight.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -19,7 +22,7 @@ use crate::cell::{Mode, Reading, System, Watch, Work};
 
 const FILE_BYTES: u64 = 256 << 20;
 const WRITE_BYTES_MAX: usize = (1 << 20) + (128 << 10);
-/// Blocks that are filled in turns by `bare-copied`: as many as the log has.
+/// The number of blocks that `bare-copied` fills in turn, which equals the log's.
 const BLOCKS: usize = 10;
 
 pub(crate) struct Bare {
@@ -29,7 +32,7 @@ pub(crate) struct Bare {
     work: Work,
     offset: u64,
     depth: Option<usize>,
-    /// What is copied for each entry, if anything.
+    /// The bytes that are copied for each entry, or `None` if nothing is copied.
     payload: Option<Vec<u8>>,
     /// Blocks that are not in flight.
     free: Vec<usize>,
@@ -57,7 +60,8 @@ impl Bare {
             iov_base: memory.as_mut_ptr().cast(),
             iov_len: memory.len(),
         };
-        // SAFETY: the memory lives as long as the ring; only blocks that are not in flight are written.
+        // SAFETY: the memory lives as long as the ring; only blocks that are not in flight are
+        // written.
         unsafe { ring.submitter().register_buffers(&[vector]) }.expect("memory may be locked");
         ring.submitter()
             .register_files(&[file.as_raw_fd()])
@@ -127,7 +131,8 @@ impl Bare {
                     .rw_flags(libc::RWF_DSYNC)
                     .build()
                     .user_data(block as u64);
-                // SAFETY: the memory outlives the ring; a block is written to only when it is not in flight.
+                // SAFETY: the memory outlives the ring; a block is written to only when it is not
+                // in flight.
                 unsafe { self.ring.submission().push(&entry) }.expect("few are in flight");
                 begun.push_back(now);
                 self.offset += bytes as u64;

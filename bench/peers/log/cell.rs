@@ -1,9 +1,9 @@
-//! One cell of the table: what is to be done, what was measured, and the median of several windows.
+//! One cell of the table of logs: its workload, its measurements, and their median.
 
 use std::str::FromStr;
 use std::time::{Duration, Instant};
 
-/// Which groups may have an append in flight.
+/// The pattern in which the groups append their entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mode {
     OneEach,
@@ -22,7 +22,7 @@ impl FromStr for Mode {
     }
 }
 
-/// What a system is to do.
+/// The workload of a cell.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Work {
     pub(crate) bytes: usize,
@@ -34,21 +34,22 @@ pub(crate) struct Work {
 pub(crate) trait System {
     fn name(&self) -> &'static str;
 
-    /// Works for one window.
+    /// Runs the workload for one measuring window.
     fn run(&mut self, window: Duration) -> Reading;
 }
 
-/// What one window gave.
+/// The measurements of one window.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Reading {
     pub(crate) entries: u64,
     pub(crate) elapsed_ns: u64,
     pub(crate) cpu_ns: u64,
-    /// Of an entry in mode `one-each`, of a durable write in mode `together`; nanoseconds.
+    /// The latency of each entry in mode `one-each`, or of each durable write in mode `together`,
+    /// in nanoseconds.
     pub(crate) latencies: Vec<u64>,
 }
 
-/// A stopwatch over a window: the wall's time and this process's CPU.
+/// A stopwatch for wall-clock time and for this process's CPU time.
 pub(crate) struct Watch {
     began: Instant,
     cpu_ns: u64,

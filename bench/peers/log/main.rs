@@ -1,14 +1,16 @@
-//! Compares the log with other logs and the bare device in one run: each case is measured in alternating windows, and the
-//! median counts.
+//! Compares Quorate's write-ahead log with other logs and with the bare device.
 //!
-//! - Mode `one-each`: every group has one append in flight, and the next when its entry is durable. Other logs get a
-//!   thread for each group.
-//! - Mode `together`: one entry of each group for each durable write.
-//! - Bare: the same bytes to the same file system without a log, through a ring, from one buffer; `bare-copied`: with one
-//!   copy of each entry into the block.
-//! - CPU is that of the whole process, kernel included.
+//! The systems are measured in alternating windows, and the median counts.
 //!
-//! `cargo run --release --manifest-path bench/peers/Cargo.toml -- [--bytes 128] [--groups 16] [--mode together] [--window-ms 300] [--windows 5] [--systems quorate,bare] [--folder DIR]`
+//! - In mode `one-each`, every group has one append in flight, and starts the next when its entry
+//!   is durable. The other logs get a thread for each group.
+//! - In mode `together`, each durable write has one entry of every group.
+//! - `bare` writes the same bytes to the same file system without a log. `bare-copied` also copies
+//!   each entry once.
+//! - CPU time is that of the entire process, including the kernel.
+//!
+//! `cargo run --release --manifest-path bench/peers/Cargo.toml -- [--bytes 128] [--groups 16]
+//! [--mode together] [--window-ms 300] [--windows 5] [--systems quorate,bare] [--folder DIR]`
 
 #![expect(
     clippy::disallowed_methods,
@@ -28,10 +30,10 @@ use std::path::Path;
 use crate::arguments::Arguments;
 use crate::cell::{Reading, System, Work};
 
-/// From so many groups on a cell counts for the last line.
+/// The summary in the last line covers the cells with at least this many groups.
 const MANY_GROUPS: usize = 16;
 
-/// The systems that measure this cell, each in a folder of its own.
+/// Opens the systems that are measured in a cell, each in its own folder.
 fn systems(arguments: &Arguments, work: &Work, folder: &Path) -> Vec<Box<dyn System>> {
     let mut systems: Vec<Box<dyn System>> = Vec::new();
     for name in &arguments.systems {
@@ -49,7 +51,8 @@ fn systems(arguments: &Arguments, work: &Work, folder: &Path) -> Vec<Box<dyn Sys
     systems
 }
 
-/// Prints the rows of a cell; returns our rate as a share of the bare device's, if both were measured.
+/// Prints the rows of a cell; returns our rate as a share of the bare device's, if both were
+/// measured.
 fn measure(arguments: &Arguments, work: Work) -> Option<f64> {
     let folder = tempfile::TempDir::new_in(&arguments.folder).expect("a folder can be made");
     let mut systems = systems(arguments, &work, folder.path());

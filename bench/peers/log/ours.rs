@@ -1,8 +1,10 @@
-//! Quorate's log: append, submit, sleep until a write has completed.
+//! Drives Quorate's log in the comparison: it appends, submits, and sleeps until a write has
+//! completed.
 //!
-//! - `quorate` waits on the log's ring, as the bare device does.
-//! - `quorate-woken` waits as a core in production, which has other events to wait for: it busy-polls for a moment after
-//!   an event, yielding its processor, then sleeps on its notify socket.
+//! - `quorate` waits on the log's io_uring, as the bare device does.
+//! - `quorate-woken` waits as a core in production does, which has other events to wait for. It
+//!   busy-polls for a moment after an event, yielding its processor, and then sleeps on its notify
+//!   socket.
 
 use std::os::fd::OwnedFd;
 use std::path::Path;
@@ -20,7 +22,7 @@ const IN_FLIGHT: usize = 8;
 const AWAKE_NS: u64 = 200_000;
 /// If a yield takes longer than this, another thread used the processor, and the core sleeps.
 const CROWDED_NS: u64 = 50_000;
-/// Bytes that all groups together keep in the log, about.
+/// The approximate number of bytes that all groups together keep in the log.
 const KEPT_BYTES: usize = 96 << 20;
 
 pub(crate) fn identity() -> Identity {
@@ -37,10 +39,10 @@ pub(crate) struct Ours {
     work: Work,
     payload: Vec<u8>,
     payload_crc: u32,
-    /// Entries that a group keeps in the log.
+    /// The number of entries that a group keeps in the log.
     kept: u64,
     next: Vec<u64>,
-    /// When each group's append began, and what it waits for.
+    /// For each group, the start time of its append and the log position that must become durable.
     waits: Vec<(u64, Lsn)>,
 }
 

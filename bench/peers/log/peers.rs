@@ -1,8 +1,10 @@
-//! The peers: raft-engine, okaywal, fjall, and RocksDB's log where it was built.
+//! Drives the other logs in the comparison: raft-engine, okaywal, fjall, and RocksDB's if it was
+//! built.
 //!
-//! - Each is set up for its best: files recycled or written ahead where it can, no compression, one durable write for
-//!   each batch.
-//! - `one-each`: a thread for each group, as their own group commits are made for.
+//! - Each is configured for its best result, with recycled or preallocated files if it supports
+//!   them, no compression, and one durable write per batch.
+//! - In mode `one-each`, every group has its own thread, which is what their group commit is
+//!   designed for.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -11,9 +13,9 @@ use std::time::Duration;
 
 use crate::cell::{Mode, Reading, System, Watch, Work};
 
-/// A log that waits until what it was given is durable.
+/// A log whose writes block until they are durable.
 pub(crate) trait Peer: Send + Sync + 'static {
-    /// One entry of each of these groups, in one durable write.
+    /// Writes one entry for each of these groups, in one durable write.
     fn write(&self, groups: std::ops::Range<usize>, index: u64, payload: &[u8]);
 }
 
@@ -22,7 +24,7 @@ struct Driven<P> {
     peer: Arc<P>,
     work: Work,
     payload: Vec<u8>,
-    /// Of each group, the next index.
+    /// The next index of each group.
     next: Vec<u64>,
 }
 

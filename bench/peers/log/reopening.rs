@@ -48,7 +48,7 @@ pub(crate) fn measure(arguments: &Arguments) {
                 break 'fill;
             }
         }
-        // As a crash leaves it: some of the last blocks are on their way.
+        // The log is dropped with writes still in flight, as a crash would leave it.
         wal.submit(now);
         drop(wal);
         let mut rates = Vec::new();

@@ -1,8 +1,8 @@
-//! The command `faults`: injects every fault into real processes, seed after seed, and proves that nothing acknowledged is
-//! lost.
+//! The `faults` command, which injects faults into real node processes and verifies that no
+//! acknowledged transfer is lost.
 //!
-//! - Exit codes: 0 all cases passed, 1 one did not, 2 usage.
-//! - Under `cargo run` the nodes' program is built from the same sources first.
+//! - The exit code is 0 if all cases passed, 1 if a case failed, and 2 for wrong usage.
+//! - Under `cargo run`, it first builds the `quorate` binary from the same sources.
 
 use bench::clock::Clock;
 use bench::faults::{Fault, Trouble};
@@ -12,24 +12,25 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Injects faults of machines and disks into real processes, carries out operators' procedures on them, and proves that no
-/// acknowledged transfer is lost.
+/// Injects machine and disk faults into real node processes, runs operators' procedures on them,
+/// and verifies that no acknowledged transfer is lost.
 #[derive(Debug, Parser)]
 #[command(name = "faults", version, max_term_width = 100, after_help = table())]
 struct Arguments {
-    /// Seeds of each fault, from 0.
+    /// Run each fault with this many seeds, counting from 0.
     #[arg(long, value_name = "N", default_value_t = 20)]
     seeds: u64,
-    /// This seed only.
+    /// Run each fault with this seed only.
     #[arg(long, value_name = "N", conflicts_with = "seeds")]
     seed: Option<u64>,
-    /// This fault only; may be given several times.
+    /// Run only this fault. Can be given several times.
     #[arg(long = "fault", value_name = "NAME", value_parser = named)]
     faults: Vec<&'static Fault>,
-    /// Cases that run at the same time.
+    /// Number of cases to run at the same time.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=64))]
     jobs: u64,
-    /// The nodes' program [default: quorate beside this one, built anew under cargo]
+    /// The binary that the nodes run [default: the quorate in the folder of this command, which is
+    /// rebuilt first under cargo run]
     #[arg(long, value_name = "FILE")]
     program: Option<PathBuf>,
 }
@@ -76,7 +77,8 @@ fn main() -> ExitCode {
     ExitCode::from(u8::from(failed > 0))
 }
 
-/// Runs a case and prints its result; `None` if this machine cannot inject the fault.
+/// Runs a case, prints its result, and returns whether it passed. Returns `None` if this machine
+/// cannot inject the fault.
 fn passes(fault: &Fault, program: &Path, seed: u64) -> Option<bool> {
     let clock = Clock::start();
     let ended = fault.run(program, seed);
@@ -106,20 +108,21 @@ fn named(name: &str) -> Result<&'static Fault, String> {
     })
 }
 
-/// What there is to choose from, for the help.
+/// Returns the list of faults for the help text.
 fn table() -> String {
     let line = |fault: &Fault| format!("  {}\n      {} {}\n", fault.name, fault.does, fault.holds);
     let lines: String = Fault::all().map(line).collect();
-    format!("Faults, and what must hold beside the books:\n{lines}")
+    format!("Faults, and what must hold in addition to correct ledgers:\n{lines}")
 }
 
-/// The program that nodes run.
+/// Returns the path of the binary that the nodes run.
 fn program(given: Option<&Path>) -> Result<PathBuf, String> {
     let program = match given {
         Some(program) => program.to_owned(),
         None => {
             build()?;
-            let this = std::env::current_exe().map_err(|error| format!("this program: {error}"))?;
+            let this = std::env::current_exe()
+                .map_err(|error| format!("cannot find the path of this command: {error}"))?;
             this.with_file_name("quorate")
         }
     };
@@ -129,7 +132,8 @@ fn program(given: Option<&Path>) -> Result<PathBuf, String> {
     })
 }
 
-/// Under cargo, builds the nodes' program with the same profile as this one, because an old one would be tested instead.
+/// Under cargo, builds `quorate` with the profile of this command, so that no stale binary is
+/// tested.
 fn build() -> Result<(), String> {
     let Some(cargo) = std::env::var_os("CARGO") else {
         return Ok(());
@@ -153,7 +157,7 @@ fn build() -> Result<(), String> {
     }
 }
 
-/// If the reader has closed the pipe, the output is not needed.
+/// Writes to standard output. Errors are ignored, because the reader may have closed the pipe.
 fn say(text: &str) {
     let _ = std::io::stdout().lock().write_all(text.as_bytes());
 }

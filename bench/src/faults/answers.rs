@@ -1,9 +1,10 @@
-//! The judge of truthful answers: it compares every answer to a payment with the regions' books.
+//! Checks that the answers to payments were truthful, by comparing each with the regions' final
+//! ledgers.
 //!
 //! - A payment that was answered `created` or `exists` is complete, except in a region that has
 //!   lost it in a restore.
-//! - A refused request has no effect. If the payment is in the books, another request made it, and
-//!   that request was not yet answered when the refused one was sent.
+//! - A refused request has no effect. If the payment is in the ledgers, another request made it,
+//!   and that request was not yet answered when the refused one was sent.
 //! - Only one request creates a payment, and a payment without an answer is complete or absent.
 //! - The balances of an account are the sums of its transfers.
 
@@ -17,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) struct Payment {
     /// The transfers, each with the index of the cluster that keeps it.
     pub(super) transfers: Vec<(usize, Transfer)>,
-    /// The indexes of the clusters that may record its decision.
+    /// The indexes of the clusters that may record the payment's commit or abort decision.
     pub(super) deciders: Vec<usize>,
     pub(super) attempts: Vec<Attempt>,
 }

@@ -7,22 +7,21 @@
 //!
 //! - A node that ends by itself fails the case, unless the procedure expects it.
 
-use crate::clock::{Clock, nanos};
-use crate::cluster::make_folder;
+use crate::clock::Clock;
 use crate::faults::answers::{self, Books, Loss, Payment};
 use crate::faults::cluster::{Cluster, FULL_MAP, GROUPS, accounts, ledger};
 use crate::faults::dice::Dice;
 use crate::faults::health::{self, WRITE_LIMIT_NS};
-use crate::faults::lab::PATIENCE;
+use crate::faults::lab::poll;
 use crate::faults::monitor::Monitor;
 use crate::faults::payers::{Habits, Payers};
 use crate::faults::trouble::Trouble;
+use crate::launcher::make_folder;
 use crate::options::{Io, Options};
 use crate::progress::Phase;
-use crate::ticker::Ticker;
-use crate::world::customer::Customer;
 use ledger::account::Account;
 use ledger::transfer::Transfer;
+use net::tigerbeetle::client::Client;
 use net::tigerbeetle::operation::{CREATE_ACCOUNTS, LOOKUP_ACCOUNTS, LOOKUP_TRANSFERS};
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
@@ -43,8 +42,6 @@ const NAMES: [&str; 4] = ["de", "us", "north", "south"];
 const POLL_NS: u64 = 50_000_000;
 /// The number of times that the bank sends a request of its own before the case fails.
 const TRIES: u32 = 120;
-/// The number of ids in one lookup.
-const LOOKUP_IDS: usize = 4_000;
 /// The number of findings that a failure quotes.
 const QUOTED: usize = 3;
 
@@ -53,7 +50,7 @@ const QUOTED: usize = 3;
 pub(super) struct Plan {
     /// The seed chooses one of these numbers of decision clusters.
     pub(super) deciders: &'static [usize],
-    /// The `patience` of the map.
+    /// The timeout of a cross-region payment, which is the setting `patience` of the map.
     pub(super) patience: &'static str,
     /// The largest number of chains in a request.
     pub(super) chains_max: usize,
@@ -87,16 +84,17 @@ impl Bank {
         seed: u64,
         mut dice: Dice,
     ) -> Result<Self, Trouble> {
-        let (clock, folder) = (Clock::start(), make_folder(&Options::default())?);
+        let (clock, folder) = (Clock::start(), make_folder(None)?);
         let options = Options {
             groups: GROUPS,
             io: [Io::Glommio, Io::Threads][(seed % 2) as usize],
             data_dir: Some(folder.path().to_owned()),
+            program: Some(program.to_owned()),
             ..Options::default()
         };
         let count = REGIONS.len() + dice.one_of(plan.deciders);
         let mut bank = Self {
-            payers: Payers::default(),
+            payers: Payers::new(),
             monitors: Vec::new(),
             clusters: Vec::new(),
             folder,
@@ -108,24 +106,15 @@ impl Bank {
             story: vec![format!("clusters {:?}", &NAMES[..count])],
         };
         for index in 0..count {
-            let cluster = bank.new_cluster(program, index)?;
+            let cluster = bank.new_cluster(index)?;
             cluster
                 .all()
                 .iter()
                 .try_for_each(|&node| cluster.format(node))?;
             bank.clusters.push(cluster);
         }
-        let (names, tls) = (NAMES[..count].join(","), bank.folder().join("tls"));
-        let tls = format!("--out={}", tls.display());
-        let certify = [
-            "cert",
-            "new",
-            "--domain=bank.example",
-            "--regions",
-            &names,
-            &tls,
-        ];
-        bank.clusters[DE].nodes.run(&certify)?;
+        let nodes = &bank.clusters[DE].nodes;
+        nodes.certify_regions(&NAMES[..count], bank.folder())?;
         bank.write_map(FULL_MAP, None)?;
         for (region, node) in [(DE, 0), (DE, 1), (DE, 2), (US, 0)] {
             let habits = Habits {
@@ -141,7 +130,7 @@ impl Bank {
     }
 
     /// Chooses new addresses and an empty folder for the cluster with this index.
-    pub(super) fn new_cluster(&self, program: &Path, index: usize) -> Result<Cluster, Trouble> {
+    pub(super) fn new_cluster(&self, index: usize) -> Result<Cluster, Trouble> {
         let options = Options {
             replicas: if index == DE { 3 } else { 1 },
             groups: if index < NORTH { GROUPS } else { 1 },
@@ -149,7 +138,7 @@ impl Bank {
         };
         // The numbers differ from case to case, so that no node is taken for one of another case.
         let number = self.clock.started_unix_ms() % (1 << 28) * 8 + index as u64 + 1;
-        Cluster::new(program, options, NAMES[index], number, self.clock)
+        Ok(Cluster::new(&options, NAMES[index], number)?)
     }
 
     /// Writes a map of all clusters, or of all but one.
@@ -157,8 +146,8 @@ impl Bank {
         let mut map = format!("patience = \"{}\"\n", self.plan.patience);
         let clusters = self.clusters.iter().enumerate();
         for (index, cluster) in clusters.filter(|(index, _)| Some(*index) != without) {
-            let straits = cluster.straits.iter();
-            let peering: Vec<String> = straits.map(|strait| strait.address.to_string()).collect();
+            let relays = cluster.relays.iter();
+            let peering: Vec<String> = relays.map(|relay| relay.address.to_string()).collect();
             let (name, number) = (cluster.ports.name, cluster.ports.number);
             let mut lines = vec![format!("cluster = {number}\npeering = {peering:?}")];
             if index >= NORTH {
@@ -215,7 +204,7 @@ impl Bank {
     }
 
     /// Registers a session that outlasts elections and restarts.
-    pub(super) fn session(&self, cluster: usize) -> Result<Customer, Trouble> {
+    pub(super) fn session(&self, cluster: usize) -> Result<Client, Trouble> {
         Ok(self.clusters[cluster].ports.session(0, TRIES)?)
     }
 
@@ -241,11 +230,11 @@ impl Bank {
     ) -> Result<(), Trouble> {
         let words = [&["start"], more].concat().join(" ");
         self.log(cluster, &format!("{words} {}", node + 1));
-        let command = Command::new(&self.clusters[cluster].nodes.program);
+        let command = self.clusters[cluster].nodes.command();
         self.start_as(command, cluster, node, more)
     }
 
-    /// Starts a node with a command that runs the program, for example under a resource limit.
+    /// Starts a node through `command`, which may wrap the binary to set a resource limit.
     pub(super) fn start_as(
         &mut self,
         command: Command,
@@ -259,7 +248,9 @@ impl Bank {
         if self.plan.takes_snapshots {
             flags.extend(["--snapshot-after=4MiB", "--log-keep=1MiB"]);
         }
-        self.clusters[cluster].nodes.start_as(command, node, &flags)
+        Ok(self.clusters[cluster]
+            .nodes
+            .start_as(command, node, &flags)?)
     }
 
     /// Starts all nodes of a cluster, in an order that the seed chooses.
@@ -274,42 +265,35 @@ impl Bank {
     pub(super) fn kill(&mut self, cluster: usize, nodes: &[usize]) -> Result<(), Trouble> {
         let ids: Vec<usize> = nodes.iter().map(|node| node + 1).collect();
         self.strike(cluster, &format!("kill {ids:?}"));
-        self.clusters[cluster].nodes.kill(nodes)
+        Ok(self.clusters[cluster].nodes.kill(nodes)?)
     }
 
     /// Stops all nodes of a cluster cleanly.
     pub(super) fn stop_all(&mut self, cluster: usize) -> Result<(), Trouble> {
         self.strike(cluster, "stop all");
         let all = self.clusters[cluster].all();
-        self.clusters[cluster].nodes.stop(&all)
+        Ok(self.clusters[cluster].nodes.stop(&all)?)
     }
 
-    /// Waits until `missing` returns `None`. Otherwise it describes what is still missing.
+    /// Waits until `missing` returns `None`, and fails if a node exits meanwhile. Until then,
+    /// `missing` describes what the case is waiting for.
     pub(super) fn until(
         &mut self,
         wanted: &str,
         mut missing: impl FnMut(&mut Self) -> Result<Option<String>, Trouble>,
     ) -> Result<(), Trouble> {
-        let ticker = Ticker::every(POLL_NS)?;
-        let deadline = self.clock.now() + nanos(PATIENCE);
-        while let Some(missing) = missing(self)? {
-            for cluster in &mut self.clusters {
-                cluster.nodes.check(Phase::Load)?;
+        poll(wanted, POLL_NS, || {
+            let missing = missing(self)?;
+            if missing.is_some() {
+                let mut clusters = self.clusters.iter_mut();
+                clusters.try_for_each(|cluster| cluster.nodes.check(Phase::Load))?;
             }
-            if self.clock.now() > deadline {
-                return Err(Trouble::Late {
-                    wanted: wanted.to_owned(),
-                    limit: PATIENCE,
-                    missing,
-                });
-            }
-            ticker.wait();
-        }
-        Ok(())
+            Ok(missing)
+        })
     }
 
-    /// Leaves the bank in its present state for a time in which it could do wrong.
-    pub(super) fn tempt(&mut self, time_ns: u64) -> Result<(), Trouble> {
+    /// Leaves the bank in its current state for `time_ns`, so that a bug has time to show.
+    pub(super) fn expose(&mut self, time_ns: u64) -> Result<(), Trouble> {
         let end = self.clock.now() + time_ns;
         self.until("the time passes", |bank| {
             Ok((bank.clock.now() < end).then(String::new))
@@ -334,7 +318,8 @@ impl Bank {
         })
     }
 
-    /// Waits until the numbers of new payments, as [`Payers::created`] counts them, are enough.
+    /// Waits until `is_enough` accepts the numbers of new payments, as [`Payers::created`] counts
+    /// them.
     pub(super) fn await_created(
         &mut self,
         wanted: &str,
@@ -374,14 +359,15 @@ impl Bank {
         troubles.any(|found| found["what"] == trouble)
     }
 
-    /// Settles the bank and runs the judge of truthful answers. Returns the number of transfers in
-    /// payments that were answered `created`.
+    /// Stops the payers, waits for open payments to end, and checks that all answers were truthful.
+    /// Returns the number of transfers in payments that were answered `created`.
     pub(super) fn judge_answers(&mut self) -> Result<u64, Trouble> {
         self.settle()?;
         let payments = self.payers.payments();
-        // Beside a stuck reservation, others may still end. Equal readings show that none did.
+        // If one reservation is stuck, `settle` returns while others may still be resolved. Two
+        // equal readings in a row show that the ledgers did not change while they were read.
         let mut books = self.read_books(&payments)?;
-        self.until("the books stand still", |bank| {
+        self.until("the ledgers stop changing", |bank| {
             let earlier = std::mem::replace(&mut books, bank.read_books(&payments)?);
             Ok((earlier != books).then(|| "they still change".to_owned()))
         })?;
@@ -390,7 +376,7 @@ impl Bank {
             let first = findings[..findings.len().min(QUOTED)].join("\n    ");
             let (count, all) = (findings.len(), payments.len());
             return Err(Trouble::Unsaid(format!(
-                "untruthful answers: {count} findings in {all} payments, first of all\n    {first}"
+                "untruthful answers: {count} findings in {all} payments, beginning with\n    {first}"
             )));
         }
         let created = payments.iter().filter(|payment| payment.was_created());
@@ -407,16 +393,14 @@ impl Bank {
             };
             let own = transfers.clone().filter(|(keeper, _)| *keeper == region);
             let ids: Vec<U128> = own.map(|(_, transfer)| transfer.id).collect();
-            for ids in ids.chunks(LOOKUP_IDS) {
-                let found: Vec<Transfer> = session.request(LOOKUP_TRANSFERS, ids)?;
-                books.transfers.extend(found.iter().map(|one| one.id.get()));
-            }
+            let found: Vec<Transfer> = session.request(LOOKUP_TRANSFERS, &ids)?;
+            books.transfers.extend(found.iter().map(|one| one.id.get()));
             Ok(books)
         };
         REGIONS.into_iter().map(read).collect()
     }
 
-    /// Runs the judge of truthful health on the observations so far.
+    /// Checks that all health reports so far were truthful.
     pub(super) fn judge_health(&self) -> Result<(), Trouble> {
         for (monitor, name) in self.monitors.iter().zip(NAMES) {
             let end = self.clock.now();
@@ -436,7 +420,7 @@ impl Bank {
     }
 }
 
-fn look_up_accounts(session: &mut Customer, region: usize) -> Result<Vec<Account>, Trouble> {
+fn look_up_accounts(session: &mut Client, region: usize) -> Result<Vec<Account>, Trouble> {
     let ids: Vec<U128> = accounts(region).iter().map(|account| account.id).collect();
     Ok(session.request(LOOKUP_ACCOUNTS, &ids)?)
 }

@@ -1,20 +1,19 @@
 //! One cluster of a bank: its processes, the addresses of its ports, and its accounts.
 
-use crate::clock::Clock;
-use crate::cluster::free_ports;
 use crate::error::BenchError;
-use crate::faults::lab::somewhere;
-use crate::faults::nodes::Nodes;
+use crate::faults::lab::FORMAT_FLAGS;
 use crate::faults::trouble::Trouble;
+use crate::launcher::{Nodes, output};
 use crate::options::Options;
-use crate::world::customer::{Customer, Gateways};
-use crate::world::strait::Strait;
+use crate::ports::free_addresses;
+use crate::relay::Relay;
+use engine::clock::SystemClock;
 use ledger::account::Account;
+use net::tigerbeetle::client::{self, Client, ClientError};
 use serde_json::Value;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
-use std::sync::Arc;
+use std::process::Command;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -30,8 +29,8 @@ pub(super) struct Cluster {
     pub(super) ports: Ports,
     /// The file name of the map with which each node starts.
     pub(super) maps: Vec<&'static str>,
-    /// The links through which other clusters reach the peering ports.
-    pub(super) straits: Vec<Strait>,
+    /// The relays through which other clusters reach the peering ports.
+    pub(super) relays: Vec<Relay>,
 }
 
 /// The identity and the addresses of a cluster, which is all that its clients need.
@@ -49,39 +48,26 @@ pub(super) struct Ports {
 impl Cluster {
     /// Chooses addresses and an empty folder for the nodes. Nothing is formatted yet.
     pub(super) fn new(
-        program: &Path,
-        options: Options,
+        options: &Options,
         name: &'static str,
         number: u64,
-        clock: Clock,
-    ) -> Result<Self, Trouble> {
-        let mut target = somewhere(&options, clock)?;
-        target.cluster = number;
-        let addresses = || -> Result<Vec<SocketAddr>, BenchError> {
-            let ports = free_ports(options.replicas, 1)?.bases.into_iter();
-            Ok(ports
-                .map(|port| (Ipv4Addr::LOCALHOST, port).into())
-                .collect())
-        };
+    ) -> Result<Self, BenchError> {
+        let nodes = Nodes::new(options, number)?;
         let ports = Ports {
             name,
             number,
-            cores: target.nodes.iter().map(|node| node.base).collect(),
-            gateways: addresses()?,
-            admins: addresses()?,
-            peerings: addresses()?,
-            program: program.to_owned(),
+            cores: nodes.target.nodes.iter().map(|node| node.base).collect(),
+            gateways: free_addresses(nodes.count())?,
+            admins: free_addresses(nodes.count())?,
+            peerings: free_addresses(nodes.count())?,
+            program: nodes.program.clone(),
         };
-        let strait = |&peering| Strait::open(peering, ROUND_TRIP_MS, clock);
+        let relay = |&peering| Relay::open(peering, 1, ROUND_TRIP_MS);
         Ok(Self {
-            maps: vec![FULL_MAP; target.nodes.len()],
-            straits: ports
-                .peerings
-                .iter()
-                .map(strait)
-                .collect::<Result<_, _>>()?,
+            maps: vec![FULL_MAP; nodes.count()],
+            relays: ports.peerings.iter().map(relay).collect::<Result<_, _>>()?,
             ports,
-            nodes: Nodes::new(program, options, target)?,
+            nodes,
         })
     }
 
@@ -96,7 +82,7 @@ impl Cluster {
         if folder.exists() {
             std::fs::remove_dir_all(folder).map_err(Trouble::io("emptying a node's folder"))?;
         }
-        self.nodes.format(node, &self.nodes.target.nodes)
+        Ok(self.nodes.format(node, FORMAT_FLAGS)?)
     }
 
     /// Lists the flags of a node. `bank` is the folder of the maps and the certificates.
@@ -119,39 +105,35 @@ pub(super) const FULL_MAP: &str = "bank.toml";
 impl Ports {
     /// Registers a new session that begins at the gateway of this node and goes on to the others
     /// when that one fails. A request is sent up to `tries` times, a second apart.
-    pub(super) fn session(&self, node: usize, tries: u32) -> Result<Customer, BenchError> {
+    pub(super) fn session(&self, node: usize, tries: u32) -> Result<Client, ClientError> {
         let mut addresses = self.gateways.clone();
         addresses.rotate_left(node);
-        self.session_at(addresses, tries)
+        self.session_at(&addresses, tries)
     }
 
     /// Registers a new session that uses only these gateways.
     pub(super) fn session_at(
         &self,
-        addresses: Vec<SocketAddr>,
+        addresses: &[SocketAddr],
         tries: u32,
-    ) -> Result<Customer, BenchError> {
+    ) -> Result<Client, ClientError> {
         static CLIENTS: AtomicU64 = AtomicU64::new(1);
-        let gateways = Gateways {
-            cluster: self.number,
-            addresses,
-            timeout: Duration::from_secs(1),
-            tries,
-        };
-        let client = CLIENTS.fetch_add(1, Ordering::Relaxed);
-        Customer::register(gateways, client.into(), Arc::default())
+        let id = CLIENTS.fetch_add(1, Ordering::Relaxed).into();
+        let mut options = client::Options::new(self.number.into(), id, || SystemClock.now().0);
+        options.resend_after = Duration::from_secs(1);
+        options.attempts_max = tries;
+        options.follows_leader = false;
+        Client::connect(addresses, options)
     }
 
     /// Runs `quorate status`, and returns its document, or null if there is none.
     pub(super) fn status(&self) -> Value {
         let addresses: Vec<String> = self.cores.iter().map(SocketAddr::to_string).collect();
-        let output = Command::new(&self.program)
-            .args(["status", "--output", "json", "--timeout", "1s"])
-            .args(["--cluster", &self.number.to_string()])
-            .args(["--addresses", &addresses.join(",")])
-            .stdin(Stdio::null())
-            .output();
-        let document = output.map(|output| serde_json::from_slice(&output.stdout));
+        let mut command = Command::new(&self.program);
+        command.args(["status", "--output", "json", "--timeout", "1s"]);
+        command.args(["--cluster", &self.number.to_string()]);
+        command.args(["--addresses", &addresses.join(",")]);
+        let document = output(&mut command).map(|output| serde_json::from_slice(&output.stdout));
         document.ok().and_then(Result::ok).unwrap_or_default()
     }
 }

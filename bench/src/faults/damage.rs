@@ -1,4 +1,6 @@
-//! Damage to the log of a stopped node, at places that its own inspection names (docs/formats.md, "The log").
+//! Corrupts the log of a stopped node, at offsets that `wal::inspect` reports.
+//!
+//! docs/formats.md describes the layout of the log.
 
 use crate::faults::dice::Dice;
 use crate::faults::trouble::Trouble;
@@ -12,20 +14,21 @@ use wal::Kind;
 use wal::inspect::{self, FileStatus, InspectError};
 use wal::record::RECORD_HEADER_BYTES;
 
-/// Blocks begin at multiples of it, and disks lose no less.
+/// The size of a disk page. Blocks of the log are aligned to it, and a disk loses entire pages.
 const PAGE: u64 = 4096;
 
-/// An entry that the log shows.
+/// A Raft entry that was found in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Entry {
     pub(crate) group: u64,
     pub(crate) index: u64,
-    /// The file it is in, and where.
+    /// The number of the log file that has the entry. The next fields are offsets in that file.
     slot: u32,
     offset: u64,
     payload: u64,
     payload_bytes: u64,
-    /// Of what the client sent: the payload may be packed.
+    /// The size of the batch as the client sent it, which differs from the payload's if that is
+    /// packed.
     sent_bytes: u64,
 }
 
@@ -33,7 +36,7 @@ pub(crate) struct Entry {
 #[derive(Debug)]
 pub(crate) struct Log {
     folder: PathBuf,
-    /// In the order in which they were written.
+    /// The entries, in the order in which they were written.
     pub(crate) entries: Vec<Entry>,
     /// The file with the newest records.
     newest: PathBuf,
@@ -41,8 +44,9 @@ pub(crate) struct Log {
 }
 
 impl Log {
-    /// Reads a core's log. `None`: its lock is still held, by the kernel for the killed process, or by a child of this one
-    /// that has not begun its own program yet.
+    /// Reads the log of a core. Returns `None` while the log is still locked, either because the
+    /// kernel has not finished with the killed process, or because a forked child of this process
+    /// has not called exec yet.
     pub(crate) fn read(folder: &Path) -> Result<Option<Self>, Trouble> {
         match Self::read_now(folder) {
             Err(InspectError::Device(wal::DeviceError::Locked)) => Ok(None),
@@ -81,7 +85,8 @@ impl Log {
         })
     }
 
-    /// Where the last records of the newest file begin, or the second half of what it holds.
+    /// Chooses a page boundary from which to destroy the newest file. It lies before the last few
+    /// entries, or before half of them.
     pub(crate) fn tail(&self, dice: &mut Dice) -> u64 {
         let inside = self.entries.iter();
         let inside: Vec<&Entry> = inside
@@ -92,12 +97,12 @@ impl Log {
             false => inside.len() / 2,
         };
         let from = inside.len().saturating_sub(last.max(1));
-        // Without an entry all that it holds is its header.
+        // A file without entries has only its header, which is the first page.
         let offset = inside.get(from).map_or(PAGE, |entry| entry.offset);
         offset / PAGE * PAGE
     }
 
-    /// The newest file holds nothing but zeros from there on.
+    /// Overwrites the newest file with zeros from the offset `from` on, and describes the damage.
     pub(crate) fn zero_tail(&self, from: u64) -> Result<String, Trouble> {
         let zero = |file: File| {
             let len = file.metadata()?.len();
@@ -109,7 +114,7 @@ impl Log {
         Ok(format!("{} is zeros from {from} on", self.newest.display()))
     }
 
-    /// The newest file ends there.
+    /// Truncates the newest file at the offset `from`, and describes the damage.
     pub(crate) fn cut_tail(&self, from: u64) -> Result<String, Trouble> {
         change(&self.newest, |file| {
             file.set_len(from)?;
@@ -118,7 +123,7 @@ impl Log {
         Ok(format!("{} ends at {from}", self.newest.display()))
     }
 
-    /// The newest file is not there.
+    /// Deletes the newest file, and describes the damage.
     pub(crate) fn remove_newest(&self) -> Result<String, Trouble> {
         fs::remove_file(&self.newest).map_err(Trouble::io("removing a file of a log"))?;
         Ok(format!("{} is missing", self.newest.display()))
@@ -143,7 +148,7 @@ impl Log {
         }
     }
 
-    /// Flips a bit of an entry's payload: what is beside it stays whole.
+    /// Flips a bit of an entry's payload, which damages no other entry.
     pub(crate) fn damage_payload(&self, entry: Entry, dice: &mut Dice) -> Result<String, Trouble> {
         let byte = dice.within(0..entry.payload_bytes as usize) as u64;
         self.flip(entry, entry.payload + byte)
@@ -160,7 +165,8 @@ impl Log {
         format!("{path}: {what}, of entry {index} of group {group}")
     }
 
-    /// The entries of a group that are as long as a batch of this many transfers, with a few words about their source.
+    /// Returns the entries of a group that hold a batch of `batch` transfers, judging by their
+    /// size.
     pub(crate) fn transfers(&self, group: u64, batch: u32) -> Vec<Entry> {
         let bytes = u64::from(batch) * RECORD_SIZE as u64;
         let lengths = bytes..bytes + RECORD_SIZE as u64;
@@ -170,14 +176,15 @@ impl Log {
             .collect()
     }
 
-    /// Group and index of all entries.
+    /// Returns the group and the index of every entry.
     pub(crate) fn names(&self) -> BTreeSet<(u64, u64)> {
         let name = |entry: &Entry| (entry.group, entry.index);
         self.entries.iter().map(name).collect()
     }
 }
 
-/// As docs/formats-shard.md draws an entry's head and packed rows.
+/// Returns the size of an entry's payload before packing. docs/formats-shard.md describes the
+/// layout of the head and of packed rows.
 fn sent_bytes(head: &[u8], payload: &[u8]) -> u64 {
     const PACKING: usize = 42;
     match (head.get(PACKING), payload) {
@@ -207,7 +214,8 @@ fn change(path: &Path, change: impl FnOnce(File) -> io::Result<()>) -> Result<()
         .map_err(Trouble::io("damaging a file"))
 }
 
-/// Copies a folder with all that is in it. Files that go meanwhile are left out: a node may be running on it.
+/// Copies a folder recursively. It skips files that vanish meanwhile, because a node may be running
+/// on the folder.
 pub(crate) fn copy(from: &Path, to: &Path) -> io::Result<()> {
     fs::create_dir_all(to)?;
     for entry in fs::read_dir(from)? {

@@ -4,12 +4,12 @@ use rand_chacha::ChaCha8Rng;
 use rand_core::{RngCore, SeedableRng};
 use std::ops::Range;
 
-/// The choices of one case.
+/// The seeded random number generator of one case.
 #[derive(Clone, Debug)]
 pub(crate) struct Dice(ChaCha8Rng);
 
 impl Dice {
-    /// Those of this seed; each fault has its own.
+    /// Creates the generator for a seed. Each fault name selects a different sequence.
     pub(crate) fn new(seed: u64, fault: &str) -> Self {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         let stream = fault.bytes().fold(0, |sum: u64, byte| {
@@ -19,19 +19,19 @@ impl Dice {
         Self(random)
     }
 
-    /// A number of the range.
+    /// Draws a number from a range.
     pub(crate) fn within(&mut self, range: Range<usize>) -> usize {
         assert!(!range.is_empty(), "something to choose from");
         let choices = range.len() as u64;
         range.start + usize::try_from(self.0.next_u64() % choices).expect("below a usize")
     }
 
-    /// One of these.
+    /// Draws one of the choices.
     pub(crate) fn one_of<T: Copy>(&mut self, choices: &[T]) -> T {
         choices[self.within(0..choices.len())]
     }
 
-    /// The numbers below `count`, in any order.
+    /// Returns a random permutation of the numbers below `count`.
     pub(crate) fn order(&mut self, count: usize) -> Vec<usize> {
         let mut order: Vec<usize> = (0..count).collect();
         for last in (1..count).rev() {

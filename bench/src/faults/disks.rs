@@ -1,7 +1,8 @@
-//! What happens to the disks of a cluster: their ends are lost, they are damaged here and there, old, or new.
+//! The disk faults: a log loses its tail or is corrupted, or a folder is rolled back or emptied.
 //!
-//! - In most cases one node lags behind, another one's disk is struck, and these two start first: together they are a
-//!   quorum that lacks what was acknowledged. The third one, which has it all, comes later.
+//! - In most cases one node lags behind and a second node's disk is damaged. These two start first,
+//!   so they form a quorum that lacks acknowledged entries, and they must not elect a leader
+//!   without those entries. The third node, which has everything, starts later.
 
 use crate::faults::damage::{Log, copy};
 use crate::faults::lab::Lab;
@@ -10,27 +11,28 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Batches of each group that the lagging node lacks.
+/// The number of batches per group that the lagging node misses.
 const BEHIND: u64 = 40;
 
-/// The nodes' roles while all are stopped.
+/// The indexes of the node that lags, the node whose disk is damaged, and the node that has
+/// everything.
 struct Cast {
     lagging: usize,
     struck: usize,
     whole: usize,
 }
 
-/// The end of the newest file of a log becomes zeros.
+/// Overwrites the end of one node's newest log file with zeros.
 pub(super) fn zeroed_tail(lab: &mut Lab) -> Result<(), Trouble> {
     let cast = fall_behind(lab, None)?;
     let log = some_log(lab, cast.struck)?;
     let from = log.tail(&mut lab.dice);
     let told = log.zero_tail(from)?;
-    lab.tell(told);
+    lab.record(told);
     come_back(lab, &cast, &[])
 }
 
-/// The newest file of a log is cut shorter, or missing.
+/// Truncates or deletes one node's newest log file.
 pub(super) fn cut_tail(lab: &mut Lab) -> Result<(), Trouble> {
     let cast = fall_behind(lab, None)?;
     let log = some_log(lab, cast.struck)?;
@@ -38,11 +40,11 @@ pub(super) fn cut_tail(lab: &mut Lab) -> Result<(), Trouble> {
         true => log.cut_tail(log.tail(&mut lab.dice))?,
         false => log.remove_newest()?,
     };
-    lab.tell(told);
+    lab.record(told);
     come_back(lab, &cast, &[])
 }
 
-/// Every node's log loses something else of one group.
+/// Corrupts a different entry of the same group on every node.
 pub(super) fn scattered(lab: &mut Lab) -> Result<(), Trouble> {
     lab.await_writes(60)?;
     let all = lab.dice.order(lab.nodes.count());
@@ -55,17 +57,19 @@ pub(super) fn scattered(lab: &mut Lab) -> Result<(), Trouble> {
     }
     let before: BTreeSet<_> = logs.iter().flat_map(Log::names).collect();
     for (part, log) in logs.iter().enumerate() {
-        // Each in a third of its own, and away from its borders: a lost header can take what follows it.
+        // Each node is damaged in a different third of the log, away from the ends of that third,
+        // because a corrupt header can also make the following entries unreadable.
         let entries = log.transfers(group.into(), lab.workload.batch());
         let third = entries.len() / logs.len();
         if third < 4 {
-            // On a busy machine it was killed before it had taken much.
-            lab.tell("a log lags behind and stays whole".to_owned());
+            // On a busy machine, this node may have been killed before it had received many
+            // entries.
+            lab.record("a log lags behind and stays whole".to_owned());
             continue;
         }
         let nth = part * third + lab.dice.within(third / 4..third / 2);
         let told = log.damage(entries[nth], &mut lab.dice)?;
-        lab.tell(told);
+        lab.record(told);
     }
     let mut after = BTreeSet::new();
     for &node in &all {
@@ -78,13 +82,13 @@ pub(super) fn scattered(lab: &mut Lab) -> Result<(), Trouble> {
     all.iter().try_for_each(|&node| lab.start(node, &[]))
 }
 
-/// A copy of a node's folder, or of parts of it, is put back that was taken earlier.
+/// Replaces a node's folder, its logs, or the folder of one core by an earlier copy.
 pub(super) fn old_folder(lab: &mut Lab) -> Result<(), Trouble> {
     lab.await_writes(20)?;
     let struck = lab.dice.within(0..lab.nodes.count());
     let (folder, kept) = (lab.nodes.folder_of(struck), lab.nodes.folder().join("copy"));
     let taken = |lab: &mut Lab, how: &str| {
-        lab.tell(format!(
+        lab.record(format!(
             "copy the folder of {}, {how}",
             lab.nodes.id(struck)
         ));
@@ -108,22 +112,18 @@ pub(super) fn old_folder(lab: &mut Lab) -> Result<(), Trouble> {
         _ => (&*core, replace(&kept.join(&core), &folder.join(&core))),
     };
     put_back.map_err(Trouble::io("putting an old folder back"))?;
-    lab.tell(format!("put back {told}"));
+    lab.record(format!("put back {told}"));
     come_back(lab, &cast, &[])
 }
 
-/// A node's folder is emptied and formatted anew under the same number.
+/// Empties a node's folder, and formats it again with the same node id.
 pub(super) fn new_disk(lab: &mut Lab) -> Result<(), Trouble> {
     renew(lab, &[])
 }
 
-/// The same, with the flag that reports the loss.
+/// Gives a node an empty folder as `new_disk` does, and starts it with `--lost-disk`.
 pub(super) fn lost_disk(lab: &mut Lab) -> Result<(), Trouble> {
-    let flag = "--lost-disk";
-    if !lab.nodes.knows(flag)? {
-        return Err(Trouble::Unsaid(format!("`quorate start` knows no {flag}")));
-    }
-    renew(lab, &[flag])
+    renew(lab, &["--lost-disk"])
 }
 
 fn renew(lab: &mut Lab, flags: &[&str]) -> Result<(), Trouble> {
@@ -131,11 +131,12 @@ fn renew(lab: &mut Lab, flags: &[&str]) -> Result<(), Trouble> {
     let folder = lab.nodes.folder_of(cast.struck);
     fs::remove_dir_all(folder).map_err(Trouble::io("emptying a node's folder"))?;
     lab.format(cast.struck)?;
-    lab.tell(format!("node {} has a new disk", lab.nodes.id(cast.struck)));
+    lab.record(format!("node {} has a new disk", lab.nodes.id(cast.struck)));
     come_back(lab, &cast, flags)
 }
 
-/// One node stands still while the others write; then all are killed.
+/// Pauses one node while the others accept writes, and then kills all nodes. `struck` may name the
+/// node whose disk will be damaged.
 fn fall_behind(lab: &mut Lab, struck: Option<usize>) -> Result<Cast, Trouble> {
     let mut order = lab.dice.order(lab.nodes.count());
     if let Some(struck) = struck {
@@ -153,7 +154,8 @@ fn fall_behind(lab: &mut Lab, struck: Option<usize>) -> Result<Cast, Trouble> {
     Ok(cast)
 }
 
-/// Those that lack something start first.
+/// Starts the lagging and the damaged node, gives them time to elect a leader wrongly, and then
+/// starts the third node. The damaged node gets `flags`.
 fn come_back(lab: &mut Lab, cast: &Cast, flags: &[&str]) -> Result<(), Trouble> {
     if lab.dice.one_of(&[true, false]) {
         lab.start(cast.struck, flags)?;
@@ -162,11 +164,11 @@ fn come_back(lab: &mut Lab, cast: &Cast, flags: &[&str]) -> Result<(), Trouble> 
         lab.start(cast.lagging, &[])?;
         lab.start(cast.struck, flags)?;
     }
-    lab.tempt(&[cast.lagging, cast.struck])?;
+    lab.expose(&[cast.lagging, cast.struck])?;
     lab.start(cast.whole, &[])
 }
 
-/// The log of any core of a node.
+/// Reads the log of a random core of a node.
 fn some_log(lab: &mut Lab, node: usize) -> Result<Log, Trouble> {
     let core = lab.dice.within(0..lab.nodes.target.cores as usize) as u32;
     lab.log(node, core)
@@ -178,7 +180,7 @@ pub(super) fn replace(old: &Path, new: &Path) -> std::io::Result<()> {
     copy(old, new)
 }
 
-/// Exchanges the log of each core, and leaves what is beside it.
+/// Replaces the log files of each core in `new` by those in `old`, and leaves all other files.
 fn replace_logs(old: &Path, new: &Path) -> std::io::Result<()> {
     for core in fs::read_dir(old)?.filter_map(Result::ok) {
         if !core.path().is_dir() {

@@ -1,13 +1,15 @@
-//! Everyday faults: killed and paused processes, cut links, full disks.
+//! The everyday faults: killed and paused processes, cut links, and full disks.
 
 use crate::faults::lab::Lab;
-use crate::faults::links::State;
 use crate::faults::trouble::Trouble;
+use crate::relay::State;
 
-/// What is left on a disk that is about to be full: a file of the log, and not two.
-const ROOM_BYTES: u64 = 6 << 20;
+/// The free space that is left on a disk that should soon be full. One more log file fits, but not
+/// two.
+const FREE_BYTES: u64 = 6 << 20;
 
-/// Kills one, two or all nodes and starts them again in any order, some of them late; several times.
+/// Kills one, two or all nodes and restarts them in random order, the last one sometimes late. It
+/// does this three times.
 pub(super) fn kill(lab: &mut Lab) -> Result<(), Trouble> {
     for _ in 0..3 {
         let writes = lab.dice.within(5..30) as u64;
@@ -18,7 +20,8 @@ pub(super) fn kill(lab: &mut Lab) -> Result<(), Trouble> {
         let (&late, first) = dead.split_last().expect("one at least");
         first.iter().try_for_each(|&node| lab.start(node, &[]))?;
         if lab.dice.one_of(&[true, false]) {
-            // The others are a quorum.
+            // The nodes that are running form a quorum, so writes must continue without the last
+            // one.
             lab.await_writes(5)?;
         }
         lab.start(late, &[])?;
@@ -46,7 +49,8 @@ pub(super) fn pause(lab: &mut Lab) -> Result<(), Trouble> {
     Ok(())
 }
 
-/// Cuts the links between two nodes, or all links of one, silently or not, and restores them.
+/// Cuts the links between two nodes, or all links of one node, and restores them. A cut link either
+/// holds its bytes silently or closes its connections.
 pub(super) fn cut(lab: &mut Lab) -> Result<(), Trouble> {
     for _ in 0..2 {
         let writes = lab.dice.within(5..30) as u64;
@@ -56,21 +60,17 @@ pub(super) fn cut(lab: &mut Lab) -> Result<(), Trouble> {
             true => &order[1..],
             false => &order[1..2],
         };
-        let state = lab.dice.one_of(&[State::Held, State::Shut]);
+        let state = lab.dice.one_of(&[State::Held, State::Closed]);
         let ids: Vec<u32> = cut.iter().map(|&node| lab.nodes.id(node)).collect();
-        lab.tell(format!(
+        lab.record(format!(
             "links of {} to {ids:?}: {state:?}",
             lab.nodes.id(order[0])
         ));
-        let set = |lab: &Lab, state| {
-            let links = lab.links.as_ref().expect("the fault's cluster has links");
-            cut.iter()
-                .for_each(|&node| links.set(order[0], node, state));
-        };
-        set(lab, state);
+        let links = lab.nodes.links.of(order[0]);
+        cut.iter().for_each(|&node| links.of(node).set(state));
         lab.await_writes(20)?;
-        set(lab, State::Whole);
-        lab.tell("the links are whole".to_owned());
+        links.set(State::Open);
+        lab.record("the links are restored".to_owned());
     }
     Ok(())
 }
@@ -81,7 +81,8 @@ pub(super) fn full_disk(lab: &mut Lab) -> Result<(), Trouble> {
     relieve(lab)
 }
 
-/// The same, and nodes with full disks are killed, and started while not a byte is left.
+/// Fills the disks of some nodes, restarts these nodes without any free space, and then frees
+/// space.
 pub(super) fn full_disk_restart(lab: &mut Lab) -> Result<(), Trouble> {
     fill(lab)?;
     let small = lab.small.clone();
@@ -90,7 +91,7 @@ pub(super) fn full_disk_restart(lab: &mut Lab) -> Result<(), Trouble> {
     for &node in &small {
         disks.fill(&lab.nodes.folder_of(node), 0)?;
     }
-    lab.tell("not a byte is left".to_owned());
+    lab.record("not a byte is left".to_owned());
     small.iter().try_for_each(|&node| lab.start(node, &[]))?;
     lab.until_each(&small, "answer with full disks", |_| true)?;
     relieve(lab)
@@ -100,15 +101,15 @@ fn fill(lab: &mut Lab) -> Result<(), Trouble> {
     lab.await_writes(5)?;
     let disks = lab.disks.as_ref().expect("the fault's cluster has them");
     for &node in &lab.small {
-        disks.fill(&lab.nodes.folder_of(node), ROOM_BYTES)?;
+        disks.fill(&lab.nodes.folder_of(node), FREE_BYTES)?;
     }
-    lab.tell("the small disks are filled".to_owned());
+    lab.record("the small disks are filled".to_owned());
     // Once a majority is full no write is accepted, and the disks of the others stay as they are.
     let majority = lab.nodes.count() / 2 + 1;
     let wanted = lab.small.len().min(majority);
     lab.until("nodes say that their disks are full", |lab| {
         let says_so = |node: &&usize| {
-            let cores = lab.nodes.look(**node).unwrap_or_default();
+            let cores = lab.nodes.status(**node).unwrap_or_default();
             cores.iter().any(|core| core["storage"] == "full")
         };
         let full = lab.small.iter().filter(says_so).count();
@@ -121,6 +122,6 @@ fn relieve(lab: &mut Lab) -> Result<(), Trouble> {
     for &node in &lab.small {
         disks.relieve(&lab.nodes.folder_of(node))?;
     }
-    lab.tell("the small disks have room".to_owned());
+    lab.record("the small disks have room".to_owned());
     lab.await_writes(5)
 }

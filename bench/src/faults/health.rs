@@ -1,8 +1,9 @@
-//! The judge of truthful health: whenever a cluster reports that it is healthy, a write succeeds.
+//! Checks that health reports were truthful: whenever a cluster reports that it is healthy, a write
+//! must succeed.
 //!
 //! - After `quorate status` has said healthy, a write to every group succeeds within
 //!   [`WRITE_LIMIT_NS`]. After `/ready` has answered 200, such a write succeeds through that node.
-//! - Nodes need time to notice a fault. A report is not judged if a fault struck its cluster up to
+//! - Nodes need time to notice a fault. A report is not checked if a fault struck its cluster up to
 //!   [`NOTICE_LIMIT_NS`] before it, or while the write still had time.
 
 const SECOND: u64 = 1_000_000_000;
@@ -49,7 +50,8 @@ pub(super) fn judge(seen: &Observations, end: u64) -> Option<Report> {
 mod tests {
     use super::*;
 
-    /// Judges one report at second 20 of 60. The other arguments are in seconds too.
+    /// Returns whether a report at second 20 of a run of 60 seconds is found untruthful. The times
+    /// in the arguments are seconds too.
     fn is_found(node: Option<usize>, writes: &[(u64, usize)], strikes: &[u64]) -> bool {
         let at = 20 * SECOND;
         let seen = Observations {

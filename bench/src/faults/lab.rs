@@ -1,70 +1,69 @@
-//! The cluster of one case: its nodes, clients that write to them, conditions to wait for, and the proof at the end.
+//! The cluster of one fault case, with its writing clients, its waits, and its final verification.
 //!
-//! - There are no fixed sleeps: `until` waits for a condition, and reports after a timeout what was missing.
-//! - A node that ends by itself fails the case.
+//! - A case never sleeps for a fixed time. `until` waits for a condition, and after a timeout
+//!   reports what was missing.
+//! - A node that exits by itself fails the case.
 
 use crate::acks::StreamLog;
 use crate::clock::{Clock, nanos};
-use crate::cluster::free_ports;
 use crate::error::BenchError;
 use crate::faults::damage::{Log, copy};
 use crate::faults::dice::Dice;
-use crate::faults::links::Links;
-use crate::faults::nodes::Nodes;
 use crate::faults::small_disk::SmallDisks;
 use crate::faults::trouble::Trouble;
 use crate::faults::writers::Writers;
+use crate::launcher::{Nodes, unique_cluster};
 use crate::options::{Io, Options};
 use crate::progress::{Phase, Silent};
 use crate::proof::{Case, prove};
 use crate::setup::{Observers, create_accounts, wait_for_leaders};
-use crate::target::{Node, Target};
 use crate::ticker::Ticker;
 use crate::verdict::Correctness;
 use crate::workload::Workload;
 use rustix::process::Signal;
-use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::time::Duration;
 
-/// How long a condition may take to become true on a machine that is also used for other work.
-pub(super) const PATIENCE: Duration = Duration::from_secs(60);
-/// How long nodes that lack something are given to misbehave: some elections.
-pub(super) const TEMPTATION_NS: u64 = 4_000_000_000;
-/// How often facts are looked at.
-const LOOK_NS: u64 = 10_000_000;
+/// The timeout for any condition. It is long, because the machine may be busy with other work.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
+/// The time for which nodes that lack data are left alone, so that a bug can show. It covers
+/// several election timeouts.
+pub(super) const EXPOSURE_NS: u64 = 4_000_000_000;
+/// The interval at which a condition is checked, in nanoseconds.
+const POLL_NS: u64 = 10_000_000;
+/// The flags of `quorate format`. Log segments are small, so that a node soon has several.
+pub(super) const FORMAT_FLAGS: &[&str] = &["--segment", "4MiB"];
 
-/// What the cluster of a fault looks like.
+/// The configuration of the cluster that a fault needs.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Shape {
     pub(crate) nodes: u32,
-    /// Transfers in a request.
+    /// The number of transfers in a request.
     pub(crate) batch: u32,
-    /// Whether the links between its nodes can be cut.
+    /// True if the nodes reach each other through relays, so that their links can be cut.
     pub(crate) has_links: bool,
-    /// Whether some nodes have small disks.
+    /// True if some nodes have small disks.
     pub(crate) has_small_disks: bool,
 }
 
 /// The cluster of one case.
 #[derive(Debug)]
 pub(crate) struct Lab {
-    // Ended in this order: clients, nodes, what they stand on.
+    // The fields are dropped in this order: clients, nodes, disks.
     writers: Option<Writers>,
     pub(crate) nodes: Nodes,
-    pub(crate) links: Option<Links>,
     pub(crate) disks: Option<SmallDisks>,
-    /// Positions of the nodes with small disks.
+    /// The indexes of the nodes with small disks.
     pub(crate) small: Vec<usize>,
     pub(crate) dice: Dice,
     pub(crate) workload: Workload,
     clock: Clock,
-    /// What was done, for a reader.
+    /// The steps so far, which a failure prints.
     pub(crate) story: Vec<String>,
 }
 
 impl Lab {
-    /// Lays the folders out; nothing runs yet.
+    /// Formats the nodes, without starting them.
     pub(crate) fn new(
         program: &Path,
         shape: Shape,
@@ -81,21 +80,23 @@ impl Lab {
             transfers_max: Some(2_000_000),
             io: [Io::Glommio, Io::Threads][(seed % 2) as usize],
             seed,
+            program: Some(program.to_owned()),
             ..Options::default()
         };
         let clock = Clock::start();
-        let target = somewhere(&options, clock)?;
-        let links = shape.has_links.then(|| Links::new(&target)).transpose()?;
+        let mut nodes = Nodes::new(&options, unique_cluster(clock))?;
+        if shape.has_links {
+            nodes.link(|_, _| 0.0)?;
+        }
         let mut lab = Self {
             writers: None,
-            links,
             disks: None,
             small: Vec::new(),
             dice,
             workload: Workload::new(&options, clock.started_unix_ms()),
             clock,
             story: Vec::new(),
-            nodes: Nodes::new(program, options, target)?,
+            nodes,
         };
         if shape.has_small_disks {
             lab.shrink_disks()?;
@@ -110,20 +111,18 @@ impl Lab {
         self.small = self.dice.order(count);
         self.small.truncate(self.dice.within(1..count + 1));
         let ids: Vec<u32> = self.small.iter().map(|&node| self.nodes.id(node)).collect();
-        let disks = SmallDisks::new(&self.nodes.program, self.nodes.folder(), &ids)?;
+        let folders = self.small.iter().map(|&node| self.nodes.folder_of(node));
+        let folders: Vec<_> = folders.collect();
+        let disks = SmallDisks::new(&self.nodes.program, self.nodes.folder(), &folders)?;
         self.nodes.program.clone_from(&disks.program);
         self.disks = Some(disks);
-        self.tell(format!("small disks for {ids:?}"));
+        self.record(format!("small disks for {ids:?}"));
         Ok(())
     }
 
-    /// Lays out the folder of a node, which must be empty or missing.
+    /// Formats the folder of a node, which must be empty or missing.
     pub(crate) fn format(&self, node: usize) -> Result<(), Trouble> {
-        let nodes = &self.nodes.target.nodes;
-        match &self.links {
-            Some(links) => self.nodes.format(node, &links.seen_from(node, nodes)),
-            None => self.nodes.format(node, nodes),
-        }
+        Ok(self.nodes.format(node, FORMAT_FLAGS)?)
     }
 
     /// Starts all nodes, creates the accounts and begins to write.
@@ -137,7 +136,7 @@ impl Lab {
             &self.workload,
             &mut leaders,
             self.clock,
-            PATIENCE,
+            TIMEOUT,
             &mut Silent,
             &mut |during| self.nodes.check(during),
         )?;
@@ -145,11 +144,11 @@ impl Lab {
         Ok(())
     }
 
-    /// Waits until every replica has recovered what it lost, and counts in quorums again. Writes continue, because some
-    /// replicas need the next one.
+    /// Waits until every replica has recovered its lost data and counts in quorums again. Writes
+    /// continue meanwhile, because some replicas recover only with the next write.
     pub(crate) fn await_health(&mut self) -> Result<(), Trouble> {
         let all: Vec<usize> = (0..self.nodes.count()).collect();
-        self.until_each(&all, "have their groups whole again", |cores| {
+        self.until_each(&all, "have repaired all their groups", |cores| {
             let mut groups = cores
                 .iter()
                 .flat_map(|core| core["groups"].as_array().into_iter().flatten());
@@ -157,8 +156,8 @@ impl Lab {
         })
     }
 
-    /// Waits until all nodes answer and all groups are led, has each take a write, and ends the writing: what became of
-    /// everything that was written.
+    /// Waits until all nodes answer and every group has accepted one more write. Then stops the
+    /// writers, and returns the outcomes of all their batches.
     pub(crate) fn end(&mut self) -> Result<Vec<StreamLog>, Trouble> {
         let target = self.nodes.target.clone();
         self.await_leaders(&mut Observers::new(&target))?;
@@ -174,7 +173,7 @@ impl Lab {
             workload: &self.workload,
             logs,
             clock: self.clock,
-            limit: PATIENCE,
+            limit: TIMEOUT,
         };
         let found = prove(&case, &mut Observers::new(case.target), &mut Silent)?;
         if found.is_right() {
@@ -186,10 +185,11 @@ impl Lab {
 
     fn await_leaders(&mut self, observers: &mut Observers) -> Result<Vec<usize>, BenchError> {
         let watch = &mut |during| self.nodes.check(during);
-        wait_for_leaders(observers, self.clock, PATIENCE, &mut Silent, watch)
+        wait_for_leaders(observers, self.clock, TIMEOUT, &mut Silent, watch)
     }
 
-    /// Leaves the folders when the cluster goes, with copies of what is on small disks.
+    /// Keeps the nodes' folders for examination after a failure, and copies the small disks into
+    /// them.
     pub(crate) fn keep(&mut self) {
         self.nodes.keep();
         for &node in &self.small {
@@ -201,60 +201,55 @@ impl Lab {
         }
     }
 
-    /// Writes down what was done.
-    pub(crate) fn tell(&mut self, what: String) {
+    /// Records a step, which a failure prints.
+    pub(crate) fn record(&mut self, what: String) {
         self.story.push(what);
     }
 
     /// Starts a node with further flags.
     pub(crate) fn start(&mut self, node: usize, flags: &[&str]) -> Result<(), Trouble> {
         let words = [&["start"], flags].concat().join(" ");
-        self.tell(format!("{words} {}", self.nodes.id(node)));
-        self.nodes.start(node, flags)
+        self.record(format!("{words} {}", self.nodes.id(node)));
+        Ok(self.nodes.start(node, flags)?)
     }
 
     /// Kills nodes, running or paused.
     pub(crate) fn kill(&mut self, nodes: &[usize]) -> Result<(), Trouble> {
         let ids: Vec<u32> = nodes.iter().map(|&node| self.nodes.id(node)).collect();
-        self.tell(format!("kill {ids:?}"));
-        self.nodes.kill(nodes)
+        self.record(format!("kill {ids:?}"));
+        Ok(self.nodes.kill(nodes)?)
     }
 
-    /// Stands a node still.
+    /// Pauses a node with SIGSTOP.
     pub(crate) fn pause(&mut self, node: usize) -> Result<(), Trouble> {
-        self.tell(format!("pause {}", self.nodes.id(node)));
-        self.nodes.signal(node, Signal::STOP)
+        self.record(format!("pause {}", self.nodes.id(node)));
+        Ok(self.nodes.signal(node, Signal::STOP)?)
     }
 
-    /// Resumes the node.
+    /// Resumes a paused node.
     pub(crate) fn resume(&mut self, node: usize) -> Result<(), Trouble> {
-        self.tell(format!("resume {}", self.nodes.id(node)));
-        self.nodes.signal(node, Signal::CONT)
+        self.record(format!("resume {}", self.nodes.id(node)));
+        Ok(self.nodes.signal(node, Signal::CONT)?)
     }
 
-    /// Waits until nothing is missing.
+    /// Waits until `missing` returns `None`, and fails if a node exits meanwhile. Until then,
+    /// `missing` describes what the case is waiting for.
     pub(crate) fn until(
         &mut self,
         wanted: &str,
         mut missing: impl FnMut(&Self) -> Result<Option<String>, Trouble>,
     ) -> Result<(), Trouble> {
-        let ticker = Ticker::every(LOOK_NS)?;
-        let deadline = self.clock.now() + nanos(PATIENCE);
-        while let Some(missing) = missing(self)? {
-            self.nodes.check(Phase::Load)?;
-            if self.clock.now() > deadline {
-                return Err(Trouble::Late {
-                    wanted: wanted.to_owned(),
-                    limit: PATIENCE,
-                    missing,
-                });
+        poll(wanted, POLL_NS, || {
+            let missing = missing(self)?;
+            if missing.is_some() {
+                self.nodes.check(Phase::Load)?;
             }
-            ticker.wait();
-        }
-        Ok(())
+            Ok(missing)
+        })
     }
 
-    /// Waits until these nodes fulfil a condition, which `what` describes.
+    /// Waits until the status of each of these nodes satisfies `is_so`. `what` describes the
+    /// condition.
     pub(crate) fn until_each(
         &mut self,
         nodes: &[usize],
@@ -262,19 +257,19 @@ impl Lab {
         is_so: impl Fn(&[serde_json::Value]) -> bool,
     ) -> Result<(), Trouble> {
         self.until(&format!("nodes {what}"), |lab| {
-            let is_so = |node| lab.nodes.look(node).is_some_and(|cores| is_so(&cores));
+            let is_so = |node| lab.nodes.status(node).is_some_and(|cores| is_so(&cores));
             let late = nodes.iter().find(|&&node| !is_so(node));
             Ok(late.map(|&node| format!("node {} does not", lab.nodes.id(node))))
         })
     }
 
-    /// Waits until every group has taken this many more batches.
+    /// Waits until every group has answered `count` more batches.
     pub(crate) fn await_writes(&mut self, count: u64) -> Result<(), Trouble> {
         let groups: Vec<u32> = (0..self.nodes.target.groups).collect();
         self.await_writes_to(&groups, count)
     }
 
-    /// Waits until these groups have.
+    /// Waits until each of these groups has answered `count` more batches.
     pub(crate) fn await_writes_to(&mut self, groups: &[u32], count: u64) -> Result<(), Trouble> {
         let before = self.answered();
         self.until("writes go on", |lab| {
@@ -291,18 +286,18 @@ impl Lab {
         })
     }
 
-    /// Batches answered so far, by group.
+    /// Returns the number of batches that each group has answered so far.
     fn answered(&self) -> Vec<u64> {
         let writers = self.writers.as_ref().expect("the case has begun");
         writers.answered()
     }
 
-    /// Waits until these nodes answer, and then for as long as they may need to do wrong: until they have taken writes
-    /// in every group, or for some elections.
-    pub(crate) fn tempt(&mut self, nodes: &[usize]) -> Result<(), Trouble> {
+    /// Waits until these nodes answer, and then gives them time to misbehave: until every group has
+    /// accepted a write, or for several election timeouts.
+    pub(crate) fn expose(&mut self, nodes: &[usize]) -> Result<(), Trouble> {
         self.until_each(nodes, "answer", |_| true)?;
-        let (before, ticker) = (self.answered(), Ticker::every(LOOK_NS)?);
-        let deadline = self.clock.now() + TEMPTATION_NS;
+        let (before, ticker) = (self.answered(), Ticker::every(POLL_NS)?);
+        let deadline = self.clock.now() + EXPOSURE_NS;
         let mut taken = 0;
         while taken < before.len() && self.clock.now() < deadline {
             self.nodes.check(Phase::Load)?;
@@ -310,15 +305,15 @@ impl Lab {
             let groups = before.iter().zip(self.answered());
             taken = groups.filter(|&(before, now)| now > *before).count();
         }
-        self.tell(format!("{taken} groups took writes"));
+        self.record(format!("{taken} groups took writes"));
         Ok(())
     }
 
-    /// The log of a core of a stopped node.
+    /// Reads the log of one core of a stopped node.
     pub(crate) fn log(&mut self, node: usize, core: u32) -> Result<Log, Trouble> {
         let folder = self.nodes.folder_of(node).join(format!("core-{core:03}"));
         let mut log = None;
-        self.until("the kernel lets go of a dead node's log", |_| {
+        self.until("the log of a killed node is unlocked", |_| {
             log = Log::read(&folder)?;
             let is_held = log.is_none();
             Ok(is_held.then(|| folder.display().to_string()))
@@ -327,19 +322,23 @@ impl Lab {
     }
 }
 
-/// Free addresses on loopback for the nodes of a cluster.
-pub(super) fn somewhere(options: &Options, clock: Clock) -> Result<Target, BenchError> {
-    let ports = free_ports(options.replicas, options.cores)?;
-    let nodes = (1..).zip(&ports.bases).map(|(id, &port)| Node {
-        id,
-        base: SocketAddr::from((Ipv4Addr::LOCALHOST, port)),
-        pid: None,
-    });
-    Ok(Target {
-        // Differs from case to case, so that a node of another one is not taken for one of this.
-        cluster: (clock.started_unix_ms() ^ (u64::from(ports.bases[0]) << 40)) >> 1,
-        nodes: nodes.collect(),
-        cores: options.cores,
-        groups: options.groups,
-    })
+/// Calls `missing` periodically until it returns `None`. Until then it describes what is still
+/// missing, and the last description goes into the error if the wait times out.
+pub(super) fn poll(
+    wanted: &str,
+    period_ns: u64,
+    mut missing: impl FnMut() -> Result<Option<String>, Trouble>,
+) -> Result<(), Trouble> {
+    let (clock, ticker) = (Clock::start(), Ticker::every(period_ns)?);
+    while let Some(missing) = missing()? {
+        if clock.now() > nanos(TIMEOUT) {
+            return Err(Trouble::Late {
+                wanted: wanted.to_owned(),
+                limit: TIMEOUT,
+                missing,
+            });
+        }
+        ticker.wait();
+    }
+    Ok(())
 }

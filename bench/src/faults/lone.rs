@@ -1,14 +1,17 @@
-//! A cluster of one node that lost an entry for good: one group halts, reports it, and continues when the loss is
-//! accepted.
+//! The fault in which a cluster of one node permanently loses an entry.
+//!
+//! The affected group must halt and report the loss, and must continue once the operator accepts
+//! it.
 
 use crate::acks::StreamLog;
 use crate::faults::lab::Lab;
 use crate::faults::trouble::Trouble;
 
-/// With it an operator accepts that entries are lost.
+/// The flag with which an operator accepts that entries are lost.
 const ACCEPT: &str = "--accept-loss";
 
-/// Damages one entry of the only copy, and accepts the loss once the node has reported it. Returns the group.
+/// Damages one entry of the only copy, and accepts the loss once the node has reported it. Returns
+/// the group.
 pub(super) fn lone_node(lab: &mut Lab) -> Result<u32, Trouble> {
     lab.await_writes(60)?;
     lab.kill(&[0])?;
@@ -17,9 +20,9 @@ pub(super) fn lone_node(lab: &mut Lab) -> Result<u32, Trouble> {
     let log = lab.log(0, core)?;
     let entries = log.transfers(group.into(), lab.workload.batch());
     let entry = entries[lab.dice.within(entries.len() / 4..entries.len() / 2)];
-    // A page may hold entries of other groups, too.
+    // Only the payload is damaged, because the rest of its page may hold entries of other groups.
     let told = log.damage_payload(entry, &mut lab.dice)?;
-    lab.tell(told);
+    lab.record(told);
 
     lab.start(0, &[])?;
     let others: Vec<u32> = (0..lab.nodes.target.groups)
@@ -31,7 +34,7 @@ pub(super) fn lone_node(lab: &mut Lab) -> Result<u32, Trouble> {
     };
     let wanted = format!("group {group} lacks entry {}", entry.index);
     lab.until(&format!("the start says that {wanted}"), |lab| {
-        let said = lab.nodes.said(0);
+        let said = lab.nodes.stderr_of(0);
         Ok((!is_told(&said)).then(|| format!("it said: {said:?}")))
     })?;
     let cluster = lab.nodes.target.cluster.to_string();
@@ -43,17 +46,12 @@ pub(super) fn lone_node(lab: &mut Lab) -> Result<u32, Trouble> {
         let missing = format!("`quorate status` does not say that {wanted}:\n{status}");
         return Err(Trouble::Unsaid(missing));
     }
-    if !lab.nodes.knows(ACCEPT)? {
-        return Err(Trouble::Unsaid(format!(
-            "`quorate start` knows no {ACCEPT}"
-        )));
-    }
     lab.kill(&[0])?;
     lab.start(0, &[ACCEPT])?;
     Ok(group)
 }
 
-/// What became of the transfers, of which those of one group may be there or not.
+/// Marks all batches of one group as in doubt, so that the verification allows them to be missing.
 pub(super) fn forgive(logs: Vec<StreamLog>, group: u32) -> Vec<StreamLog> {
     let forgiven = |log: StreamLog| {
         if log.group() != group {

@@ -1,4 +1,4 @@
-//! Observes the clusters of a bank for the judge of truthful health.
+//! Records the health reports and the successful writes of a cluster, so that they can be compared.
 //!
 //! - One thread per cluster polls `quorate status` and the `/ready` of every node.
 //! - One thread per node writes to every group through the gateway of that node alone.
@@ -9,13 +9,12 @@ use crate::faults::cluster::{GROUPS, Ports, account};
 use crate::faults::health::{Observations, Report};
 use crate::scrape;
 use crate::ticker::Ticker;
-use crate::world::customer::Customer;
+use crate::worker::Workers;
 use ledger::account::Account;
 use ledger::status::CreateAccountStatus;
+use net::tigerbeetle::client::Client;
 use net::tigerbeetle::operation::CREATE_ACCOUNTS;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::thread::JoinHandle;
 use std::time::Duration;
 
 /// The period of the polls and of the writes.
@@ -29,14 +28,13 @@ const FIRST_LEDGER: u32 = 10;
 #[derive(Debug)]
 pub(super) struct Monitor {
     shared: Arc<Shared>,
-    threads: Vec<JoinHandle<()>>,
+    threads: Workers<()>,
 }
 
 #[derive(Debug)]
 struct Shared {
     ports: Ports,
     clock: Clock,
-    is_stopped: AtomicBool,
     seen: Mutex<Observations>,
 }
 
@@ -47,10 +45,9 @@ impl Monitor {
             shared: Arc::new(Shared {
                 ports: ports.clone(),
                 clock,
-                is_stopped: AtomicBool::new(false),
                 seen: Mutex::default(),
             }),
-            threads: Vec::new(),
+            threads: Workers::new("monitor"),
         };
         monitor.repeat(Shared::poll)?;
         for node in 0..ports.gateways.len() {
@@ -73,26 +70,12 @@ impl Monitor {
     /// Starts a thread that takes a step in every period.
     fn repeat(&mut self, mut step: impl FnMut(&Shared) + Send + 'static) -> Result<(), BenchError> {
         let (shared, ticker) = (Arc::clone(&self.shared), Ticker::every(PERIOD_NS)?);
-        let thread = std::thread::Builder::new().name("monitor".to_owned());
-        let thread = thread.spawn(move || {
-            while !shared.is_stopped.load(Ordering::Relaxed) {
+        self.threads.spawn(move |is_running| {
+            while is_running() {
                 step(&shared);
                 ticker.wait();
             }
-        });
-        self.threads
-            .push(thread.map_err(BenchError::io("starting a thread"))?);
-        Ok(())
-    }
-}
-
-impl Drop for Monitor {
-    fn drop(&mut self) {
-        self.shared.is_stopped.store(true, Ordering::Relaxed);
-        for thread in self.threads.drain(..) {
-            // A thread that panicked has printed its message already.
-            let _ = thread.join();
-        }
+        })
     }
 }
 
@@ -119,8 +102,8 @@ impl Shared {
     }
 
     /// Creates a new account in every group. Returns the session if it can be used again.
-    fn write(&self, node: usize, session: Option<Customer>) -> Option<Customer> {
-        let gateway = vec![self.ports.gateways[node]];
+    fn write(&self, node: usize, session: Option<Client>) -> Option<Client> {
+        let gateway = &self.ports.gateways[node..=node];
         let mut session = session.or_else(|| self.ports.session_at(gateway, TRIES).ok())?;
         let first_id = u128::from(self.clock.now()) << 40 | (node as u128) << 8;
         let accounts: Vec<Account> = (0..GROUPS)

@@ -1,9 +1,9 @@
-//! Clients that pay with chains over groups and over regions, and record every answer.
+//! Clients that pay with cross-group and cross-region transactions, and record every answer.
 //!
-//! - A payer belongs to one region and prefers one gateway. If that fails, it repeats its request
-//!   in the same session at the next gateway.
-//! - It repeats a request without an answer from a new session. It also repeats answered requests,
-//!   and sends some new ones from two sessions at the same moment.
+//! - A payer belongs to one region and prefers one gateway. If that gateway fails, the payer
+//!   repeats its request in the same session at the next one.
+//! - If a request gets no answer, the payer repeats it from a new session. It also repeats answered
+//!   requests, and sends some new ones from two sessions at the same moment.
 //! - Some chains end with a transfer that the ledger must refuse.
 
 use crate::clock::Clock;
@@ -12,13 +12,13 @@ use crate::faults::answers::{Answer, Attempt, Payment};
 use crate::faults::cluster::{GROUPS, Ports, account_ids, ledger};
 use crate::faults::dice::Dice;
 use crate::ticker::Ticker;
-use crate::world::customer::Customer;
+use crate::worker::Workers;
 use ledger::transfer::{Transfer, TransferFlags};
+use net::tigerbeetle::client::Client;
 use net::tigerbeetle::operation::CREATE_TRANSFERS;
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::thread::JoinHandle;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The shortest time between two requests of a payer.
 const PACE_NS: u64 = 20_000_000;
@@ -28,12 +28,11 @@ const TRIES: u32 = 8;
 pub(super) const MISSING_ACCOUNT: u128 = 404;
 
 /// The payers of a bank, which can be stopped and started again.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Payers {
     idle: Vec<Payer>,
-    threads: Vec<JoinHandle<Payer>>,
+    threads: Workers<Payer>,
     created: Vec<Arc<Created>>,
-    is_stopped: Arc<AtomicBool>,
 }
 
 /// The properties of one payer.
@@ -61,7 +60,7 @@ struct Payer {
     number: u64,
     dice: Dice,
     clock: Clock,
-    session: Option<Customer>,
+    session: Option<Client>,
     payments: Vec<Payment>,
     /// The payments of each request so far, as indexes into `payments`.
     requests: Vec<Range<usize>>,
@@ -76,6 +75,15 @@ struct Exchange {
 }
 
 impl Payers {
+    /// Returns an empty set of payers.
+    pub(super) fn new() -> Self {
+        Self {
+            idle: Vec::new(),
+            threads: Workers::new("payer"),
+            created: Vec::new(),
+        }
+    }
+
     /// Adds a payer, which is idle until the next start.
     pub(super) fn add(&mut self, habits: Habits, seed: u64, clock: Clock) {
         let number = self.created.len() as u64 + 1;
@@ -93,32 +101,24 @@ impl Payers {
         });
     }
 
-    /// Lets all payers pay.
+    /// Starts a thread for each idle payer.
     pub(super) fn start(&mut self) -> Result<(), BenchError> {
-        self.is_stopped.store(false, Ordering::Relaxed);
         for mut payer in self.idle.drain(..) {
-            let (is_stopped, pace) = (Arc::clone(&self.is_stopped), Ticker::every(PACE_NS)?);
-            let thread = std::thread::Builder::new().name("payer".to_owned());
-            let thread = thread.spawn(move || {
-                while !is_stopped.load(Ordering::Relaxed) {
+            let pace = Ticker::every(PACE_NS)?;
+            self.threads.spawn(move |is_running| {
+                while is_running() {
                     payer.step();
                     pace.wait();
                 }
                 payer
-            });
-            self.threads
-                .push(thread.map_err(BenchError::io("starting a thread"))?);
+            })?;
         }
         Ok(())
     }
 
-    /// Waits until every request under way is answered or given up.
+    /// Stops the payers, and waits until each request in flight is answered or given up.
     pub(super) fn stop(&mut self) -> Result<(), BenchError> {
-        self.is_stopped.store(true, Ordering::Relaxed);
-        for thread in self.threads.drain(..) {
-            let died = |_| BenchError::Thread { thread: "payer" };
-            self.idle.push(thread.join().map_err(died)?);
-        }
+        self.idle.extend(self.threads.stop()?);
         Ok(())
     }
 
@@ -131,21 +131,19 @@ impl Payers {
 
     /// Returns all payments so far. The payers must be stopped.
     pub(super) fn payments(&self) -> Vec<Payment> {
-        assert!(self.threads.is_empty(), "the payers are stopped");
+        assert_eq!(
+            self.idle.len(),
+            self.created.len(),
+            "the payers are stopped"
+        );
         let payments = self.idle.iter().flat_map(|payer| &payer.payments);
         payments.cloned().collect()
     }
 }
 
-impl Drop for Payers {
-    fn drop(&mut self) {
-        // The answers are no longer needed.
-        let _ = self.stop();
-    }
-}
-
 impl Payer {
-    /// Sends one request, in one of the ways in which applications do.
+    /// Sends one request. At random it repeats an old request from a new session, sends a new one
+    /// from two sessions at once, or sends a new one normally.
     fn step(&mut self) {
         let choice = self.dice.within(0..8);
         if choice == 0 && !self.requests.is_empty() {
@@ -191,7 +189,7 @@ impl Payer {
         }
     }
 
-    fn take_session(&mut self) -> Option<Customer> {
+    fn take_session(&mut self) -> Option<Client> {
         let register = || self.habits.ports.session(self.habits.node, TRIES).ok();
         self.session.take().or_else(register)
     }
@@ -232,7 +230,8 @@ impl Payer {
         first..self.payments.len()
     }
 
-    /// Draws a chain over both groups of the payer's region, over both regions, or over all three.
+    /// Draws a chain over both groups of the payer's region, over one group of each region, or over
+    /// both local groups and a remote one.
     fn new_payment(&mut self) -> Payment {
         let (local, remote) = (self.habits.region, 1 - self.habits.region);
         let group = self.dice.within(0..GROUPS as usize) as u32;
@@ -250,7 +249,8 @@ impl Payer {
         let mut transfers = Vec::new();
         for (id, (region, group)) in (first_id..).zip(places) {
             let ledger = ledger(region, group);
-            // A chain that spends what an earlier one brings waits for it, so requests take long.
+            // The direction is random. A chain that debits an account which an earlier chain
+            // credits must wait for that chain, which keeps requests in flight for longer.
             let debited = self.dice.within(0..2);
             let transfer = Transfer {
                 id: id.into(),
@@ -277,7 +277,7 @@ impl Payer {
     }
 }
 
-fn exchange(session: &mut Customer, transfers: &[Transfer], clock: Clock) -> Exchange {
+fn exchange(session: &mut Client, transfers: &[Transfer], clock: Clock) -> Exchange {
     let sent_at = clock.now();
     let statuses = session.create(CREATE_TRANSFERS, transfers).ok();
     Exchange {

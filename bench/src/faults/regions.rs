@@ -1,13 +1,15 @@
-//! The procedures between regions: repeats, restores, changes of the map, and dead deciders.
+//! The procedures that involve several regions: repeated requests, restores, changes of the map,
+//! and failed decision clusters.
 
 use crate::faults::answers::{Answer, Loss};
 use crate::faults::bank::{Bank, DE, NORTH, US};
 use crate::faults::cluster::FULL_MAP;
 use crate::faults::damage::copy;
 use crate::faults::disks::replace;
-use crate::faults::lab::TEMPTATION_NS;
+use crate::faults::lab::EXPOSURE_NS;
 use crate::faults::payers::MISSING_ACCOUNT;
 use crate::faults::trouble::Trouble;
+use crate::relay::State;
 
 /// The file name of the map that lacks the cluster that is being added.
 const OLD_MAP: &str = "old.toml";
@@ -30,13 +32,13 @@ pub(super) fn repeats(bank: &mut Bank) -> Result<(), Trouble> {
     Ok(())
 }
 
-/// Puts one of the regions back from a copy.
+/// Restores one of the regions from an earlier copy.
 pub(super) fn restore_region(bank: &mut Bank) -> Result<(), Trouble> {
     let region = bank.dice.one_of(&[DE, US]);
     restore(bank, region)
 }
 
-/// Puts the decision cluster back from a copy.
+/// Restores the decision cluster from an earlier copy.
 pub(super) fn restore_decider(bank: &mut Bank) -> Result<(), Trouble> {
     restore(bank, NORTH)
 }
@@ -95,12 +97,12 @@ pub(super) fn dead_decider(bank: &mut Bank) -> Result<(), Trouble> {
     bank.payers.start()?;
     bank.await_payments(5)?;
     let south = NORTH + 1;
-    for is_cut in [true, false] {
-        bank.log(south, if is_cut { "cut off" } else { "connected" });
-        let straits = &bank.clusters[south].straits;
-        straits.iter().for_each(|strait| strait.cut(is_cut));
-        if is_cut {
-            bank.tempt(TEMPTATION_NS)?;
+    for (state, step) in [(State::Held, "cut off"), (State::Open, "connected")] {
+        bank.log(south, step);
+        let relays = &bank.clusters[south].relays;
+        relays.iter().for_each(|relay| relay.set(state));
+        if state == State::Held {
+            bank.expose(EXPOSURE_NS)?;
         }
     }
     bank.start(NORTH, 0, &[])?;
@@ -159,7 +161,7 @@ fn go_back(
 fn pay_until_noticed(bank: &mut Bank, cluster: usize) -> Result<(), Trouble> {
     bank.payers.start()?;
     bank.await_payments(15)?;
-    // Wrong answers matter more than a missing report, so they are judged first.
+    // Wrong answers matter more than a missing report, so they are checked first.
     bank.judge_answers()?;
     bank.until("a region reports region_went_back", |bank| {
         let mut partners = [DE, US].into_iter().filter(|&region| region != cluster);

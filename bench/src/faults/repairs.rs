@@ -5,7 +5,7 @@ use crate::faults::bank::{Bank, DE};
 use crate::faults::cluster::{Cluster, account};
 use crate::faults::damage::{copy, flip_bit};
 use crate::faults::health::{NOTICE_LIMIT_NS, WRITE_LIMIT_NS};
-use crate::faults::lab::TEMPTATION_NS;
+use crate::faults::lab::EXPOSURE_NS;
 use crate::faults::trouble::Trouble;
 use crate::ticker::Ticker;
 use crate::workload::mix;
@@ -21,16 +21,17 @@ use zerocopy::little_endian::U128;
 
 /// A ledger of group 0 that no region keeps. The payers do not use it.
 const SIDE_LEDGER: u32 = 20;
-/// The two accounts of that ledger.
+/// The two accounts of `SIDE_LEDGER`.
 const SIDE_ACCOUNTS: [u128; 2] = [201, 202];
-/// The transfers in one request that fills chapters.
+/// The number of transfers in each request that fills chapters.
 const BATCH: u64 = 8_000;
-/// The largest number of such requests. A chapter holds about eight of them.
+/// The largest number of requests that are sent to fill chapters. A chapter holds about eight.
 const BATCHES_MAX: u64 = 200;
-/// The largest limit of descriptors that is tried. A node starts with fewer.
+/// The highest limit of file descriptors that is tried. A node must be able to start with fewer.
 const DESCRIPTORS_MAX: u32 = 200;
 
-/// Moves the folders of two or all nodes after a clean stop. A copy has new inodes, as on a new disk.
+/// Moves the folders of two or all nodes after a clean stop. A copy has new inodes, as on a new
+/// disk.
 pub(super) fn move_folders(bank: &mut Bank) -> Result<(), Trouble> {
     bank.payers.start()?;
     bank.await_payments(5)?;
@@ -79,8 +80,8 @@ pub(super) fn accept_loss(bank: &mut Bank) -> Result<(), Trouble> {
         bank.clusters[DE].format(node)?;
         bank.start(DE, node, &["--lost-disk"])?;
     }
-    // The outage lasts long enough for the judge of health to count reports in it.
-    bank.tempt(NOTICE_LIMIT_NS + WRITE_LIMIT_NS + TEMPTATION_NS)?;
+    // The outage lasts long enough that a false health report during it cannot be excused.
+    bank.expose(NOTICE_LIMIT_NS + WRITE_LIMIT_NS + EXPOSURE_NS)?;
     bank.kill(DE, lost)?;
     for &node in lost {
         bank.start(DE, node, &["--accept-loss"])?;
@@ -94,7 +95,7 @@ pub(super) fn second_copy(bank: &mut Bank) -> Result<(), Trouble> {
     bank.payers.start()?;
     bank.await_payments(3)?;
     bank.stop_all(DE)?;
-    let mut trial = bank.new_cluster(&bank.clusters[DE].nodes.program, DE)?;
+    let mut trial = bank.new_cluster(DE)?;
     let mut copied = bank.dice.order(3);
     copied.truncate(bank.dice.one_of(&[1, 3]));
     for &node in &copied {
@@ -111,7 +112,7 @@ pub(super) fn second_copy(bank: &mut Bank) -> Result<(), Trouble> {
             .nodes
             .start(node, &["--awake-us=0", &listen, &gateway])?;
     }
-    bank.tempt(TEMPTATION_NS)?;
+    bank.expose(EXPOSURE_NS)?;
     write_trial(&trial, &copied);
     bank.await_payments(3)?;
     drop(trial);
@@ -136,7 +137,7 @@ pub(super) fn disk_in_request(bank: &mut Bank) -> Result<(), Trouble> {
         let flags = bank.dice.one_of(&[&[][..], &["--lost-disk"]]);
         bank.log(DE, &format!("node {} has a new disk", node + 1));
         bank.start(DE, node, flags)?;
-        bank.tempt(TEMPTATION_NS / 2)?;
+        bank.expose(EXPOSURE_NS / 2)?;
         bank.start(DE, other, &[])?;
         bank.await_health()?;
     }
@@ -190,8 +191,7 @@ fn recover(bank: &mut Bank) -> Result<(), Trouble> {
 /// Waits until every node of the region has everything that is committed now.
 fn await_replication(bank: &mut Bank) -> Result<(), Trouble> {
     let commits = |bank: &Bank, node| -> Option<Vec<u64>> {
-        let cores = bank.clusters[DE].nodes.look(node)?;
-        let groups = cores.first()?["groups"].as_array()?.iter();
+        let groups = bank.clusters[DE].nodes.groups(node)?.into_iter();
         groups.map(|group| group["commit"].as_u64()).collect()
     };
     let mut first: Option<Vec<Vec<u64>>> = None;
@@ -212,7 +212,7 @@ fn await_replication(bank: &mut Bank) -> Result<(), Trouble> {
 /// Tries to create the side accounts through each gateway of the copies.
 fn write_trial(trial: &Cluster, copied: &[usize]) {
     for &node in copied {
-        let session = trial.ports.session_at(vec![trial.ports.gateways[node]], 2);
+        let session = trial.ports.session_at(&[trial.ports.gateways[node]], 2);
         let accounts = SIDE_ACCOUNTS.map(|id| account(id, SIDE_LEDGER));
         // A copy may have ended, or may not answer. Only the region's own ledger counts.
         let _ = session.and_then(|mut session| session.create(CREATE_ACCOUNTS, &accounts));
@@ -232,15 +232,16 @@ fn starts_with_descriptors(bank: &mut Bank, node: usize, limit: u32) -> Result<b
     command.arg(&bank.clusters[DE].nodes.program);
     bank.start_as(command, DE, node, &[])?;
     let ticker = Ticker::every(10_000_000)?;
-    let deadline = bank.clock.now() + TEMPTATION_NS;
+    let deadline = bank.clock.now() + EXPOSURE_NS;
     let nodes = &mut bank.clusters[DE].nodes;
     while !nodes.has_ended(node) {
-        let cores = nodes.look(node);
+        let cores = nodes.status(node);
         if cores.is_some_and(|cores| cores.iter().all(|core| core["storage"] != "starting")) {
             return Ok(true);
         }
         if bank.clock.now() > deadline {
-            return nodes.kill(&[node]).map(|()| false);
+            nodes.kill(&[node])?;
+            break;
         }
         ticker.wait();
     }

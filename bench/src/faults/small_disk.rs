@@ -1,10 +1,10 @@
-//! Small file systems for some nodes, so that their disks are really full.
+//! Small file systems for some nodes, so that a test can really fill their disks.
 //!
-//! - They are in memory, in a mount namespace of their own that a waiting process keeps; an ordinary user makes one
-//!   where the kernel allows user namespaces.
-//! - The nodes run inside it, started by a script; from outside its files are found through `/proc`.
+//! - They are tmpfs mounts in a private mount namespace, which an idle process keeps alive. An
+//!   unprivileged user can create one if the kernel allows user namespaces.
+//! - A wrapper script starts the nodes inside the namespace. From outside, their files are reached
+//!   through `/proc`.
 
-use crate::cluster::node_folder;
 use crate::faults::trouble::Trouble;
 use std::fs::{self, File, Permissions};
 use std::io::{BufRead, BufReader, ErrorKind, Write};
@@ -12,35 +12,36 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-/// Size of each file system.
+/// The size of each file system, in MiB.
 const MIB: u32 = 64;
-/// Written at once to fill a disk.
+/// The chunk that is written repeatedly to fill a disk.
 static PIECE: [u8; 64 << 10] = [1; 64 << 10];
-/// Mounts a file system for each folder, reports it, and keeps them until its input ends.
+/// A shell script that mounts a tmpfs on each folder, prints "ready", and runs until its input
+/// ends.
 const MOUNT: &str = "size=$1; shift; for place; do mount -t tmpfs -o size=${size}m tmpfs \"$place\" || exit 1; done; \
     echo ready; exec cat";
-/// An ordinary user is root in a namespace of his own.
+/// The flags of `unshare` that make an unprivileged user root in a new user namespace.
 const AS_USER: [&str; 2] = ["--user", "--map-root-user"];
 
 /// The namespace and its file systems.
 #[derive(Debug)]
 pub(crate) struct SmallDisks {
     keeper: Child,
-    /// The server program, started inside.
+    /// A script that runs the `quorate` binary inside the namespace.
     pub(crate) program: PathBuf,
 }
 
 impl SmallDisks {
-    /// Gives these nodes of the folder a small disk each.
-    pub(crate) fn new(program: &Path, folder: &Path, nodes: &[u32]) -> Result<Self, Trouble> {
-        let places: Vec<PathBuf> = nodes.iter().map(|&id| node_folder(folder, id)).collect();
-        for place in &places {
+    /// Creates the folders in `places` and mounts a small file system on each. The wrapper script
+    /// for `program` is written into `folder`.
+    pub(crate) fn new(program: &Path, folder: &Path, places: &[PathBuf]) -> Result<Self, Trouble> {
+        for place in places {
             fs::create_dir(place).map_err(Trouble::io("making a folder for a small disk"))?;
         }
-        let (keeper, entering) = match keep(&places, &[]) {
+        let (keeper, entering) = match keep(places, &[]) {
             Ok(keeper) => (keeper, "--mount"),
             Err(_) => (
-                keep(&places, &AS_USER)?,
+                keep(places, &AS_USER)?,
                 "--mount --user --preserve-credentials",
             ),
         };
@@ -60,13 +61,13 @@ impl SmallDisks {
         Ok(disks)
     }
 
-    /// A path of the namespace, as it is found from outside.
+    /// Converts a path inside the namespace to one that works from outside.
     pub(crate) fn outside(&self, inside: &Path) -> PathBuf {
         let root = PathBuf::from(format!("/proc/{}/root", self.keeper.id()));
         root.join(inside.strip_prefix("/").unwrap_or(inside))
     }
 
-    /// Fills the disk of a node but for this many bytes.
+    /// Fills the disk of a node's folder, leaving `room` bytes free.
     pub(crate) fn fill(&self, node: &Path, room: u64) -> Result<(), Trouble> {
         let failed = || Trouble::io("filling a small disk");
         let file = File::options()
@@ -85,7 +86,7 @@ impl SmallDisks {
         ballast.set_len(len.saturating_sub(room)).map_err(failed())
     }
 
-    /// Gives the room back.
+    /// Frees the space that `fill` has taken.
     pub(crate) fn relieve(&self, node: &Path) -> Result<(), Trouble> {
         fs::remove_file(self.ballast(node)).map_err(Trouble::io("making room on a small disk"))
     }
@@ -97,13 +98,13 @@ impl SmallDisks {
 
 impl Drop for SmallDisks {
     fn drop(&mut self) {
-        // Both fail only for a process that has ended and was waited for.
+        // Both calls can fail only if the process has already exited.
         let _ = self.keeper.kill();
         let _ = self.keeper.wait();
     }
 }
 
-/// Starts the process that keeps the namespace; it ends when this one does.
+/// Starts the process that keeps the namespace alive. It exits when this process does.
 fn keep(places: &[PathBuf], rights: &[&str]) -> Result<Child, Trouble> {
     let mut command = Command::new("unshare");
     command.args(rights);

@@ -2,47 +2,55 @@
 
 use crate::error::BenchError;
 use crate::verdict::Correctness;
+use net::tigerbeetle::client::ClientError;
 use std::time::Duration;
 use thiserror::Error;
 
-/// Why a case has not passed.
+/// The reason why a case has not passed.
 #[derive(Debug, Error)]
 pub enum Trouble {
     /// This machine does not allow the fault, so nothing was tested.
-    #[error("this machine cannot do it: {0}")]
+    #[error("this machine cannot inject the fault: {0}")]
     Impossible(String),
-    /// Something that must come about did not.
-    #[error("{wanted}: not within {limit:?}; {missing}")]
+    /// A condition did not become true in time.
+    #[error("timed out after {limit:?} waiting until {wanted}: {missing}")]
     Late {
-        /// What must come about.
+        /// A description of the condition.
         wanted: String,
-        /// How long was waited for it.
+        /// The timeout.
         limit: Duration,
-        /// What was missing in the end.
+        /// A description of what was still missing at the timeout.
         missing: String,
     },
     /// The nodes' ledgers differ from what was acknowledged.
     #[error("the ledgers are wrong: {}", told(.0))]
     Wrong(Box<Correctness>),
-    /// The program lacks a flag, omits something that it must report, or reports something false.
+    /// A check other than the comparison of ledgers failed: a node omitted a report, reported
+    /// something false, or misbehaved.
     #[error("{0}")]
     Unsaid(String),
-    /// A node ended, did not answer, or broke the protocol.
+    /// A node exited, did not answer, or violated the protocol.
     #[error(transparent)]
     Bench(#[from] BenchError),
-    /// A log could not be looked into to damage it.
-    #[error("the log to be damaged: {0:?}")]
+    /// The log that was to be damaged could not be read.
+    #[error("cannot read the log that was to be damaged: {0:?}")]
     Log(#[from] wal::inspect::InspectError),
 }
 
 impl Trouble {
-    /// Wraps an error of the operating system with what was being done.
+    /// Wraps an error of the operating system with the action that failed.
     pub(crate) fn io(doing: &'static str) -> impl FnOnce(std::io::Error) -> Self {
         move |source| Self::Bench(BenchError::io(doing)(source))
     }
 }
 
-/// What the proof found wrong, worst first.
+impl From<ClientError> for Trouble {
+    fn from(error: ClientError) -> Self {
+        Self::Bench(error.into())
+    }
+}
+
+/// Describes the errors that the verification found, the worst first.
 fn told(found: &Correctness) -> String {
     let counts = [
         (found.lost_acks, "acknowledged transfers are missing"),
@@ -68,7 +76,7 @@ fn told(found: &Correctness) -> String {
     let first: Vec<String> = first.map(|finding| format!("{finding:?}")).collect();
     let verified = found.verified;
     format!(
-        "{} (all nodes together; {verified} were acknowledged); first of all {}",
+        "{} (summed over all nodes; {verified} were acknowledged); the first findings are {}",
         told.join(", "),
         first.join(", ")
     )

@@ -1,43 +1,43 @@
-//! Faults that make a running node a bad leader: it hardly gets a processor, or its links fail each second.
+//! The faults that make a running node a bad leader: it gets hardly any CPU time, or its links
+//! flap.
 //!
-//! - The affected node leads a group. Other nodes must soon lead all groups, and keep leading them while the fault lasts.
+//! - The affected node leads a group. Other nodes must soon lead all groups, and keep leading them
+//!   while the fault lasts.
 
-use crate::error::BenchError;
 use crate::faults::lab::Lab;
-use crate::faults::links::State;
 use crate::faults::trouble::Trouble;
+use crate::relay::State;
 use crate::ticker::Ticker;
+use crate::worker::Workers;
 use rustix::process::Signal;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::JoinHandle;
 
 const MILLISECOND: u64 = 1_000_000;
-/// The starved node has this part of a processor.
+/// A starved node runs for one part in this many of the time.
 const STARVED_PART: u64 = 20;
-/// Batches of each group between two checks of the leaders, and the number of checks.
+/// The number of batches per group between two checks of the leaders, and the number of checks.
 const WRITES: u64 = 50;
-const LOOKS: usize = 10;
+const CHECKS: usize = 10;
 
-/// Gives a leader a twentieth of a processor, in short turns, as the kernel does with a container that has no more.
+/// Lets a leader run for only a twentieth of the time, in short bursts, as the kernel throttles a
+/// container with a low CPU quota.
 pub(super) fn starve(lab: &mut Lab) -> Result<(), Trouble> {
     let leader = some_leader(lab)?;
     let period = lab.dice.one_of(&[100, 200, 500]) * MILLISECOND;
     let pid = lab.nodes.pid(leader);
-    lab.tell(format!(
+    lab.record(format!(
         "node {} runs for a {STARVED_PART}th of each {} ms",
         lab.nodes.id(leader),
         period / MILLISECOND
     ));
     let runs = period / STARVED_PART;
-    let starved = Turns::begin([period - runs, runs], move |is_first| {
+    let starved = alternate([period - runs, runs], move |is_first| {
         let signal = if is_first { Signal::STOP } else { Signal::CONT };
         // If the node has ended, the next request to it reports that.
         let _ = rustix::process::kill_process(pid, signal);
     })?;
     is_led_by_others(lab, leader)?;
     drop(starved);
-    lab.tell("it runs as before".to_owned());
+    lab.record("it runs as before".to_owned());
     Ok(())
 }
 
@@ -45,25 +45,24 @@ pub(super) fn starve(lab: &mut Lab) -> Result<(), Trouble> {
 pub(super) fn flap(lab: &mut Lab) -> Result<(), Trouble> {
     let leader = some_leader(lab)?;
     let id = lab.nodes.id(leader);
-    lab.tell(format!("the links of node {id} fail each second"));
-    let links = lab.links.as_ref().expect("the fault's cluster has links");
-    let set = links.of(leader);
-    let flapping = Turns::begin([500 * MILLISECOND; 2], move |is_first| {
-        set(if is_first { State::Shut } else { State::Whole });
+    lab.record(format!("the links of node {id} fail each second"));
+    let links = lab.nodes.links.of(leader);
+    let flapping = alternate([500 * MILLISECOND; 2], move |is_first| {
+        links.set(if is_first { State::Closed } else { State::Open });
     })?;
     is_led_by_others(lab, leader)?;
     drop(flapping);
-    lab.tell("the links are whole".to_owned());
+    lab.record("the links are restored".to_owned());
     Ok(())
 }
 
-/// A node that leads a group, once there are writes.
+/// Waits for some writes, and returns the index of the leader of a random group.
 fn some_leader(lab: &mut Lab) -> Result<usize, Trouble> {
     lab.await_writes(20)?;
     let group = lab.dice.within(0..lab.nodes.target.groups as usize);
     let mut leader = None;
     lab.until("a group is led", |lab| {
-        let leaders = lab.nodes.leaders(0).unwrap_or_default();
+        let leaders = leaders(lab, 0);
         leader = leaders
             .get(group)
             .and_then(|&id| lab.nodes.target.position(id));
@@ -77,14 +76,14 @@ fn is_led_by_others(lab: &mut Lab, unwell: usize) -> Result<(), Trouble> {
     let id = lab.nodes.id(unwell);
     let other = (unwell + 1) % lab.nodes.count();
     lab.until("others lead", |lab| {
-        let leaders = lab.nodes.leaders(other).unwrap_or_default();
+        let leaders = leaders(lab, other);
         let is_so = !leaders.is_empty() && !leaders.iter().any(|&leader| [0, id].contains(&leader));
         Ok((!is_so).then(|| format!("node {id} is unwell, and groups are led by {leaders:?}")))
     })?;
-    lab.tell("others lead".to_owned());
-    for _ in 0..LOOKS {
+    lab.record("others lead".to_owned());
+    for _ in 0..CHECKS {
         lab.await_writes(WRITES)?;
-        let leaders = lab.nodes.leaders(other).unwrap_or_default();
+        let leaders = leaders(lab, other);
         if leaders.contains(&id) {
             let back = format!("node {id} is unwell, and leads again: {leaders:?}");
             return Err(Trouble::Unsaid(back));
@@ -93,53 +92,39 @@ fn is_led_by_others(lab: &mut Lab, unwell: usize) -> Result<(), Trouble> {
     Ok(())
 }
 
-/// Alternates between two states until it is dropped, which leaves the second one.
-#[derive(Debug)]
-struct Turns {
-    is_over: Arc<AtomicBool>,
-    thread: Option<JoinHandle<()>>,
+/// Returns the id of each group's leader as one node knows it, or 0 for a group without one. The
+/// list is empty if the node does not answer.
+fn leaders(lab: &Lab, node: usize) -> Vec<u32> {
+    let groups = lab.nodes.groups(node).unwrap_or_default();
+    let ids = groups.iter().map(|group| group["leader"].as_u64());
+    ids.map(|id| id.unwrap_or(0) as u32).collect()
 }
 
-impl Turns {
-    /// Each state lasts this long; `set` gets true for the first one.
-    fn begin(
-        lasts_ns: [u64; 2],
-        mut set: impl FnMut(bool) + Send + 'static,
-    ) -> Result<Self, Trouble> {
-        let is_over = Arc::<AtomicBool>::default();
-        let (told, ticker) = (Arc::clone(&is_over), Ticker::unset()?);
-        let run = move || {
-            while !told.load(Ordering::Relaxed) {
-                for (is_first, lasts) in [true, false].into_iter().zip(lasts_ns) {
-                    set(is_first);
-                    if ticker.once_in(lasts).is_ok() {
-                        ticker.wait();
-                    }
+/// Starts a thread that alternates between two states with the given durations. `set` gets true
+/// for the first state. Dropping the result stops the thread, always in the second state.
+fn alternate(
+    lasts_ns: [u64; 2],
+    mut set: impl FnMut(bool) + Send + 'static,
+) -> Result<Workers<()>, Trouble> {
+    let (mut worker, ticker) = (Workers::new("alternate"), Ticker::unset()?);
+    worker.spawn(move |is_running| {
+        while is_running() {
+            for (is_first, lasts) in [true, false].into_iter().zip(lasts_ns) {
+                set(is_first);
+                if ticker.once_in(lasts).is_ok() {
+                    ticker.wait();
                 }
             }
-        };
-        let thread = std::thread::Builder::new().name("turns".to_owned());
-        let thread = thread.spawn(run);
-        let thread = Some(thread.map_err(BenchError::io("starting a thread"))?);
-        Ok(Self { is_over, thread })
-    }
-}
-
-impl Drop for Turns {
-    fn drop(&mut self) {
-        self.is_over.store(true, Ordering::Relaxed);
-        if let Some(thread) = self.thread.take() {
-            // The thread has already reported its panic.
-            let _ = thread.join();
         }
-    }
+    })?;
+    Ok(worker)
 }
 
 #[test]
 fn the_second_state_is_left() {
     let (told, states) = std::sync::mpsc::channel();
-    let turns = Turns::begin([1, 1], move |is_first| {
-        // Nobody receives this between the two checks below.
+    let turns = alternate([1, 1], move |is_first| {
+        // The receiver outlives the thread, so sending does not fail.
         let _ = told.send(is_first);
     });
     let turns = turns.expect("a thread");

@@ -1,8 +1,8 @@
-//! Clients that write all the time, whatever happens to the nodes, and record the result of each transfer.
+//! Clients that keep writing through every fault, and record the outcome of each transfer.
 //!
-//! - One thread for each group. A batch is repeated with the same ids until it is answered, or times out with an unknown
-//!   result.
-//! - Now and then a batch has a transfer that the ledger must refuse.
+//! - Each group has one writer thread. It repeats a batch with the same ids until the batch is
+//!   answered, or until it times out with an unknown outcome.
+//! - Some batches have a transfer that the ledger must refuse.
 
 use crate::acks::StreamLog;
 use crate::clock::Clock;
@@ -10,29 +10,30 @@ use crate::control::{Caller, Control, Question};
 use crate::error::BenchError;
 use crate::target::Target;
 use crate::ticker::Ticker;
+use crate::worker::Workers;
 use crate::workload::{BatchKey, RECORD_SIZE, Workload, mix};
 use ledger::instruction::operation::CREATE_TRANSFERS;
 use net::placement;
 use net::request::{Consistency, Status};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::thread::JoinHandle;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Pause between two requests of a group: the machine has other things to do, and logs stay small.
+/// The interval between two requests to a group. It leaves CPU time for others and keeps logs
+/// small.
 const PACE_NS: u64 = 3_000_000;
-/// How long a node may take to answer before another one is asked.
-const ANSWER_LIMIT: Duration = Duration::from_secs(1);
-/// How long a batch is repeated before it times out.
+/// The time that a node has to answer before the writer tries another one.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
+/// The time for which a batch is repeated before its outcome counts as unknown.
 const GIVE_UP_NS: u64 = 5_000_000_000;
-/// One batch in so many has a transfer from an account to itself.
+/// One in this many batches has a transfer from an account to itself.
 const REFUSED_ONE_IN: u64 = 8;
 
 /// The writers of all groups.
 #[derive(Debug)]
 pub(crate) struct Writers {
     shared: Arc<Shared>,
-    threads: Vec<JoinHandle<Result<StreamLog, BenchError>>>,
+    threads: Workers<Result<StreamLog, BenchError>>,
 }
 
 /// State shared by the writers and their owner.
@@ -41,9 +42,7 @@ struct Shared {
     target: Target,
     workload: Workload,
     clock: Clock,
-    /// No batch is begun any more.
-    is_enough: AtomicBool,
-    /// Batches answered with results, by group.
+    /// The number of batches that each group has answered with results.
     answered: Vec<AtomicU64>,
 }
 
@@ -58,12 +57,11 @@ impl Writers {
             target: target.clone(),
             workload: workload.clone(),
             clock,
-            is_enough: AtomicBool::new(false),
             answered: (0..target.groups).map(|_| AtomicU64::new(0)).collect(),
         });
         let mut writers = Self {
             shared,
-            threads: Vec::new(),
+            threads: Workers::new("writer"),
         };
         for group in 0..target.groups {
             let stream = u16::try_from(group).expect("a case has few groups");
@@ -76,16 +74,12 @@ impl Writers {
                     .unwrap_or(0),
                 connection: None,
             };
-            let thread = std::thread::Builder::new().name(format!("writer-{group}"));
-            let thread = thread.spawn(move || writer.run());
-            writers
-                .threads
-                .push(thread.map_err(BenchError::io("starting a thread"))?);
+            writers.threads.spawn(|is_running| writer.run(is_running))?;
         }
         Ok(writers)
     }
 
-    /// Batches answered with results so far, by group.
+    /// Returns the number of batches that each group has answered with results so far.
     pub(crate) fn answered(&self) -> Vec<u64> {
         let count = |answered: &AtomicU64| answered.load(Ordering::Relaxed);
         self.shared.answered.iter().map(count).collect()
@@ -93,34 +87,24 @@ impl Writers {
 
     /// Waits until every batch is answered or has timed out, and returns the results.
     pub(crate) fn stop(&mut self) -> Result<Vec<StreamLog>, BenchError> {
-        self.shared.is_enough.store(true, Ordering::Relaxed);
-        let died = |_| BenchError::Thread { thread: "writer" };
-        let threads = self.threads.drain(..);
-        threads.map(|thread| thread.join().map_err(died)?).collect()
+        self.threads.stop()?.into_iter().collect()
     }
 }
 
-impl Drop for Writers {
-    fn drop(&mut self) {
-        // The outcomes of the batches are no longer needed.
-        let _ = self.stop();
-    }
-}
-
-/// Writes to one group.
+/// The client that writes to one group.
 struct Writer {
     shared: Arc<Shared>,
     group: u32,
     log: StreamLog,
-    /// Position of the node that gets the requests.
+    /// The index of the node that gets the next request.
     node: usize,
     connection: Option<Control>,
 }
 
 impl Writer {
-    fn run(mut self) -> Result<StreamLog, BenchError> {
+    fn run(mut self, is_running: &dyn Fn() -> bool) -> Result<StreamLog, BenchError> {
         let pace = Ticker::every(PACE_NS)?;
-        while !self.shared.is_enough.load(Ordering::Relaxed) {
+        while is_running() {
             let key = self.log.begin();
             let give_up = self.shared.clock.now() + GIVE_UP_NS;
             let mut is_first = true;
@@ -133,13 +117,14 @@ impl Writer {
         Ok(self.log)
     }
 
-    /// Sends the batch once: whether what became of it is known.
+    /// Sends a batch once. Returns true if the reply is final, and false if the batch must be sent
+    /// again.
     fn attempt(&mut self, key: BatchKey, is_first: bool) -> Result<bool, BenchError> {
         let target = &self.shared.target;
         let core = target.core_of(self.group);
         let control = match self.connection.take() {
             Some(control) => Ok(control),
-            None => Control::connect_within(target, self.node, core, ANSWER_LIMIT),
+            None => Control::connect_within(target, self.node, core, REPLY_TIMEOUT),
         };
         let question = Question {
             group: self.group,
@@ -183,7 +168,8 @@ impl Writer {
                 self.node = told.unwrap_or(target.next_node(self.node));
                 return Ok(false);
             }
-            // This attempt did nothing; an earlier one whose answer was lost may have.
+            // The server did not execute this attempt. It may have executed an earlier one whose
+            // reply was lost, so only a first attempt counts as refused.
             _ if is_first => self.log.refused(key.sequence),
             _ => {}
         }
@@ -192,7 +178,8 @@ impl Writer {
     }
 }
 
-/// Makes one transfer of some batches move money from an account to itself, which the ledger refuses.
+/// Makes one transfer of some batches move money from an account to itself, which the ledger
+/// refuses.
 fn spoil(key: BatchKey, records: &mut [u8]) {
     let bits = mix(u64::from(key.sequence) << 16 | u64::from(key.stream));
     if bits.is_multiple_of(REFUSED_ONE_IN) {

@@ -1,7 +1,8 @@
-//! The load of a rolling change, and its proof: every transfer is there as it was sent, and has moved money once.
+//! The load of a rolling change, and the verification that every transfer was stored and applied
+//! once.
 //!
-//! - A transfer follows from its number, so nothing is kept of it.
-//! - Latency counts from the moment at which a batch should have been sent.
+//! - A transfer is a function of its number, so no transfer needs to be stored.
+//! - Latency counts from the scheduled time of a batch.
 
 use crate::clock::{Clock, nanos};
 use crate::error::BenchError;
@@ -21,17 +22,18 @@ use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 
 /// A request without an answer after this time has failed.
-const PATIENCE: Duration = Duration::from_secs(60);
-/// Ids in one lookup.
-const TOGETHER: usize = 8_000;
-/// Batches whose answers are awaited; more wait for their turn, and count as late.
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// The number of accounts or ids in one request.
+const BATCH_MAX: usize = 8_000;
+/// The largest number of batches in flight. Further batches wait, and their latency includes that
+/// wait.
 const OPEN_MAX: usize = 1 << 16;
 
 pub(super) struct Load<'a> {
     client: LedgerClient,
     options: &'a Options,
     clock: Clock,
-    /// Batches that were sent.
+    /// The number of batches that were sent.
     sent: u64,
 }
 
@@ -58,11 +60,11 @@ impl<'a> Load<'a> {
             code: 1.into(),
             ..Account::default()
         };
-        for ids in load.account_ids().chunks(TOGETHER) {
+        for ids in load.account_ids().chunks(BATCH_MAX) {
             let accounts: Vec<Account> = ids.iter().map(account).collect();
             load.client
                 .create_accounts(&accounts)
-                .and_then(|call| call.wait_for(PATIENCE))
+                .and_then(|call| call.wait_for(TIMEOUT))
                 .map_err(failed)?;
         }
         Ok(load)
@@ -76,7 +78,7 @@ impl<'a> Load<'a> {
         self.sent * u64::from(self.options.batch)
     }
 
-    /// Batches go to the groups in turn.
+    /// Generates the transfer with this number. Consecutive batches go to the groups round-robin.
     fn transfer(&self, number: u64) -> Transfer {
         let [batch, groups, accounts] = [
             self.options.batch,
@@ -108,14 +110,14 @@ impl<'a> Load<'a> {
             .inspect(|_| self.sent += 1)
     }
 
-    /// A closed load, for twice the warm-up.
+    /// Runs a closed loop for twice the duration of the warm-up.
     pub(super) fn saturate(&mut self) -> Result<(), BenchError> {
         let (began, mut open) = (self.clock.now(), VecDeque::new());
         for _ in 0..self.options.clients {
             open.push_back(self.send().map_err(failed)?);
         }
         while let Some(call) = open.pop_front() {
-            call.wait_for(PATIENCE).map_err(failed)?;
+            call.wait_for(TIMEOUT).map_err(failed)?;
             if self.clock.now() - began < 2 * nanos(self.options.warmup) {
                 open.push_back(self.send().map_err(failed)?);
             }
@@ -123,7 +125,8 @@ impl<'a> Load<'a> {
         Ok(())
     }
 
-    /// Sends so many transfers a second until it is over.
+    /// Sends `rate` transfers per second until `is_over` is set, and returns the times of each
+    /// request.
     pub(super) fn offer(&mut self, rate: f64, is_over: &AtomicBool) -> Vec<Sample> {
         let (clock, every) = (
             self.clock,
@@ -132,7 +135,7 @@ impl<'a> Load<'a> {
         let (sender, calls) =
             sync_channel::<(u64, Result<Pending<CreateResult>, LedgerClientError>)>(OPEN_MAX);
         let sample = move |(due, call): (u64, Result<Pending<CreateResult>, _>)| {
-            let left = Duration::from_nanos((due + nanos(PATIENCE)).saturating_sub(clock.now()));
+            let left = Duration::from_nanos((due + nanos(TIMEOUT)).saturating_sub(clock.now()));
             let results = call.and_then(|call| call.wait_for(left));
             let is_created = results.is_ok_and(|results| {
                 results
@@ -166,18 +169,18 @@ impl<'a> Load<'a> {
         answers.join().expect("waiting does not panic")
     }
 
-    /// What is wrong with the books.
+    /// Looks up every transfer and account, and returns a description of each kind of error.
     pub(super) fn prove(&self, stopped: &AtomicBool) -> Result<Vec<String>, BenchError> {
         let ids = self.account_ids();
         let (mut sums, mut transfers, mut accounts) = (vec![(0, 0); ids.len() + 1], 0, 0);
-        for first in (0..self.transfers()).step_by(TOGETHER) {
+        for first in (0..self.transfers()).step_by(BATCH_MAX) {
             if stopped.load(Ordering::Relaxed) {
                 return Err(BenchError::Cancelled {
                     during: Phase::Proof,
                 });
             }
             let sent: Vec<Transfer> = (first..self.transfers())
-                .take(TOGETHER)
+                .take(BATCH_MAX)
                 .map(|number| self.transfer(number))
                 .collect();
             for one in &sent {
@@ -188,7 +191,7 @@ impl<'a> Load<'a> {
             let found = self
                 .client
                 .lookup_transfers(&ids)
-                .and_then(|call| call.wait_for(PATIENCE))
+                .and_then(|call| call.wait_for(TIMEOUT))
                 .map_err(failed)?;
             let is_as_sent = |one: &&Transfer| {
                 Transfer {
@@ -198,11 +201,11 @@ impl<'a> Load<'a> {
             };
             transfers += sent.len().abs_diff(found.iter().filter(is_as_sent).count());
         }
-        for ids in ids.chunks(TOGETHER) {
+        for ids in ids.chunks(BATCH_MAX) {
             let found = self
                 .client
                 .lookup_accounts(ids)
-                .and_then(|call| call.wait_for(PATIENCE))
+                .and_then(|call| call.wait_for(TIMEOUT))
                 .map_err(failed)?;
             let is_right = |one: &&Account| {
                 sums.get(one.id.get() as usize)

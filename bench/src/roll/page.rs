@@ -1,12 +1,15 @@
-//! The report of a rolling change: what was done, and what the client noticed of it.
+//! The report of a rolling change, with the steps that were taken and the latencies that the client
+//! saw.
 
 use serde::Serialize;
 use std::fmt;
 
-/// Requests that are due this long after a leader was ended wait for its election, or behind those that did.
+/// A request counts as affected by a failover if it is scheduled within this time after a leader
+/// was killed. It waits for the election, or behind requests that did.
 const FAILOVER_NS: u64 = 2_000_000_000;
 
-/// One request; times are nanoseconds since the run began.
+/// The scheduled time, the reply time and the result of one request. Times are nanoseconds since
+/// the run began.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sample {
     pub(super) due: u64,
@@ -14,12 +17,12 @@ pub(super) struct Sample {
     pub(super) is_created: bool,
 }
 
-/// Something that was done to the cluster.
+/// One step of the change, such as starting or killing a node.
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct Event {
     pub(super) at_ns: u64,
     pub(super) what: String,
-    /// A leader ended without handing over.
+    /// True if the step ended a leader that did not hand over its leadership.
     pub(super) ends_leader: bool,
 }
 
@@ -27,19 +30,20 @@ pub(super) struct Event {
 #[derive(Clone, Debug, Serialize)]
 pub struct RollReport {
     schema_version: u32,
-    /// Transfers a second under a closed load; not measured if a rate was given.
+    /// The sustainable transfers per second in a closed loop. It is not measured if a rate was
+    /// given.
     capacity: Option<f64>,
     rate: f64,
     transfers: u64,
     requests: usize,
     failed: usize,
-    /// The longest time in which a request waited and none was answered.
+    /// The longest time during which a request was waiting and no reply arrived.
     gap_ms: f64,
     gap_at_ns: u64,
     p99_before_ms: f64,
     p99_during_ms: f64,
     p99_without_failovers_ms: f64,
-    /// The longest wait among the requests that were due in each second of the run.
+    /// For each second of the run, the highest latency of the requests that were scheduled in it.
     worst_by_second_ms: Vec<u64>,
     events: Vec<Event>,
     faults: Vec<String>,
@@ -91,7 +95,8 @@ impl RollReport {
         }
     }
 
-    /// No request failed, and the books are right. Times depend on the machine, and decide nothing.
+    /// Returns whether no request failed and the ledger is correct. Latencies do not count, because
+    /// they depend on the machine.
     #[must_use]
     pub fn is_sound(&self) -> bool {
         self.failed == 0 && self.faults.is_empty()

@@ -1,4 +1,5 @@
-//! The same key gives the same transfers, and an id tells its key.
+//! Tests that a key always generates the same transfers, and that an id can be mapped back to its
+//! key.
 
 use super::*;
 

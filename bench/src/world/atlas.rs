@@ -1,4 +1,7 @@
-//! Measured round trips between sites: `PREFIX_sites.csv` (`name,iso2,..`) and `PREFIX_rtt.csv` (`from,to,p50_ms,..`).
+//! The atlas, which holds sites and the measured round-trip times between them.
+//!
+//! It is read from two files: `PREFIX_sites.csv` with the columns `name,iso2,..`, and
+//! `PREFIX_rtt.csv` with the columns `from,to,p50_ms,..`.
 
 use crate::error::BenchError;
 use std::collections::{BTreeMap, BTreeSet};
@@ -7,16 +10,16 @@ use std::path::{Path, PathBuf};
 /// Sites, and the round trips between them.
 #[derive(Clone, Debug)]
 pub struct Atlas {
-    /// Name and country of each.
+    /// The name and the country code of each site.
     sites: Vec<(String, String)>,
-    /// Latitude and longitude by name, where the file has the columns `lat` and `lon`.
+    /// The latitude and longitude by site name, if the file has the columns `lat` and `lon`.
     positions: BTreeMap<String, [f64; 2]>,
-    /// Milliseconds there and back.
+    /// The round-trip time in milliseconds, by the indexes of both sites.
     round_trips: BTreeMap<(usize, usize), f64>,
 }
 
 impl Atlas {
-    /// Reads both files.
+    /// Reads the files `PREFIX_sites.csv` and `PREFIX_rtt.csv`.
     pub fn read(prefix: &Path) -> Result<Self, BenchError> {
         let read = |kind: &str| {
             let path = PathBuf::from(format!("{}_{kind}.csv", prefix.display()));
@@ -24,7 +27,7 @@ impl Atlas {
             text.map_err(|error| BenchError::Option {
                 option: "--world",
                 given: format!("{} ({}: {error})", prefix.display(), path.display()),
-                wanted: "the beginning of two names: PREFIX_sites.csv and PREFIX_rtt.csv, in QUORATE_RTT or here",
+                wanted: "the PREFIX of the files PREFIX_sites.csv and PREFIX_rtt.csv, in the folder QUORATE_RTT or the current one",
             })
         };
         let listed = read("sites")?;
@@ -44,12 +47,12 @@ impl Atlas {
         })
     }
 
-    /// A site's latitude and longitude.
+    /// Returns the latitude and longitude of a site, if they are known.
     pub fn position(&self, site: usize) -> Option<[f64; 2]> {
         self.positions.get(self.name(site)).copied()
     }
 
-    /// The number of countries.
+    /// Returns the number of countries that have a site.
     pub fn countries(&self) -> usize {
         self.sites
             .iter()
@@ -58,18 +61,20 @@ impl Atlas {
             .len()
     }
 
-    /// A site's name.
+    /// Returns the name of a site.
     pub fn name(&self, site: usize) -> &str {
         &self.sites[site].0
     }
 
-    /// Milliseconds there and back; the other direction's where this one was not measured.
+    /// Returns the round-trip time between two sites in milliseconds. It falls back to the
+    /// measurement in the other direction, and then to 0.
     pub fn round_trip_ms(&self, from: usize, to: usize) -> f64 {
         let known = |ends| self.round_trips.get(&ends).copied();
         known((from, to)).or(known((to, from))).unwrap_or(0.0)
     }
 
-    /// This many sites of a country, close to the first one.
+    /// Chooses `count` sites of a country, so that the others are as close as possible to the
+    /// first. Returns `None` if the country has too few sites.
     pub fn of_country(&self, country: &str, count: usize) -> Option<Vec<usize>> {
         let all = (0..self.sites.len()).filter(|site| self.sites[*site].1 == country);
         let all: Vec<usize> = all.collect();
@@ -82,8 +87,8 @@ impl Atlas {
         choices.min_by(|one, other| far(one).total_cmp(&far(other)))
     }
 
-    /// Sites in different countries for a cluster that decides; the first one is as close as possible to the farthest of
-    /// `ends`.
+    /// Chooses `count` sites in different countries for a decision cluster. The first one minimises
+    /// the longest round trip to any of `ends`, and the others are the nearest to it.
     pub fn between(&self, ends: &[usize], count: usize) -> Vec<usize> {
         let far = |site: usize| {
             let round_trips = ends.iter().map(|end| self.round_trip_ms(site, *end));
@@ -106,7 +111,7 @@ impl Atlas {
         [first].into_iter().chain(others).take(count).collect()
     }
 
-    /// The site and those nearest to it.
+    /// Returns `site`, followed by the sites of `among` that are nearest to it, `count` in all.
     fn nearest(&self, site: usize, among: &[usize], count: usize) -> Vec<usize> {
         let mut others: Vec<usize> = among
             .iter()
@@ -141,7 +146,7 @@ fn positions(sites: &str) -> BTreeMap<String, [f64; 2]> {
     rows(sites).filter_map(placed).collect()
 }
 
-/// The fields of each line but the first.
+/// Splits each line of a CSV file into its fields, and skips the header.
 fn rows(text: &str) -> impl Iterator<Item = Vec<&str>> {
     let lines = text.lines().skip(1);
     lines.map(|line| line.split(',').map(str::trim).collect())

@@ -1,29 +1,31 @@
-//! Customers who pay by a schedule, within their region and to others.
+//! The load of the world benchmark: customers who pay on a schedule, within their region and to
+//! others.
 
 use crate::clock::{Clock, nanos};
 use crate::error::BenchError;
 use crate::options::Arrival;
 use crate::schedule::Schedule;
 use crate::world::bank::{Bank, PAYEE, PAYER, Region, owed};
-use crate::world::customer::Customer;
 use crate::world::outage::{Failure, Planned};
 use crate::world::{WorldOptions, check_stopped};
 use ledger::account::Account;
 use ledger::status::{CreateAccountStatus, CreateTransferStatus};
 use ledger::transfer::{Transfer, TransferFlags};
+use net::tigerbeetle::client::Client;
 use net::tigerbeetle::operation::{CREATE_ACCOUNTS, CREATE_TRANSFERS};
 use std::thread;
 use std::time::Duration;
 
-/// Sessions of a region for payments within it; each has one in progress.
-const AT_HOME: u64 = 8;
-/// Sessions for payments to other regions, which take up to a second.
-const ABROAD: u64 = 24;
-/// Payments that are due together share a request, up to this many.
-const TOGETHER: usize = 2_000;
-/// How often somebody who waits looks whether the run was stopped.
-const LOOK: Duration = Duration::from_millis(50);
-/// The id of the first payment to another region, before the load: it opens connections and finds the leaders.
+/// The number of sessions per region for local payments. Each has one request in flight.
+const LOCAL_SESSIONS: u64 = 8;
+/// The number of sessions per region for payments to other regions, which take up to a second.
+const REMOTE_SESSIONS: u64 = 24;
+/// The largest number of payments in a request. Payments that are due at the same time share one.
+const BATCH_MAX: usize = 2_000;
+/// The interval at which a waiting thread checks whether the run was stopped.
+const POLL: Duration = Duration::from_millis(50);
+/// The lowest id of the cross-region payments that are made before the load, to open connections
+/// and find the leaders.
 const FIRST: u128 = 1 << 96;
 
 /// One payment.
@@ -31,17 +33,17 @@ const FIRST: u128 = 1 << 96;
 pub(crate) struct Payment {
     pub(crate) id: u128,
     pub(crate) from: usize,
-    /// The payee's region, which may be the same.
+    /// The index of the payee's region, which equals `from` for a local payment.
     pub(crate) to: usize,
     /// The scheduled time, in nanoseconds since the load began.
     pub(crate) due_ns: u64,
-    /// From the scheduled time to the answer.
+    /// The time from the scheduled time to the reply.
     pub(crate) latency_ns: u64,
-    /// Whether the customer was told that it has happened.
+    /// True if the reply said that the payment was created.
     pub(crate) is_created: bool,
 }
 
-/// The transfers of a payment.
+/// Builds the transfers of a payment: one within a region, or a linked pair between two regions.
 pub(crate) fn transfers(id: u128, from: &Region, to: &Region) -> Vec<Transfer> {
     let transfer = |id: u128, region: &Region, sides: (u128, u128)| Transfer {
         id: id.into(),
@@ -61,7 +63,7 @@ pub(crate) fn transfers(id: u128, from: &Region, to: &Region) -> Vec<Transfer> {
     vec![first, transfer(id + 1, to, (is_owed, PAYEE))]
 }
 
-/// Runs the whole load, with its outages.
+/// Runs the load, causes the planned outages during it, and returns all payments.
 pub(crate) fn run(
     options: &WorldOptions,
     bank: &Bank,
@@ -93,7 +95,7 @@ pub(crate) fn run(
                 wait(bank, clock, begin + at)?;
                 match failure {
                     Failure::Cut(region) => bank.cut(*region, begins),
-                    Failure::Deciders => bank.kill_deciders(options, begins)?,
+                    Failure::Deciders => bank.kill_deciders(begins)?,
                 }
             }
         }
@@ -108,20 +110,20 @@ pub(crate) fn run(
     })
 }
 
-/// The load of a session.
+/// One session, with its schedule and the regions between which it pays.
 #[derive(Debug)]
 struct Load {
-    customer: Customer,
+    customer: Client,
     from: usize,
     to: usize,
-    /// Unique among the sessions.
+    /// A number that identifies the session, and is the upper half of its payments' ids.
     place: u64,
-    /// Since it began, as the schedule's instants.
+    /// The end of the load, in nanoseconds since its start.
     end: u64,
     due: Schedule,
 }
 
-/// Registers all sessions, before the clock runs.
+/// Registers all sessions, before the measurement starts.
 fn sessions(
     options: &WorldOptions,
     bank: &Bank,
@@ -130,10 +132,10 @@ fn sessions(
     let (share, mut loads) = (f64::from(options.abroad) / 100.0, Vec::new());
     for &from in keepers {
         let others: Vec<usize> = keepers.iter().copied().filter(|to| *to != from).collect();
-        for session in 0..AT_HOME + ABROAD {
-            let (payees, rate, sharing) = match session < AT_HOME {
-                true => (&[from][..], options.rate * (1.0 - share), AT_HOME),
-                false => (&others[..], options.rate * share, ABROAD),
+        for session in 0..LOCAL_SESSIONS + REMOTE_SESSIONS {
+            let (payees, rate, sharing) = match session < LOCAL_SESSIONS {
+                true => (&[from][..], options.rate * (1.0 - share), LOCAL_SESSIONS),
+                false => (&others[..], options.rate * share, REMOTE_SESSIONS),
             };
             if rate <= 0.0 || payees.is_empty() {
                 continue;
@@ -143,7 +145,8 @@ fn sessions(
             loads.push(Load {
                 customer: bank.register(from, u128::from(place) + (1 << 64))?,
                 from,
-                // One payee for each session: a region that is cut off delays no payments to others.
+                // Each session pays only one region, so that a region that is cut off delays no
+                // payments to others.
                 to: payees[session as usize % payees.len()],
                 place,
                 end: nanos(options.duration),
@@ -154,13 +157,13 @@ fn sessions(
     Ok(loads)
 }
 
-/// Waits for an instant; an error if the run is stopped before.
+/// Waits until the time `until`. Fails if the run is stopped before then.
 fn wait(bank: &Bank, clock: Clock, until: u64) -> Result<(), BenchError> {
     loop {
         check_stopped(&bank.stopped)?;
         match until.saturating_sub(clock.now()) {
             0 => return Ok(()),
-            left => thread::park_timeout(Duration::from_nanos(left).min(LOOK)),
+            left => thread::park_timeout(Duration::from_nanos(left).min(POLL)),
         }
     }
 }
@@ -173,7 +176,7 @@ fn pay(bank: &Bank, mut load: Load, begin: u64, clock: Clock) -> Result<Vec<Paym
         wait(bank, clock, begin + load.due.peek())?;
         let (first, mut events) = (payments.len(), Vec::new());
         let until = (clock.now() - begin + 1).min(load.end);
-        while load.due.peek() < until && payments.len() < first + TOGETHER {
+        while load.due.peek() < until && payments.len() < first + BATCH_MAX {
             let id = u128::from(place) << 64 | (payments.len() as u128 + 1) << 4;
             events.extend(transfers(id, region, &bank.regions[to]));
             payments.push(Payment {

@@ -1,23 +1,23 @@
-//! What fails during a run and when, and how payments fare.
+//! The schedule of outages during a run, and the counts of payments that were affected.
 
 use crate::clock::nanos;
 use serde::Serialize;
 use std::ops::Range;
 use std::time::Duration;
 
-/// A payment that takes longer is late.
+/// A payment counts as late if it takes at least this many nanoseconds.
 const IN_TIME_NS: u64 = 1_000_000_000;
 
-/// What fails.
+/// The kind of an outage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Failure {
-    /// All links of the region at this position.
+    /// All links of the region with this index are cut.
     Cut(usize),
-    /// A majority of the nodes that decide.
+    /// A majority of the decision cluster is killed.
     Deciders,
 }
 
-/// A failure, and its nanoseconds since the load began.
+/// An outage with its start and end, in nanoseconds since the load began.
 pub(crate) type Planned = (Failure, Range<u64>);
 
 /// Divides a run into equal parts, of which every second one has a failure.
@@ -32,14 +32,14 @@ pub(crate) fn plan(cut: Option<usize>, kills_deciders: bool, duration: Duration)
     failures.into_iter().zip(times).collect()
 }
 
-/// What became of some payments.
+/// The numbers of payments by outcome.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 pub struct Fates {
-    /// Confirmed within a second of their scheduled time.
+    /// The number of payments that were confirmed within a second of their scheduled time.
     pub in_time: usize,
-    /// Confirmed later.
+    /// The number of payments that were confirmed later.
     pub late: usize,
-    /// Refused or cancelled.
+    /// The number of payments that were refused or aborted.
     pub refused: usize,
 }
 
@@ -52,31 +52,31 @@ impl Fates {
         }
     }
 
-    /// All of them.
+    /// Returns the total number of payments.
     pub fn count(&self) -> usize {
         self.in_time + self.late + self.refused
     }
 }
 
-/// The payments of one region's customers that were scheduled for some time.
+/// The outcomes of the payments that one region's customers scheduled in some period.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 pub struct Paid {
-    /// Within the region.
+    /// The payments within the region.
     pub at_home: Fates,
-    /// To other regions.
+    /// The payments to other regions.
     pub abroad: Fates,
 }
 
 /// A failure, and the payments that were scheduled while it lasted.
 #[derive(Clone, Debug, Serialize)]
 pub struct Outage {
-    /// What failed.
+    /// A description of the outage.
     pub what: String,
-    /// Its beginning, in seconds of the load.
+    /// The start of the outage, in seconds since the load began.
     pub from_s: f64,
-    /// Its end.
+    /// The end of the outage, in seconds since the load began.
     pub to_s: f64,
-    /// For each region, in the order of `--regions`.
+    /// The outcomes of each region's payments, in the order of `--regions`.
     pub paid: Vec<Paid>,
 }
 

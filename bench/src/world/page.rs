@@ -1,4 +1,4 @@
-//! The results of a run, for people and programs.
+//! The report of the world benchmark, which is printed as text or as JSON.
 
 use crate::clock::nanos;
 use crate::report::SCHEMA_VERSION;
@@ -10,27 +10,27 @@ use crate::world::outage::{Failure, Fates, Outage, Paid, Planned};
 use serde::Serialize;
 use std::fmt;
 
-/// Parts of a timeline.
+/// The number of equal periods into which a timeline divides the run.
 const STEPS: u64 = 60;
 
-/// Payments from one region to another, or within one.
+/// The results of the payments from one region to another, or within one region.
 #[derive(Clone, Debug, Serialize)]
 pub struct Pair {
     /// The payer's region.
     pub from: String,
-    /// The payee's.
+    /// The payee's region.
     pub to: String,
-    /// The measured round trip between their first nodes.
+    /// The round-trip time between the first nodes of both regions, according to the atlas.
     pub round_trip_ms: f64,
-    /// Payments that happened.
+    /// The number of payments that were created.
     pub created: usize,
-    /// Payments that were refused or given up.
+    /// The number of payments that were refused or aborted.
     pub refused: usize,
-    /// Latency of those that happened, from the moment at which they were due.
+    /// The median latency of the created payments, counted from their scheduled time.
     pub p50_ms: f64,
-    /// The same, of 99 in 100.
+    /// The 99th percentile latency of the created payments.
     pub p99_ms: f64,
-    /// The slowest.
+    /// The highest latency of a created payment.
     pub max_ms: f64,
 }
 
@@ -62,23 +62,24 @@ impl Pair {
     }
 }
 
-/// A region, or the cluster that decides.
+/// The location and the payments of a region or of the decision cluster.
 #[derive(Clone, Debug, Serialize)]
 pub struct Cluster {
-    /// Its name.
+    /// The name of the cluster.
     pub name: String,
-    /// Latitude and longitude of its nodes, as far as the atlas has them.
+    /// The latitude and longitude of each node for which the atlas has them.
     pub positions: Vec<[f64; 2]>,
-    /// Its customers' payments in equal parts of the run; empty if it only decides.
+    /// The outcomes of the customers' payments in each period of the run. It is empty for the
+    /// decision cluster.
     pub timeline: Vec<Paid>,
 }
 
 /// The traffic between two clusters, or among the nodes of one.
 #[derive(Clone, Debug, Serialize)]
 pub struct Link {
-    /// Their positions in `clusters`.
+    /// The indexes of both ends in `WorldReport::clusters`.
     pub between: [usize; 2],
-    /// In both directions, since the nodes started.
+    /// The bytes that were sent in both directions since the nodes started.
     pub bytes: u64,
 }
 
@@ -131,25 +132,25 @@ fn outage((failure, time): &Planned, regions: &[String], payments: &[Payment]) -
 /// The report of a run.
 #[derive(Clone, Debug, Serialize)]
 pub struct WorldReport {
-    /// Grows when a field is removed or changes its meaning.
+    /// The version of the JSON format. It increases when a field is removed or changes its meaning.
     pub schema_version: u32,
-    /// Where the nodes stood.
+    /// One line per cluster, with the names of its nodes' sites.
     pub sites: Vec<String>,
-    /// Latencies by pair.
+    /// The results for each pair of regions that had payments.
     pub pairs: Vec<Pair>,
     /// The region that was cut off.
     pub cut: Option<String>,
-    /// How long the load ran.
+    /// The duration of the load, in seconds.
     pub duration_s: f64,
-    /// Countries of the atlas.
+    /// The number of countries in the atlas.
     pub countries: usize,
-    /// The regions, then the cluster that decides.
+    /// The regions, followed by the decision cluster if there is one.
     pub clusters: Vec<Cluster>,
-    /// Their traffic.
+    /// The traffic between every two clusters, and within each.
     pub links: Vec<Link>,
-    /// What failed.
+    /// The outages during the run.
     pub outages: Vec<Outage>,
-    /// Errors in the books.
+    /// The errors that the final verification found in the ledgers.
     pub faults: Vec<String>,
 }
 
@@ -209,14 +210,14 @@ impl WorldReport {
         }
     }
 
-    /// The clusters that have customers.
+    /// Iterates over the regions, and omits the decision cluster.
     pub(crate) fn regions(&self) -> impl Iterator<Item = &Cluster> {
         self.clusters
             .iter()
             .filter(|cluster| !cluster.timeline.is_empty())
     }
 
-    /// The outcome of the proof, as a sentence.
+    /// Returns the result of the final verification as a sentence.
     pub(crate) fn verdict(&self) -> String {
         match self.is_sound() {
             true => {
@@ -227,7 +228,8 @@ impl WorldReport {
         }
     }
 
-    /// The load of the slowest region, times the countries.
+    /// Returns a sentence that extrapolates the rate of the slowest region to all countries of the
+    /// atlas.
     pub(crate) fn product(&self) -> String {
         let in_time = |region: &Cluster| {
             region
@@ -244,7 +246,7 @@ impl WorldReport {
         )
     }
 
-    /// Whether the books are correct.
+    /// Returns whether the final verification found no error.
     pub fn is_sound(&self) -> bool {
         self.faults.is_empty()
     }

@@ -1,15 +1,17 @@
-//! Draws the report of a run as one SVG page: the proof, the map, latencies by pair, and payments over time.
+//! Draws the report of a run as one SVG page, with the verification's result, a map, a timeline of
+//! payments, and the latencies between regions.
 
 use crate::world::outage::Fates;
 use crate::world::page::{Cluster, WorldReport};
 
-/// A `#` for land in each cell of two degrees, from 76° north and 180° west. Made from Natural Earth (public domain).
+/// A world map as text, with a `#` for each cell of two by two degrees that is land. It begins at
+/// 76° north and 180° west, and was made from Natural Earth (public domain).
 const LAND: &str = include_str!("land.txt");
 const NORTH: f64 = 76.0;
 const PIXELS_PER_DEGREE: f64 = 3.0;
 const LEFT: f64 = 40.0;
 const RIGHT: f64 = LEFT + 360.0 * PIXELS_PER_DEGREE;
-/// Where tables begin, after the names of their rows.
+/// The x coordinate at which tables begin, to the right of their row labels.
 const TABLE: f64 = LEFT + 100.0;
 
 const GOOD: &str = "#2a7f9e";
@@ -22,13 +24,13 @@ const STYLE: &str = "text{font:14px sans-serif;fill:#1d2733}.title{font-size:24p
 
 type Point = (f64, f64);
 
-/// The page as far as it is drawn, which is down to `y`.
+/// The SVG elements that have been drawn so far, and the y coordinate at which they end.
 struct Page {
     svg: String,
     y: f64,
 }
 
-/// The picture of a report. It needs no other file.
+/// Returns a report as a self-contained SVG document.
 pub fn draw(report: &WorldReport) -> String {
     let mut page = Page {
         svg: String::new(),
@@ -90,7 +92,7 @@ impl Page {
         self.y += 14.0;
     }
 
-    /// Returns its height.
+    /// Draws the continents, and returns the height of the map.
     fn land(&mut self) -> f64 {
         let cell = 2.0 * PIXELS_PER_DEGREE;
         self.svg += "<path stroke='#d3d9e0' stroke-width='4.6' stroke-linecap='round' d='";
@@ -184,7 +186,7 @@ impl Page {
                 )
             }));
         }
-        // More would hide the map.
+        // More than ten labels would hide the map, so none is drawn then.
         for (at, label) in labels.iter().filter(|_| labels.len() <= 10) {
             let width = 7.0 * label.len() as f64;
             self.rectangle((at.0 - width / 2.0, at.1 - 12.0), (width, 16.0), "white");
@@ -192,14 +194,15 @@ impl Page {
         }
     }
 
-    /// Draws a link, and returns the place for its label.
+    /// Draws a link as an arc, and returns the position for its label.
     fn arc(&mut self, [(x1, y1), (x2, y2)]: [Point; 2], stroke: &str) -> Point {
         let (bend, width) = if stroke == DECIDES {
             (-0.2, 1)
         } else {
             (0.2, 2)
         };
-        // A short link with a label bends as a long one does, away from the names.
+        // A short link that has a label bends as far as a long one, so that its label does not
+        // cover the regions' names.
         let span = (x2 - x1)
             .abs()
             .max(if stroke == DECIDES { 0.0 } else { 300.0 });
@@ -250,7 +253,7 @@ impl Page {
         }
     }
 
-    /// One row of the timeline: the shares of each fate, step by step.
+    /// Draws one row of the timeline, with a stacked bar of the payments' outcomes for each period.
     fn strip(&mut self, name: &str, steps: impl ExactSizeIterator<Item = Fates>) {
         self.text((LEFT, self.y + 15.0), "", name);
         let width = (RIGHT - TABLE) / steps.len() as f64;

@@ -1,32 +1,31 @@
-//! Checks after the load: nothing is reserved, every payment is complete or absent, and debts match.
+//! The verification after the load: no money is reserved, every payment is complete or absent, and
+//! the debts between regions match.
 
 use crate::error::BenchError;
 use crate::world::bank::{Bank, owed};
-use crate::world::customer::Customer;
 use crate::world::load::Payment;
 use ledger::account::Account;
 use ledger::transfer::Transfer;
+use net::tigerbeetle::client::Client;
 use net::tigerbeetle::operation::{LOOKUP_ACCOUNTS, LOOKUP_TRANSFERS};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use zerocopy::little_endian::U128;
 
-/// Maximum number of checks for open reservations, which end by themselves within seconds.
-const LOOKS: u32 = 240;
-const BETWEEN: Duration = Duration::from_millis(250);
-/// Ids in one request.
-const TOGETHER: usize = 4_000;
+/// The largest number of checks for open reservations, which normally end within seconds.
+const CHECKS: u32 = 240;
+const POLL: Duration = Duration::from_millis(250);
 
-/// The books of a region after the load.
+/// The accounts and transfers of a region after the load.
 struct Books {
-    /// The region's position.
+    /// The index of the region.
     at: usize,
     accounts: Vec<Account>,
-    /// The ids of those transfers that the region has.
+    /// The ids of the payments' transfers that the region has.
     transfers: BTreeSet<u128>,
 }
 
-/// The errors in the books, as text; empty if there are none.
+/// Verifies the ledgers of all regions, and returns a description of each error.
 pub(crate) fn check(bank: &Bank, payments: &[Payment]) -> Result<Vec<String>, BenchError> {
     let mut faults = Vec::new();
     let keepers = (0..bank.regions.len()).filter(|at| !bank.regions[*at].decides);
@@ -41,7 +40,7 @@ pub(crate) fn check(bank: &Bank, payments: &[Payment]) -> Result<Vec<String>, Be
             if owes != is_owed {
                 let (one, other) = (&one.name, &other.name);
                 faults.push(format!(
-                    "{one} owes {other} {owes}, and is owed {is_owed} there"
+                    "{one} records a debt of {owes} to {other}, but {other} records {is_owed}"
                 ));
             }
         }
@@ -61,7 +60,7 @@ pub(crate) fn check(bank: &Bank, payments: &[Payment]) -> Result<Vec<String>, Be
     let halves = halves.count();
     if halves > 0 {
         faults.push(format!(
-            "{halves} payments are halved, or were told and are not there"
+            "{halves} payments exist in only one region, or were confirmed and are missing"
         ));
     }
     Ok(faults)
@@ -75,7 +74,8 @@ impl Books {
     }
 }
 
-/// Reads a region once nothing is reserved there.
+/// Reads the accounts and transfers of a region once it has no reservations, and adds the errors
+/// within that region to `faults`.
 fn look(
     bank: &Bank,
     at: usize,
@@ -87,7 +87,10 @@ fn look(
     let mut customer = bank.register(at, client)?;
     let (accounts, is_settled) = settled(bank, at, &mut customer)?;
     if !is_settled {
-        faults.push(format!("{}: money is reserved for ever", region.name));
+        faults.push(format!(
+            "{}: money is still reserved a minute after the load",
+            region.name
+        ));
     }
     let debits: u128 = accounts.iter().map(|one| one.debits_posted.get()).sum();
     let credits: u128 = accounts.iter().map(|one| one.credits_posted.get()).sum();
@@ -102,11 +105,8 @@ fn look(
         .filter(|payment| payment.from == at || payment.to == at);
     let ids = own.flat_map(|payment| [payment.id, payment.id + 1]);
     let ids: Vec<U128> = ids.map(U128::new).collect();
-    let mut transfers = BTreeSet::new();
-    for ids in ids.chunks(TOGETHER) {
-        let found: Vec<Transfer> = customer.request(LOOKUP_TRANSFERS, ids)?;
-        transfers.extend(found.iter().map(|transfer| transfer.id.get()));
-    }
+    let found: Vec<Transfer> = customer.request(LOOKUP_TRANSFERS, &ids)?;
+    let transfers = found.iter().map(|transfer| transfer.id.get()).collect();
     Ok(Books {
         at,
         accounts,
@@ -114,21 +114,22 @@ fn look(
     })
 }
 
-/// The accounts of a region once nothing is reserved in them, or their state after a timeout.
+/// Polls the accounts of a region until none has a reservation, or until a timeout. Returns them,
+/// and whether all reservations have ended.
 fn settled(
     bank: &Bank,
     at: usize,
-    customer: &mut Customer,
+    customer: &mut Client,
 ) -> Result<(Vec<Account>, bool), BenchError> {
     let ids: Vec<U128> = bank.accounts(at).into_iter().map(U128::new).collect();
     let mut accounts: Vec<Account> = Vec::new();
-    for _ in 0..LOOKS {
+    for _ in 0..CHECKS {
         accounts = customer.request(LOOKUP_ACCOUNTS, &ids)?;
         let pending = |one: &Account| one.debits_pending.get() + one.credits_pending.get();
         if accounts.iter().all(|one| pending(one) == 0) {
             return Ok((accounts, true));
         }
-        std::thread::park_timeout(BETWEEN);
+        std::thread::park_timeout(POLL);
     }
     Ok((accounts, false))
 }

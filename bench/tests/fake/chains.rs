@@ -1,4 +1,4 @@
-//! Chains over two groups, as the fake replicas carry them out: reserved first, then posted.
+//! The fake replicas' two-phase commit of cross-group chains, which reserves and then posts.
 
 use crate::fake::{Fault, Group, State};
 use ledger::instruction::operation::RESERVE;
@@ -7,7 +7,7 @@ use ledger::transfer::{Transfer, TransferFlags};
 use zerocopy::{FromBytes, IntoBytes};
 
 impl State {
-    /// What a group answers to one or more questions about chains.
+    /// Executes one or more reserve or resolve requests in a group, and returns the reply's body.
     pub(super) fn transact(&mut self, group: usize, operation: u8, mut body: &[u8]) -> Vec<u8> {
         let mut answers = Vec::new();
         while !body.is_empty() {
@@ -53,7 +53,7 @@ impl State {
 
     fn post(&mut self, group: usize, number: u128) -> Stands {
         self.chains += 1;
-        // The group that decides has an even turn.
+        // The fault skips only calls with an even count, which are those of the group that decides.
         let forgets = self.fault == Fault::HalfChain && self.chains.is_multiple_of(20);
         for replica in &mut self.replicas {
             let event = replica[group].reserved[&number];

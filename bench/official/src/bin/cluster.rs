@@ -1,8 +1,8 @@
-//! A cluster for the tests in other languages: starts nodes, prints their addresses, and obeys one-word orders on standard
-//! input.
+//! Runs a cluster for the tests in other languages, and takes commands on standard input.
 //!
-//! `cluster REPLICAS GROUPS`. First line of output: the gateways' addresses. Orders: `leader` (prints its place),
-//! `kill N`, `start N`. The end of standard input ends the cluster.
+//! Its usage is `cluster REPLICAS GROUPS`. The first line of its output has the gateways'
+//! addresses. The command `leader` prints the index of the leader, and `kill N` and `start N` act
+//! on the node with index N. The cluster stops when standard input ends.
 
 use std::io::{BufRead, Write};
 

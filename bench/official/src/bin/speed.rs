@@ -1,5 +1,5 @@
-//! Measures transfers through the gateway with the official Rust client: the cases of TigerBeetle's own benchmark, one row
-//! each.
+//! Measures transfers through the gateway with the official Rust client: the cases of TigerBeetle's
+//! own benchmark, one row each.
 //!
 //! ```text
 //! speed                        every case, with as many transfers as in TigerBeetle's run
@@ -9,18 +9,19 @@
 //! speed --reserve N            nodes prefault memory for N transfers before the load; 0: none; auto: the nodes' default,
 //!                              and the load waits for it [default: for all transfers that may wait, as TigerBeetle does]
 //! speed --peer PATH            runs each case with this binary of TigerBeetle, too, for the column "theirs"
-//! speed --repeats N            runs each case so often, in turn with the peer; prints the median run and the worst rate
+//! speed --repeats N            runs each case N times, alternating with the peer; prints the median run and the worst rate
 //! speed --data-dir DIR         the folder for the nodes' data
 //! speed --list                 the cases
 //! ```
 //!
-//! `QUORATE` names the binary of the nodes. Nodes are processes on this machine with real disks; every acknowledgement is
-//! durable on a quorum.
+//! `QUORATE` names the binary of the nodes. Nodes are processes on this machine with real disks;
+//! every acknowledgement is durable on a quorum.
 //!
-//! - Without `--peer`, figures named "theirs" are TigerBeetle 0.17.8 (commit 52ad553f9), its own benchmark on a machine of
-//!   2 processors (AMD EPYC), medians.
-//! - Latencies are of whole requests, in a closed loop. CPU, bytes and memory are the mean of the replicas, read from
-//!   `/proc` once they stop writing: chapters and snapshots written after the last answer count as well.
+//! - Without `--peer`, figures named "theirs" are TigerBeetle 0.17.8 (commit 52ad553f9), its own
+//!   benchmark on a machine of 2 processors (AMD EPYC), medians.
+//! - Latencies are of whole requests, in a closed loop. CPU, bytes and memory are the mean of the
+//!   replicas, read from `/proc` once they stop writing: chapters and snapshots written after the
+//!   last answer count as well.
 //! - A run whose sum of amounts is wrong has failed.
 
 #![expect(clippy::disallowed_methods, reason = "it measures")]
@@ -40,16 +41,17 @@ use tigerbeetle as tb;
 
 const M: u64 = 1_000_000;
 
-/// Maximum number of transfers whose memory is prefaulted before the load: as many may wait for their chapter in memory,
-/// 192 bytes each.
+/// The largest number of transfers whose memory is prefaulted before the load. This many may wait
+/// in memory for their chapter, at 192 bytes each.
 const RESERVED_MAX: u64 = 16 * M;
 
-/// Bytes of log that are laid out before the load: what the run will write, at most what a node keeps. The peer lays out
-/// 1 GiB when its file is made.
+/// The bytes of log that are always preallocated, and the most that is added for a run's expected
+/// writes. TigerBeetle preallocates 1 GiB when its file is formatted.
 const PREALLOCATED: u64 = 256 << 20;
 const PREALLOCATED_MAX: u64 = 2 << 30;
 
-/// Bytes that a case writes to the log, at most: a request may have a sector to itself.
+/// Returns an upper bound on the bytes that a case writes to the log. Each request may take a
+/// sector.
 fn logged(case: &Case, transfers: u64) -> u64 {
     transfers * 160.max(4096 / case.batch)
 }
@@ -64,7 +66,8 @@ struct Case {
     accounts: u64,
     transfers: u64,
     kind: Kind,
-    /// Thousands of transfers a second, and bytes written for each, of the peer; 0 where it has none.
+    /// Thousands of transfers a second, and bytes written for each, of the peer; 0 where it has
+    /// none.
     theirs: (f64, f64),
 }
 
@@ -335,7 +338,8 @@ fn run(case: &Case, load: &Load, addresses: &str, pids: &[u32], awaits_memory: b
     }
 }
 
-/// The row of the median run. `theirs`, and what it returns: thousands of transfers a second, and bytes written for each.
+/// The row of the median run. `theirs`, and what it returns: thousands of transfers a second, and
+/// bytes written for each.
 fn print(name: &str, mut runs: Vec<Run>, (theirs, theirs_bytes): (f64, f64)) -> (f64, f64) {
     runs.sort_by(|one, other| other.seconds.total_cmp(&one.seconds));
     let (run, worst) = (&runs[(runs.len() - 1) / 2], runs[0].thousands());

@@ -1,0 +1,39 @@
+//! Finds free TCP ports on the loopback interface for nodes and relays.
+
+use crate::error::BenchError;
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::sync::atomic::{AtomicU32, Ordering};
+
+/// The ports that are tried. They lie below the kernel's range for outgoing connections.
+const PORTS: std::ops::Range<u16> = 15_000..32_000;
+
+/// Returns the loopback address with this port.
+pub(crate) fn loopback(port: u16) -> SocketAddr {
+    (Ipv4Addr::LOCALHOST, port).into()
+}
+
+/// Binds `count` consecutive ports, and returns the first port and all sockets.
+///
+/// The search goes through the entire range before it returns a port again. A node that is down
+/// for a while therefore does not lose its ports to another node of this process.
+pub(crate) fn free_ports(count: u32) -> Result<(u16, Vec<TcpListener>), BenchError> {
+    static SEARCHED: AtomicU32 = AtomicU32::new(0);
+    let wanted = u16::try_from(count).expect("the options allow at most 256");
+    let candidates = u32::from(PORTS.end - PORTS.start - wanted);
+    // Each process begins its search elsewhere, so that two runs seldom compete for a port.
+    let spread = std::process::id() % 64 * 256;
+    for _ in 0..candidates {
+        let offset = (spread + SEARCHED.fetch_add(count, Ordering::Relaxed)) % candidates;
+        let first = PORTS.start + offset as u16;
+        let sockets = (first..first + wanted).map(|port| TcpListener::bind(loopback(port)));
+        if let Ok(sockets) = sockets.collect() {
+            return Ok((first, sockets));
+        }
+    }
+    Err(BenchError::NoPorts { wanted })
+}
+
+/// Returns `count` addresses that are free at this moment, without reserving them.
+pub(crate) fn free_addresses(count: usize) -> Result<Vec<SocketAddr>, BenchError> {
+    (0..count).map(|_| Ok(loopback(free_ports(1)?.0))).collect()
+}
