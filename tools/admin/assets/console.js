@@ -1,4 +1,5 @@
-// Renews the page every two seconds. Only what differs is changed, so that focus and a screen reader's place stay.
+// Refreshes the page every two seconds. Only the elements that differ are replaced, so that the
+// keyboard focus and the position of a screen reader are kept.
 const pause = document.getElementById("pause");
 const lost = document.getElementById("lost");
 const isPaused = () => pause.getAttribute("aria-pressed") === "true";

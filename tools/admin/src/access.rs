@@ -1,39 +1,40 @@
-//! Reads the head of a request to the admin port, and decides whether it is answered.
+//! Parses the head of an HTTP request to the admin port, and decides whether to answer it.
 //!
-//! - Only GET and HEAD, without a body.
-//! - The `Host` must be an address, `localhost` or a listed name. Otherwise a web page from elsewhere could read the port,
-//!   through a name that it points at the loopback. A request with the token comes from no such page.
+//! - Only GET and HEAD requests without a body are accepted.
+//! - The `Host` header must be an IP address, `localhost` or a configured name. This prevents DNS
+//!   rebinding, in which a foreign web page points its own name at the loopback address to read the
+//!   port. A request that carries the token needs no such check.
 
 use std::net::IpAddr;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
-/// The longest head.
+/// The maximum size of a request's head, which is its first line and its headers.
 pub(crate) const HEAD_BYTES_MAX: usize = 8 << 10;
 
-/// Who may ask.
+/// The access rules of the admin port: an optional token, and the allowed host names.
 #[derive(Clone, Debug, Default)]
 pub struct Access {
-    /// Hashes are compared in constant time.
+    /// The hash of the token. The hash is kept because its comparison takes constant time.
     token: Option<blake3::Hash>,
     names: Vec<String>,
 }
 
-/// A request that may be answered.
+/// A request that has passed the access checks.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Request<'a> {
-    /// Without the query.
+    /// The path of the URL, without the query string.
     pub path: &'a str,
     query: &'a str,
 }
 
-/// Status line and explanation.
+/// The HTTP status line and the explanation with which a request is refused.
 pub type Refusal = (&'static str, &'static str);
 
 const MALFORMED: Refusal = (
     "400 Bad Request",
-    "this port speaks plain HTTP/1, without bodies",
+    "this port accepts only plain HTTP/1 requests without a body",
 );
 const NO_TOKEN: Refusal = (
     "401 Unauthorized",
@@ -41,7 +42,7 @@ const NO_TOKEN: Refusal = (
 );
 const METHOD: Refusal = (
     "405 Method Not Allowed",
-    "this port only reads: GET and HEAD",
+    "this port is read-only: use GET or HEAD",
 );
 const HOST: Refusal = (
     "421 Misdirected Request",
@@ -49,7 +50,7 @@ const HOST: Refusal = (
 );
 const TOO_LONG: Refusal = (
     "431 Request Header Fields Too Large",
-    "a head has at most 8 KiB and 64 fields",
+    "a request may have at most 64 headers with 8 KiB in total",
 );
 
 impl Request<'_> {
@@ -61,16 +62,16 @@ impl Request<'_> {
 }
 
 impl Access {
-    /// With a token, all paths but `/live` and `/ready` need it.
+    /// Creates the rules. If there is a token, every path except `/live` and `/ready` requires it.
     pub fn new(token: Option<&str>, names: Vec<String>) -> Self {
         let token = token.map(|token| blake3::hash(token.as_bytes()));
         Self { token, names }
     }
 
-    /// `None` while the head is incomplete.
+    /// Parses and checks the bytes received so far. Returns `None` while the head is incomplete.
     ///
     /// # Errors
-    /// What to answer instead.
+    /// Returns the response to send if the request is malformed or not allowed.
     pub fn admit<'a>(&self, head: &'a [u8]) -> Result<Option<Request<'a>>, Refusal> {
         let mut fields = [httparse::EMPTY_HEADER; 64];
         let mut request = httparse::Request::new(&mut fields);
@@ -126,7 +127,8 @@ impl Access {
     }
 }
 
-/// The token in a field `Authorization`. Browsers ask for a user's name too, which is ignored.
+/// Returns the hash of the token in an `Authorization` header. With Basic authentication the token
+/// is the password, and the user name is ignored.
 fn shown(authorization: &str) -> Option<blake3::Hash> {
     let (scheme, value) = authorization.split_once(' ')?;
     match scheme.to_ascii_lowercase().as_str() {

@@ -1,4 +1,4 @@
-//! Judges the health of a cluster from the status pages of its nodes, as `quorate status` shows it.
+//! Derives the health of a cluster from the status pages of its nodes, for `quorate status`.
 
 mod maps;
 mod survivor;
@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 pub use self::text::render;
-use self::troubles::Trouble;
-use crate::summary::{Summary, Trouble as Told};
+use self::troubles::Finding;
+use crate::summary::{Summary, Trouble};
 
 /// The reason why a node's state is not known.
 #[derive(Clone, Debug, Default)]
@@ -21,7 +21,8 @@ pub struct Silence {
 }
 
 impl Silence {
-    /// Takes the reason in words, and the node's cluster if it answered that it belongs to another.
+    /// Creates a value from a description of the failure. `other_cluster` is the node's cluster if
+    /// the node answered that it belongs to a different one.
     #[must_use]
     pub const fn new(text: String, other_cluster: Option<u64>) -> Self {
         Self {
@@ -31,32 +32,32 @@ impl Silence {
     }
 }
 
-/// The status of one core.
+/// One page of a core's status. A core with many groups sends several pages.
 #[derive(Debug, Deserialize)]
 pub struct Page {
     node: u32,
     cores: u16,
     groups_total: u64,
-    /// The node's clock as it answered.
+    /// The node's wall-clock time when it answered, in nanoseconds since the Unix epoch.
     #[serde(default)]
     wall_ns: u64,
     running_ns: Option<u64>,
     storage: String,
     peers: Vec<Peer>,
-    /// The core's own list of problems; missing in older versions.
+    /// The troubles that the core reports. Older versions omit the field.
     #[serde(default)]
-    troubles: Vec<Told>,
+    troubles: Vec<Trouble>,
     #[serde(default)]
     troubles_total: u64,
     groups: Vec<Replica>,
     next: Option<u64>,
-    /// What runs beside the core.
+    /// The status of the node's services outside the cores, such as the gateway and TLS.
     beside: Option<serde_json::Value>,
-    /// What the node did with its object store; the same from all of its cores.
+    /// The node's counters for the object store. All its cores report the same values.
     store: Option<serde_json::Map<String, serde_json::Value>>,
     #[serde(default)]
     sealed: Sealed,
-    /// Taken out of `beside`.
+    /// The node's summary, which `parse` extracts from `beside`.
     #[serde(skip)]
     summary: Option<Summary>,
 }
@@ -88,13 +89,13 @@ impl Page {
         self.next
     }
 
-    /// Adds a trouble of the node that the asker has found.
-    pub fn add_trouble(&mut self, trouble: Told) {
+    /// Adds a trouble that the caller has detected, such as another core that does not answer.
+    pub fn add_trouble(&mut self, trouble: Trouble) {
         self.troubles.push(trouble);
     }
 }
 
-/// Another node, as a core sees it.
+/// The state of a core's connection to another node.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct Peer {
@@ -103,15 +104,15 @@ struct Peer {
     disconnected_ns: Option<u64>,
 }
 
-/// Sealed segments: of a core, or of a node.
+/// Totals of the sealed segments of one core, or of a whole node.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
 struct Sealed {
     files: u64,
     bytes: u64,
-    /// Of files with entries that the groups' logs do not call stored.
+    /// The size of the segments for which the log has no receipt from the object store yet.
     local_only_bytes: u64,
-    /// Entries that the groups' logs call stored.
+    /// The number of entries that are in the object store, according to the receipts in the log.
     stored_entries: u64,
 }
 
@@ -119,45 +120,49 @@ struct Sealed {
 struct Replica {
     group: u64,
     role: String,
-    /// The leader, as far as the core knows; 0 for none.
+    /// The leader's node id as far as this core knows, or 0 if it knows none.
     #[serde(default)]
     leader: u32,
     term: u64,
-    /// The index and the term of the last entry. Older versions leave the term out.
+    /// The index of the last log entry. Its term follows, except from older versions.
     #[serde(default)]
     last: u64,
     last_term: Option<u64>,
     commit: u64,
-    /// The nodes that vote, and how many of them elections and commits need; older versions mean a majority of all.
+    /// The voting nodes; `needs` is the number of them that elections and commits require. Older
+    /// versions omit both fields, which means a majority of all nodes.
     voters: Option<Vec<u32>>,
     needs: Option<u32>,
     leaderless_ns: Option<u64>,
-    /// What it lost and has not got back.
+    /// The kind of data that the replica has lost and not yet recovered: `none`, `entries` or
+    /// `votes`.
     damage: Option<String>,
     #[serde(default)]
     unconfirmed: bool,
 }
 
 impl Replica {
-    /// Whether it counts in quorums.
+    /// Returns whether the replica counts towards quorums: it is undamaged, and its peers have
+    /// confirmed that its log is complete.
     fn is_whole(&self) -> bool {
         !self.unconfirmed && self.damage.as_ref().is_none_or(|lost| lost == "none")
     }
 }
 
-/// The cluster in one document.
+/// The health of a cluster, which is also the JSON document of `quorate status`.
 #[derive(Debug, Default, Serialize)]
 pub struct Cluster {
     schema_version: u32,
     healthy: bool,
-    /// Further nodes that may fail before some group stops; absent when one has stopped already.
+    /// The number of further nodes that may fail before a group stops, or `None` if a group has
+    /// already stopped.
     failures_tolerated: Option<u32>,
     nodes: Vec<Node>,
     groups: u64,
     groups_without_leader: Vec<u64>,
     leaders: BTreeMap<u32, u64>,
-    /// What is wrong, the worst first.
-    troubles: Vec<Trouble>,
+    /// All troubles, with failures before warnings.
+    troubles: Vec<Finding>,
 }
 
 impl Cluster {
@@ -180,24 +185,25 @@ struct Node {
     address: String,
     node: Option<u32>,
     storage: Option<String>,
-    /// Why it does not answer.
+    /// The reason why the node did not answer, if it did not.
     trouble: Option<String>,
-    /// Entries that its replicas lack of what is known committed, summed.
+    /// The number of committed entries that the node's replicas lack, summed over all groups.
     behind: u64,
-    /// Counters of what runs beside its cores.
+    /// The counters of the node's services outside the cores, such as the gateway.
     #[serde(skip_serializing_if = "Option::is_none")]
     beside: Option<serde_json::Value>,
-    /// What it did with its object store since it started, by name; absent without one.
+    /// The node's counters for the object store since its start, or `None` if it has no store.
     #[serde(skip_serializing_if = "Option::is_none")]
     store: Option<serde_json::Map<String, serde_json::Value>>,
-    /// Its sealed segments, all cores together.
+    /// The totals of the sealed segments of all its cores.
     sealed: Sealed,
-    /// Its location, load and round trips; absent in older versions.
+    /// The node's location, load and round-trip times. Older versions report none.
     #[serde(skip_serializing_if = "Option::is_none")]
     summary: Option<Summary>,
 }
 
-/// An address as it was given, and what came from there.
+/// A node's address as the user gave it, with the node's status pages or the reason for its
+/// silence.
 pub type Answered = (String, Result<Vec<Page>, Silence>);
 
 /// Combines the answers of the nodes into one verdict.
@@ -248,7 +254,7 @@ pub fn judge(answers: &[Answered]) -> Cluster {
         .iter()
         .all(|node| node.trouble.is_none() && node.storage.as_deref() != Some("full"));
     let troubles = troubles::find(answers, &commit, &without, members);
-    let works = !troubles.iter().any(|trouble| trouble.is_failure);
+    let works = !troubles.iter().any(|found| found.trouble.is_failure);
     Cluster {
         schema_version: 1,
         healthy: whole && works && tolerated.is_some() && fewest >= members,
@@ -261,7 +267,8 @@ pub fn judge(answers: &[Answered]) -> Cluster {
     }
 }
 
-/// Of the weakest group: the replicas that can write, and the voters among them beyond a quorum.
+/// Returns the lowest number of writable replicas in any group, and the lowest number of writable
+/// voters that any group has beyond its quorum. The latter is `None` if a group lacks a quorum.
 fn redundancy<'a>(
     pages: impl Iterator<Item = &'a Page>,
     groups: u64,
@@ -298,7 +305,8 @@ fn redundancy<'a>(
     )
 }
 
-/// Groups that are led by a node that was not queried, according to the others. Unknown if a queried node did not answer.
+/// Returns the groups whose leader is, according to their followers, a node that was not queried.
+/// The set is empty if a queried node did not answer, because that node may be the leader.
 fn led_elsewhere(answers: &[Answered]) -> BTreeSet<u64> {
     if answers.iter().any(|(_, answer)| answer.is_err()) {
         return BTreeSet::new();
@@ -363,7 +371,8 @@ fn describe(
     }
 }
 
-/// A core repeats these on each page of its groups: the first page counts.
+/// Sums the sealed segments of a node's cores. A core repeats its totals on every page, so only its
+/// first page counts.
 fn all_sealed(pages: &[Page]) -> Sealed {
     let mut sum = Sealed::default();
     for (nth, page) in pages.iter().enumerate() {
@@ -480,7 +489,7 @@ mod tests {
             "last_error": "the store cannot be reached", "last_error_at": 1_700_000_000_u64,
         });
         first.store = store.as_object().cloned();
-        // The next page of the same core, and another core.
+        // The second page of the same core follows, and then a page of another core.
         let mut again = page(1, "leader", "ok");
         again.sealed = first.sealed;
         let mut other = page(1, "follower", "ok");

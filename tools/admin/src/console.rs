@@ -1,7 +1,8 @@
-//! The console: pages of HTML and SVG that need nothing from elsewhere, and no script to be read.
+//! The web console: self-contained pages of HTML and SVG that can be read without JavaScript.
 //!
-//! - Every page begins with the verdict on the cluster. Text reaches a page only through the template's escaping.
-//! - Colour is never the only sign, and the numbers of a picture stand beside it.
+//! - Every page begins with the verdict on the cluster's health.
+//! - Text reaches a page only through the template engine, which escapes it.
+//! - Colour is never the only signal, and every chart has its numbers beside it.
 
 mod details;
 pub(crate) mod groups;
@@ -21,7 +22,7 @@ use crate::summary::Summary;
 use crate::watch::Watch;
 use crate::words::{display_nanos, timestamp};
 
-/// Path, name and content.
+/// The path of a page, its title, and the function that renders its content.
 type Page = (&'static str, &'static str, fn(&View<'_>) -> Markup);
 
 pub(crate) const PAGES: [Page; 5] = [
@@ -32,17 +33,17 @@ pub(crate) const PAGES: [Page; 5] = [
     ("/node", "Node", details::node),
 ];
 
-/// Rows of a list on one page.
+/// The maximum number of list rows on one page.
 const ROWS: usize = 100;
 
-/// All that a page is made of.
+/// The data from which a page is rendered.
 pub(crate) struct View<'a> {
     request: &'a Request<'a>,
     watch: &'a Watch,
     monitor: &'a Monitor,
-    /// In order, this one included.
+    /// All nodes of the cluster, including this one, sorted by id.
     nodes: Vec<Node<'a>>,
-    /// The last minute of all nodes that answer.
+    /// The latency histograms of the last minute, summed over all nodes that answer.
     stages: Stages,
 }
 
@@ -50,9 +51,9 @@ struct Node<'a> {
     id: u32,
     is_own: bool,
     is_up: bool,
-    /// What it said last, however long ago.
+    /// The last summary received from the node, however old it is.
     last: Option<&'a Summary>,
-    /// The same if that is current.
+    /// The last summary if the node is connected and answered the latest request for it.
     current: Option<&'a Summary>,
 }
 
@@ -61,7 +62,7 @@ impl Node<'_> {
         self.last.map_or("", |summary| &summary.location)
     }
 
-    /// Its tone and a word for it.
+    /// Returns the CSS class and the label of the node's state.
     fn state(&self) -> (&'static str, &'static str) {
         match verdict::own_troubles(self).next() {
             Some(trouble) if trouble.is_failure => ("bad", "failing"),
@@ -73,7 +74,7 @@ impl Node<'_> {
     }
 }
 
-/// `None` for a path that is no page.
+/// Renders the requested page, or returns `None` if the path names no page.
 pub(crate) fn page(
     request: &Request<'_>,
     watch: &Watch,
@@ -123,7 +124,8 @@ fn frame(view: &View<'_>, name: &str, content: &Markup) -> Markup {
                 meta charset="utf-8";
                 meta name="viewport" content="width=device-width, initial-scale=1";
                 title { (headline) " · " (name) " · Quorate" }
-                // Relative addresses work below any path of a proxy.
+                // The URLs are relative, so that the console works under any path of a reverse
+                // proxy.
                 link rel="icon" href="icon.svg";
                 link rel="stylesheet" href="console.css";
                 script src="console.js" defer {}
@@ -156,7 +158,7 @@ fn card(title: &str, aside: &Markup, content: &Markup) -> Markup {
     html! { section.card { div.head { h2 { (title) } (aside) } (content) } }
 }
 
-/// On a narrow screen it scrolls, by keyboard too.
+/// Renders a table that scrolls sideways on a narrow screen, also by keyboard.
 fn table(label: &str, columns: &[&str], rows: &Markup) -> Markup {
     html! {
         div.scroll tabindex="0" role="group" aria-label=(label) {
@@ -172,12 +174,13 @@ fn badge((tone, word): (&str, &str)) -> Markup {
     html! { span class={ "badge " (tone) } { (word) } }
 }
 
-/// A dash for what is not known.
+/// Returns the text, or a dash if the value is unknown.
 fn or_dash(text: Option<String>) -> String {
     text.unwrap_or_else(|| "–".to_owned())
 }
 
-/// Two digits, and none below the first bucket: the histograms know no more.
+/// Formats a duration with two significant digits. A duration within the first bucket is shown as
+/// an upper bound, because the histograms are no more precise than that.
 fn time(nanos: Option<u64>) -> String {
     or_dash(nanos.map(|nanos| {
         if nanos < BUCKET_BOUNDS_NS[0] {

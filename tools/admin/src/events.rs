@@ -1,7 +1,9 @@
-//! The log of the process: lines for people, journald or programs on standard error, and the last of them in memory.
+//! The diagnostic log of the process. It writes events to standard error as text, for journald or
+//! as JSON, and keeps the latest ones in memory for the console.
 //!
-//! - In a node nobody waits for standard error: lines for a full queue are counted, and the count is written.
-//! - An event is one line, whatever its text holds.
+//! - In a node a separate thread writes the lines, so that no other thread blocks on standard
+//!   error. When its queue is full, lines are dropped and their number is logged later.
+//! - An event is always one line, whatever characters its message contains.
 
 use std::collections::VecDeque;
 use std::io::{self, Write};
@@ -17,14 +19,14 @@ use serde::Serialize;
 use crate::lock;
 use crate::words::{printable, timestamp};
 
-/// Lines that may wait to be written, and lines that stay in memory.
+/// The capacity, in lines, of the write queue and of the history in memory.
 const LINES_MAX: usize = 1_000;
-/// Longer messages are cut.
+/// The length at which a message is truncated.
 const MESSAGE_BYTES_MAX: usize = 8_192;
-/// How long the end of the process waits for the last lines.
+/// The maximum time that an exiting process waits for its queued lines to be written.
 const FLUSH: Duration = Duration::from_secs(2);
 
-/// Events that arise beside the engine.
+/// The names of the events that this crate and the command line log. The engine names its own.
 const NAMES: [&str; 10] = [
     "admin.listening",
     "admin.off",
@@ -38,19 +40,20 @@ const NAMES: [&str; 10] = [
     "snapshot.installed",
 ];
 
-/// The form of a line.
+/// The format of a log line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
-    /// Level, origin, message.
+    /// The level, the source and the message, for people.
     Text,
-    /// The priority as journald reads it, and the message.
+    /// The syslog priority in the prefix that journald reads, and the message.
     Journal,
-    /// One object a line.
+    /// One JSON object per line.
     Json,
 }
 
 impl Format {
-    /// `Journal` if systemd has connected standard error to the journal. The variable alone may be inherited.
+    /// Returns `Journal` if systemd has connected standard error to the journal, and otherwise
+    /// `Text`. It compares device and inode, because `JOURNAL_STREAM` may merely be inherited.
     pub fn detect() -> Self {
         let stream =
             rustix::fs::fstat(io::stderr()).map(|stat| format!("{}:{}", stat.st_dev, stat.st_ino));
@@ -61,7 +64,7 @@ impl Format {
     }
 }
 
-/// One event.
+/// One logged event.
 #[derive(Clone, Debug, Serialize)]
 pub struct Line {
     pub(crate) time: String,
@@ -126,12 +129,12 @@ impl Line {
     }
 }
 
-/// Locked for the time of a copy, never while a line is written.
+/// The global state of the log. Its lock is never held while a line is being written.
 struct State {
     format: Format,
     node: Option<u32>,
     is_detached: bool,
-    /// The first one is being written.
+    /// The lines that wait for the writer thread. The first stays in the queue while it is written.
     queue: VecDeque<String>,
     recent: VecDeque<Line>,
     dropped: u64,
@@ -147,17 +150,17 @@ static STATE: Mutex<State> = Mutex::new(State {
 });
 static CHANGED: Condvar = Condvar::new();
 
-/// The names of all events, some of them twice.
+/// Returns the names of all events. A name may occur twice.
 pub fn names() -> impl Iterator<Item = &'static str> {
     event::names().chain(NAMES)
 }
 
-/// Applies from the next line on.
+/// Sets the format of all following lines.
 pub fn set_format(format: Format) {
     lock(&STATE).format = format;
 }
 
-/// The format in force.
+/// Returns the current format of log lines.
 pub fn format() -> Format {
     lock(&STATE).format
 }
@@ -219,7 +222,7 @@ fn write(text: &str) {
     let _ = io::stderr().lock().write_all(text.as_bytes());
 }
 
-/// Starts the thread that writes from here on.
+/// Starts the writer thread. Afterwards logging only appends to a queue.
 pub(crate) fn detach() -> io::Result<()> {
     thread::Builder::new().name("log".to_owned()).spawn(|| {
         let mut told = 0;
@@ -249,17 +252,18 @@ pub(crate) fn detach() -> io::Result<()> {
     Ok(())
 }
 
-/// Waits until all lines are written, but not for a reader that takes nothing.
+/// Waits until all queued lines are written, for at most two seconds.
 pub fn flush() {
     drop(CHANGED.wait_timeout_while(lock(&STATE), FLUSH, |state| !state.queue.is_empty()));
 }
 
-/// Lines that found the queue full.
+/// Returns the number of lines that were dropped because the queue was full.
 pub(crate) fn dropped() -> u64 {
     lock(&STATE).dropped
 }
 
-/// The newest lines of at least this level, the newest first.
+/// Returns up to `most` recent lines of at least this severity, newest first, after skipping
+/// `skipped` of them.
 pub(crate) fn recent(level: Level, skipped: usize, most: usize) -> Vec<Line> {
     let state = lock(&STATE);
     let lines = state.recent.iter().filter(|line| line.level <= level);

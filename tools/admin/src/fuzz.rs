@@ -1,11 +1,12 @@
-//! What must hold for any input, for property tests and the fuzz target.
+//! Checks of the parsers that must hold for any input, shared by property tests and the fuzz
+//! target.
 
 use crate::access::Access;
 use crate::settings_file;
 
-/// Takes the bytes as a request and as a file of settings.
+/// Parses the bytes as an HTTP request and as a settings file, and panics if an invariant fails.
 pub fn check(bytes: &[u8]) {
-    // No input holds its own hash.
+    // The token is the hash of the input, so the input cannot contain the token.
     let access = Access::new(Some(&blake3::hash(bytes).to_hex()), Vec::new());
     if let Ok(Some(request)) = access.admit(bytes) {
         assert!(

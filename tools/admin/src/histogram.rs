@@ -1,11 +1,12 @@
-//! Arithmetic on the coarse histograms of reports.
+//! Arithmetic on the coarse latency histograms in the cores' reports.
 
 use engine::monitor::{BUCKET_BOUNDS_NS, Buckets, STAGES};
 
 /// One histogram for each stage.
 pub(crate) type Stages = [Buckets; STAGES.len()];
 
-/// Joins all numbers pair by pair.
+/// Combines each sum and bucket count of `into` with the corresponding one of `other`, using
+/// `join`.
 pub(crate) fn combine(into: &mut Stages, other: &[Buckets], join: fn(u64, u64) -> u64) {
     for (into, other) in into.iter_mut().zip(other) {
         into.sum_ns = join(into.sum_ns, other.sum_ns);
@@ -23,7 +24,8 @@ pub(crate) fn mean(buckets: &Buckets) -> Option<u64> {
     buckets.sum_ns.checked_div(total(buckets))
 }
 
-/// Interpolated within its bucket, as Prometheus does; `None` if nothing was recorded.
+/// Returns a quantile, interpolated linearly within its bucket as Prometheus does, or `None` if the
+/// histogram is empty.
 pub(crate) fn quantile(buckets: &Buckets, share: f64) -> Option<u64> {
     let (mut rank, mut lower) = (total(buckets) as f64 * share, 0);
     for (count, upper) in buckets.counts.into_iter().zip(BUCKET_BOUNDS_NS) {

@@ -1,7 +1,9 @@
-//! The admin port: one thread, one request for each connection, and a bound on everything.
+//! The HTTP server of the admin port. It runs on one thread, answers one request per connection,
+//! and limits every resource that a client can use.
 //!
-//! - Further connections wait in the kernel.
-//! - Pages and metrics get a fiftieth of a processor; beyond that they are refused. `/live` and `/ready` never are.
+//! - Connections beyond the limit wait in the kernel's accept queue.
+//! - Pages and metrics may use 2 % of one processor, and further requests get status 429. `/live`
+//!   and `/ready` are exempt from that limit.
 
 use std::io;
 use std::sync::{Arc, Mutex};
@@ -21,12 +23,13 @@ use crate::service::{State, spawn};
 use crate::{SECOND, lock};
 
 const CONNECTIONS_MAX: usize = 64;
-/// Between two connections.
+/// The pause after each accepted connection, which limits the rate of connections.
 const PAUSE: Duration = Duration::from_millis(5);
-/// For the head of a request, and for the answer.
+/// The timeouts for reading the head of a request and for writing the response.
 const READ_LIMIT: Duration = Duration::from_secs(5);
 const WRITE_LIMIT: Duration = Duration::from_secs(10);
-/// Each nanosecond of work is paid for with so many of time, and so much time may be owed.
+/// The rate limit: one nanosecond of processor time costs `PRICE` nanoseconds of elapsed time, and
+/// up to `CREDIT_NS` may be spent in advance.
 const PRICE: u64 = 50;
 const CREDIT_NS: u64 = 5 * SECOND;
 
@@ -35,7 +38,7 @@ const FIELDS: &str = "Connection: close\r\nAllow: GET, HEAD\r\nCache-Control: no
     Content-Security-Policy: default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; connect-src 'self'; \
     base-uri 'none'; form-action 'self'; frame-ancestors 'none'\r\n";
 
-/// The moment until which the work done so far is paid for.
+/// A leaky-bucket rate limiter. It holds the time at which all work done so far will be paid off.
 #[derive(Debug, Default)]
 struct Budget(u64);
 
@@ -49,7 +52,7 @@ impl Budget {
     }
 }
 
-/// Starts the thread; it ends with the process.
+/// Starts the server thread, which runs until the process ends.
 pub(crate) fn start(listener: std::net::TcpListener, state: Arc<State>) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -62,7 +65,7 @@ pub(crate) fn start(listener: std::net::TcpListener, state: Arc<State>) -> io::R
             Arc::<Mutex<Budget>>::default(),
         );
         while let Ok(place) = Arc::clone(&places).acquire_owned().await {
-            // An error, as for lack of files, may be over after the pause.
+            // An error, such as a lack of file descriptors, may be gone after the pause.
             if let Ok((stream, _)) = listener.accept().await {
                 let (state, budget) = (Arc::clone(&state), Arc::clone(&budget));
                 tokio::spawn(async move {
@@ -89,7 +92,7 @@ async fn serve(mut stream: TcpStream, state: &State, budget: &Mutex<Budget>) -> 
             match access.admit(&head[..length]) {
                 Ok(Some(request)) => return Ok(answer(&request, state, budget).await),
                 Err((status, why)) => return Ok(Response::plain(status, why)),
-                // A head that comes byte by byte is not parsed anew for each.
+                // The pause keeps a head that arrives byte by byte from being parsed for each byte.
                 Ok(None) => sleep(10 * PAUSE).await,
             }
         }
@@ -113,7 +116,8 @@ async fn serve(mut stream: TcpStream, state: &State, budget: &Mutex<Budget>) -> 
     );
     timeout(WRITE_LIMIT, stream.write_all(text.as_bytes())).await??;
     stream.shutdown().await?;
-    // Closing with unread bytes resets the connection, and the client might lose the answer.
+    // Drain the input first. Closing with unread bytes would reset the connection, and the client
+    // might lose the response.
     let mut rest = stream.take(8 * HEAD_BYTES_MAX as u64);
     timeout(Duration::from_secs(1), rest.read_to_end(&mut head))
         .await?

@@ -1,12 +1,14 @@
-//! JSON without lost digits: a whole number beyond 2^53 - 1 is followed by its digits as text.
+//! Writes JSON in which every integer beyond 2^53 - 1 is followed by a copy as a string.
 //!
 //! ```json
 //! { "time_ns": 1767225600123456789, "time_ns_text": "1767225600123456789" }
 //! ```
 //!
-//! - JavaScript and others that store numbers as doubles round the first; the second is always exact.
-//! - The text has the number's name and `_text`; a list with such a number is followed by a list of texts.
-//! - This applies to every document that the binary prints. Smaller numbers have no text.
+//! - JavaScript and other readers that store numbers as doubles round the number, but not the
+//!   string.
+//! - The string's key is the number's key with the suffix `_text`. A list that contains such a
+//!   number is followed by a list of strings.
+//! - This applies to every document that the binary prints. Smaller numbers get no copy.
 
 use std::fmt::Display;
 use std::io::{self, Write};
@@ -15,10 +17,10 @@ use serde::Serialize;
 use serde_json::Serializer;
 use serde_json::ser::{CharEscape, Formatter, PrettyFormatter};
 
-/// Largest whole number that a double tells apart from its neighbours.
+/// The largest integer that a double distinguishes from its neighbours.
 const EXACT_MAX: u64 = (1 << 53) - 1;
 
-/// A document, indented, with a line break at its end.
+/// Serializes a document as indented JSON that ends with a line break.
 pub fn write(document: &impl Serialize) -> String {
     let mut bytes = Vec::new();
     let mut serializer = Serializer::with_formatter(&mut bytes, Exact::default());
@@ -29,23 +31,23 @@ pub fn write(document: &impl Serialize) -> String {
     String::from_utf8(bytes).expect("JSON is text")
 }
 
-/// Where the writer stands: in an object or in a list, the outermost first.
+/// An object or a list that the writer has opened and not yet closed.
 enum Level {
     Object {
-        /// The name of the value that is written, but for its quotes.
+        /// The key of the value that is being written, without its quotes.
         key: String,
-        /// What follows the value under a name of its own.
+        /// The string copy to write after the current value, if that value needs one.
         text: Option<String>,
     },
     List {
-        /// The numbers so far, as texts.
+        /// The integers of the list so far, as strings.
         numbers: Vec<String>,
-        /// One of them needs its text.
+        /// True if one of the integers is too large for a double.
         is_long: bool,
     },
 }
 
-/// Writes as `PrettyFormatter` does, and adds the texts.
+/// A formatter that writes like `PrettyFormatter` and adds the string copies.
 #[derive(Default)]
 struct Exact {
     pretty: PrettyFormatter<'static>,
@@ -61,7 +63,7 @@ impl Exact {
         is_beyond: bool,
     ) -> io::Result<()> {
         match self.levels.last_mut() {
-            // A number as a key stands in quotes already.
+            // A number that is used as a key is already written as a string.
             Some(Level::Object { key, .. }) if self.in_key => key.push_str(&number.to_string()),
             Some(Level::Object { text, .. }) if is_beyond => *text = Some(format!("\"{number}\"")),
             Some(Level::List { numbers, is_long }) => {

@@ -1,11 +1,12 @@
-//! What operators see of a node: log lines, metrics, health checks and the console.
+//! The monitoring of a node: log lines, metrics, health checks and the web console.
 //!
 //! ```text
 //! cores --reports--> watch (each second) --> /live /ready /metrics /status, the console, systemd
 //!       --notices--> events ---------------> standard error, the console
 //! ```
 //!
-//! It is given the node's [`engine::monitor::Monitor`], and nothing by which it could change the node.
+//! The crate reads the node through an [`engine::monitor::Monitor`], and has no means to change the
+//! node.
 
 pub mod access;
 pub mod cluster;
@@ -32,10 +33,11 @@ pub mod words;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// Nanoseconds.
+/// One second in nanoseconds.
 const SECOND: u64 = 1_000_000_000;
 
-/// What is only displayed is still of use after a panic of another thread.
+/// Locks a mutex and ignores poisoning, because data that is only displayed remains useful after
+/// another thread has panicked.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

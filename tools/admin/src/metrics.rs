@@ -1,6 +1,7 @@
-//! Metrics in the text format of Prometheus, version 0.0.4, from one table.
+//! Renders the node's metrics in the Prometheus text format, version 0.0.4, from one table.
 //!
-//! No label names a group, an account or a client: a node has at most 1,400 series, with 128 nodes and 256 cores.
+//! No label names a group, an account or a client. A node therefore has at most 1,400 series, even
+//! with 256 cores in a cluster of 128 nodes.
 
 use std::fmt::{Display, Write};
 use std::fs;
@@ -14,7 +15,8 @@ use crate::kinds::{self, Finder, KINDS};
 use crate::reading::{Core, Peer, Table};
 use crate::watch::Watch;
 
-/// Name, labels, help, and what writes the samples. Names of counters end with `_total`.
+/// A metric's name, label names, help text, and the function that writes its samples. The name of a
+/// counter ends with `_total`.
 type Metric = (
     &'static str,
     &'static str,
@@ -26,55 +28,55 @@ const HISTOGRAM: &str = "quorate_stage_seconds";
 
 #[rustfmt::skip]
 const METRICS: &[Metric] = &[
-    ("quorate_build_info", "version,cluster_id,node,location", "Always 1", build_info),
-    ("quorate_ready", "", "1 if ready", |w, s| s.one(u8::from(w.unready().is_none()))),
-    ("quorate_troubles", "what", "1 for a warning, 2 for a failure", troubles),
-    ("quorate_nodes", "", "Nodes of the cluster", |w, s| s.one(w.reading.nodes().1)),
-    ("quorate_failures_tolerated", "", "Further nodes that may fail", |w, s| s.maybe(w.failures_tolerated())),
-    ("quorate_groups", "state", "Replicas here", groups),
-    ("quorate_groups_damaged", "", "Replicas that lost data", |w, s| s.one(w.reading.groups.damaged)),
-    ("quorate_groups_fetching", "", "Replicas that fetch a snapshot", |w, s| s.one(w.reading.groups.fetching)),
-    ("quorate_leader_changes_total", "", "New leaders seen", |w, s| s.one(w.reading.counters.leader_changes)),
-    ("quorate_entries_behind", "", "Committed, not yet applied here", |w, s| s.one(w.reading.groups.entries_behind)),
-    ("quorate_requests_total", "outcome", "Replies; other includes redirects", requests),
-    ("quorate_requests_waiting", "", "Not yet in the log", |w, s| s.one(w.reading.counters.requests_waiting)),
-    // While a node starts, its count rises from 0 to all transfers there ever were.
-    ("quorate_transfers_total", "", "Every node counts all", |w, s| s.maybe(w.has_caught_up.then(|| w.reading.transfers()))),
-    (HISTOGRAM, "stage,le", "Histogram; server_e2e is a whole write", stages),
-    ("quorate_core_busy_seconds_total", "core", "Time at work", |w, s| s.cores(w, |core| core.busy_ns)),
-    ("quorate_report_age_seconds", "core", "Time without a heartbeat", |w, s| s.cores(w, |core| core.silent_ns)),
-    ("quorate_table_rows", "table", "Of all groups", |w, s| s.tables(w, |table| table.rows as f64)),
-    ("quorate_table_used_ratio", "table", "Of the fullest group", |w, s| s.tables(w, |table| table.used_ratio)),
-    ("quorate_log_used_bytes", "", "Of the fullest core", |w, s| s.one(w.reading.log.used_bytes)),
-    ("quorate_log_limit_bytes", "", "Of each core", |w, s| s.one(w.reading.log.size_bytes)),
-    ("quorate_log_writes_total", "", "Durable writes", |w, s| s.one(w.reading.counters.log_writes)),
-    ("quorate_log_written_bytes_total", "", "Bytes of durable writes", |w, s| s.one(w.reading.counters.log_written_bytes)),
-    ("quorate_disk_free_bytes", "", "Under the log", |w, s| s.one(w.reading.disk.free_bytes())),
-    ("quorate_disk_size_bytes", "", "Used and free", |w, s| s.one(w.reading.disk.size_bytes)),
+    ("quorate_build_info", "version,cluster_id,node,location", "Always 1; the labels identify the node", build_info),
+    ("quorate_ready", "", "1 if /ready answers 200, otherwise 0", |w, s| s.one(u8::from(w.unready().is_none()))),
+    ("quorate_troubles", "what", "Severity of each kind of trouble: 0 if absent, 1 for a warning, 2 for a failure", troubles),
+    ("quorate_nodes", "", "Number of nodes in the cluster", |w, s| s.one(w.reading.nodes().1)),
+    ("quorate_failures_tolerated", "", "Number of further nodes that may fail before a group stops", |w, s| s.maybe(w.failures_tolerated())),
+    ("quorate_groups", "state", "Replicas on this node, by role", groups),
+    ("quorate_groups_damaged", "", "Replicas on this node that have lost data", |w, s| s.one(w.reading.groups.damaged)),
+    ("quorate_groups_fetching", "", "Replicas on this node that are fetching a snapshot", |w, s| s.one(w.reading.groups.fetching)),
+    ("quorate_leader_changes_total", "", "Changes of leader that this node has seen", |w, s| s.one(w.reading.counters.leader_changes)),
+    ("quorate_entries_behind", "", "Committed entries that this node has not applied yet", |w, s| s.one(w.reading.groups.entries_behind)),
+    ("quorate_requests_total", "outcome", "Requests answered, by outcome; other includes redirects", requests),
+    ("quorate_requests_waiting", "", "Requests that wait to be appended to the log", |w, s| s.one(w.reading.counters.requests_waiting)),
+    // The sample is omitted during startup, when the count rises from 0 to all past transfers.
+    ("quorate_transfers_total", "", "Transfers in the ledger; every node reports the total of the cluster", |w, s| s.maybe(w.has_caught_up.then(|| w.reading.transfers()))),
+    (HISTOGRAM, "stage,le", "Latency histogram of each stage; server_e2e covers a whole write", stages),
+    ("quorate_core_busy_seconds_total", "core", "Time that each core has spent working", |w, s| s.cores(w, |core| core.busy_ns)),
+    ("quorate_report_age_seconds", "core", "Time since each core last reported; it grows while the core is stuck", |w, s| s.cores(w, |core| core.silent_ns)),
+    ("quorate_table_rows", "table", "Rows in each table, summed over all groups", |w, s| s.tables(w, |table| table.rows as f64)),
+    ("quorate_table_used_ratio", "table", "Used fraction of each table's limit in the fullest group", |w, s| s.tables(w, |table| table.used_ratio)),
+    ("quorate_log_used_bytes", "", "Size of the largest log of any core", |w, s| s.one(w.reading.log.used_bytes)),
+    ("quorate_log_limit_bytes", "", "Size limit of each core's log", |w, s| s.one(w.reading.log.size_bytes)),
+    ("quorate_log_writes_total", "", "Durable writes to the log", |w, s| s.one(w.reading.counters.log_writes)),
+    ("quorate_log_written_bytes_total", "", "Bytes written to the log", |w, s| s.one(w.reading.counters.log_written_bytes)),
+    ("quorate_disk_free_bytes", "", "Free space on the disk that holds the log", |w, s| s.one(w.reading.disk.free_bytes())),
+    ("quorate_disk_size_bytes", "", "Used plus free space on the disk that holds the log", |w, s| s.one(w.reading.disk.size_bytes)),
     ("quorate_snapshots_total", "", "Snapshots taken", |w, s| s.one(w.reading.counters.snapshots)),
-    ("quorate_installs_total", "", "Snapshots from peers", |w, s| s.one(w.reading.counters.installs)),
-    ("quorate_repairs_total", "", "Entries and chapters", |w, s| s.one(w.reading.counters.repairs)),
-    ("quorate_peer_up", "peer", "1 if all cores hear it", |w, s| s.peers(w, |peer| Some(peer.is_up().into()))),
-    ("quorate_peer_round_trip_seconds", "peer", "Best recent one", |w, s| s.peers(w, |peer| peer.round_trip_ns.map(seconds))),
-    ("quorate_peer_clock_offset_seconds", "peer", "Positive if ahead", |w, s| s.peers(w, |peer| Some(peer.clock_ahead_ns? as f64 / 1e9))),
-    ("quorate_peer_waiting_bytes", "peer", "Not yet sent", |w, s| s.peers(w, |peer| Some(peer.waiting_bytes as f64))),
-    ("quorate_connections", "", "Open at the cores", |w, s| s.one(w.reading.counters.connections)),
-    ("quorate_connections_refused_total", "", "By the cores", |w, s| s.one(w.reading.counters.connections_refused)),
-    ("quorate_gateway_connections", "", "Of TigerBeetle's clients", |w, s| s.maybe(w.reading.gateway["connections"].as_u64())),
-    ("quorate_gateway_evictions_total", "", "Sessions ended", |w, s| s.maybe(w.reading.gateway["evictions"].as_u64())),
-    ("quorate_store_requests_total", "", "To the object store", |w, s| s.one(w.reading.counters.store_requests)),
-    ("quorate_store_jobs_failed_total", "", "To be repeated", |w, s| s.one(w.reading.counters.store_jobs_failed)),
-    ("quorate_store_sent_bytes_total", "", "Uploaded", |w, s| s.one(w.reading.counters.store_sent_bytes)),
-    ("quorate_store_received_bytes_total", "", "Downloaded", |w, s| s.one(w.reading.counters.store_received_bytes)),
-    ("quorate_lines_dropped_total", "", "Standard error was not read", |_, s| s.one(events::dropped())),
-    ("process_start_time_seconds", "", "Since the Unix epoch", |w, s| s.one(seconds(w.started_wall))),
-    ("process_cpu_seconds_total", "", "User and system", |_, s| s.one(seconds(cpu_ns(ClockId::ProcessCPUTime)))),
-    ("process_resident_memory_bytes", "", "With mapped files", |_, s| s.maybe(resident_bytes())),
-    ("process_open_fds", "", "Open files", |_, s| s.maybe(open_files())),
-    ("process_max_fds", "", "Limit of open files", |_, s| s.maybe(getrlimit(Resource::Nofile).current)),
+    ("quorate_installs_total", "", "Snapshots installed from peers", |w, s| s.one(w.reading.counters.installs)),
+    ("quorate_repairs_total", "", "Damaged entries and chapters that were repaired", |w, s| s.one(w.reading.counters.repairs)),
+    ("quorate_peer_up", "peer", "1 if every core receives heartbeats from the peer", |w, s| s.peers(w, |peer| Some(peer.is_up().into()))),
+    ("quorate_peer_round_trip_seconds", "peer", "Shortest recent round-trip time to the peer", |w, s| s.peers(w, |peer| peer.round_trip_ns.map(seconds))),
+    ("quorate_peer_clock_offset_seconds", "peer", "Offset of the peer's clock; positive if it is ahead of this node's", |w, s| s.peers(w, |peer| Some(peer.clock_ahead_ns? as f64 / 1e9))),
+    ("quorate_peer_waiting_bytes", "peer", "Bytes queued for sending to the peer", |w, s| s.peers(w, |peer| Some(peer.waiting_bytes as f64))),
+    ("quorate_connections", "", "Open connections to the cores", |w, s| s.one(w.reading.counters.connections)),
+    ("quorate_connections_refused_total", "", "Connections that the cores have refused", |w, s| s.one(w.reading.counters.connections_refused)),
+    ("quorate_gateway_connections", "", "Open connections of TigerBeetle clients", |w, s| s.maybe(w.reading.gateway["connections"].as_u64())),
+    ("quorate_gateway_evictions_total", "", "Sessions of TigerBeetle clients that were evicted", |w, s| s.maybe(w.reading.gateway["evictions"].as_u64())),
+    ("quorate_store_requests_total", "", "Requests sent to the object store", |w, s| s.one(w.reading.counters.store_requests)),
+    ("quorate_store_jobs_failed_total", "", "Object store jobs that failed and will be retried", |w, s| s.one(w.reading.counters.store_jobs_failed)),
+    ("quorate_store_sent_bytes_total", "", "Bytes uploaded to the object store", |w, s| s.one(w.reading.counters.store_sent_bytes)),
+    ("quorate_store_received_bytes_total", "", "Bytes downloaded from the object store", |w, s| s.one(w.reading.counters.store_received_bytes)),
+    ("quorate_lines_dropped_total", "", "Log lines dropped because standard error was not being read", |_, s| s.one(events::dropped())),
+    ("process_start_time_seconds", "", "Start time of the process, since the Unix epoch", |w, s| s.one(seconds(w.started_wall))),
+    ("process_cpu_seconds_total", "", "Processor time of the process, in user and system mode", |_, s| s.one(seconds(cpu_ns(ClockId::ProcessCPUTime)))),
+    ("process_resident_memory_bytes", "", "Resident memory of the process, including mapped files", |_, s| s.maybe(resident_bytes())),
+    ("process_open_fds", "", "Open file descriptors", |_, s| s.maybe(open_files())),
+    ("process_max_fds", "", "Limit of open file descriptors", |_, s| s.maybe(getrlimit(Resource::Nofile).current)),
 ];
 
-/// Name, labels and help of every metric.
+/// Returns the name, the label names and the help text of every metric.
 pub fn catalogue() -> impl Iterator<Item = (&'static str, &'static str, &'static str)> {
     METRICS.iter().map(|metric| (metric.0, metric.1, metric.2))
 }
@@ -110,7 +112,7 @@ pub(crate) fn render(watch: &Watch) -> String {
     text
 }
 
-/// Takes the samples of one metric.
+/// A writer for the samples of one metric.
 struct Samples<'a> {
     text: &'a mut String,
     name: &'static str,
@@ -118,7 +120,7 @@ struct Samples<'a> {
 }
 
 impl Samples<'_> {
-    /// `labels` are the values of the metric's first labels.
+    /// Writes one sample. `labels` holds the label values, and may omit trailing labels.
     fn put(&mut self, suffix: &str, labels: &[&str], value: impl Display) {
         self.text.extend([self.name, suffix]);
         for (at, (name, label)) in self.labels.split(',').zip(labels).enumerate() {
@@ -238,7 +240,7 @@ fn seconds(nanos: u64) -> f64 {
     nanos as f64 / 1e9
 }
 
-/// Processor time that the process or the thread has used.
+/// Returns the processor time that the process or the thread has used, in nanoseconds.
 pub(crate) fn cpu_ns(whose: ClockId) -> u64 {
     let time = clock_gettime(whose);
     time.tv_sec.unsigned_abs() * crate::SECOND + time.tv_nsec.unsigned_abs()
@@ -254,7 +256,8 @@ fn resident_bytes() -> Option<u64> {
     Some(pages * rustix::param::page_size() as u64)
 }
 
-/// Since Linux 6.2 the folder's size is their number; listing it takes long with many connections.
+/// Returns the number of open file descriptors. Since Linux 6.2 that is the size of
+/// `/proc/self/fd`, which avoids listing the folder, a slow step with many connections.
 fn open_files() -> Option<u64> {
     match fs::metadata("/proc/self/fd").ok()?.len() {
         0 => Some(fs::read_dir("/proc/self/fd").ok()?.count() as u64),

@@ -1,7 +1,9 @@
-//! Asks the other nodes for their summaries, at the port and with the question of `quorate status`.
+//! Fetches the summaries of the other nodes for the console, with the same request that
+//! `quorate status` sends.
 //!
-//! - Once a second at most while somebody looks at the console, else once a minute: so the console knows where a node stood
-//!   that has failed before anybody looked.
+//! The summaries are fetched at most once a second while somebody views the console, and otherwise
+//! once a minute. The console therefore knows the location of a node that failed before anybody
+//! opened it.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -22,11 +24,11 @@ use crate::summary::Summary;
 use crate::{SECOND, lock};
 
 const UNASKED: Duration = Duration::from_secs(60);
-/// How long a peer may take, and how long a page waits for all of them.
+/// The timeout for a peer's answer, and the time for which a page waits for all answers.
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
 const PAGE_LIMIT: Duration = Duration::from_millis(700);
 
-/// The last summary of each node, and whether the node answered when it was last asked.
+/// The last summary of each node, and whether the node answered the latest request.
 pub(crate) type Known = BTreeMap<u32, (Summary, bool)>;
 
 #[derive(Debug)]
@@ -64,20 +66,20 @@ impl Peers {
         *lock(&self.asked_at) = now;
         let refreshed = self.refreshed.notified();
         if self.wanted.try_send(()).is_ok() {
-            // Late answers are on the next page.
+            // Answers that arrive too late appear when the page is next loaded.
             let _ = tokio::time::timeout(PAGE_LIMIT, refreshed).await;
         }
     }
 }
 
-/// Starts the thread; it ends with the process.
+/// Starts the thread that fetches summaries, which runs until the process ends.
 pub(crate) fn start(state: Arc<State>, wishes: Receiver<()>, tls: Option<Tls>) -> io::Result<()> {
     spawn("summaries", move || {
         let mut open: BTreeMap<u32, ClientConnection> = BTreeMap::new();
         loop {
             let is_watched = wishes.recv_timeout(UNASKED).is_ok();
             let reading = lock(&state.watch).reading.clone();
-            // All are asked before any is waited for.
+            // Send all requests before waiting for any answer.
             let heard = reading.peers.iter().filter(|(_, peer)| peer.cores_up > 0);
             let asked = heard.filter_map(|(&node, _)| {
                 let new = || {
@@ -88,7 +90,7 @@ pub(crate) fn start(state: Arc<State>, wishes: Receiver<()>, tls: Option<Tls>) -
                     )
                 };
                 let mut connection = open.remove(&node).or_else(new)?;
-                // The page behind the last group is empty.
+                // Request the page after the last group, which has the summary and no groups.
                 connection
                     .ask(&InspectHead {
                         id: 0,
@@ -133,7 +135,7 @@ fn connect(place: &Place, cluster: u64, tls: Option<&Tls>) -> Option<ClientConne
     })
 }
 
-/// `None` also from a version without summaries.
+/// Reads a peer's summary. Returns `None` on any error, and if the peer's version has no summaries.
 fn receive(connection: &mut ClientConnection) -> Option<Summary> {
     let status: serde_json::Value =
         serde_json::from_slice(&connection.receive(ANSWER_LIMIT).ok()?.bulk).ok()?;

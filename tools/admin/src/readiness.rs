@@ -1,16 +1,18 @@
-//! The verdict of `/ready`, for a program that takes the reports of a node's cores itself.
+//! The readiness check behind `/ready`, for callers that collect the cores' reports themselves,
+//! such as the simulator.
 
 use engine::monitor::CoreReport;
 
 use crate::reading::Reading;
 use crate::watch::Watch;
 
-/// One for each start of a node.
+/// The readiness of one node. Create a new value for each start of the node.
 #[derive(Debug, Default)]
 pub struct Readiness(Watch);
 
 impl Readiness {
-    /// Takes the reports of all cores. Call it about once a second, with both clocks in nanoseconds.
+    /// Takes the reports of all cores. Call it about once a second, with both clocks in
+    /// nanoseconds.
     pub fn take<'a>(
         &mut self,
         cores: impl IntoIterator<Item = &'a CoreReport>,

@@ -1,4 +1,4 @@
-//! A reading: the reports of all cores at one moment, added up.
+//! A *reading* is the sum of the reports of all cores of a node at one moment.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -20,11 +20,11 @@ pub(crate) struct Reading {
     pub(crate) peers: BTreeMap<u32, Peer>,
     pub(crate) groups: Groups,
     pub(crate) tables: BTreeMap<&'static str, Table>,
-    /// Under the log. Space that is reserved for root does not count, as with `df`.
+    /// The space on the log's disk. Space that is reserved for root does not count, as with `df`.
     pub(crate) disk: Space,
-    /// Of the fullest core.
+    /// The used size and the size limit of the fullest core's log.
     pub(crate) log: Space,
-    /// Files in memory, and `vm.max_map_count`.
+    /// The number of files that are mapped into memory. `mappings_max` is `vm.max_map_count`.
     pub(crate) mappings: u64,
     pub(crate) mappings_max: Option<u64>,
     #[serde(skip)]
@@ -32,7 +32,7 @@ pub(crate) struct Reading {
     pub(crate) counters: Counters,
     #[serde(skip)]
     pub(crate) stages: Stages,
-    /// Those that the engine found.
+    /// The troubles that the engine has reported.
     #[serde(skip)]
     pub(crate) troubles: Vec<Trouble>,
     #[serde(skip)]
@@ -45,20 +45,21 @@ pub(crate) struct Core {
     pub(crate) heartbeat_ns: u64,
     pub(crate) reporting_ns: u64,
     pub(crate) busy_ns: u64,
-    /// For how long its report has not changed; the watch fills it in.
+    /// The time for which the core has sent no new report. The watch fills in this field.
     pub(crate) silent_ns: u64,
-    /// In the last minute; the watch fills it in.
+    /// The fraction of the last minute in which the core was busy. The watch fills in this field.
     pub(crate) busy_ratio: f64,
 }
 
 impl Core {
-    /// With a long election timeout, heartbeats are rare.
+    /// Returns whether the core has been silent for `limit_ns` and for at least four heartbeat
+    /// intervals. With a long election timeout, heartbeats are rare.
     pub(crate) fn is_silent_for(&self, limit_ns: u64) -> bool {
         self.silent_ns >= limit_ns.max(4 * self.heartbeat_ns)
     }
 }
 
-/// Another node, by the worst that a core says of it.
+/// The state of another node, combined from the worst values that the cores report about it.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 pub(crate) struct Peer {
     pub(crate) address: Option<SocketAddr>,
@@ -78,18 +79,19 @@ impl Peer {
 #[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct Groups {
     pub(crate) total: u64,
-    /// By node.
+    /// The number of groups that each node leads, by node id.
     pub(crate) leaders: BTreeMap<u32, u64>,
     pub(crate) leaderless: u64,
     pub(crate) damaged: u64,
     #[serde(skip)]
     pub(crate) stalled: u64,
     pub(crate) fetching: u64,
-    /// Those that have not caught up since the start; the second number are those of them without a leader.
+    /// The number of groups that have not caught up since the node started, and how many of those
+    /// have no leader.
     #[serde(skip)]
     pub(crate) catching_up: (u64, u64),
     pub(crate) entries_behind: u64,
-    /// Of the group with the fewest.
+    /// The lowest number of voters that any group can lose and still have a quorum.
     #[serde(skip)]
     pub(crate) spare_voters: Option<i32>,
 }
@@ -97,7 +99,7 @@ pub(crate) struct Groups {
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 pub(crate) struct Table {
     pub(crate) rows: u64,
-    /// Of the fullest group.
+    /// The used fraction of this table's limit in the group where it is fullest.
     pub(crate) used_ratio: f64,
 }
 
@@ -132,7 +134,7 @@ macro_rules! counters {
     };
 }
 
-// Every core reports the object store of the whole node.
+// Every core reports the object store counters of the whole node, so they are not summed.
 counters! { core:
     requests_answered saturating_add core.replies[0],
     requests_busy saturating_add core.replies[1],
@@ -249,12 +251,12 @@ impl Reading {
         }
     }
 
-    /// Every core has read its log.
+    /// Returns whether every core has finished reading its log.
     pub(crate) fn is_serving(&self) -> bool {
         !self.cores.is_empty() && self.cores.iter().all(|core| core.heartbeats > 0)
     }
 
-    /// Nodes that are heard, this one included, and all of them.
+    /// Returns the number of reachable nodes, including this one, and the number of all nodes.
     pub(crate) fn nodes(&self) -> (usize, usize) {
         (
             self.peers.values().filter(|peer| peer.is_up()).count() + 1,
@@ -262,7 +264,8 @@ impl Reading {
         )
     }
 
-    /// Where a peer is found: by its name if it has one, since its address may change.
+    /// Returns a peer's host name if it has one, because its IP address may change, and otherwise
+    /// its IP address.
     pub(crate) fn place_of(&self, node: u32) -> Option<Place> {
         let named = self.identity.names.iter().find(|(named, _)| *named == node);
         named

@@ -1,4 +1,4 @@
-//! The paths of the admin port, and what each answers.
+//! The routes of the admin port and their responses.
 
 use serde::Serialize;
 use serde_json::json;
@@ -43,7 +43,8 @@ impl Response {
     }
 }
 
-/// Answers that take no work.
+/// Answers the routes that cost almost nothing and are exempt from the rate limit. Returns `None`
+/// for all others.
 pub(crate) fn cheap(request: &Request<'_>, state: &State) -> Option<Response> {
     Some(match request.path {
         "/live" => Response::check(lock(&state.watch).dead()),
@@ -55,7 +56,8 @@ pub(crate) fn cheap(request: &Request<'_>, state: &State) -> Option<Response> {
     })
 }
 
-/// Every page has the verdict on the whole cluster.
+/// Returns whether the response needs the peers' summaries. Every console page does, because it
+/// shows the verdict on the whole cluster.
 pub(crate) fn shows_peers(request: &Request<'_>) -> bool {
     console::PAGES.iter().any(|page| page.0 == request.path)
 }
@@ -74,7 +76,7 @@ pub(crate) fn costly(request: &Request<'_>, state: &State) -> Response {
             Some(page) => Response::ok("text/html", page),
             None => Response::plain(
                 "404 Not Found",
-                "there are /, /live, /ready, /metrics, /status and /status/groups",
+                "the paths are /, /live, /ready, /metrics, /status and /status/groups",
             ),
         },
     }

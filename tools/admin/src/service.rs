@@ -1,4 +1,5 @@
-//! The threads beside a node: they watch it, tell systemd, and serve the admin port, at a lower priority than the cores.
+//! The monitoring threads of a node. They check its health, notify systemd and serve the admin
+//! port, at a lower priority than the cores.
 
 use std::collections::BTreeMap;
 use std::net::TcpListener;
@@ -20,44 +21,46 @@ use crate::watch::{STUCK_NS, Watch};
 use crate::words::{count, printable};
 use crate::{SECOND, events, http, lock};
 
-/// A trouble is logged again only after it was gone for so long.
+/// The time for which a trouble must be absent before it is logged again.
 const FORGOTTEN_NS: u64 = 60 * SECOND;
 
-/// What the operator says about the node. All of it may change while the node runs.
+/// The operator's settings for monitoring. All of them may change while the node runs.
 #[derive(Clone, Debug, Default)]
 pub struct Profile {
-    /// Of the program.
+    /// The version of the binary.
     pub version: &'static str,
-    /// Where it stands.
+    /// The name of the node's location, such as a city.
     pub location: String,
-    /// Latitude and longitude.
+    /// The node's latitude and longitude, in degrees.
     pub coordinates: Option<(f64, f64)>,
-    /// Who may use the admin port.
+    /// The access rules of the admin port.
     pub access: Access,
-    /// Key, value and origin of the settings that were given.
+    /// The key, value and origin of each setting that the operator has given.
     pub settings: Vec<[String; 3]>,
-    /// Why the file of settings is not in force as it was last read.
+    /// The reason why the last reload of the settings file did not take full effect, if it did not.
     pub not_taken: Option<String>,
 }
 
 #[derive(Debug)]
 pub(crate) struct State {
-    /// Locked before `watch`.
+    /// The node's monitor. A thread that needs both locks takes this one before `watch`.
     pub(crate) monitor: Mutex<Monitor>,
     pub(crate) watch: Mutex<Watch>,
     pub(crate) peers: Peers,
     systemd: Systemd,
 }
 
-/// One per process; clones share it. Its threads end with the process.
+/// The handle of the monitoring threads. There is one per process, which clones share, and the
+/// threads run until the process ends.
 #[derive(Clone, Debug)]
 pub struct Admin(Arc<State>);
 
 impl Admin {
-    /// Call it before the node starts, so that `/live` answers during a long recovery. `tls` is for asking other nodes.
+    /// Starts the threads. Call it before the node starts, so that `/live` answers during a long
+    /// recovery. `tls` secures the requests for other nodes' summaries.
     ///
     /// # Errors
-    /// When the system has no threads or files left.
+    /// Fails if the system has no threads or file descriptors left.
     pub fn start(
         profile: Profile,
         listener: Option<TcpListener>,
@@ -86,7 +89,7 @@ impl Admin {
         Ok(Self(state))
     }
 
-    /// Begins anew, for a start of the node.
+    /// Resets the health state and returns a new monitor. Call it for each start of the node.
     pub fn monitor(&self) -> (Monitor, Reloader) {
         let (new, reloader) = Monitor::new(events::of_engine);
         let (mut monitor, mut watch) = (lock(&self.0.monitor), lock(&self.0.watch));
@@ -98,25 +101,27 @@ impl Admin {
         (new, reloader)
     }
 
-    /// All cores serve. systemd does not wait for a majority: the other nodes may be started after this one.
+    /// Notifies systemd that all cores are serving. The notification does not wait for a quorum,
+    /// because the other nodes may be started after this one.
     pub fn serves(&self) {
         self.0.systemd.tell("READY=1");
     }
 
-    /// The node was told to stop.
+    /// Marks the node as stopping, so that `/ready` fails, and notifies systemd.
     pub fn stops(&self) {
         if !std::mem::replace(&mut lock(&self.0.watch).is_stopping, true) {
             self.0.systemd.tell("STOPPING=1");
         }
     }
 
-    /// Changes what is shown, and to whom.
+    /// Changes the profile while the node runs, as after a reload of the settings.
     pub fn change(&self, change: impl FnOnce(&mut Profile)) {
         change(&mut lock(&self.0.watch).profile);
     }
 }
 
-/// Takes a reading and passes on what follows from it. `logged` has when each logged trouble was last seen.
+/// Takes a reading, publishes the summary, logs new events and notifies systemd. `logged` holds the
+/// time at which each logged kind of trouble was last seen.
 fn look(state: &State, logged: &mut BTreeMap<String, u64>) {
     let monitor = lock(&state.monitor);
     let (reading, now) = (Reading::take(&monitor), SystemClock.now().0);
@@ -144,7 +149,7 @@ fn look(state: &State, logged: &mut BTreeMap<String, u64>) {
     }
     logged.retain(|_, seen| now.saturating_sub(*seen) < FORGOTTEN_NS);
     let is_unlogged =
-        |what: &str| kinds::finder(what) == Finder::Watch && what != "settings_not_taken";
+        |what: &str| kinds::finder(what) == Finder::Watch && what != kinds::SETTINGS_NOT_TAKEN;
     for trouble in watch
         .troubles
         .iter()
@@ -181,10 +186,11 @@ fn look(state: &State, logged: &mut BTreeMap<String, u64>) {
     state.systemd.tell(&message);
 }
 
-/// Starts a thread that gives way to the cores.
+/// Starts a thread with a lower priority than the cores.
 pub(crate) fn spawn(name: &str, body: impl FnOnce() + Send + 'static) -> io::Result<()> {
     let nicely = || {
-        // On Linux this concerns the calling thread alone. Where it is forbidden, the bounds on its work remain.
+        // On Linux `nice` affects only the calling thread. If it is forbidden, the thread's rate
+        // limits still protect the cores.
         let _ = rustix::process::nice(10);
         body();
     };

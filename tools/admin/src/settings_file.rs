@@ -1,7 +1,8 @@
-//! Reads a file of settings into keys and the texts that their flags would be given.
+//! Parses a TOML settings file into keys and values, with each value written as for a flag.
 //!
-//! - A table is a prefix: `keys` in `[cold]` is `cold_keys`. Its `address` or `level` is the table's name alone.
-//! - A table with numbers as keys is a list: `{ 1 = "a:4000" }` is `["1=a:4000"]`.
+//! - The name of a table is a prefix: `keys` in `[cold]` becomes `cold_keys`. The keys `address`
+//!   and `level` stand for the table's name alone, so `address` in `[cold]` becomes `cold`.
+//! - A table with numbers as keys is a list: `{ 1 = "a:4000" }` means `["1=a:4000"]`.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -9,26 +10,27 @@ use std::path::Path;
 
 use toml::de::{DeTable, DeValue};
 
-/// No file of settings is longer.
+/// The maximum size of a settings file.
 const BYTES_MAX: u64 = 1 << 20;
 
-/// One setting.
+/// One setting in the file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// With `_` between its words.
+    /// The name of the setting, with `_` between its words.
     pub key: String,
-    /// The items of a list have commas between them.
+    /// The value as text. The items of a list are joined by commas.
     pub value: String,
-    /// It was written as a list.
+    /// True if the value was written as a list.
     pub is_list: bool,
-    /// From 1.
+    /// The number of the line in the file, counted from 1.
     pub line: usize,
 }
 
-/// Reads a small text file in UTF-8 or UTF-16, with any line ends.
+/// Reads a text file of at most 1 MiB in UTF-8 or UTF-16, and normalizes its line endings.
 ///
 /// # Errors
-/// Those of the system, and `InvalidData`.
+/// Returns the system's I/O error, or `InvalidData` if the file is too long or has another
+/// encoding.
 pub fn read_text(path: &Path) -> io::Result<String> {
     let mut bytes = Vec::new();
     File::open(path)?
@@ -55,10 +57,10 @@ pub fn read_text(path: &Path) -> io::Result<String> {
         .replace('\r', "\n"))
 }
 
-/// The entries, in the order of their lines.
+/// Parses the text and returns its settings in the order of their lines.
 ///
 /// # Errors
-/// A line's number, and what is wrong there.
+/// Returns the number of the invalid line and a description of the mistake.
 pub fn parse(text: &str) -> Result<Vec<Entry>, (usize, String)> {
     let ends: Vec<usize> = text.match_indices('\n').map(|(at, _)| at).collect();
     let line_of = |offset: usize| ends.partition_point(|end| *end < offset) + 1;

@@ -1,53 +1,59 @@
-//! What a node says of itself to other nodes and to `quorate status`. Unknown fields are ignored, missing ones are empty.
+//! The health summary that a node sends to other nodes and to `quorate status`.
+//!
+//! Unknown fields are ignored and missing fields get their default, so different versions can read
+//! each other's summaries.
 
 use std::collections::BTreeMap;
 
 use engine::monitor::Buckets;
 use serde::{Deserialize, Serialize};
 
-/// A node in a few numbers.
+use crate::kinds;
+
+/// The key figures and the troubles of one node.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
 pub struct Summary {
-    /// Its number.
+    /// The node's id.
     pub node: u32,
-    /// Of the program.
+    /// The version of the node's binary.
     pub version: String,
-    /// Where it stands, in the operator's words.
+    /// The name that the operator has given to the node's location.
     pub location: String,
-    /// Latitude and longitude.
+    /// The node's latitude and longitude, in degrees.
     pub coordinates: Option<(f64, f64)>,
-    /// As `/ready`.
+    /// True if `/ready` answers 200.
     pub ready: bool,
-    /// Over the last two seconds. Every replica counts all transfers.
+    /// The rate of transfers over the last two seconds. It covers the whole cluster, because every
+    /// replica applies every transfer.
     pub transfers_per_second: u64,
-    /// Of the writes that it answered in the last minute.
+    /// The 99th percentile of the latency of the writes that the node answered in the last minute.
     pub request_p99_ns: Option<u64>,
-    /// Of its busiest core, in the last minute.
+    /// The fraction of the last minute in which the node's busiest core was working.
     pub busy_ratio: f64,
-    /// Of the disk under its log.
+    /// The used fraction of the disk that holds the log.
     pub disk_used_ratio: f64,
-    /// To each node that it hears.
+    /// The round-trip time to each reachable peer, by node id.
     pub round_trips_ns: BTreeMap<u32, u64>,
-    /// The worst first.
+    /// The node's troubles, with the most severe first.
     pub troubles: Vec<Trouble>,
-    /// The times of the last minute, stage by stage.
+    /// The latency histogram of each stage over the last minute.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub stages: Vec<Buckets>,
 }
 
-/// One thing that is wrong.
+/// A health problem, with its cause and its remedy.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
 pub struct Trouble {
-    /// Its name in [`crate::kinds::KINDS`].
+    /// The kind of the trouble, which is one of the names in [`kinds::KINDS`].
     pub what: String,
-    /// Something does not work; false for a warning.
+    /// True if something does not work, and false for a warning.
     pub is_failure: bool,
-    /// The group, if it is about one.
+    /// The affected group, if the trouble concerns a single group.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub group: Option<u64>,
-    /// Since when, nanoseconds since the Unix epoch.
+    /// The time at which the trouble began, in nanoseconds since the Unix epoch.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub since_ns: Option<u64>,
     /// The cause.
@@ -73,14 +79,14 @@ impl Trouble {
         }
     }
 
-    /// A core that does not go on, with the evidence.
+    /// Returns the trouble of a core that makes no progress. `text` describes the evidence.
     pub fn core_stuck(text: String) -> Self {
         let fix = "restart that node: nothing acknowledged is lost. If it happens again, look for a hanging disk in dmesg";
-        Self::failure("core_stuck", text, fix)
+        Self::failure(kinds::CORE_STUCK, text, fix)
     }
 
-    /// Sorts the worst first.
+    /// Returns a sort key that puts failures before warnings, and causes before their effects.
     pub(crate) fn order(&self) -> (bool, usize) {
-        (!self.is_failure, crate::kinds::rank(&self.what))
+        (!self.is_failure, kinds::rank(&self.what))
     }
 }

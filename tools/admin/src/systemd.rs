@@ -1,4 +1,4 @@
-//! Messages to systemd, as `sd_notify(3)` describes them.
+//! Sends notifications to systemd, as described in `sd_notify(3)`.
 
 use std::env;
 use std::io;
@@ -6,7 +6,7 @@ use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 
-/// The socket of a service of `Type=notify`; without one, messages go nowhere.
+/// The notification socket of a service of `Type=notify`. Without one, messages are discarded.
 #[derive(Debug)]
 pub(crate) struct Systemd(Option<(UnixDatagram, SocketAddr)>);
 

@@ -1,22 +1,25 @@
-//! Finds what is wrong: what the engine reports, and what shows only over time or beside the cores.
+//! Detects the troubles of one node. It adds to those that the engine reports the ones that show
+//! only over time or outside the cores, such as a disk that is filling up.
 //!
-//! Every threshold stands here or in the engine, once: alerts read `quorate_troubles`.
+//! Every threshold is defined once, here or in the engine. The Prometheus alerts have none of their
+//! own, and only read `quorate_troubles`.
 
 use engine::monitor::Stage;
 
 use crate::summary::Trouble;
 use crate::watch::{STUCK_NS, Watch};
 use crate::words::{count, display_nanos, display_size, percent, ratio, thousands};
-use crate::{SECOND, histogram};
+use crate::{SECOND, histogram, kinds};
 
-/// From here on a disk, a log or a core's time is nearly used up.
+/// The used fraction at which a disk, a log or a core's time counts as nearly exhausted.
 pub(crate) const CROWDED: f64 = 0.9;
-/// A disk with less space than this, and less than a hundredth, is full.
+/// A disk counts as full when its free space is below both this size and 1 % of the disk.
 const FULL_BYTES: u64 = 64 << 20;
-/// Nodes that one trouble names.
+/// The maximum number of nodes that the text of one trouble names.
 const NAMED_MAX: usize = 5;
 
-/// Each trouble with the seconds that it must last before it is shown.
+/// Returns the current troubles, each with the number of seconds that it must last before it is
+/// shown.
 pub(crate) fn find(watch: &Watch) -> Vec<(Trouble, u64)> {
     let silent = watch.reading.cores.iter().map(|core| core.silent_ns).max();
     let since_ns = silent.map(|silent| watch.wall.saturating_sub(silent));
@@ -27,11 +30,12 @@ pub(crate) fn find(watch: &Watch) -> Vec<(Trouble, u64)> {
     let settings = watch.profile.not_taken.clone().map(|text| {
         let fix =
             "run `quorate config check`; then correct the file and reload, or restart the node";
-        Trouble::warning("settings_not_taken", text, fix)
+        Trouble::warning(kinds::SETTINGS_NOT_TAKEN, text, fix)
     });
     // Nodes that start together need a moment to find each other.
     let patience = if watch.has_caught_up { 0 } else { 5 };
-    // A core renews some 2,000 groups a second, so an election that is over shows for so long.
+    // A core refreshes the reports of about 2,000 groups a second, so a group may still appear
+    // leaderless for this many seconds after its election.
     let lag = watch.reading.groups.total / watch.reading.cores.len().max(1) as u64 / 2_000;
     let own = [
         (stuck, 0),
@@ -58,7 +62,8 @@ pub(crate) fn find(watch: &Watch) -> Vec<(Trouble, u64)> {
     .collect()
 }
 
-/// The worst of each kind: cores and groups share their fate.
+/// Reduces the engine's troubles to the most severe one of each kind, because cores and groups
+/// usually fail for the same reason.
 fn of_engine(troubles: &[Trouble]) -> Vec<Trouble> {
     let mut troubles: Vec<&Trouble> = troubles.iter().collect();
     troubles.sort_by_key(|trouble| (&trouble.what, !trouble.is_failure));
@@ -67,7 +72,7 @@ fn of_engine(troubles: &[Trouble]) -> Vec<Trouble> {
         let mut first = kind[0].clone();
         if first.group.is_some() && kind.len() > 1 {
             first.text += &format!(
-                "; likewise at least {}",
+                "; the same applies to at least {}",
                 count(kind.len() as u64 - 1, "more group")
             );
         }
@@ -97,7 +102,7 @@ fn no_answer(watch: &Watch) -> Option<Trouble> {
         false => format!("no answer from {} and {last}", names.join(", ")),
     };
     let fix = "start Quorate there again: `systemctl restart quorate`. If it runs, check the network and the firewall";
-    Some(Trouble::failure("no_answer", text, fix))
+    Some(Trouble::failure(kinds::NO_ANSWER, text, fix))
 }
 
 fn no_leader(watch: &Watch) -> Option<Trouble> {
@@ -108,7 +113,7 @@ fn no_leader(watch: &Watch) -> Option<Trouble> {
         count(groups.total, "group")
     );
     let fix = "start the missing nodes: a group elects a leader by itself once most of its replicas run, undamaged";
-    (groups.leaderless > 0).then(|| Trouble::failure("no_leader", text, fix))
+    (groups.leaderless > 0).then(|| Trouble::failure(kinds::NO_LEADER, text, fix))
 }
 
 fn leaders_move(watch: &Watch) -> Option<Trouble> {
@@ -121,10 +126,10 @@ fn leaders_move(watch: &Watch) -> Option<Trouble> {
         "leaders changed {} times within 15 minutes",
         thousands(changes)
     );
-    let fix =
-        "look in the events for a node that comes and goes, a slow disk, or a link that breaks";
+    let fix = "check the events for a node that keeps restarting, a slow disk, or an unstable network link";
     // A rolling upgrade moves each leader a few times.
-    (changes > 8 * watch.reading.groups.total).then(|| Trouble::warning("leaders_move", text, fix))
+    (changes > 8 * watch.reading.groups.total)
+        .then(|| Trouble::warning(kinds::LEADERS_MOVE, text, fix))
 }
 
 fn disk(watch: &Watch) -> Option<Trouble> {
@@ -143,21 +148,21 @@ fn disk(watch: &Watch) -> Option<Trouble> {
     );
     let fix = "enlarge the disk, or delete other programs' files on it; never delete files of the data folder";
     match disk.free_bytes() < FULL_BYTES.min(disk.size_bytes / 100) {
-        true => Some(Trouble::failure("disk_full", text, fix)),
+        true => Some(Trouble::failure(kinds::DISK_FULL, text, fix)),
         false => (disk.ratio() >= CROWDED || days.is_some())
-            .then(|| Trouble::warning("disk_fills", text, fix)),
+            .then(|| Trouble::warning(kinds::DISK_FILLS, text, fix)),
     }
 }
 
 fn files_fail(watch: &Watch) -> Option<Trouble> {
     let text =
-        "the disk refused a file; writes stop when the memory for transfers or the log is used up"
+        "a snapshot or chapter could not be written; writes stop when the memory for transfers or the log is used up"
             .to_owned();
-    let fix = "free disk space, and check the data folder's rights and dmesg; the node tries again by itself";
+    let fix = "free disk space, and check the data folder's permissions and dmesg; the node retries by itself";
     watch
         .reading
         .files_fail
-        .then(|| Trouble::failure("files_fail", text, fix))
+        .then(|| Trouble::failure(kinds::FILES_FAIL, text, fix))
 }
 
 fn mappings_fill(watch: &Watch) -> Option<Trouble> {
@@ -169,18 +174,18 @@ fn mappings_fill(watch: &Watch) -> Option<Trouble> {
     );
     let fix = "run `sysctl -w vm.max_map_count=16777216`, and put that setting into /etc/sysctl.d";
     // Allocations and threads need mappings, too.
-    (files >= most / 4 * 3).then(|| Trouble::warning("mappings_fill", text, fix))
+    (files >= most / 4 * 3).then(|| Trouble::warning(kinds::MAPPINGS_FILL, text, fix))
 }
 
 fn log_fills(watch: &Watch) -> Option<Trouble> {
     let log = watch.reading.log;
     let text = format!(
-        "a core's log has {} of at most {}",
+        "a core's log uses {} of its limit of {}",
         display_size(log.used_bytes),
         display_size(log.size_bytes)
     );
     let fix = "lower `snapshot_after` and `log_keep` and reload, or raise `log_max` and restart";
-    (log.ratio() >= CROWDED).then(|| Trouble::warning("log_fills", text, fix))
+    (log.ratio() >= CROWDED).then(|| Trouble::warning(kinds::LOG_FILLS, text, fix))
 }
 
 fn core_busy(watch: &Watch) -> Option<Trouble> {
@@ -195,7 +200,7 @@ fn core_busy(watch: &Watch) -> Option<Trouble> {
         percent(found.busy_ratio)
     );
     Some(Trouble::warning(
-        "core_busy",
+        kinds::CORE_BUSY,
         text,
         "send larger batches, or spread ledgers over more groups and cores",
     ))
@@ -205,8 +210,8 @@ fn requests_slow(watch: &Watch) -> Option<Trouble> {
     let p99 = histogram::quantile(&watch.recent[Stage::Server as usize], 0.99)
         .filter(|p99| *p99 > SECOND)?;
     let text = format!("p99 of the last minute is {}", display_nanos(p99));
-    let fix = "see which stage is slow in the console: persist is this disk, replicate the network or the other disks";
-    Some(Trouble::warning("requests_slow", text, fix))
+    let fix = "find the slow stage in the console: persist means this node's disk, and replicate means the network or the followers' disks";
+    Some(Trouble::warning(kinds::REQUESTS_SLOW, text, fix))
 }
 
 fn requests_refused(watch: &Watch) -> Option<Trouble> {
@@ -218,7 +223,7 @@ fn requests_refused(watch: &Watch) -> Option<Trouble> {
     );
     (share > 0.01).then(|| {
         Trouble::warning(
-            "requests_refused",
+            kinds::REQUESTS_REFUSED,
             text,
             "let clients send fewer, larger requests at a time",
         )

@@ -1,7 +1,9 @@
-//! The watch: takes a reading each second, remembers the last minutes, and judges the node's health.
+//! The *watch* takes a reading of the node every second, keeps the recent history, and derives the
+//! node's health from it.
 //!
-//! - Time is an argument.
-//! - A node is live unless a core stands still: a restart helps neither against lost peers nor against a full disk.
+//! - The watch reads no clock. The caller passes the time, so tests can simulate it.
+//! - A node counts as live unless a core is stuck, because a restart helps neither against lost
+//!   peers nor against a full disk.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -13,21 +15,22 @@ use crate::reading::{Counters, Reading};
 use crate::service::Profile;
 use crate::summary::{Summary, Trouble};
 use crate::words::{count, ratio};
-use crate::{SECOND, troubles};
+use crate::{SECOND, kinds, troubles};
 
-/// A core without a report for so long stands still, and for so long it is given up.
+/// The time without a report after which a core counts as stuck. After `DEAD_NS` `/live` fails.
 pub(crate) const STUCK_NS: u64 = 5 * SECOND;
 const DEAD_NS: u64 = 60 * SECOND;
-/// A ready node stays so without a majority for this long.
+/// The time for which a ready node stays ready after it has lost contact with the majority.
 const ALONE_NS: u64 = 5 * SECOND;
-/// A starting node waits so long for groups without a leader.
+/// The time for which a starting node waits for leaderless groups before it reports ready anyway.
 const ELECTION_NS: u64 = 10 * SECOND;
-/// Readings in the window of rates and histograms, and in the history.
+/// The number of readings over which rates and histograms are computed. `HISTORY` is the number of
+/// points in the history.
 const WINDOW: usize = 60;
 const HISTORY: usize = 900;
 const HOUR: u64 = 3_600 * SECOND;
 
-/// What is kept of a reading for a minute.
+/// The counters of one reading, kept for a minute to compute rates.
 #[derive(Debug)]
 struct Mark {
     at: u64,
@@ -37,21 +40,21 @@ struct Mark {
     busy_ns: Vec<u64>,
 }
 
-/// What is kept of it for a quarter of an hour.
+/// The values of one reading that are kept for 15 minutes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Point {
     pub(crate) transfers_per_second: u64,
     pub(crate) leader_changes: u64,
 }
 
-/// How things stand, in one word.
+/// The overall health, as this node sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Verdict {
     Starting,
     Healthy,
     Degraded,
-    /// Some group cannot write.
+    /// At least one group cannot accept writes.
     Unavailable,
 }
 
@@ -61,21 +64,21 @@ pub(crate) struct Watch {
     pub(crate) started_wall: u64,
     pub(crate) wall: u64,
     pub(crate) reading: Reading,
-    /// The times of the last minute.
+    /// The latency histograms of the last minute.
     pub(crate) recent: Stages,
-    /// Requests of the last minute that were answered, and refused as busy.
+    /// The numbers of requests in the last minute that were answered and that were refused as busy.
     pub(crate) recent_requests: (u64, u64),
     pub(crate) history: VecDeque<Point>,
     pub(crate) troubles: Vec<Trouble>,
     pub(crate) is_stopping: bool,
-    /// It has been ready.
+    /// True once the node has reached a majority and caught up after its start.
     pub(crate) has_caught_up: bool,
     marks: VecDeque<Mark>,
-    /// Time and used bytes of the disk, for each hour of the last week.
+    /// The time and the used bytes of the disk for each hour of the last week, newest first.
     disk_hours: VecDeque<(u64, u64)>,
-    /// When each present kind of trouble was first found.
+    /// The time at which each current kind of trouble was first detected.
     since: BTreeMap<String, u64>,
-    /// Whether a majority is heard, and for how long that has been so.
+    /// True if the node reaches a majority, and the nanoseconds since that last changed.
     majority: (bool, u64),
 }
 
@@ -90,7 +93,8 @@ impl Watch {
     }
 
     pub(crate) fn take(&mut self, mut reading: Reading, now: u64, wall: u64) {
-        // If the whole process was paused, its cores are not to blame.
+        // Count at most two seconds, so that cores do not appear stuck after the whole process was
+        // paused.
         let passed = self
             .marks
             .back()
@@ -142,7 +146,7 @@ impl Watch {
         if self.marks.len() > WINDOW {
             self.marks.pop_front();
         }
-        // Transfers that are read from the disk or fetched from peers are no load.
+        // Transfers that are recovered from the disk or fetched from peers do not count as load.
         let transfers =
             (self.has_caught_up && reading.groups.fetching == 0).then(|| reading.transfers());
         self.marks.push_back(Mark {
@@ -190,7 +194,8 @@ impl Watch {
         });
     }
 
-    /// When the disk is full if it goes on as it did. Less than a day says little.
+    /// Estimates the days until the disk is full at its recent rate of growth. Returns `None` with
+    /// less than a day of history, or if the usage has not grown.
     pub(crate) fn disk_days_left(&self) -> Option<u64> {
         let (last, first) = (self.disk_hours.front()?, self.disk_hours.back()?);
         let (days, grown) = (
@@ -201,7 +206,7 @@ impl Watch {
             .then(|| (days * ratio(self.reading.disk.free_bytes(), grown)) as u64)
     }
 
-    /// A core that has given no report for so long, in words.
+    /// Describes the first core that has sent no report for `limit_ns`, if there is one.
     pub(crate) fn silent_core(&self, limit_ns: u64) -> Option<String> {
         let (core, found) = self
             .reading
@@ -215,12 +220,13 @@ impl Watch {
         ))
     }
 
-    /// Why the process should be restarted.
+    /// Returns the reason why the process should be restarted, or `None` if it is live.
     pub(crate) fn dead(&self) -> Option<String> {
         self.silent_core(DEAD_NS)
     }
 
-    /// Why the node should get no requests, and a rolling upgrade should wait.
+    /// Returns the reason why the node should get no requests and a rolling upgrade should wait, or
+    /// `None` if the node is ready.
     pub(crate) fn unready(&self) -> Option<String> {
         let stalled = self.reading.groups.stalled;
         let stalls = || format!("writes do not succeed in {}", count(stalled, "group"));
@@ -249,16 +255,20 @@ impl Watch {
         }
     }
 
-    /// Further nodes that may fail; negative if too many have.
+    /// Returns the number of further nodes that may fail. It is negative if too many have failed.
     pub(crate) fn failures_tolerated(&self) -> Option<i32> {
-        // The last report of a core that stands still counts it as well.
+        // The last report of a stuck core still counts this node as a working voter.
         Some(self.reading.groups.spare_voters? - i32::from(self.silent_core(STUCK_NS).is_some()))
     }
 
     pub(crate) fn verdict(&self) -> Verdict {
         let has_failure = self.troubles.iter().any(|trouble| trouble.is_failure);
-        let is_halted = (self.troubles.iter())
-            .any(|trouble| matches!(trouble.what.as_str(), "no_leader" | "writes_stall"));
+        let is_halted = (self.troubles.iter()).any(|trouble| {
+            matches!(
+                trouble.what.as_str(),
+                kinds::NO_LEADER | kinds::WRITES_STALL
+            )
+        });
         match has_failure {
             true if is_halted || self.failures_tolerated().is_some_and(i32::is_negative) => {
                 Verdict::Unavailable

@@ -1,8 +1,8 @@
-//! Numbers and times as people read them.
+//! Formats numbers, sizes and times for people.
 
 use std::time::{Duration, UNIX_EPOCH};
 
-/// A size with the largest unit that leaves at least one of it, for people to read.
+/// Formats a size in the largest binary unit that it reaches, as in `1.5 GiB`.
 pub fn display_size(bytes: u64) -> String {
     const UNITS: [(&str, u64); 4] = [
         ("TiB", 1 << 40),
@@ -17,7 +17,7 @@ pub fn display_size(bytes: u64) -> String {
     }
 }
 
-/// A time in nanoseconds with three digits at most before its unit, for people to read.
+/// Formats a duration in ns, us, ms or s, as in `101.5 us`.
 pub fn display_nanos(nanos: u64) -> String {
     match nanos {
         0..1_000 => format!("{nanos} ns"),
@@ -27,7 +27,7 @@ pub fn display_nanos(nanos: u64) -> String {
     }
 }
 
-/// How long something has lasted, in its largest unit.
+/// Formats a duration as a whole number of seconds, minutes, hours or days.
 pub fn lasting(seconds: u64) -> String {
     match seconds {
         0..60 => format!("{seconds} s"),
@@ -37,7 +37,7 @@ pub fn lasting(seconds: u64) -> String {
     }
 }
 
-/// With commas between thousands.
+/// Formats a number with commas between the thousands.
 pub fn thousands(number: u64) -> String {
     match number {
         0..1_000 => number.to_string(),
@@ -45,7 +45,7 @@ pub fn thousands(number: u64) -> String {
     }
 }
 
-/// `1 group`, `2 groups`.
+/// Formats a number and a noun in the singular or plural, as in `1 group` and `2 groups`.
 pub fn count(number: u64, thing: &str) -> String {
     format!(
         "{} {thing}{}",
@@ -54,22 +54,23 @@ pub fn count(number: u64, thing: &str) -> String {
     )
 }
 
-/// Rounded down, so that only what is full has 100.
+/// Formats a fraction as a percentage. It rounds down, so that `100 %` always means full.
 pub fn percent(ratio: f64) -> String {
     format!("{} %", (ratio * 100.0).floor())
 }
 
-/// 0 of nothing.
+/// Divides `part` by `whole`, and treats a `whole` of 0 as 1.
 pub(crate) fn ratio(part: u64, whole: u64) -> f64 {
     part as f64 / whole.max(1) as f64
 }
 
-/// RFC 3339, with milliseconds.
+/// Formats nanoseconds since the Unix epoch as RFC 3339, with milliseconds.
 pub fn timestamp(wall_ns: u64) -> String {
     humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_nanos(wall_ns)).to_string()
 }
 
-/// Text that neither begins another line nor commands a terminal.
+/// Escapes control characters, so that the text can neither start a new line nor control a
+/// terminal.
 pub fn printable(text: &str) -> String {
     let mut line = String::with_capacity(text.len());
     for letter in text.chars() {

@@ -1,7 +1,11 @@
-//! Requests to the admin port, files of settings, and the values in them and in flags.
+//! Fuzzes the parsers of admin port requests, settings files, and the values of settings and flags.
 
 #![no_main]
-#![allow(dead_code, unused_imports, reason = "the program is no library: its parsers are compiled in")]
+#![allow(
+    dead_code,
+    unused_imports,
+    reason = "the program is no library: its parsers are compiled in"
+)]
 
 #[path = "../../../src/moment.rs"]
 mod moment;

@@ -1,8 +1,9 @@
-//! Compares the nodes' maps of regions, and finds the place where they differ.
+//! Compares the nodes' maps of regions, and finds the file and line where they differ.
 
 use serde_json::Value;
 
-/// The first node whose map is not the first one's, and how it differs. Each comes with what runs beside its core 0.
+/// Returns the first node whose map differs from the first node's, with a description of the
+/// difference. Each item is a node id and the `beside` field of that node's status.
 pub(super) fn difference<'a>(
     mut nodes: impl Iterator<Item = (u32, &'a Value)>,
 ) -> Option<(u32, String)> {
@@ -15,7 +16,7 @@ pub(super) fn difference<'a>(
     let cause = match (lacks(usual, other), lacks(other, usual)) {
         (Some((what, origin)), _) => format!(": {what} differs at {origin}"),
         (_, Some((what, origin))) => format!(": it lacks {what}, there at {origin}"),
-        // Older programs tell no parts.
+        // Older versions report only the digest of the map, and not its parts.
         _ => String::new(),
     };
     let (other, usual) = (name(other), name(usual));
@@ -23,7 +24,7 @@ pub(super) fn difference<'a>(
     Some((node, text))
 }
 
-/// The first part of the other map that this one does not have.
+/// Returns the name and origin of the first part of the map `other` that the map `this` lacks.
 fn lacks<'a>(this: &Value, other: &'a Value) -> Option<(&'a str, &'a str)> {
     let known = this["map_parts"].as_array()?;
     let is_new = |part: &&Value| known.iter().all(|own| own["hash"] != part["hash"]);

@@ -1,13 +1,15 @@
-//! Finds groups that have too few complete replicas to work, and the node to continue each from.
+//! Finds groups that are halted because too many replicas lost data, and recommends the node from
+//! which each should continue with `--accept-loss`.
 
 use std::collections::BTreeMap;
 
 use super::{Page, Replica};
 
-/// With more groups than this, the command accepts the loss of all groups instead of listing them.
+/// The maximum number of groups that the suggested command lists. With more it says `all`.
 const LISTED_MAX: usize = 16;
 
-/// Returns a description and a remedy for each node that has the most of some halted groups.
+/// Returns a description and a remedy for each node that has the most up-to-date log of at least
+/// one halted group.
 pub(super) fn advice<'a>(
     pages: impl Iterator<Item = &'a Page>,
     members: u32,

@@ -29,9 +29,9 @@ pub fn render(cluster: &Cluster, has_load: bool) -> String {
         writeln!(out, "{}", printable(&text)).expect("memory takes every line");
     };
     line(format!("{verdict}: {safety}"));
-    for trouble in &cluster.troubles {
-        line(format!("{:10}{trouble}", ""));
-        line(format!("{:10}  do: {}", "", trouble.what_to_do));
+    for found in &cluster.troubles {
+        line(format!("{:10}{found}", ""));
+        line(format!("{:10}  do: {}", "", found.trouble.what_to_do));
     }
     line(format!(
         "groups    {}, {} without a leader",
@@ -66,7 +66,7 @@ pub fn render(cluster: &Cluster, has_load: bool) -> String {
     out
 }
 
-/// The lines of a node's history: what lies where, and how its object store does.
+/// Returns the lines about a node's sealed segments and its use of the object store.
 fn history_lines(node: &Node) -> Vec<String> {
     let mut lines = Vec::new();
     let sealed = node.sealed;
@@ -108,7 +108,7 @@ fn history_lines(node: &Node) -> Vec<String> {
     lines
 }
 
-/// A node's load and distances.
+/// Returns the lines about a node's load and its round-trip times to its peers.
 fn load_lines(summary: &Summary) -> Vec<String> {
     let location = if summary.location.is_empty() {
         String::new()

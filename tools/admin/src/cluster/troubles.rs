@@ -1,60 +1,65 @@
-//! The problems of a cluster: those that its cores report, and those that appear only when all answers are compared.
+//! Collects the troubles of a cluster for `quorate status`.
+//!
+//! The nodes report some troubles themselves. Others appear only when their answers are compared.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Answered, Page, Peer, Told, survivor};
-use crate::kinds::{Finder, finder};
+use super::{Answered, Page, Peer, survivor};
+use crate::kinds::{self, Finder, finder};
+use crate::summary::Trouble;
 use crate::words::lasting;
 
-/// Problems of one kind on one node that are listed one by one; more are only counted.
+/// The number of troubles of one kind that are listed for a node. Further ones are only counted.
 const EACH_MAX: usize = 3;
-/// Entries that a replica may lack without a word.
+/// The number of committed entries that a replica may lack before it is reported as behind.
 const BEHIND_MAX: u64 = 256;
 
-/// One thing that is wrong.
+/// A trouble, with the node that has it and its duration.
 #[derive(Clone, Debug, Serialize)]
-pub(super) struct Trouble {
-    /// A name for programs, which stays.
-    pub(super) what: String,
-    /// Something does not work: otherwise it is a warning.
-    pub(super) is_failure: bool,
-    /// The affected node, or its address if it does not answer.
+pub(super) struct Finding {
+    #[serde(flatten)]
+    pub(super) trouble: Trouble,
+    /// The affected node, or `None` for a trouble of the whole cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
     node: Option<u32>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    group: Option<u64>,
-    /// Since when, nanoseconds since the Unix epoch.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    since_ns: Option<u64>,
-    /// How long that was when the node answered.
+    /// The number of seconds that the trouble had lasted when the node answered.
     #[serde(skip_serializing_if = "Option::is_none")]
     seconds: Option<u64>,
-    text: String,
-    pub(super) what_to_do: String,
 }
 
-impl Trouble {
-    /// The same, with the longest of these durations, each as a core has told it.
-    fn lasting<'a>(self, durations: impl Iterator<Item = (&'a Page, Option<u64>)>) -> Self {
+impl Finding {
+    const fn new(node: Option<u32>, trouble: Trouble) -> Self {
+        Self {
+            trouble,
+            node,
+            seconds: None,
+        }
+    }
+
+    fn failure(node: Option<u32>, kind: &str, text: String, fix: &str) -> Self {
+        Self::new(node, Trouble::failure(kind, text, fix))
+    }
+
+    /// Sets the duration to the longest of `durations`, which are nanoseconds that cores reported.
+    fn lasting<'a>(mut self, durations: impl IntoIterator<Item = (&'a Page, Option<u64>)>) -> Self {
+        let durations = durations.into_iter();
         let known = durations.filter_map(|(page, nanos)| Some((nanos?, page.wall_ns)));
         let longest = known.max();
-        Self {
-            since_ns: longest.map(|(nanos, wall)| wall.saturating_sub(nanos)),
-            seconds: longest.map(|(nanos, _)| nanos / 1_000_000_000),
-            ..self
-        }
+        self.trouble.since_ns = longest.map(|(nanos, wall)| wall.saturating_sub(nanos));
+        self.seconds = longest.map(|(nanos, _)| nanos / 1_000_000_000);
+        self
     }
 }
 
-impl fmt::Display for Trouble {
+impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(node) = self.node {
             write!(f, "node {node}: ")?;
         }
-        f.write_str(&self.text)?;
+        f.write_str(&self.trouble.text)?;
         match self.seconds {
             None => Ok(()),
             Some(seconds) => write!(f, ", for {}", lasting(seconds)),
@@ -62,13 +67,13 @@ impl fmt::Display for Trouble {
     }
 }
 
-/// Everything that is wrong, failures first.
+/// Returns all troubles of the cluster, with failures before warnings.
 pub(super) fn find(
     answers: &[Answered],
     commits: &BTreeMap<u64, u64>,
     without_leader: &[u64],
     members: u32,
-) -> Vec<Trouble> {
+) -> Vec<Finding> {
     let mut found = Vec::new();
     let answered = answers.iter().filter(|(_, answer)| answer.is_ok());
     let pages = || answers.iter().flat_map(|(_, answer)| answer).flatten();
@@ -78,7 +83,7 @@ pub(super) fn find(
         if let Some(theirs) = silence.other_cluster {
             let text = format!("{address} belongs to another cluster, {theirs}");
             let fix = "name this cluster's own nodes with --addresses";
-            found.push(own("other_cluster", text, fix));
+            found.push(Finding::failure(None, kinds::OTHER_CLUSTER, text, fix));
         } else {
             silent.push(address.as_str());
         }
@@ -89,12 +94,12 @@ pub(super) fn find(
         let peers = pages().flat_map(|page| page.peers.iter().map(move |peer| (page, peer)));
         let gone = peers.filter(|(_, peer)| pages().all(|page| page.node != peer.node));
         let gone = gone.map(|(page, peer)| (page, peer.disconnected_ns));
-        found.push(own("no_answer", text, fix).lasting(gone));
+        found.push(Finding::failure(None, kinds::NO_ANSWER, text, fix).lasting(gone));
     }
     if (answers.len() as u32) < members && answered.count() == answers.len() {
         let text = format!("{} of {members} nodes were asked", answers.len());
         let fix = "name all of them with --addresses: the state of the others is unknown";
-        found.push(own("not_asked", text, fix));
+        found.push(Finding::failure(None, kinds::NOT_ASKED, text, fix));
     }
     if let Some(first) = without_leader.first() {
         let text = match without_leader.len() {
@@ -106,10 +111,10 @@ pub(super) fn find(
             let replica = page.groups.iter().find(|replica| replica.group == *first)?;
             Some((page, replica.leaderless_ns))
         });
-        found.push(own("no_leader", text, fix).lasting(leaderless));
+        found.push(Finding::failure(None, kinds::NO_LEADER, text, fix).lasting(leaderless));
     }
     let lost = survivor::advice(pages(), members).into_iter();
-    found.extend(lost.map(|(text, fix)| own("quorum_lost", text, &fix)));
+    found.extend(lost.map(|(text, fix)| Finding::failure(None, kinds::QUORUM_LOST, text, &fix)));
     found.extend(of_maps(answers));
     for (_, answer) in answers {
         let Ok(pages) = answer else { continue };
@@ -117,40 +122,26 @@ pub(super) fn find(
         found.extend(of_lag(commits, pages).or_else(|| of_doubt(pages)));
         found.extend(of_node(pages));
     }
-    found.sort_by_key(|trouble| !trouble.is_failure);
+    found.sort_by_key(|found| !found.trouble.is_failure);
     found
 }
 
-fn own(what: &str, text: String, what_to_do: &str) -> Trouble {
-    Trouble {
-        what: what.to_owned(),
-        is_failure: true,
-        node: None,
-        group: None,
-        since_ns: None,
-        seconds: None,
-        text,
-        what_to_do: what_to_do.to_owned(),
-    }
-}
-
-/// Nodes with other maps of regions than the first one: a payment may reach its region through one and not through another.
-fn of_maps(answers: &[Answered]) -> Option<Trouble> {
+/// Reports a node whose map of regions differs from the first node's. A payment might then reach
+/// its region through one node and not through the other.
+fn of_maps(answers: &[Answered]) -> Option<Finding> {
     let pages = answers
         .iter()
         .filter_map(|(_, answer)| answer.as_ref().ok()?.first());
     let nodes = pages.map(|page| (page.node, page.beside.as_ref().unwrap_or_default()));
     let (node, text) = super::maps::difference(nodes)?;
-    let fix = "copy one file to all nodes, and start those again that have another one: quorate start --map";
-    Some(Trouble {
-        node: Some(node),
-        is_failure: false,
-        ..own("map_differs", text, fix)
-    })
+    let fix = "copy the same file to all nodes, and restart those that had a different one: quorate start --map";
+    let trouble = Trouble::warning(kinds::MAP_DIFFERS, text, fix);
+    Some(Finding::new(Some(node), trouble))
 }
 
-/// A node that answers and is not connected to another one that answers, too: something is between them.
-fn of_connections(answers: &[Answered], pages: &[Page]) -> Option<Trouble> {
+/// Reports a node that is not connected to a peer although both answer, as with a firewall between
+/// them.
+fn of_connections(answers: &[Answered], pages: &[Page]) -> Option<Finding> {
     let answers = answers
         .iter()
         .filter_map(|(_, answer)| answer.as_ref().ok());
@@ -168,15 +159,13 @@ fn of_connections(answers: &[Answered], pages: &[Page]) -> Option<Trouble> {
     })?;
     let text = format!("is not connected to node {}, and both answer", apart.node);
     let fix = "look for refused connections in both nodes' logs, and for a firewall between them";
-    Some(Trouble {
-        node: Some(node),
-        ..own("not_connected", text, fix).lasting([(page, apart.disconnected_ns)].into_iter())
-    })
+    let found = Finding::failure(Some(node), kinds::NOT_CONNECTED, text, fix);
+    Some(found.lasting([(page, apart.disconnected_ns)]))
 }
 
-/// A node that lacks many entries. Nodes answer at different moments, so that counts only while it says itself that it is not
-/// ready or has no leader.
-fn of_lag(commits: &BTreeMap<u64, u64>, pages: &[Page]) -> Option<Trouble> {
+/// Reports a node that lacks many committed entries. The nodes answer at different moments, so a
+/// lag counts only while the node itself reports that it is not ready or knows no leader.
+fn of_lag(commits: &BTreeMap<u64, u64>, pages: &[Page]) -> Option<Finding> {
     let is_ready = pages
         .iter()
         .flat_map(|page| &page.summary)
@@ -195,32 +184,29 @@ fn of_lag(commits: &BTreeMap<u64, u64>, pages: &[Page]) -> Option<Trouble> {
         let starting = page.running_ns.filter(|_| !is_ready);
         (page.groups.iter()).map(move |replica| (page, replica.leaderless_ns.or(starting)))
     });
-    Some(Trouble {
-        node: Some(pages.first()?.node),
-        ..own("node_behind", text, fix).lasting(durations)
-    })
+    let found = Finding::failure(Some(pages.first()?.node), kinds::NODE_BEHIND, text, fix);
+    Some(found.lasting(durations))
 }
 
-/// A node that does not vote yet, because its disk is new, was put back, or lost its power.
-fn of_doubt(pages: &[Page]) -> Option<Trouble> {
+/// Reports a node that does not vote yet, because its disk is new, was restored or lost power.
+fn of_doubt(pages: &[Page]) -> Option<Finding> {
     let is_in_doubt = |page: &&Page| page.groups.iter().any(|replica| replica.unconfirmed);
     let page = pages.iter().find(is_in_doubt)?;
     let text = "does not vote before its peers have confirmed that its log is complete";
-    let fix = "start all nodes, and stop none until this has ended";
-    Some(Trouble {
-        node: Some(page.node),
-        ..own("node_behind", text.to_owned(), fix).lasting([(page, page.running_ns)].into_iter())
-    })
+    let fix = "start all nodes, and stop none of them until this message disappears";
+    let found = Finding::failure(Some(page.node), kinds::NODE_BEHIND, text.to_owned(), fix);
+    Some(found.lasting([(page, page.running_ns)]))
 }
 
-/// The problems of the node's network, certificates, disk and load, which its core 0 reports.
-fn beside(page: &Page) -> Vec<Told> {
+/// Returns the troubles of the node's network, certificates, disk and load, which core 0 reports.
+fn beside(page: &Page) -> Vec<Trouble> {
     let troubles = page.beside.as_ref().and_then(|told| told.get("troubles"));
     let troubles = troubles.map(Vec::deserialize);
-    // A newer node may use another format; the JSON contains it in any case.
-    let mut found: Vec<Told> = troubles.and_then(Result::ok).unwrap_or_default();
-    // Whether the cores answer was just tried; the summary may be a second old.
-    let is_news = |told: &&Told| finder(&told.what) == Finder::Watch && told.what != "core_stuck";
+    // A newer version may use another format. The JSON output still contains it under `beside`.
+    let mut found: Vec<Trouble> = troubles.and_then(Result::ok).unwrap_or_default();
+    // The summary may be a second old, and this command has just checked itself which cores answer.
+    let is_news =
+        |told: &&Trouble| finder(&told.what) == Finder::Watch && told.what != kinds::CORE_STUCK;
     found.extend(
         page.summary
             .iter()
@@ -231,14 +217,16 @@ fn beside(page: &Page) -> Vec<Told> {
     found
 }
 
-/// The problems of a node's cores, without duplicates; for many groups some of them and the number.
-fn of_node(pages: &[Page]) -> Vec<Trouble> {
-    let mut found: Vec<Trouble> = Vec::new();
+/// Returns the troubles that a node reports, without duplicates. If many groups have the same kind,
+/// it lists `EACH_MAX` of them and counts the rest.
+fn of_node(pages: &[Page]) -> Vec<Finding> {
+    let mut found: Vec<Finding> = Vec::new();
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
-    let beside: Vec<Vec<Told>> = pages.iter().map(beside).collect();
+    let beside: Vec<Vec<Trouble>> = pages.iter().map(beside).collect();
     for (page, beside) in pages.iter().zip(&beside) {
         for told in page.troubles.iter().chain(beside) {
-            let is_known = |one: &Trouble| one.group == told.group && one.what == told.what;
+            let is_known =
+                |one: &Finding| one.trouble.group == told.group && one.trouble.what == told.what;
             if found.iter().any(is_known) {
                 continue;
             }
@@ -247,20 +235,15 @@ fn of_node(pages: &[Page]) -> Vec<Trouble> {
             if *count > EACH_MAX {
                 continue;
             }
-            found.push(Trouble {
-                what: told.what.clone(),
-                is_failure: told.is_failure,
+            found.push(Finding {
+                trouble: told.clone(),
                 node: Some(page.node),
-                group: told.group,
-                since_ns: told.since_ns,
                 seconds: (told.since_ns)
                     .map(|since| page.wall_ns.saturating_sub(since) / 1_000_000_000),
-                text: told.text.clone(),
-                what_to_do: told.what_to_do.clone(),
             });
         }
     }
-    // A core with more problems than fit on a page repeats their number on each.
+    // A core repeats its total number of troubles on every page, so only its first page counts.
     let first = |nth: usize| nth == 0 || pages[nth - 1].next.is_none();
     let firsts = pages.iter().enumerate().filter(|(nth, _)| first(*nth));
     let mut untold: u64 = firsts
@@ -273,9 +256,11 @@ fn of_node(pages: &[Page]) -> Vec<Trouble> {
         let Some(more) = count.checked_sub(EACH_MAX) else {
             continue;
         };
-        // Whatever fills a page is of one kind: the groups of a core share their fate.
+        // Troubles that did not fit on a page are counted as this kind, because the groups of a
+        // core usually fail for the same reason.
         let more = more as u64 + std::mem::take(&mut untold);
-        let last = found.iter_mut().rev().find(|one| one.what == what);
+        let mut troubles = found.iter_mut().map(|one| &mut one.trouble);
+        let last = troubles.rfind(|one| one.what == what);
         if let Some(last) = last.filter(|_| more > 0) {
             last.text.push_str(&format!("; and {more} more like this"));
         }
@@ -288,8 +273,8 @@ mod tests {
     use super::super::tests::page;
     use super::*;
 
-    fn told(what: &str, group: Option<u64>) -> Told {
-        Told {
+    fn told(what: &str, group: Option<u64>) -> Trouble {
+        Trouble {
             what: what.to_owned(),
             is_failure: true,
             group,
@@ -309,7 +294,7 @@ mod tests {
         let found = find(&answers, &BTreeMap::new(), &[], 1);
         let texts: Vec<String> = found.iter().map(ToString::to_string).collect();
         assert_eq!(texts, ["node 1: store_fails is wrong, for 10 min"]);
-        assert_eq!(found[0].what_to_do, "mend it");
+        assert_eq!(found[0].trouble.what_to_do, "mend it");
     }
 
     #[test]
@@ -338,7 +323,7 @@ mod tests {
         page.troubles_total = 9;
         let found = of_node(&[page]);
         assert_eq!(found.len(), EACH_MAX);
-        assert!(found[2].text.ends_with("; and 6 more like this"));
+        assert!(found[2].trouble.text.ends_with("; and 6 more like this"));
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! The pages about this node: its events, and its space, cores, peers and settings.
+//! The console's pages about this node: one for its events, and one for its disk space, cores,
+//! peers and settings.
 
 use log::Level;
 use maud::{Markup, html};
@@ -75,7 +76,7 @@ pub(super) fn node(view: &View<'_>) -> Markup {
     };
     let cores = html! {
         @for (number, core) in reading.cores.iter().enumerate() {
-            @let state = if core.is_silent_for(STUCK_NS) { "stands still" } else if core.heartbeats == 0 { "reads its log" } else { "runs" };
+            @let state = if core.is_silent_for(STUCK_NS) { "stuck" } else if core.heartbeats == 0 { "reading its log" } else { "running" };
             (row(&number.to_string(), core.busy_ratio, state.to_owned()))
         }
     };

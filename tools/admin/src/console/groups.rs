@@ -1,4 +1,4 @@
-//! The groups of this node, a hundred at a time.
+//! The console's list of this node's groups, with filters and a hundred groups per page.
 
 use engine::monitor::{GroupReport, Monitor, TableFill};
 use maud::{Markup, html};
@@ -7,7 +7,7 @@ use crate::access::Request;
 use crate::console::{ROWS, View, badge, card, or_dash, pictures, tab, table};
 use crate::words::{display_size, percent, ratio, thousands};
 
-/// Value of `show`, its name, and which groups it shows.
+/// A value of the query parameter `show`, its label, and the predicate that selects groups.
 type Filter = (&'static str, &'static str, fn(&GroupReport) -> bool);
 
 const FILTERS: [Filter; 5] = [
@@ -20,11 +20,11 @@ const FILTERS: [Filter; 5] = [
     }),
 ];
 
-/// The groups that a request asks for.
+/// One page of the groups that match a request.
 pub(crate) struct Selection {
     show: &'static str,
     pub(crate) rows: Vec<GroupReport>,
-    /// Where the next page begins.
+    /// The first group of the next page, if there is one.
     pub(crate) next: Option<u64>,
 }
 
@@ -34,12 +34,12 @@ impl Selection {
         let from: u64 = from
             .unwrap_or("0")
             .parse()
-            .map_err(|_| "from is the number of a group")?;
+            .map_err(|_| "the parameter from must be the number of a group")?;
         let filter = FILTERS
             .iter()
             .find(|filter| filter.0 == request.parameter("show").unwrap_or("all"));
         let (show, _, is_shown) =
-            *filter.ok_or("show is all, leaderless, behind, damaged or full")?;
+            *filter.ok_or("the parameter show must be all, leaderless, behind, damaged or full")?;
         let mut rows: Vec<GroupReport> = Vec::new();
         monitor.read(|core| {
             let rest = &core.groups[core.groups.partition_point(|group| group.group < from)..];

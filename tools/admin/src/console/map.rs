@@ -1,7 +1,9 @@
-//! The map: nodes where their coordinates say, with the round trips between them.
+//! The console's map, which shows the nodes at their coordinates and the round-trip times between
+//! them.
 //!
-//! - Nodes that would cover each other share a marker. If that leaves fewer than two, all nodes stand on a ring instead.
-//! - The picture shows land only, no borders.
+//! - Nodes that would overlap share a marker. If fewer than two markers remain, the nodes are drawn
+//!   in a ring without a map.
+//! - The map shows coastlines and no national borders.
 
 use std::f64::consts::TAU;
 
@@ -11,9 +13,10 @@ use crate::console::{Node, View, time};
 
 const WIDTH: f64 = 560.0;
 const HEIGHT: f64 = 280.0;
-/// Markers are at least so far apart.
+/// The minimum distance between two markers, in pixels.
 const APART: f64 = 44.0;
-/// With more markers only the lines from this node are drawn; with more than twice as many, no texts.
+/// The maximum number of markers for which all pairs are connected by lines. With more, only this
+/// node's lines are drawn, and with more than twice as many the labels are omitted.
 const MARKERS_FEW: usize = 4;
 
 struct Marker<'a> {
@@ -22,11 +25,11 @@ struct Marker<'a> {
     nodes: Vec<&'a Node<'a>>,
 }
 
-/// Equirectangular, true to scale at the middle latitude.
+/// An equirectangular projection that is true to scale at the middle latitude.
 struct Projection {
-    /// Latitude and longitude.
+    /// The latitude and longitude of the centre of the picture.
     middle: (f64, f64),
-    /// Pixels for each degree of them.
+    /// The pixels per degree of latitude and per degree of longitude.
     scale: (f64, f64),
 }
 
@@ -39,7 +42,8 @@ impl Projection {
                 .fold((180.0_f64, -180.0_f64), |(low, high), at| {
                     (low.min(at), high.max(at))
                 });
-            // The coasts are too coarse for a closer look.
+            // The map spans at least 8 degrees, because the coastlines are too coarse for more
+            // zoom.
             (low.midpoint(high), (high - low).max(8.0))
         };
         let ((latitude, height), (longitude, width)) =
@@ -141,7 +145,8 @@ impl Marker<'_> {
         self.nodes.iter().all(|node| !node.is_up)
     }
 
-    /// The shortest between their nodes. What this node measured counts first, as in the table.
+    /// Returns the shortest round-trip time between the nodes of two markers. This node's own
+    /// measurement is preferred, so that the map agrees with the table of nodes.
     fn round_trip(&self, other: &Self) -> Option<u64> {
         let measured =
             |from: &Node<'_>, to: &Node<'_>| from.current?.round_trips_ns.get(&to.id).copied();

@@ -1,4 +1,5 @@
-//! The first page: four figures, the nodes and their distances, where time goes, the last events.
+//! The console's first page: four key figures, the nodes and their map, the stages of a write, and
+//! the latest events.
 
 use engine::monitor::Stage;
 use log::Level;
@@ -16,7 +17,7 @@ pub(super) fn page(view: &View<'_>) -> Markup {
     html! {
         (tiles(view))
         div.pair {
-            (card("Where the nodes stand", &html! { small { "with round trips" } }, &map::render(view)))
+            (card("Locations of the nodes", &html! { small { "with round trips" } }, &map::render(view)))
             (card("Nodes", &led, &nodes(view)))
             (card("Where the time of a write goes", &html! { a href="latency" { "Histograms" } }, &times::way(view)))
             (card("Last events", &html! { a href="events" { "All events" } }, &events))
@@ -69,7 +70,7 @@ fn tiles(view: &View<'_>) -> Markup {
     }
 }
 
-/// What is nearest to its limit.
+/// Returns the used fraction and the name of the disk or table that is nearest to its limit.
 fn fullest(view: &View<'_>) -> (f64, String) {
     let disks = view.nodes.iter().filter_map(|node| {
         Some((

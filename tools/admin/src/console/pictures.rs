@@ -1,4 +1,4 @@
-//! Small pictures of numbers. Screen readers skip them.
+//! Small SVG charts for the console, which are hidden from screen readers.
 
 use engine::monitor::Buckets;
 use maud::{Markup, html};
@@ -6,14 +6,14 @@ use maud::{Markup, html};
 use crate::troubles::CROWDED;
 use crate::words::ratio;
 
-/// A part of a whole.
+/// Draws a horizontal bar that is filled to the fraction `share`.
 pub(super) fn bar(share: f64, tone: &str) -> Markup {
     html! {
         svg class={ "bar " (tone) } aria-hidden="true" { rect width=(format!("{:.1}%", 100.0 * share.clamp(0.0, 1.0))) height="100%" {} }
     }
 }
 
-/// How full something is.
+/// Draws a bar of used capacity, whose colour changes when little is left.
 pub(super) fn gauge(share: f64) -> Markup {
     let tone = match share {
         0.99.. => "bad",
@@ -23,7 +23,7 @@ pub(super) fn gauge(share: f64) -> Markup {
     bar(share, tone)
 }
 
-/// Values over time, from 0 to the highest.
+/// Draws a series of values over time, scaled from 0 to the highest value.
 pub(super) fn sparkline(values: &[u64]) -> Markup {
     let (highest, last) = (
         values.iter().copied().max().unwrap_or(0),
@@ -40,7 +40,7 @@ pub(super) fn sparkline(values: &[u64]) -> Markup {
     }
 }
 
-/// A column for each bucket. A single slow request still shows.
+/// Draws a histogram with one column per bucket. A bucket with a single request stays visible.
 pub(super) fn columns(buckets: &Buckets) -> Markup {
     let highest = buckets.counts.into_iter().max().unwrap_or(0);
     html! {

@@ -1,4 +1,5 @@
-//! Where time goes: the stages of a write side by side, and the histogram of each.
+//! The console's latency views: a comparison of the stages of a write, and a histogram of each
+//! stage.
 
 use engine::monitor::{BUCKET_BOUNDS_NS, Buckets, STAGES, Stage};
 use maud::{Markup, html};
@@ -7,17 +8,17 @@ use crate::console::{View, pictures, table, time};
 use crate::histogram::{mean, quantile, total};
 use crate::words::{ratio, thousands};
 
-/// The stages whose sum is a write.
+/// The stages whose durations add up to the latency of a write.
 const WAY: &[Stage] = STAGES.split_at(Stage::Server as usize).0;
 
 const fn meaning(stage: Stage) -> &'static str {
     match stage {
-        Stage::Arrive => "From the network",
-        Stage::Receive => "Checking",
+        Stage::Arrive => "Arriving from the network",
+        Stage::Receive => "Validating",
         Stage::Decide => "Waiting for the log",
         Stage::Persist => "Leader's disk",
         Stage::Replicate => "Waiting for a quorum",
-        Stage::Apply => "Booking",
+        Stage::Apply => "Applying to the ledger",
         Stage::Reply => "Answering",
         Stage::Server => "A whole write",
         Stage::FollowerPersist => "Follower's disk",
@@ -27,7 +28,8 @@ const fn meaning(stage: Stage) -> &'static str {
     }
 }
 
-/// Means add up to the whole, so the bars show them.
+/// Renders the table of the stages of a write. The bars show means, because means add up to the
+/// total and percentiles do not.
 pub(super) fn way(view: &View<'_>) -> Markup {
     let Some(whole) = mean(&view.stages[Stage::Server as usize]) else {
         return html! { p.soft { "No writes in the last minute." } };
@@ -53,7 +55,7 @@ pub(super) fn way(view: &View<'_>) -> Markup {
 pub(super) fn page(view: &View<'_>) -> Markup {
     let others = STAGES.into_iter().filter(|stage| *stage != Stage::Server);
     html! {
-        p.soft { "The last minute, of all nodes that answer. The further right, the slower; the higher, the more often." }
+        p.soft { "Latency histograms of the last minute, summed over all nodes that answer. Slower requests are further right." }
         div.charts {
             @for stage in [Stage::Server].into_iter().chain(others) { (chart(stage, &view.stages[stage as usize])) }
         }

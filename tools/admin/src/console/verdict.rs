@@ -1,4 +1,4 @@
-//! The top of every page: whether payments go on, what is wrong, and what to do.
+//! The top of every console page, which says whether payments work, what is wrong, and what to do.
 
 use maud::{Markup, html};
 
@@ -9,10 +9,10 @@ use crate::summary::Trouble;
 use crate::watch::Verdict;
 use crate::words::{count, lasting};
 
-/// A trouble, and its node unless it is one of the cluster.
+/// A trouble with its node, or with `None` if it concerns the whole cluster.
 type Found<'a> = (&'a Trouble, Option<u32>);
 
-/// Those that are about the node itself.
+/// Returns the troubles of the node itself, without those that it reports about the cluster.
 pub(super) fn own_troubles<'a>(node: &Node<'a>) -> impl Iterator<Item = &'a Trouble> + use<'a> {
     let troubles = node
         .current
@@ -21,7 +21,7 @@ pub(super) fn own_troubles<'a>(node: &Node<'a>) -> impl Iterator<Item = &'a Trou
     troubles.filter(|trouble| kinds::finder(&trouble.what) != Finder::Everybody)
 }
 
-/// The headline, and the section; with `is_whole` it lists the troubles.
+/// Returns the headline and the HTML of the verdict. With `is_whole` the HTML lists the troubles.
 pub(super) fn render(view: &View<'_>, is_whole: bool) -> (String, Markup) {
     let of_cluster = view
         .watch
@@ -73,7 +73,7 @@ pub(super) fn render(view: &View<'_>, is_whole: bool) -> (String, Markup) {
     (headline, section)
 }
 
-/// What the verdict means for payments, as far as this node can know.
+/// Describes the consequences of the verdict for payments, as far as this node can know them.
 fn meaning(view: &View<'_>, verdict: Verdict) -> String {
     let (up, nodes) = view.watch.reading.nodes();
     let spare = match view.watch.failures_tolerated() {
@@ -102,7 +102,7 @@ fn meaning(view: &View<'_>, verdict: Verdict) -> String {
     }
 }
 
-/// The first trouble of a kind, and which other nodes have it.
+/// Renders the first trouble of one kind, and names the other nodes that have the same kind.
 fn item(kind: &[Found<'_>], wall: u64) -> Markup {
     let (trouble, node) = kind[0];
     let others: Vec<String> = kind[1..]

@@ -1,4 +1,4 @@
-//! Health, troubles, metrics and pages of made-up reports.
+//! Tests of health, troubles, metrics and console pages, using synthetic reports.
 
 use engine::monitor::{CoreReport, GroupReport, Monitor, PeerReport, TableFill};
 use rustix::time::ClockId;
@@ -9,7 +9,7 @@ use crate::kinds::{Finder, KINDS};
 use crate::reading::Space;
 use crate::{console, metrics, routes};
 
-/// Of a healthy node 1.
+/// Returns the reading of a healthy node 1.
 fn reading(nodes: u32, cores: usize, groups: usize) -> Reading {
     let (mut core, mut group) = (CoreReport::default(), GroupReport::default());
     (group.leader, group.has_caught_up, group.spare_voters) = (Some(1), true, 1);
@@ -32,7 +32,8 @@ fn reading(nodes: u32, cores: usize, groups: usize) -> Reading {
     reading
 }
 
-/// Lets seconds pass; `change` gets the reading of a healthy node and the number of the second.
+/// Advances the watch by `seconds`. In each second `change` may modify the reading of a healthy
+/// node, and also receives the number of the second.
 fn pass(watch: &mut Watch, seconds: u64, change: impl Fn(&mut Reading, u64)) {
     for _ in 0..seconds {
         let (mut reading, now) = (reading(3, 2, 4), watch.wall + SECOND);
@@ -133,7 +134,8 @@ fn a_core_with_rare_heartbeats_does_not_stand_still() {
 
 #[test]
 fn each_trouble_is_found_beyond_its_threshold_and_not_before() {
-    /// Gets the second, and 0 to stay just within the threshold or 1 to cross it.
+    /// A kind of trouble and a function that provokes it. The function receives the second, and 0
+    /// to stay just within the threshold or 1 to cross it.
     type Sample = (&'static str, fn(&mut Reading, u64, u64));
     const fn space(used_bytes: u64) -> Space {
         Space {
@@ -292,7 +294,7 @@ fn no_digit_of_the_status_is_lost_to_a_reader_with_doubles() {
         status["peers"]["2"]["clock_ahead_ns_text"],
         i64::MIN.to_string()
     );
-    // The same for all other numbers, each at its maximum.
+    // Check all other numbers too, each set to its maximum.
     let mut all = status;
     let count = numbers(&mut all, &mut |number| *number = u64::MAX.into());
     let written = crate::json::write(&all);
