@@ -4,22 +4,22 @@ use std::process::ExitCode;
 
 use serde::Serialize;
 
-/// Version of every JSON document that the binary prints. Fields may be added under the same
-/// version; a field that changes its meaning or disappears makes a new one.
+/// The version of every JSON document that the binary prints. Fields may be added under the same
+/// version, but removing a field or changing its meaning requires a new one.
 pub(crate) const SCHEMA_VERSION: u32 = 1;
 
-/// How a run ended. The numbers are part of the interface.
+/// The exit code of the process. The numbers are part of the public interface.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Exit {
-    /// Success.
+    /// The command succeeded.
     Done = 0,
-    /// It tried and failed.
+    /// The operation was attempted and failed.
     Failed = 1,
-    /// The command line or the configuration was wrong; nothing was tried.
+    /// The command line or the configuration is invalid, and nothing was attempted.
     Usage = 2,
-    /// It looked, and what it saw is unhealthy or degraded.
+    /// The check ran and found the cluster or the data unhealthy or degraded.
     Unhealthy = 3,
-    /// This machine does not allow it.
+    /// This machine lacks something that the command needs.
     Environment = 4,
 }
 
@@ -29,17 +29,17 @@ impl From<Exit> for ExitCode {
     }
 }
 
-/// What a verb returns when it did not fail.
+/// The result of a subcommand that ran to its end.
 #[derive(Debug)]
 pub(crate) struct Answer {
-    /// For standard output, complete with its last line break.
+    /// The text for standard output, including its final line break.
     pub(crate) text: String,
-    /// How the run ended.
+    /// The exit code of the process.
     pub(crate) exit: Exit,
 }
 
 impl Answer {
-    /// A successful answer.
+    /// Returns a successful result with this output.
     pub(crate) fn done(text: String) -> Self {
         Self {
             text,
@@ -47,7 +47,7 @@ impl Answer {
         }
     }
 
-    /// It looked, and what it saw is sound or not.
+    /// Returns the result of a check, whose exit code is `Unhealthy` unless `is_sound` is true.
     pub(crate) fn looked(text: String, is_sound: bool) -> Self {
         let exit = if is_sound {
             Exit::Done
@@ -58,7 +58,8 @@ impl Answer {
     }
 }
 
-/// A document as the binary prints it: indented, with a line break at its end, and exact for every reader.
+/// Serializes a document as indented JSON with a final line break. Integers that a double cannot
+/// hold get a copy as a string.
 pub(crate) fn to_json(document: &impl Serialize) -> String {
     admin::json::write(document)
 }

@@ -1,60 +1,26 @@
-//! The command line: subcommands, their common flags, and the text of `--help`.
+//! The command line: the list of subcommands, their common flags, and the layout of `--help`.
 //!
-//! The flags of one subcommand are in its own file.
+//! The flags of a subcommand are in its own file. All help texts come from doc comments.
 
 use std::ffi::OsString;
 
 use clap::error::ErrorKind;
-use clap::{Parser, Subcommand, ValueEnum};
+use clap::{Command, CommandFactory, FromArgMatches, Parser, Subcommand};
 use log::LevelFilter;
 
 use crate::catalogue::usage;
+use crate::choices::Output;
 use crate::failure::Failure;
 use crate::settings::given::Settings;
 use crate::settings::join_lists;
 use crate::verbs::{
     balance, bench, cert, changes, cold, completion, config, credit, doctor, examples, explain,
-    format, history, import, inspect, limits, man, members, proxy, start, status, transactions,
-    upgrade,
+    format, history, import, inspect, keys, limits, man, members, proxy, start, status,
+    transactions, upgrade,
 };
 
-const TEMPLATE: &str = "\
-{about-with-newline}
-{usage-heading} {usage}
-
-Try:
-  bench         Start a cluster here, load it, check the result, report
-  doctor        Examine this machine, with advice
-  examples      Worked examples, by topic
-  explain       Explain an error code
-
-Run:
-  format        Prepare a data folder for a node
-  start         Run the node that lives in a data folder
-  config        Check and show the settings of a node
-  proxy         Carry TigerBeetle's clients to the nodes over TLS
-  status        Ask a cluster whether it is safe and who leads
-  balance       Tell what accounts hold or held, and what came and went
-  changes       Stream what happens in the ledger, as lines of JSON
-  import        Take a running TigerBeetle cluster over, and compare every balance
-  credit        Show and set how much an account may owe
-  limits        Show how full the ledger's tables are, and raise their limits
-  transactions  List open transactions and what they wait for
-  history       Read entries of a group back, however old they are
-
-Care:
-  members       Show, add, remove and replace the nodes of a running cluster
-  upgrade       Switch on what is new, once all nodes run the newer program
-  inspect       Examine the data folder of a stopped node
-  cert          Make, renew and list certificates for TLS
-  keys          Make, rotate and check keys for encrypted disks
-  cold          List, verify and fetch segments in the object store
-  completion    Print a completion script for your shell
-  man           Write the man pages
-  help          Explain a command
-
-Options:
-{options}{after-help}";
+/// The sections of the list of subcommands: the first subcommand of each, and its heading.
+const SECTIONS: [(&str, &str); 3] = [("bench", "Try"), ("format", "Run"), ("members", "Maintain")];
 
 const EXAMPLES: &str = "\
 Examples:
@@ -62,16 +28,17 @@ Examples:
   quorate doctor --data-dir /var/lib/quorate
   quorate examples cluster
 
-Exit codes: 0 done, 1 failed, 2 usage, 3 unhealthy or degraded, 4 environment.";
+`quorate help COMMAND` explains a command. The exit codes are 0 (success), 1 (failure), \
+2 (wrong usage), 3 (unhealthy or degraded) and 4 (unsuitable environment).";
 
 /// A ledger on a thread-per-core, multi-Raft storage engine.
 #[derive(Debug, Parser)]
-#[command(name = "quorate", version = env!("QUORATE_VERSION"), help_template = TEMPLATE, after_help = EXAMPLES, max_term_width = 100)]
+#[command(name = "quorate", version = env!("QUORATE_VERSION"), after_help = EXAMPLES, max_term_width = 100)]
 pub(crate) struct Cli {
     #[command(subcommand)]
     pub(crate) verb: Verb,
 
-    /// Text for people, or one JSON document for programs, on standard output
+    /// Format of standard output: text for people, or one JSON document for programs
     #[arg(
         long,
         global = true,
@@ -82,7 +49,8 @@ pub(crate) struct Cli {
     )]
     pub(crate) output: Output,
 
-    /// Which log lines to print on standard error: off, error, warn, info, debug, trace [default: info for start, proxy and import, else warn]
+    /// Lowest level of the log lines on standard error: off, error, warn, info, debug or trace
+    /// [default: info for start, proxy, import, members and upgrade, otherwise warn]
     #[arg(
         long,
         global = true,
@@ -94,61 +62,61 @@ pub(crate) struct Cli {
     pub(crate) log: Option<LevelFilter>,
 }
 
-/// The subcommands.
+/// The subcommands, in the order in which the help lists them.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Verb {
-    /// Start a cluster here, load it, check the result, report
+    /// Benchmark a temporary cluster on this machine and verify the result
     Bench(bench::Arguments),
-    /// Examine this machine, with advice
+    /// Check whether this machine is suitable, and suggest fixes
     Doctor(doctor::Arguments),
-    /// Worked examples, by topic
+    /// Print worked examples, by topic
     Examples(examples::Arguments),
     /// Explain an error code
     Explain(explain::Arguments),
     /// Prepare a data folder for a node
     Format(format::Arguments),
-    /// Run the node of a data folder
+    /// Run a node from its data folder
     Start(Box<start::Arguments>),
-    /// Show, add, remove and replace the nodes of a running cluster
-    Members(members::Arguments),
-    /// Switch on what is new, once all nodes run the newer program
-    Upgrade(upgrade::Arguments),
-    /// Forward connections of TigerBeetle's clients on this machine to the nodes over TLS
+    /// Check and show the settings of a node
+    Config(config::Arguments),
+    /// Forward local TigerBeetle clients to the nodes over TLS
     Proxy(proxy::Arguments),
     /// Show whether a cluster is healthy, and which nodes lead
     Status(status::Arguments),
+    /// Show current or past balances of accounts, or totals by period
+    Balance(balance::Arguments),
+    /// Stream the changes of the ledger as lines of JSON
+    Changes(changes::Arguments),
+    /// Copy a running TigerBeetle cluster and compare every balance
+    Import(import::Arguments),
+    /// Show and set the credit limit of an account
+    Credit(credit::Arguments),
+    /// Show how full each group's tables are, and raise their limits
+    Limits(limits::Arguments),
+    /// List open cross-group transactions and what they wait for
+    Transactions(transactions::Arguments),
+    /// Read the log entries of a group, including archived ones
+    History(history::Arguments),
+    /// Show, add, remove and replace the nodes of a running cluster
+    Members(members::Arguments),
+    /// Enable new features after all nodes run the newer version
+    Upgrade(upgrade::Arguments),
     /// Examine the data folder of a stopped node
     Inspect(inspect::Arguments),
-    /// Make, renew and list certificates for TLS
+    /// Create, renew, revoke and list TLS certificates
     Cert(cert::Arguments),
-    /// Make, rotate and check keys for encrypted disks
-    Keys(crate::verbs::keys::Arguments),
+    /// Create, rotate and check the keys for encryption at rest
+    Keys(keys::Arguments),
     /// List, verify and fetch segments in the object store
     Cold(cold::Arguments),
-    /// Tell what accounts hold, held at any moment, or moved in a period
-    Balance(balance::Arguments),
-    /// Stream what happens in the ledger, from any change on, as lines of JSON
-    Changes(changes::Arguments),
-    /// Take a running TigerBeetle cluster over, with its history, and compare every balance
-    Import(import::Arguments),
-    /// Show and set how far an account may go beyond its own money
-    Credit(credit::Arguments),
-    /// Show how full the tables of each group are, and raise their limits
-    Limits(limits::Arguments),
-    /// List open transactions over groups and regions, with their age and what they wait for
-    Transactions(transactions::Arguments),
-    /// Read a group's entries from any index on, wherever they are kept
-    History(history::Arguments),
     /// Print a completion script for your shell
     Completion(completion::Arguments),
-    /// Check and show the settings of a node
-    Config(config::Arguments),
     /// Write the man pages
     Man(man::Arguments),
 }
 
 impl Verb {
-    /// The default log level.
+    /// Returns the log level that applies without `--log`.
     pub(crate) const fn usual_log(&self) -> LevelFilter {
         match self {
             Self::Start(_)
@@ -161,44 +129,28 @@ impl Verb {
     }
 }
 
-/// The format of standard output.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Output {
-    // People.
-    #[default]
-    Text,
-    // Programs.
-    Json,
-}
-
-/// What drives a node's disk and sockets.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Io {
-    // glommio and a ring of the log's own; needs io_uring.
-    Glommio,
-    // Plain threads; works where io_uring is barred.
-    Threads,
-}
-
-/// What a command line turned out to be.
+/// The result of parsing a command line.
 pub(crate) enum Reading {
-    /// Something to do.
+    /// A valid command line with a subcommand to run.
     Verb(Box<Cli>),
-    /// A request for help or the version; the text is the answer.
+    /// A request for the help or the version, with the text to print.
     Asked(String),
     /// An invalid command line, with the requested output format as far as it can be parsed.
     Refused(Output, Failure),
 }
 
 impl Cli {
-    /// Reads a command line, the program's name first.
+    /// Parses a command line whose first word is the name of the binary. For `start` it adds the
+    /// settings from the environment and the settings file.
     pub(crate) fn read(line: impl IntoIterator<Item = OsString>) -> Reading {
         let line = join_lists(line);
         let settings = match Settings::of(&line) {
             Ok(settings) => settings,
             Err(failure) => return Reading::Refused(wanted_output(&line), failure),
         };
-        match Self::try_parse_from(line.iter().cloned().chain(settings.words())) {
+        let words = line.iter().cloned().chain(settings.words());
+        let matches = lay_out_help(Self::command()).try_get_matches_from(words);
+        match matches.and_then(|matches| Self::from_arg_matches(&matches)) {
             Ok(mut cli) => {
                 if let Verb::Start(start) = &mut cli.verb {
                     start.operation.settings = settings;
@@ -223,12 +175,37 @@ impl Cli {
     }
 }
 
+/// Sets the help template of a command and of all its subcommands.
+///
+/// The first paragraph of `after_help` holds the examples. It moves into the template, which clap
+/// does not wrap, so that the examples can be pasted from a terminal of any width.
+fn lay_out_help(command: Command) -> Command {
+    let mut template = "{about-with-newline}\n{usage-heading} {usage}\n".to_owned();
+    if command.get_name() == "quorate" {
+        for verb in command.get_subcommands() {
+            let name = verb.get_name();
+            let section = SECTIONS.iter().find(|(first, _)| *first == name);
+            template.extend(section.map(|(_, heading)| format!("\n{heading}:\n")));
+            template += &format!("  {name:<14}{}\n", verb.get_about().unwrap_or_default());
+        }
+        template += "\nOptions:\n{options}";
+    } else {
+        template += "\n{all-args}";
+    }
+    let after = command.get_after_help().unwrap_or_default().to_string();
+    let (examples, notes) = after.split_once("\n\n").unwrap_or((&after, ""));
+    command
+        .help_template(format!("{template}\n\n{examples}{{after-help}}"))
+        .after_help(notes.to_owned())
+        .mut_subcommands(lay_out_help)
+}
+
 fn parse_level(text: &str) -> Result<LevelFilter, String> {
     text.parse()
         .map_err(|_| "expected off, error, warn, info, debug or trace".to_owned())
 }
 
-/// The output format requested by a line that cannot be parsed.
+/// Returns the output format that a command line requests, although clap has rejected the line.
 fn wanted_output(line: &[OsString]) -> Output {
     let after_flag = line
         .windows(2)
@@ -240,7 +217,8 @@ fn wanted_output(line: &[OsString]) -> Output {
     }
 }
 
-/// clap's message in the form of all our errors: its first paragraph is the cause, its tips the fix.
+/// Converts an error of clap into a `Failure`: its first paragraph becomes the cause, and its tips
+/// become the fix. Credentials in URLs are hidden.
 fn refusal(error: &clap::Error, line: &[OsString]) -> Failure {
     let words: Vec<_> = line
         .iter()
@@ -283,8 +261,6 @@ fn refusal(error: &clap::Error, line: &[OsString]) -> Failure {
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory;
-
     use super::*;
 
     fn read(line: &str) -> Reading {
@@ -294,21 +270,6 @@ mod tests {
     #[test]
     fn the_definitions_hold_together() {
         Cli::command().debug_assert();
-    }
-
-    #[test]
-    fn help_lists_every_verb() {
-        let listed: Vec<&str> = TEMPLATE
-            .lines()
-            .filter_map(|line| line.strip_prefix("  ")?.split(' ').next())
-            .collect();
-        for verb in Cli::command().get_subcommands() {
-            assert!(
-                listed.contains(&verb.get_name()),
-                "{} is missing in the template",
-                verb.get_name()
-            );
-        }
     }
 
     #[test]

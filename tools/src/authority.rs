@@ -1,12 +1,18 @@
-//! The two authorities of a cluster, or of the regions of a bank, as a folder, and the certificates that they sign.
+//! The certificate authorities of a cluster, or of a bank's regions, and the certificates that they
+//! sign.
+//!
+//! There are two authorities: one signs for holders that accept connections, and one for clients.
+//! Each *holder* (a node, client, auditor, operator or region) gets a folder for `--tls`.
 //!
 //! ```text
-//! OUT/authority/     name   nodes.pem nodes.key   clients.pem clients.key   issued.txt revoked.txt    stays off the nodes
-//! OUT/node-1/ ..     cert.pem key.pem nodes.pem clients.pem revoked.txt                                what --tls takes
+//! OUT/authority/   name nodes.pem nodes.key clients.pem clients.key issued.txt revoked.txt
+//! OUT/node-1/      cert.pem key.pem nodes.pem clients.pem revoked.txt
 //! ```
 //!
-//! - Keys are readable by their owner alone, and never printed.
-//! - Files are exchanged one by one under their names: a node that runs takes them up when they fit together.
+//! - The authority's folder is never copied to a node.
+//! - Private keys are readable only by their owner, and are never printed.
+//! - Files are replaced one at a time by renaming. A running node loads them once they match each
+//!   other.
 
 use std::collections::BTreeSet;
 use std::fs::{self, OpenOptions};
@@ -28,15 +34,15 @@ use rustls::pki_types::pem::PemObject;
 
 const DAY: u64 = 86_400;
 const AUTHORITY_DAYS: u32 = 3_650;
-/// Clocks differ, so a certificate is valid from a little before it was made.
+/// The number of seconds by which a certificate is backdated, to allow for clock skew.
 const EARLIER: u64 = 300;
-/// Which cluster an authority is for.
+/// The file that holds the authority's domain and cluster number.
 const NAME: &str = "name";
-/// All certificates that it has signed, and those that are not believed any more, a line each.
+/// The files that list all issued and all revoked certificates, one per line.
 const ISSUED: &str = "issued.txt";
 pub(crate) const REVOKED: &str = "revoked.txt";
 
-/// Why no certificate was made or read.
+/// The reason why a certificate could not be created or read.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum AuthorityError {
     /// A file operation failed.
@@ -67,10 +73,10 @@ fn content(path: &Path, what: impl ToString) -> AuthorityError {
     }
 }
 
-/// Stands for all regions of a domain, in place of a cluster's number.
+/// The cluster number in certificates for regions, which belong to no single cluster.
 pub(crate) const REGIONS: u64 = 0;
 
-/// The authorities of a cluster.
+/// The folder with the two certificate authorities of a cluster.
 #[derive(Clone, Debug)]
 pub(crate) struct Authority {
     dir: PathBuf,
@@ -79,7 +85,7 @@ pub(crate) struct Authority {
 }
 
 impl Authority {
-    /// Makes both, in a folder that is not there yet.
+    /// Creates both authorities in a folder that does not exist yet.
     pub(crate) fn create(dir: &Path, domain: &str, cluster: u64) -> Result<Self, AuthorityError> {
         let authority = Self {
             dir: dir.to_owned(),
@@ -111,7 +117,7 @@ impl Authority {
         Ok(authority)
     }
 
-    /// The authorities that were made in this folder.
+    /// Opens the authorities that were created in this folder.
     pub(crate) fn open(dir: &Path) -> Result<Self, AuthorityError> {
         let path = dir.join(NAME);
         let name = fs::read_to_string(&path).map_err(file("read", &path))?;
@@ -126,7 +132,7 @@ impl Authority {
         })
     }
 
-    /// Whether the name belongs to the same cluster.
+    /// Fails unless the certificate's name has this authority's domain and cluster.
     pub(crate) fn check(&self, name: &Name, dir: &Path) -> Result<(), AuthorityError> {
         if (&name.domain, name.cluster) == (&self.domain, self.cluster) {
             return Ok(());
@@ -143,7 +149,8 @@ impl Authority {
         ))
     }
 
-    /// The certificate of an authority; derived again from its name whenever it signs.
+    /// Returns the parameters of an authority's own certificate. They are derived from its name for
+    /// each signature, so the certificate need not be parsed.
     fn params(&self, kind: &str) -> CertificateParams {
         let mut params = CertificateParams::default();
         let name = format!(
@@ -157,7 +164,8 @@ impl Authority {
         params
     }
 
-    /// Writes the folder of a holder, or exchanges what is in it.
+    /// Creates a key and a certificate for a holder, and writes them to its folder, replacing any
+    /// earlier ones.
     pub(crate) fn sign(
         &self,
         holder: Holder,
@@ -199,7 +207,8 @@ impl Authority {
                 .create(dir)
                 .map_err(file("create", dir))?;
         }
-        // The old key stays until the new certificate is durable too: neither is of use alone.
+        // Make both new files durable before replacing either, because a key is useless without its
+        // certificate.
         let (key, certificate) = (dir.join("key.pem"), dir.join("cert.pem"));
         stage(&key, &own.serialize_pem(), 0o600)?;
         stage(&certificate, &signed.pem(), 0o644)?;
@@ -217,10 +226,12 @@ impl Authority {
         Ok(certificate)
     }
 
-    /// Revokes every certificate that the holder of this folder was given: the lines about them. Each folder beside the
-    /// authority learns it.
+    /// Revokes every certificate that was issued to the holder of this folder, and returns their
+    /// lines in the list. The updated list is copied into every holder's folder beside the
+    /// authority's.
     pub(crate) fn revoke(&self, dir: &Path) -> Result<BTreeSet<String>, AuthorityError> {
-        // The one in the folder may have been signed before there was a list, or by somebody else.
+        // The certificate in the folder may be missing from the list of issued ones, if it is older
+        // than the list or was signed elsewhere.
         let shown = read(dir).ok();
         if let Some(shown) = &shown {
             self.check(&shown.name, dir)?;
@@ -251,7 +262,7 @@ impl Authority {
         Ok(his)
     }
 
-    /// A list of the authority; empty before its first line.
+    /// Reads one of the authority's lists. A missing file counts as an empty list.
     fn lines(&self, list: &str) -> Result<String, AuthorityError> {
         let path = self.dir.join(list);
         match fs::read_to_string(&path) {
@@ -261,7 +272,7 @@ impl Authority {
     }
 }
 
-/// A certificate as the lists have it.
+/// Formats a certificate as a line of the lists of issued and revoked certificates.
 fn line(certificate: &Certificate) -> String {
     let Certificate {
         name,
@@ -272,7 +283,7 @@ fn line(certificate: &Certificate) -> String {
     format!("{} {serial} until {}\n", name.holder, Date(*until))
 }
 
-/// The certificate of a holder's folder.
+/// Reads the certificate in a holder's folder.
 pub(crate) fn read(dir: &Path) -> Result<Certificate, AuthorityError> {
     let path = dir.join("cert.pem");
     let pem = fs::read(&path).map_err(file("read", &path))?;
@@ -281,7 +292,7 @@ pub(crate) fn read(dir: &Path) -> Result<Certificate, AuthorityError> {
     Certificate::read(&der).map_err(|fault| content(&path, fault))
 }
 
-/// From now on, for this many days.
+/// Makes a certificate valid from shortly before the current time, for this many days.
 fn set_validity(params: &mut CertificateParams, days: u32) {
     let (now, epoch) = (
         SystemClock.wall() / 1_000_000_000,
@@ -291,13 +302,13 @@ fn set_validity(params: &mut CertificateParams, days: u32) {
     params.not_after = epoch + Duration::from_secs(now + DAY * u64::from(days));
 }
 
-/// Replaces a file as a whole: a reader gets the old one or the new one.
+/// Replaces a file atomically, so that a reader sees either the old or the new content.
 fn write(path: &Path, text: &str, mode: u32) -> Result<(), AuthorityError> {
     stage(path, text, mode)?;
     replace(path)
 }
 
-/// Writes the next content of a file durably, under another name.
+/// Writes the new content of a file durably under a temporary name.
 fn stage(path: &Path, text: &str, mode: u32) -> Result<(), AuthorityError> {
     let partial = path.with_extension("partial");
     let mut options = OpenOptions::new();
@@ -309,7 +320,7 @@ fn stage(path: &Path, text: &str, mode: u32) -> Result<(), AuthorityError> {
     written.map_err(file("write", &partial))
 }
 
-/// Gives a file the content that was staged for it.
+/// Renames the staged content of a file to its final name.
 fn replace(path: &Path) -> Result<(), AuthorityError> {
     fs::rename(path.with_extension("partial"), path).map_err(file("write", path))
 }

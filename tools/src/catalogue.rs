@@ -9,7 +9,8 @@
 //! | E5xxx | Quorate itself |
 //! | E6xxx | the object store |
 //!
-//! - A published code keeps its meaning, and the code of an error that can no longer occur is not reused.
+//! - A published code keeps its meaning, and the code of an error that can no longer occur is not
+//!   reused.
 //! - Every entry says what to do, and `quorate explain` prints it without a network.
 
 pub(crate) mod cluster;
@@ -21,18 +22,19 @@ pub(crate) mod usage;
 
 use crate::answer::Exit;
 
-/// An error, independent of when and where it happens.
+/// The description of one error code, without the details of any particular occurrence.
 #[derive(Debug)]
 pub(crate) struct Entry {
-    /// `E` and four digits.
+    /// The code, which is `E` followed by four digits.
     pub(crate) code: &'static str,
-    /// What is wrong, in one line without a full stop.
+    /// A description of the problem in one line, without a full stop.
     pub(crate) title: &'static str,
-    /// How a run ends that meets it.
+    /// The exit code of a command that fails with this error.
     pub(crate) exit: Exit,
-    /// What to do, most advisable first.
+    /// The suggested remedies, with the best one first.
     pub(crate) fix: &'static [&'static str],
-    /// Why this happens, what it means for the data, how to find out more.
+    /// The text for `quorate explain`: why the error occurs, what it means for the data, and how to
+    /// learn more.
     pub(crate) explanation: &'static str,
 }
 
@@ -54,7 +56,7 @@ macro_rules! entries {
 }
 use entries;
 
-/// Every entry, in the order of the codes.
+/// Returns all entries, in the order of their codes.
 pub(crate) fn all() -> impl Iterator<Item = &'static Entry> {
     [
         usage::ALL,
@@ -69,7 +71,7 @@ pub(crate) fn all() -> impl Iterator<Item = &'static Entry> {
     .copied()
 }
 
-/// The entry of a code as people type it: `E2104`, `e2104`, `2104`.
+/// Looks up a code in any of the forms `E2104`, `e2104` and `2104`.
 pub(crate) fn find(code: &str) -> Option<&'static Entry> {
     let digits = code.trim().trim_start_matches(['E', 'e']);
     all().find(|entry| entry.code.trim_start_matches('E') == digits)

@@ -1,4 +1,5 @@
-//! The folder behind `--tls`: opened once per command, with errors from the catalogue.
+//! Opens the certificate folder that `--tls` names, and translates its errors into those of the
+//! catalogue.
 
 use std::path::Path;
 
@@ -9,7 +10,7 @@ use net::tls::fault::{Date, Fault};
 use crate::catalogue::cluster;
 use crate::failure::Failure;
 
-/// The certificates of a folder.
+/// Loads the certificates and the key from a folder.
 pub(crate) fn open(dir: &Path) -> Result<Tls, Failure> {
     let told = |error: TlsError| {
         let place = format!("--tls {}", dir.display());
@@ -24,7 +25,8 @@ pub(crate) fn open(dir: &Path) -> Result<Tls, Failure> {
     Tls::open(dir).map_err(told)
 }
 
-/// The same for commands that only connect: an expired certificate would be refused everywhere.
+/// Loads a folder like `open`, but fails if its certificate has expired. Commands that only connect
+/// use this, because every node would refuse them.
 pub(crate) fn open_valid(dir: &Path) -> Result<Tls, Failure> {
     let tls = open(dir)?;
     let certificate = tls.certificate();
@@ -32,7 +34,7 @@ pub(crate) fn open_valid(dir: &Path) -> Result<Tls, Failure> {
         return Ok(tls);
     }
     let cause = format!(
-        "the certificate of {} ended on {}",
+        "the certificate of {} expired on {}",
         certificate.name.holder,
         Date(certificate.until)
     );
@@ -41,7 +43,7 @@ pub(crate) fn open_valid(dir: &Path) -> Result<Tls, Failure> {
     Err(Failure::new(&cluster::CERTIFICATE, cause, place).with_fix(fix))
 }
 
-/// The fault that made a connection fail, if it could not be secured.
+/// Returns the TLS fault behind a failed connection, if that was the cause.
 pub(crate) fn fault_of(error: &net::client::ClientError) -> Option<Fault> {
     match error {
         net::client::ClientError::Io(error) => Fault::of(error),

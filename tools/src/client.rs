@@ -1,4 +1,5 @@
-//! The typed client of a running cluster's ledger, and what it means when a call fails.
+//! A blocking ledger client for subcommands, which translates its errors into those of the
+//! catalogue.
 
 use std::time::Duration;
 
@@ -13,17 +14,17 @@ use crate::failure::Failure;
 use crate::nodes::Nodes;
 use crate::verbs::history::layout;
 
-/// A client, and how long it waits.
+/// A ledger client with a timeout for each request.
 pub(crate) struct Ledger<'a> {
     client: LedgerClient,
     nodes: &'a Nodes,
     timeout: Duration,
-    /// Groups of the cluster.
+    /// The number of groups in the cluster.
     pub(crate) groups: u64,
 }
 
 impl<'a> Ledger<'a> {
-    /// Asks the nodes who they are, then connects to their ledger.
+    /// Fetches the cluster's layout from the given nodes, and connects a ledger client to them.
     pub(crate) fn connect(nodes: &'a Nodes, timeout: Duration) -> Result<Self, Failure> {
         let layout = layout(nodes, timeout)?;
         let addresses: Vec<_> = layout.nodes.iter().map(|node| node.address).collect();
@@ -39,12 +40,12 @@ impl<'a> Ledger<'a> {
         })
     }
 
-    /// Where the nodes listen, for people.
+    /// Returns the nodes' addresses as text for error messages.
     pub(crate) fn places(&self) -> String {
         self.nodes.places()
     }
 
-    /// Calls, and waits for the results.
+    /// Sends the request that `call` makes, and waits for its results until the timeout.
     pub(crate) fn ask<R: FromBytes + Immutable + KnownLayout + Unaligned + Clone>(
         &self,
         call: impl FnOnce(&LedgerClient) -> Result<Pending<R>, LedgerClientError>,
@@ -65,7 +66,7 @@ fn failure(nodes: &Nodes, error: &LedgerClientError) -> Failure {
     Failure::new(entry, error.to_string(), nodes.places())
 }
 
-/// Did the node refuse the certificate, or the lack of one?
+/// Returns whether the node refused the client's certificate, or demanded one.
 pub(crate) const fn is_forbidden(error: &ClientError) -> bool {
     matches!(
         error,

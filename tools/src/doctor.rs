@@ -1,9 +1,10 @@
-//! Examines a machine: whether it has what Quorate needs, and what slows it down.
+//! Checks whether a machine meets Quorate's requirements, and finds settings that slow a node down.
 //!
-//! - Each check is a pair: `gather` looks, `judge` decides from the evidence alone, so that tests cover every verdict on
-//!   any machine.
-//! - Nothing is changed, except that a small file is written to the data folder and removed.
-//! - A warning or worse always has a cause and a fix.
+//! - Each check has two parts. `gather` collects evidence from the system, and `judge` derives the
+//!   verdict from that evidence alone, so tests can cover every verdict on any machine.
+//! - The checks change nothing, except that they write a small file to the data folder and remove
+//!   it.
+//! - Every warning and every fatal verdict has a cause and a fix.
 
 pub(crate) mod check;
 mod disk;
@@ -24,40 +25,41 @@ use std::time::Duration;
 
 use engine::tls::Tls;
 
-use crate::arguments::Io;
 use crate::catalogue::Entry;
+use crate::choices::Io;
 use check::Check;
 
-/// What the machine shall be fit for.
+/// The intended configuration of the node, against which the machine is checked.
 #[derive(Clone, Debug)]
 pub(crate) struct Wishes {
-    /// Where the data shall live.
+    /// The intended data folder.
     pub(crate) data_dir: PathBuf,
     /// The driver that must work, if one was chosen.
     pub(crate) io: Option<Io>,
-    /// Pinned cores.
+    /// The number of cores that the node will use.
     pub(crate) cores: u32,
-    /// How long to watch a busy core.
+    /// The time for which to watch a busy core for interruptions.
     pub(crate) watch: Duration,
     /// Other nodes that must be reachable.
     pub(crate) peers: Vec<SocketAddr>,
-    /// The cluster that they must belong to.
+    /// The cluster to which the peers must belong.
     pub(crate) cluster: Option<u64>,
-    /// What is shown to them.
+    /// The certificate with which to connect to the peers.
     pub(crate) tls: Option<Tls>,
 }
 
-/// Whether io_uring can be used here, with all that the driver needs.
+/// Returns whether the io_uring driver can run here: the kernel supports its operations, and enough
+/// memory may be locked.
 pub(crate) fn ring_works() -> bool {
     ring::works() && limits::rings_may_be_locked()
 }
 
-/// What a refusal of io_uring with this error number is called.
+/// Returns the catalogue's error for a failure of `io_uring_setup` with this error number.
 pub(crate) fn ring_refused(errno: i32) -> &'static Entry {
     ring::why_refused(errno, &ring::gather(Some(Io::Glommio))).1
 }
 
-/// All checks, in the order in which they are printed.
+/// Runs all checks, and returns their results in the order in which they are printed.
 pub(crate) fn examine(wishes: &Wishes) -> Vec<Check> {
     let mut checks = vec![
         ring::judge(&ring::gather(wishes.io)),

@@ -1,8 +1,8 @@
-//! Signals that end a node's process, handled from its start on, because the first process of a container has no default
-//! handlers.
+//! Handles the signals that stop a node's process.
 //!
-//! - SIGTERM and SIGINT stop a running node cleanly. A node that is still starting has acknowledged nothing: its process
-//!   ends at once, with success.
+//! The handlers are installed at once when the process starts, because process 1 of a container has
+//! no default handlers. SIGTERM and SIGINT stop a running node cleanly. A node that is still
+//! starting has acknowledged nothing, so its process exits immediately with code 0.
 
 use std::io::{self, Write};
 use std::process::exit;
@@ -16,16 +16,17 @@ use signal_hook::iterator::Signals;
 #[derive(Debug, Default)]
 struct State {
     is_asked: bool,
-    /// Of the node that serves.
+    /// The handle that stops the node, or `None` while no node is running.
     stopper: Option<Stopper>,
 }
 
-/// One per process that runs a node.
+/// The signal handler of a process that runs a node. There is one per process.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Ending(Arc<Mutex<State>>);
 
 impl Ending {
-    /// Handles the signals from here on; `answer` is printed if the process ends before it served.
+    /// Installs the handlers. `answer` is printed if a signal ends the process while no node is
+    /// running.
     pub(crate) fn listen(answer: String) -> io::Result<Self> {
         let mut signals = Signals::new([SIGTERM, SIGINT])?;
         let ending = Self::default();
@@ -49,12 +50,13 @@ impl Ending {
         Ok(ending)
     }
 
-    /// The node is running: signals now stop it.
+    /// Registers a running node, so that a signal stops it cleanly.
     pub(crate) fn stops(&self, stopper: Stopper) {
         self.state().stopper = Some(stopper);
     }
 
-    /// Whether the node ended because of a signal. If not, another one may start.
+    /// Unregisters the node and returns whether a signal has arrived. If none has, the caller may
+    /// start the node again.
     pub(crate) fn is_asked(&self) -> bool {
         let mut state = self.state();
         state.stopper = None;

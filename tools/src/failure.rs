@@ -1,4 +1,5 @@
-//! An error for the user: its entry in the catalogue, and the values of this case.
+//! The error type of all subcommands, which combines an entry of the catalogue with the details of
+//! one occurrence.
 
 use std::fmt;
 
@@ -9,7 +10,7 @@ use wal::Shortage;
 use crate::answer::{self, Exit, SCHEMA_VERSION};
 use crate::catalogue::{Entry, disk, environment};
 
-/// An error for the user, with what to do about it.
+/// An error for the user, with its code, cause, location and remedies.
 #[derive(Debug, thiserror::Error)]
 pub(crate) struct Failure {
     entry: &'static Entry,
@@ -19,7 +20,8 @@ pub(crate) struct Failure {
 }
 
 impl Failure {
-    /// `cause` is the evidence of this case, `place` what it is about: a file, an address, a flag.
+    /// Creates an error with the catalogue's remedies. `cause` is the evidence, and `place` names
+    /// the file, address or flag concerned.
     pub(crate) fn new(
         entry: &'static Entry,
         cause: impl Into<String>,
@@ -34,7 +36,8 @@ impl Failure {
         }
     }
 
-    /// Describes an error that a shortage caused, with the limits that this process has.
+    /// Creates the error for a lack of file descriptors, permissions or memory mappings, and adds
+    /// the relevant limits of this process.
     pub(crate) fn of_shortage(shortage: Shortage, error: &str, place: &str) -> Self {
         let mut cause = error.to_owned();
         if !cause.contains(&shortage.to_string()) {
@@ -69,24 +72,24 @@ impl Failure {
         }
     }
 
-    /// Replaces the catalogue's advice by a more specific one.
+    /// Replaces the catalogue's remedies by more specific ones.
     pub(crate) fn with_fix(mut self, fix: Vec<String>) -> Self {
         self.fix = fix;
         self
     }
 
-    /// Adds a line to the place.
+    /// Adds a line to the `where` field of the error.
     pub(crate) fn also_at(mut self, place: &str) -> Self {
         self.place.extend(["\n", place]);
         self
     }
 
-    /// Cause and place.
+    /// Returns the cause and the location as one text.
     pub(crate) fn evidence(&self) -> String {
         format!("{}\n{}", self.cause, self.place)
     }
 
-    /// The title and the first line of the place.
+    /// Returns the title and the first line of the location, without the cause.
     pub(crate) fn brief(&self) -> String {
         format!(
             "{} ({})",

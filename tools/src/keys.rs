@@ -1,4 +1,4 @@
-//! Opens what `--keys` names, for the commands that take it.
+//! Opens the key provider that `--keys` names, for all subcommands with that flag.
 
 use std::path::Path;
 use std::time::Duration;
@@ -10,10 +10,10 @@ use crate::catalogue::disk;
 use crate::failure::Failure;
 use crate::refusal;
 
-/// The first pause before a key provider is asked again, and the longest.
+/// The first and the longest pause of the exponential backoff for an unavailable key provider.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(10));
 
-/// Translates an error of keys.
+/// Translates an error of the key handling into a `Failure`.
 pub(crate) fn failure(error: &KeysError, place: &str) -> Failure {
     match error {
         KeysError::Engine(error) => refusal::of_engine(error, place),
@@ -21,7 +21,7 @@ pub(crate) fn failure(error: &KeysError, place: &str) -> Failure {
     }
 }
 
-/// The key provider. From here on the process dumps no core, which would put keys on a disk.
+/// Opens the key provider. It first disables core dumps, which would write keys to a disk.
 pub(crate) fn provider(text: &str) -> Result<Provider, Failure> {
     let none = Rlimit {
         current: Some(0),
@@ -32,7 +32,7 @@ pub(crate) fn provider(text: &str) -> Result<Provider, Failure> {
     Provider::new(text).map_err(|error| failure(&error, "--keys"))
 }
 
-/// The keys of a folder; waits for as long as the provider is away.
+/// Opens the keys of a data folder. It retries for as long as the provider is unavailable.
 #[expect(
     clippy::disallowed_methods,
     reason = "a key service tells nobody when it is back"
@@ -52,7 +52,8 @@ pub(crate) fn open(text: &str, dir: &Path, cluster: Option<u64>) -> Result<Folde
     }
 }
 
-/// Refuses a folder for accounts, whose pages the kernel writes as they are, unless the kernel encrypts it.
+/// Fails unless the folder for accounts is on an encrypted volume. The kernel writes the mapped
+/// pages there itself, so Quorate cannot encrypt them.
 pub(crate) fn check_accounts_dir(dir: &Path) -> Result<(), Failure> {
     if engine::spill::is_on_encrypted_volume(dir) {
         return Ok(());

@@ -6,7 +6,8 @@ struct Stderr;
 
 static STDERR: Stderr = Stderr;
 
-/// Sends everything at or above `level` to standard error from here on. Called once, by `main`.
+/// Installs the logger, which writes lines of at least this level to standard error. `main` calls
+/// it once.
 pub(crate) fn install(level: LevelFilter) {
     if log::set_logger(&STDERR).is_ok() {
         log::set_max_level(level);
@@ -27,8 +28,8 @@ impl Log for Stderr {
     fn flush(&self) {}
 }
 
-/// glommio logs an error if a virtual disk has no polled completions. It works without them, so the line would only alarm
-/// people.
+/// Lowers one message of glommio to the debug level. glommio logs an error if a virtual disk has no
+/// polled completions, but works without them.
 fn level_for_people(level: Level, target: &str, message: &str) -> Level {
     if target.starts_with("glommio") && message.contains("iopoll") {
         Level::Debug

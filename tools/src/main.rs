@@ -1,15 +1,17 @@
-//! The command `quorate`: formats, starts, measures and examines nodes.
+//! The `quorate` command, which formats, starts, benchmarks and examines nodes.
 //!
-//! - Results go to standard output, everything else to standard error; with `--output json` standard output holds one JSON
-//!   document and nothing besides.
-//! - Every error has a stable code, a cause, a place and a fix (`failure`, `catalogue`).
-//! - Exit codes: 0 done, 1 failed, 2 usage, 3 unhealthy or degraded, 4 environment.
+//! - Results go to standard output, and everything else to standard error. With `--output json`
+//!   standard output holds one JSON document and nothing else.
+//! - Every error has a stable code, a cause, a location and a fix (see `failure` and `catalogue`).
+//! - The exit codes are 0 (success), 1 (failure), 2 (wrong usage), 3 (unhealthy or degraded) and 4
+//!   (unsuitable environment).
 
 mod answer;
 mod arguments;
 mod authority;
 mod catalogue;
 mod certificates;
+mod choices;
 mod client;
 mod doctor;
 mod ending;
@@ -24,7 +26,6 @@ mod quantity;
 mod refusal;
 mod relay;
 mod settings;
-mod tigerbeetle;
 mod verbs;
 
 use std::env;
@@ -34,7 +35,8 @@ use std::process::ExitCode;
 use admin::events::{self, Format};
 
 use crate::answer::{Answer, Exit};
-use crate::arguments::{Cli, Output, Reading};
+use crate::arguments::{Cli, Reading};
+use crate::choices::Output;
 use crate::failure::Failure;
 
 fn main() -> ExitCode {
@@ -57,7 +59,8 @@ fn main() -> ExitCode {
     }
 }
 
-/// People read standard error, programs read standard output.
+/// Writes an error to standard error for people. With JSON output it also returns the error as a
+/// document for standard output.
 fn report(output: Output, failure: &Failure) -> Answer {
     if events::format() == Format::Json && log::log_enabled!(log::Level::Error) {
         events::say(log::Level::Error, "node.failed", failure.to_string());

@@ -1,22 +1,25 @@
-//! Moments as people type them: `2026-06-30`, `2026-06`, `2026-06-30 14:05`, `2026-06-30T14:05:00+02:00`, `2h ago`, `now`.
+//! Parses and formats points in time, such as `2026-06-30`, `2026-06`, `2026-06-30 14:05`,
+//! `2026-06-30T14:05:00+02:00`, `2h ago` and `now`.
 //!
-//! - Without an offset a time is UTC.
-//! - A day or a month is as long as it is: where a period begins it means its beginning, where one ends its end.
-//! - A long number is what other commands print as a timestamp: nanoseconds since 1970.
+//! - A time without an offset is in UTC.
+//! - A day or a month stands for its whole interval. The start of a period uses its first
+//!   nanosecond, and the end of a period its last.
+//! - A large number is a timestamp as other commands print it, in nanoseconds since 1970.
 
 use engine::clock::SystemClock;
 
 use crate::quantity::parse_duration;
 
-/// Nanoseconds of a second, and of a day.
+/// One second and one day in nanoseconds.
 const SECOND: u64 = 1_000_000_000;
 pub(crate) const DAY: u64 = 86_400 * SECOND;
-/// Numbers from here on are timestamps; smaller ones are more likely a year, or seconds.
+/// The smallest number that is accepted as a timestamp. A smaller one is probably a year or a
+/// number of seconds, and is rejected.
 const TIMESTAMP_MIN: u64 = 100_000_000_000_000_000;
 const EXPECTED: &str = "expected a date or a time in UTC, as in 2026-06-30, 2026-06-30T14:05:00, 2026-06-30T14:05:00+02:00, 2026-06, \
                         \"2h ago\" or now";
 
-/// From the first to the last nanosecond that was meant, since 1970.
+/// The first and the last nanosecond since 1970 that the user's text covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Moment {
     pub(crate) first: u64,
@@ -32,7 +35,7 @@ impl Moment {
     }
 }
 
-/// A moment, with the clock of this machine where it counts from now.
+/// Parses a point in time. `now` and `ago` refer to this machine's clock.
 pub(crate) fn parse_moment(text: &str) -> Result<Moment, String> {
     parse_moment_at(text, SystemClock.wall())
 }
@@ -57,7 +60,7 @@ fn parse_moment_at(text: &str, now: u64) -> Result<Moment, String> {
     calendar(text).ok_or_else(|| EXPECTED.to_owned())
 }
 
-/// A date, with a time or without.
+/// Parses a month, a date, or a date with a time.
 fn calendar(text: &str) -> Option<Moment> {
     let (date, time) = match text.split_once(['T', 't', ' ']) {
         Some((date, time)) => (date, Some(time)),
@@ -78,7 +81,8 @@ fn calendar(text: &str) -> Option<Moment> {
     };
     let day = day.filter(|&day| day > 0)?;
     let first = days(year, month, day) * DAY;
-    // The 31st of June is the 1st of July: no such day.
+    // A day that does not exist, such as 31 June, rolls over into the next month and is rejected
+    // here.
     if date_of(first / DAY) != (year, month, day) {
         return None;
     }
@@ -91,7 +95,8 @@ fn calendar(text: &str) -> Option<Moment> {
     }
 }
 
-/// `14:05`, `14:05:30.25`, each with `Z`, `+02:00` or nothing behind it.
+/// Parses a time such as `14:05` or `14:05:30.25`, optionally followed by `Z` or an offset like
+/// `+02:00`, and adds it to `day`.
 fn time_of_day(text: &str, day: u64) -> Option<u64> {
     let zone = text.find(['Z', 'z', '+', '-']).unwrap_or(text.len());
     let (time, zone) = text.split_at(zone);
@@ -128,13 +133,14 @@ fn time_of_day(text: &str, day: u64) -> Option<u64> {
     }
 }
 
-/// A number of so many digits.
+/// Parses a decimal number with exactly this many digits.
 fn number(text: &str, digits: usize) -> Option<u64> {
     let is_number = text.len() == digits && text.bytes().all(|byte| byte.is_ascii_digit());
     is_number.then(|| text.parse().ok())?
 }
 
-/// Days from 1970 to a date, by the rule that a year begins in March and so ends with its leap day.
+/// Returns the number of days from 1970-01-01 to a date. The formula starts each year in March, so
+/// that the leap day comes last.
 pub(crate) const fn days(year: u64, month: u64, day: u64) -> u64 {
     let year = if month <= 2 { year - 1 } else { year };
     let month = (month + 9) % 12;
@@ -143,7 +149,7 @@ pub(crate) const fn days(year: u64, month: u64, day: u64) -> u64 {
     year * 365 + leap_days + of_year - 719_468
 }
 
-/// Year, month and day of a day since 1970.
+/// Converts a number of days since 1970-01-01 into year, month and day.
 pub(crate) const fn date_of(days: u64) -> (u64, u64, u64) {
     let days = days + 719_468;
     let (era, of_era) = (days / 146_097, days % 146_097);
@@ -156,7 +162,7 @@ pub(crate) const fn date_of(days: u64) -> (u64, u64, u64) {
     (era * 400 + year + is_next as u64, month, day)
 }
 
-/// An instant, as precise as it needs to be: `2026-06-30T14:05:00Z`.
+/// Formats nanoseconds since 1970 as `2026-06-30T14:05:00Z`, with a fraction of a second if needed.
 pub(crate) fn display_instant(instant: u64) -> String {
     let (year, month, day) = date_of(instant / DAY);
     let (second, nanos) = (instant % DAY / SECOND, instant % SECOND);
@@ -172,7 +178,7 @@ pub(crate) fn display_instant(instant: u64) -> String {
 mod tests {
     use super::*;
 
-    /// 2026-07-01T00:00:00Z.
+    /// The timestamp of 2026-07-01T00:00:00Z.
     const JULY: u64 = 1_782_864_000 * SECOND;
 
     fn check(text: &str, first: u64, last: u64) {

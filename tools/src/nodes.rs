@@ -1,4 +1,5 @@
-//! Nodes of a running cluster given on the command line: queries, and errors if none answers.
+//! The flags that identify a running cluster, the connections to its nodes, and the errors for
+//! nodes that do not answer.
 
 use std::env;
 use std::net::SocketAddr;
@@ -20,14 +21,14 @@ use crate::certificates;
 use crate::failure::Failure;
 use crate::quantity::parse_cluster;
 
-/// Which cluster, and where.
+/// The flags that name a cluster and the addresses of its nodes.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Nodes {
     /// Number of the cluster
     #[arg(long, value_name = "ID", env = "QUORATE_CLUSTER", value_parser = parse_cluster)]
     pub(crate) cluster: u64,
 
-    /// Where core 0 of each node listens
+    /// Addresses of the nodes (the port of core 0), separated by commas
     #[arg(
         long,
         value_name = "HOST:PORT",
@@ -37,28 +38,28 @@ pub(crate) struct Nodes {
     )]
     pub(crate) addresses: Vec<Place>,
 
-    /// Connect over TLS and show the certificate in this folder, which `quorate cert` makes
+    /// Connect over TLS with the certificate in this folder, which `quorate cert` creates
     #[arg(long, value_name = "DIR", env = "QUORATE_TLS")]
     pub(crate) tls: Option<PathBuf>,
 
-    /// The opened folder.
+    /// The certificates from the `--tls` folder, once they are loaded.
     #[arg(skip)]
     opened: OnceLock<Tls>,
 }
 
-/// Why a node's state is not known.
+/// The reason why a node's state is unknown.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Silence {
     /// The query failed.
     #[error(transparent)]
     Connection(#[from] ClientError),
-    /// It answers something else.
+    /// The node's answer cannot be parsed.
     #[error("its answer cannot be read: this tool and the node have different versions")]
     Report,
 }
 
 impl Silence {
-    /// Could the connection not be secured, or did the certificate not allow the question?
+    /// Returns whether the TLS handshake failed, or the certificate does not permit the request.
     fn is_insecure(&self) -> bool {
         match self {
             Self::Connection(ClientError::Session(SessionError::ToldOff(refusal))) => {
@@ -69,7 +70,7 @@ impl Silence {
         }
     }
 
-    /// The node's cluster, if it answered that it belongs to another one.
+    /// Returns the node's cluster, if the node answered that it belongs to another one.
     pub(crate) const fn other_cluster(&self) -> Option<u64> {
         match self {
             Self::Connection(ClientError::Session(SessionError::ToldOff(
@@ -90,7 +91,7 @@ impl Nodes {
         }
     }
 
-    /// Call it before any query.
+    /// Loads the certificates that `--tls` names. Call it before any request.
     pub(crate) fn open_certificates(&self) -> Result<(), Failure> {
         if let (Some(dir), None) = (&self.tls, self.opened.get()) {
             let tls = certificates::open_valid(dir)?;
@@ -99,12 +100,12 @@ impl Nodes {
         Ok(())
     }
 
-    /// The certificates, if there are any and they were opened.
+    /// Returns the certificates, if `--tls` was given and they have been loaded.
     pub(crate) fn tls(&self) -> Option<&Tls> {
         self.opened.get()
     }
 
-    /// A client of the cluster, which shows the same certificate.
+    /// Returns a client of the cluster that uses these certificates.
     pub(crate) fn client(&self, layout: Layout) -> Client {
         let client = Client::new(layout, u128::from(SystemClock.wall()));
         match self.opened.get() {
@@ -113,8 +114,8 @@ impl Nodes {
         }
     }
 
-    /// Queries a node: a name may have several addresses, and the first that answers counts. If none does, a node's
-    /// refusal says more than a failed connection.
+    /// Calls `ask` with each IP address of a host name until one succeeds. If all fail, a refusal
+    /// by a node is returned in preference to a connection error, because it is more informative.
     pub(crate) fn ask_at<T>(
         place: &Place,
         mut ask: impl FnMut(SocketAddr) -> Result<T, Silence>,
@@ -132,7 +133,8 @@ impl Nodes {
         Err(failure.expect("a name that was found has an address"))
     }
 
-    /// None of these addresses is a node of the cluster: why.
+    /// Returns the error for the case that none of the addresses answered as a node of the cluster,
+    /// with the reason for each.
     pub(crate) fn unanswered<'a>(
         &self,
         silent: impl Iterator<Item = (&'a str, &'a Silence)>,
@@ -156,7 +158,7 @@ impl Nodes {
         ])
     }
 
-    /// A connection to a core that listens there.
+    /// Connects to the core that listens at this address.
     pub(crate) fn connect(
         &self,
         address: SocketAddr,
@@ -173,14 +175,14 @@ impl Nodes {
         }
     }
 
-    /// All addresses, for people.
+    /// Returns all addresses as text for error messages.
     pub(crate) fn places(&self) -> String {
         let places: Vec<String> = self.addresses.iter().map(ToString::to_string).collect();
         places.join(", ")
     }
 }
 
-/// The cluster's number with its origin: the command line counts more than the environment.
+/// Describes where the cluster number came from: the command line, or else the environment.
 fn cluster_as_given() -> String {
     let words = env::args_os().map(|word| word.to_string_lossy().into_owned());
     let mut words = words.skip_while(|word| word != "--cluster" && !word.starts_with("--cluster="));

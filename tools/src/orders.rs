@@ -1,7 +1,9 @@
-//! Asks all cores of a cluster how far they are, and repeats an order until every group has carried it out.
+//! Drives a membership change or an upgrade: it sends the target configuration to all cores, and
+//! polls them until every group has reached it.
 //!
-//! - Group 0 gets an order first: of two that are given at once, it takes one.
-//! - Nothing is kept here that the groups do not have, so a command may end at any moment.
+//! - Group 0 receives a new target first. Of two concurrent changes it accepts only one, which
+//!   serializes them.
+//! - All state is in the groups' logs, so the command may be interrupted and repeated at any time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -21,30 +23,31 @@ use crate::catalogue::cluster;
 use crate::failure::Failure;
 use crate::nodes::{Nodes, Silence};
 
-/// How long one core may take.
+/// The timeout for a request to one core.
 const PATIENCE: Duration = Duration::from_secs(3);
 const PAUSE: Duration = Duration::from_millis(100);
-/// Between two lines about the progress.
+/// The minimum interval between two log lines about the progress.
 const TOLD_EVERY_NS: u64 = 2_000_000_000;
 
-/// What older programs answer to any request with an operator's certificate.
+/// The error with which older versions answer any request under an operator's certificate.
 const NO_ORDERS: SessionError = SessionError::ToldOff(Refusal::NotAllowed(3));
 
 type Order<'a> = Option<(u64, &'a Target)>;
 
-/// What the nodes of a cluster said last.
+/// The latest reports of a cluster's nodes about their membership.
 pub(crate) struct Survey<'a> {
     asked: &'a Nodes,
-    /// Addresses from the command line count more than those that nodes tell.
+    /// The addresses from the command line, which take precedence over those that the nodes report.
     given: BTreeMap<u32, Place>,
-    /// The cores with groups of each node that answered; none if its program is too old.
+    /// The progress of each core that has groups, for each node that answered. The list is empty if
+    /// the node's version is too old to report it.
     pub(crate) answers: BTreeMap<u32, Vec<Progress>>,
-    /// The answer of a core 0 that knows most.
+    /// The most up-to-date answer from core 0 of any node.
     pub(crate) newest: Progress,
 }
 
 impl<'a> Survey<'a> {
-    /// Asks the nodes on the command line, then all that they name.
+    /// Queries the nodes on the command line, and then all members that they name.
     pub(crate) fn take(asked: &'a Nodes) -> Result<Self, Failure> {
         asked.open_certificates()?;
         let mut survey = Self {
@@ -73,10 +76,11 @@ impl<'a> Survey<'a> {
         if survey.newest.groups == 0 {
             return Err(survey.failure(
                 &cluster::NOT_UPGRADED,
-                "the nodes that answer run an older program",
+                "the nodes that answer run an older version",
             ));
         }
-        // A node that was away names others that know more.
+        // A node that was offline has an outdated list of members. Repeat until no newer list
+        // appears.
         loop {
             let order = survey.newest.nodes.order;
             survey.again(None);
@@ -94,26 +98,27 @@ impl<'a> Survey<'a> {
         Failure::new(entry, cause, self.asked.places())
     }
 
-    /// The lowest level of a group, as the node knows it that is farthest.
+    /// Returns the lowest level of any group, according to the node that is furthest ahead.
     pub(crate) fn level(&self) -> u8 {
         let lowest = |cores: &Vec<Progress>| cores.iter().map(|core| core.level).min();
         self.answers.values().filter_map(lowest).max().unwrap_or(0)
     }
 
-    /// An error unless members can change.
+    /// Fails unless the cluster's level supports membership changes.
     pub(crate) fn check_level(&self) -> Result<(), Failure> {
         match self.level() {
             LEVEL_OF_MEMBERS.. => Ok(()),
             level => Err(self.failure(
                 &cluster::NOT_UPGRADED,
                 format!(
-                    "its level is {level}, and members change from level {LEVEL_OF_MEMBERS} on"
+                    "its level is {level}, and membership changes need level {LEVEL_OF_MEMBERS}"
                 ),
             )),
         }
     }
 
-    /// What was last ordered; before the first order, what was founded.
+    /// Returns the latest target configuration, or the initial configuration if there has been no
+    /// change yet.
     pub(crate) fn target(&self) -> Target {
         let nodes = &self.newest.nodes;
         Target::decode(&self.newest.target).unwrap_or_else(|_| Target {
@@ -128,12 +133,13 @@ impl<'a> Survey<'a> {
         })
     }
 
-    /// The sum of something over a node's cores.
+    /// Sums a counter over the cores of a node.
     pub(crate) fn sum(&self, node: u32, of: impl Fn(&Progress) -> u64) -> u64 {
         self.answers.get(&node).into_iter().flatten().map(of).sum()
     }
 
-    /// How many groups have reached the target of this number, and how many there are.
+    /// Returns the number of groups that have reached the target with this number, and the number
+    /// of all groups.
     pub(crate) fn reached(&self, number: u64) -> (u64, u64) {
         let most = |of: &dyn Fn(&Progress) -> u64| {
             self.answers
@@ -148,7 +154,8 @@ impl<'a> Survey<'a> {
         )
     }
 
-    /// What stands between the cluster and this target, for people; nothing once it is reached.
+    /// Describes what the cluster still waits for to reach the target. The list is empty once it
+    /// has.
     pub(crate) fn open(&self, target: &Target) -> Vec<String> {
         let (reached, groups) = self.reached(target.number);
         let mut open = Vec::new();
@@ -172,11 +179,12 @@ impl<'a> Survey<'a> {
                 Some(lacks) if reached < groups => {
                     open.push(format!("node {node} lacks {lacks} entries"))
                 }
-                // A removed node may have the only other copy.
+                // Wait for the archived history too, because a removed node may have the only other
+                // copy.
                 _ if !self.newest.removed.is_empty()
                     && self.sum(node, |core| core.lacks_history.into()) > 0 =>
                 {
-                    open.push(format!("node {node} fetches history"))
+                    open.push(format!("node {node} is fetching history"))
                 }
                 _ => {}
             }
@@ -184,7 +192,8 @@ impl<'a> Survey<'a> {
         open
     }
 
-    /// Orders the target until it is reached. It gets the next number unless it is the present one.
+    /// Sends the target repeatedly until all groups have reached it. A target that differs from the
+    /// current one gets the next number.
     pub(crate) fn carry_out(
         &mut self,
         mut target: Target,
@@ -214,7 +223,8 @@ impl<'a> Survey<'a> {
                 return Err(self.failure(&cluster::ORDER_REFUSED, cause));
             }
             let (open, now) = (self.open(&target).join("; "), SystemClock.now());
-            // Twice, so that the last answers are all from after the end.
+            // Require two successful rounds, so that all answers in the survey are from after the
+            // change.
             if std::mem::replace(&mut was_reached, open.is_empty()) && was_reached {
                 return Ok(());
             }
@@ -231,7 +241,7 @@ impl<'a> Survey<'a> {
         }
     }
 
-    /// The number of the node that answers at an address.
+    /// Returns the id of the node that answers at an address.
     pub(crate) fn node_at(&self, place: &Place) -> Result<u32, Silence> {
         let (_, (node, _)) = Nodes::ask_at(place, |address| ask(self.asked, address, None))?;
         Ok(node)
@@ -267,7 +277,7 @@ impl<'a> Survey<'a> {
     }
 }
 
-/// All at once: a node that is away delays no other.
+/// Queries all nodes in parallel, so that an unreachable node delays no other.
 fn ask_all(
     asked: &Nodes,
     places: &[Place],

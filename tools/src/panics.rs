@@ -1,4 +1,4 @@
-//! Reports a panic like every other error.
+//! Reports a panic in the same format as every other error.
 
 use std::any::Any;
 use std::io::{self, Write};
@@ -7,7 +7,7 @@ use std::panic::{self, Location};
 use crate::catalogue::internal;
 use crate::failure::Failure;
 
-/// Reports panics of all threads on standard error from here on. Called once, by `main`.
+/// Installs a hook that reports the panics of all threads on standard error. `main` calls it once.
 pub(crate) fn install() {
     panic::set_hook(Box::new(|info| {
         // If standard error is closed, the text is lost.

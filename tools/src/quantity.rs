@@ -1,6 +1,8 @@
-//! Parses times and sizes from the command line: `3`, `500ms`, `1m30s` for a time, `64KiB`, `64MB`, `1.5GiB` for a size.
+//! Parses the durations and sizes of the command line.
 //!
-//! - One rule for every flag: a size is read as in the engine's files, and a time is a sum of parts, each with its unit.
+//! All flags follow the same rules. A duration is a sum of parts with units, such as `500ms` or
+//! `1m30s`. A size is written as in the engine's configuration files, such as `64KiB`, `64MB` or
+//! `1.5GiB`.
 
 use std::time::Duration;
 
@@ -8,7 +10,7 @@ pub(crate) use admin::words::{display_nanos, display_size};
 use engine::config::cluster_number;
 use engine::config::size::ByteSize;
 
-/// Units of time and their nanoseconds.
+/// The units of time, with their lengths in nanoseconds.
 const UNITS_OF_TIME: [(&str, u64); 11] = [
     ("ns", 1),
     ("us", 1_000),
@@ -23,18 +25,19 @@ const UNITS_OF_TIME: [(&str, u64); 11] = [
     ("w", 604_800_000_000_000),
 ];
 
-/// The number of a cluster, as long as TigerBeetle's.
+/// Parses a cluster id of up to 128 bits, as TigerBeetle allows, and maps it to Quorate's 64-bit
+/// cluster number.
 pub(crate) fn parse_cluster(text: &str) -> Result<u64, String> {
     let number = text.parse().map(cluster_number);
     number.map_err(|_| "expected a number below 2^128".to_owned())
 }
 
-/// A time. A bare number counts seconds.
+/// Parses a duration. A number without a unit means seconds.
 pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
     parse_duration_in(text, "s")
 }
 
-/// The life of a certificate in days, which a bare number counts.
+/// Parses the lifetime of a certificate and returns it in days. A number without a unit means days.
 pub(crate) fn parse_days(text: &str) -> Result<u32, String> {
     let seconds = parse_duration_in(text, "d")?.as_secs();
     match seconds / 86_400 {
@@ -43,10 +46,13 @@ pub(crate) fn parse_days(text: &str) -> Result<u32, String> {
     }
 }
 
-/// A time. A bare number counts these units.
+/// Parses a duration. A number without a unit has the unit `usual`.
 pub(crate) fn parse_duration_in(text: &str, usual: &str) -> Result<Duration, String> {
-    let cause =
-        || format!("expected a time with its unit, as in 500ms, 10s or 1m30s; {usual} without one");
+    let cause = || {
+        format!(
+            "expected a time with its unit, as in 500ms, 10s or 1m30s; the default unit is {usual}"
+        )
+    };
     let mut rest = text.trim();
     if !rest.contains(char::is_alphabetic) {
         return part_of_time(rest, usual).ok_or_else(cause);
@@ -57,7 +63,7 @@ pub(crate) fn parse_duration_in(text: &str, usual: &str) -> Result<Duration, Str
         let unit_end = after.find(|c: char| !c.is_alphabetic());
         let (unit, after) = after.split_at(unit_end.unwrap_or(after.len()));
         let size = unit_of_time(unit).filter(|&size| size < smallest);
-        // 1s30m is more likely a typing error than half an hour.
+        // The units must decrease, because `1s30m` is probably a typing error.
         smallest = size.ok_or_else(cause)?;
         let part = part_of_time(number, unit).ok_or_else(cause)?;
         sum = sum.checked_add(part).ok_or_else(cause)?;
@@ -82,7 +88,7 @@ fn part_of_time(number: &str, unit: &str) -> Option<Duration> {
     Duration::try_from_secs_f64(number * (nanos as f64 / 1e9)).ok()
 }
 
-/// A time that is longer than nothing.
+/// Parses a duration that must be greater than zero.
 pub(crate) fn parse_positive_duration(text: &str) -> Result<Duration, String> {
     match parse_duration(text)? {
         Duration::ZERO => Err("expected more than zero".to_owned()),
@@ -90,13 +96,13 @@ pub(crate) fn parse_positive_duration(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// A size. A bare number counts bytes.
+/// Parses a size. A number without a unit means bytes.
 pub(crate) fn parse_size(text: &str) -> Result<u64, String> {
     let size = text.parse::<ByteSize>();
     size.map(|size| size.0).map_err(|error| error.to_string())
 }
 
-/// The number at the beginning, and what follows it.
+/// Splits a text into its leading number and the rest.
 fn split(text: &str) -> (&str, &str) {
     let end = text.find(|c: char| !c.is_ascii_digit() && c != '.');
     let (number, rest) = text.split_at(end.unwrap_or(text.len()));

@@ -67,7 +67,7 @@ pub(crate) fn of_engine(error: &EngineError, place: &str) -> Failure {
     }
 }
 
-/// The entry for an error of keys.
+/// Returns the catalogue's entry for an error of the key handling.
 pub(crate) fn of_keys(error: &KeysError) -> &'static Entry {
     match error {
         KeysError::Forgotten => &disk::KEYS_FORGOTTEN,

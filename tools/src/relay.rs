@@ -1,7 +1,9 @@
-//! Forwards bytes between plain connections on this machine and TLS connections to nodes.
+//! The relay behind `quorate proxy`, which forwards bytes between local plain connections and TLS
+//! connections to the nodes.
 //!
-//! - One thread, one poll. If one side does not take its bytes, no more are read from the other.
-//! - Processes of other users are refused, because they would act under this certificate.
+//! - One thread serves all connections. It applies backpressure: while one side accepts no bytes,
+//!   none are read from the other.
+//! - Processes of other users are refused, because they would act with this proxy's certificate.
 
 use std::fs;
 use std::io::{self, ErrorKind, Read, Write};
@@ -15,33 +17,33 @@ use net::tls::credentials::Protocol;
 use net::tls::fault::Fault;
 use net::tls::stream::Wire;
 
-/// Connections at once; more are closed.
+/// The maximum number of client connections. Further ones are closed at once.
 const PAIRS_MAX: usize = 256;
-/// Bytes in progress in one direction.
+/// The size of the buffer for each direction of a connection.
 const PIPE_BYTES: usize = 64 << 10;
 const EVENTS: usize = 256;
-/// The kernel's connections of IPv4, with the users that own them.
+/// The kernel's table of IPv4 TCP connections, which names the user that owns each.
 const CONNECTIONS: &str = "/proc/net/tcp";
 
-/// The ids of users who may connect.
+/// The ids of the users who may connect.
 #[derive(Debug)]
 pub(crate) struct Users(Vec<u32>);
 
 impl Users {
-    /// The one that runs this process, root, and these.
+    /// Allows the user of this process, root, and the given other users.
     pub(crate) fn of_this_process(others: &[u32]) -> Self {
         let own = rustix::process::getuid().as_raw();
         Self([&[own, 0], others].concat())
     }
 
-    /// May the process at the other end of this connection come in?
+    /// Returns whether the process at the other end of a connection belongs to an allowed user.
     fn let_in(&self, from: SocketAddr, here: SocketAddr) -> bool {
         let connections = fs::read_to_string(CONNECTIONS).unwrap_or_default();
         owner(&connections, from, here).is_some_and(|user| self.0.contains(&user))
     }
 }
 
-/// The user that owns the end at `from` of a connection to `to`, from the kernel's table.
+/// Looks up the user that owns the socket from `from` to `to` in the kernel's table.
 fn owner(connections: &str, from: SocketAddr, to: SocketAddr) -> Option<u32> {
     let written = |address| match address {
         SocketAddr::V4(address) => {
@@ -58,7 +60,7 @@ fn owner(connections: &str, from: SocketAddr, to: SocketAddr) -> Option<u32> {
     })
 }
 
-/// Bytes in progress in one direction.
+/// The buffer for one direction of a connection.
 #[derive(Debug)]
 struct Pipe {
     bytes: Box<[u8]>,
@@ -77,7 +79,8 @@ impl Pipe {
         }
     }
 
-    /// Moves what can be moved; true when nothing will follow.
+    /// Copies bytes until either side would block. Returns true once the source has ended and all
+    /// its bytes are written.
     fn carry(&mut self, source: &mut impl Read, target: &mut impl Write) -> io::Result<bool> {
         loop {
             if self.from == self.to {
@@ -102,7 +105,7 @@ impl Pipe {
     }
 }
 
-/// The connection is not ready, or does not exist yet.
+/// Returns whether an error only means that the socket is not ready or is still connecting.
 fn is_wait(error: &io::Error) -> bool {
     matches!(
         error.kind(),
@@ -110,7 +113,7 @@ fn is_wait(error: &io::Error) -> bool {
     )
 }
 
-/// A client's connection, and the one to the node that it means.
+/// A client's connection and the corresponding connection to a node.
 #[derive(Debug)]
 struct Pair {
     node: usize,
@@ -121,11 +124,12 @@ struct Pair {
 }
 
 impl Pair {
-    /// True when it is over.
+    /// Copies bytes in both directions. Returns true if either side has closed its connection.
     fn carry(&mut self) -> io::Result<bool> {
         let up = self.up.carry(&mut self.client, &mut self.wire)?;
         let down = self.down.carry(&mut self.wire, &mut self.client)?;
-        // The handshake may have ended with what came: then what waited can go.
+        // The bytes just received may have completed the TLS handshake, so try the client's waiting
+        // bytes again.
         let up = up || self.up.carry(&mut self.client, &mut self.wire)?;
         Ok(up || down)
     }
@@ -135,7 +139,7 @@ impl Pair {
 struct Node {
     place: Place,
     listener: TcpListener,
-    /// The last message about it, which is not repeated.
+    /// The last warning logged about this node, kept so that it is not repeated.
     said: Option<String>,
 }
 
@@ -148,7 +152,7 @@ impl Node {
     }
 }
 
-/// The proxy.
+/// The proxy, with one listening socket for each node.
 #[derive(Debug)]
 pub(crate) struct Relay {
     poll: Poll,
@@ -160,7 +164,7 @@ pub(crate) struct Relay {
 }
 
 impl Relay {
-    /// Listens for each node, on one port after the other.
+    /// Opens a listening socket for each node, on consecutive ports starting at `listen`.
     pub(crate) fn open(
         listen: SocketAddr,
         to: &[Place],
@@ -194,12 +198,12 @@ impl Relay {
         })
     }
 
-    /// Where it listens, in the order of the nodes.
+    /// Returns the listening addresses, in the order of the nodes.
     pub(crate) fn addresses(&self) -> &[SocketAddr] {
         &self.addresses
     }
 
-    /// Carries bytes until polling fails.
+    /// Forwards bytes until polling fails, and returns that error.
     pub(crate) fn run(mut self) -> io::Error {
         let mut events = Events::with_capacity(EVENTS);
         loop {

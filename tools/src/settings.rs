@@ -1,7 +1,8 @@
-//! Normalizes settings from the environment: removes blanks and quotes around values, and allows blanks in lists.
+//! Normalizes the input of the command: it trims the values of environment variables, and allows
+//! spaces in lists.
 //!
-//! - Container runtimes and service supervisors pass the lines of an environment file unchanged, with quotes and Windows
-//!   line ends. An empty value means the default.
+//! Container runtimes and service supervisors pass the lines of an environment file unchanged,
+//! including quotes and Windows line endings. An empty value means the default.
 #![expect(
     unsafe_code,
     reason = "the environment of a process has no safe setter"
@@ -20,7 +21,8 @@ use crate::arguments::Cli;
 /// The prefix of Quorate's variables.
 const PREFIX: &str = "QUORATE_";
 
-/// Tidies up the variables that belong to this program. To be called before there is a second thread.
+/// Trims the values of all `QUORATE_` variables, and removes the empty ones. It must be called
+/// before a second thread starts.
 pub(crate) fn tidy_environment() {
     for (name, value) in env::vars_os() {
         let is_ours = name.to_str().is_some_and(|name| name.starts_with(PREFIX));
@@ -29,26 +31,29 @@ pub(crate) fn tidy_environment() {
         };
         match bare(value) {
             "" => {
-                // SAFETY: the process has no other thread yet that could read the environment meanwhile.
+                // SAFETY: the process has no other thread yet that could read the environment
+                // meanwhile.
                 unsafe { env::remove_var(&name) };
             }
             same if same == value => {}
             tidied => {
-                // SAFETY: as above.
+                // SAFETY: the process has no other thread yet that could read the environment
+                // meanwhile.
                 unsafe { env::set_var(&name, tidied) };
             }
         }
     }
 }
 
-/// The value without blanks, line ends, and one pair of quotes around it.
+/// Strips white space and one pair of quotes from around a value.
 fn bare(value: &str) -> &str {
     let value = value.trim();
     let quoted = |quote| value.strip_prefix(quote)?.strip_suffix(quote);
     quoted('"').or_else(|| quoted('\'')).unwrap_or(value).trim()
 }
 
-/// The words of a command line, where `--nodes a, b` is one list and not a list and a stray word.
+/// Joins the words of a list that was typed with spaces, so that `--nodes a, b` becomes
+/// `--nodes a,b`.
 pub(crate) fn join_lists(line: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
     let mut words: Vec<OsString> = Vec::new();
     let mut lists = None;
@@ -79,7 +84,7 @@ fn goes_on(last: &OsStr, word: &OsStr) -> bool {
     (ends && !is_flag(word)) || (begins && (!is_flag(last) || ends))
 }
 
-/// All flags with lists as values.
+/// Returns all flags whose value is a list.
 fn list_flags(command: &Command) -> Vec<String> {
     let verbs = command.get_subcommands();
     let flags = verbs.flat_map(Command::get_arguments);

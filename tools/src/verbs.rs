@@ -1,4 +1,4 @@
-//! The subcommands: one file each, with its flags, its work and its output.
+//! The subcommands. Each has one file with its flags, its logic and its output.
 
 pub(crate) mod balance;
 pub(crate) mod bench;
@@ -26,7 +26,8 @@ pub(crate) mod transactions;
 pub(crate) mod upgrade;
 
 use crate::answer::Answer;
-use crate::arguments::{Output, Verb};
+use crate::arguments::Verb;
+use crate::choices::Output;
 use crate::failure::Failure;
 
 /// Runs the subcommand.

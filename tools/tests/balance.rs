@@ -1,4 +1,5 @@
-//! `quorate balance`: what accounts held at a moment and moved in a period, as people ask for it.
+//! Tests that `quorate balance` shows past balances and totals by period, for times in the forms
+//! that people type.
 
 use std::process::Stdio;
 
@@ -31,7 +32,8 @@ fn json(addresses: &str, more: &[&str]) -> Value {
     serde_json::from_str(&text).unwrap_or_else(|error| panic!("{error}: {text}"))
 }
 
-/// Two accounts since the end of May, and a payment on each day of June: 1 on the first, 2 on the second.
+/// Two accounts since the end of May, and a payment on each day of June: 1 on the first, 2 on the
+/// second.
 fn live(client: &LedgerClient) {
     let account = |id: u128, ledger: u32, timestamp: u64| Account {
         id: id.into(),
@@ -144,7 +146,7 @@ fn wrong_questions_are_answered_with_value_origin_cause_and_fix() {
     for (line, code, part) in [
         (&["1001", "--at", "30.06.2026"][..], "E1001", "30.06.2026"),
         (&["3e9"], "E1001", "0x3e9"),
-        (&["1001", "--at", "2199-01-01"], "E1002", "has not come yet"),
+        (&["1001", "--at", "2199-01-01"], "E1002", "is in the future"),
         (
             &["1001", "--from", "2026-06-02", "--to", "2026-06-01"],
             "E1002",

@@ -1,4 +1,5 @@
-//! `quorate changes`: a stream that can be interrupted and continued, with every change once.
+//! Tests that the stream of `quorate changes` can be interrupted and resumed, and delivers every
+//! change exactly once.
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;

@@ -1,4 +1,5 @@
-//! `quorate cold` over a folder with segments: listed, verified, damaged, fetched.
+//! Tests that `quorate cold` lists, verifies and fetches the segments of an object store in a local
+//! folder, and reports damage.
 
 use std::path::Path;
 use std::process::{Command, Output};

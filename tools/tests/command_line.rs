@@ -1,8 +1,11 @@
-//! The command line as users see it: exit codes, standard output and standard error, and valid JSON.
+//! Tests the command line as users see it: exit codes, standard output and standard error, JSON,
+//! and the help with its defaults and examples.
 
 use std::io::Read;
 use std::process::{Command, Stdio};
 
+use engine::config::size::ByteSize;
+use engine::config::{Layout, Options};
 use serde_json::Value;
 
 struct Run {
@@ -48,6 +51,64 @@ fn help_is_an_answer_on_standard_output() {
         );
         assert!(run.stdout.contains("quorate"), "{line}: {}", run.stdout);
     }
+}
+
+#[test]
+fn help_shows_the_defaults_that_the_engine_uses() {
+    let (options, layout) = (Options::default(), Layout::new(1, Vec::new(), 1, 1));
+    #[rustfmt::skip]
+    let defaults: [(&str, &str, &dyn ToString); 10] = [
+        ("format", "--accounts-max", &layout.limits.accounts_max),
+        ("format", "--transfers-max", &layout.limits.transfers_max),
+        ("format", "--segment", &ByteSize(layout.segment_bytes)),
+        ("start", "--log-max", &options.log_bytes_max),
+        ("start", "--snapshot-after", &options.image_after_bytes),
+        ("start", "--log-keep", &options.log_keep_bytes),
+        ("start", "--fetch-rate", &options.fetch_bytes_per_second),
+        ("start", "--scrub-rate", &options.scrub_bytes_per_second),
+        ("start", "--awake-us", &options.awake_us),
+        ("start", "--connections-max", &options.connections_max),
+    ];
+    for (verb, flag, value) in defaults {
+        let help = quorate(&format!("{verb} --help")).stdout;
+        let (_, text) = help.split_once(&format!("{flag} <")).expect(flag);
+        let (_, text) = text.split_once("[default:").expect(flag);
+        let shown = text.split(']').next().map(str::trim);
+        assert_eq!(shown, Some(&*value.to_string()), "{verb} {flag}");
+    }
+}
+
+#[test]
+fn every_example_can_be_pasted_into_a_shell_from_a_narrow_terminal() {
+    // With `--help` at its end a command checks its flags and does nothing else.
+    let mut script = format!(
+        "quorate() {{ '{}' \"$@\" --help > /dev/null; }}\n{}",
+        env!("CARGO_BIN_EXE_quorate"),
+        quorate("examples").stdout
+    );
+    let overview = quorate("--help").stdout;
+    let (verbs, _) = overview.split_once("Options:").expect("a list of commands");
+    let verbs = verbs.lines().filter_map(|line| line.strip_prefix("  "));
+    let verbs = verbs.filter_map(|line| line.split(' ').next());
+    for verb in verbs.chain(["", "inspect segment", "inspect integrity"]) {
+        let mut help = command(&format!("{verb} --help"));
+        let help = help.env("COLUMNS", "60").output().expect("the binary runs");
+        let help = String::from_utf8(help.stdout).expect("the binary writes text");
+        let (_, examples) = help.split_once("\nExamples:").expect(verb);
+        script.extend(examples.split("\n\n").take(1).chain(["\n"]));
+    }
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    // `failglob` rejects an unquoted `?` or `*`, as zsh does.
+    let shell = Command::new("bash")
+        .args(["-e", "-O", "failglob", "-c", &script])
+        .current_dir(&folder)
+        .output()
+        .expect("bash runs");
+    let complaints = String::from_utf8_lossy(&shell.stderr);
+    assert_eq!((shell.status.code(), &*complaints), (Some(0), ""));
+    let map = std::fs::read(folder.path().join("bank.toml")).expect("an example writes it");
+    let map = transaction::regions::Regions::parse(&map);
+    assert_eq!(map.map(|map| map.all.len()), Ok(2));
 }
 
 #[test]

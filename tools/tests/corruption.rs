@@ -1,5 +1,5 @@
-//! Corrupts bytes on the disks of three running nodes, in a log and in a chapter: each is reported and repaired from the
-//! peers.
+//! Corrupts bytes in a log and in a chapter of three running nodes, and checks that the damage is
+//! reported and repaired from the peers.
 
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::{FileExt, MetadataExt};
@@ -156,7 +156,8 @@ fn what_is_corrupted_in_logs_and_chapters_is_put_right_by_the_peers() {
     assert_eq!(found.expect("a read").len(), (BATCHES as usize + 2) * 128);
 }
 
-/// Makes the chapter of group 0 look as if it had not been written to, so that only the disk can have changed it.
+/// Makes the chapter of group 0 look as if it had not been written to, so that only the disk can
+/// have changed it.
 fn hide_the_change(folder: &str, number: u64, chapter: &Path) {
     const RECORD: usize = 48;
     let notes = Path::new(folder).join("core-000/archive/unchanged");

@@ -1,5 +1,5 @@
-//! Chains over several groups, while nodes are killed with SIGKILL and clients go away: each chain is whole or absent, and no
-//! money is made or lost.
+//! Runs cross-group transactions while nodes are killed with SIGKILL and clients disconnect. Each
+//! transaction must be atomic, and no money may be created or lost.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -67,7 +67,8 @@ where
         .map(|results| results.to_vec())
 }
 
-/// Sends chains until there were enough kills; returns their number, and which were reported as done.
+/// Sends chains until there were enough kills; returns their number, and which were reported as
+/// done.
 fn pay(
     client: u128,
     connect: &dyn Fn() -> LedgerClient,
@@ -198,7 +199,8 @@ fn a_reservation_that_its_gateway_has_left_is_given_back() {
     assert!(sums(&admin).iter().all(|one| one.debits_posted == 0));
 }
 
-/// What was left alone ends by itself; then every chain is whole or absent, and the balances are what happened.
+/// What was left alone ends by itself; then every chain is whole or absent, and the balances are
+/// what happened.
 fn check(admin: &LedgerClient, sent: &[(u64, Vec<u64>)]) {
     let deadline = SystemClock.now().plus(PATIENCE.as_nanos() as u64);
     let accounts = loop {

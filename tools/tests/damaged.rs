@@ -1,8 +1,9 @@
-//! A real node's folder with every kind of damage: `quorate inspect` reports file, place, group, entries and what to do.
+//! Damages a real node's folder in every way, and checks that `quorate inspect` reports the file,
+//! offset, group, entries and remedy.
 //!
-//! - One process writes the folder: two cores, a group on each, with snapshots, sealed segments and a log in several
-//!   segments.
-//! - Each case damages a copy of it, which was found sound before.
+//! - One process writes the folder. It has two cores with one group each, snapshots, sealed
+//!   segments, and a log of several segments.
+//! - Each case damages its own copy of that folder, which was verified as intact before.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -164,7 +165,8 @@ fn json(arguments: &[&str]) -> (Option<i32>, Value) {
     (exit, value)
 }
 
-/// The entries of a core's log that are whole: file, offset of the record, group, index, bytes of the payload.
+/// The entries of a core's log that are whole: file, offset of the record, group, index, bytes of
+/// the payload.
 #[derive(Clone, Copy, Debug)]
 struct Place {
     slot: u32,
@@ -207,8 +209,8 @@ impl Made {
         Self { dir, entries, used }
     }
 
-    /// Whether the log still needs the last three files in use. Needed for logs without a valid header, where every block
-    /// says what is needed.
+    /// Whether the log still needs the last three files in use. Needed for logs without a valid
+    /// header, where every block says what is needed.
     fn is_needed(&self, base: &Path) -> bool {
         let Some(last_three) = self.used.len().checked_sub(3) else {
             return false;
@@ -683,7 +685,10 @@ fn damaged_sealed_files(base: &Path, made: &Made) {
         for path in [&one, &two] {
             let damage = integrity("exchanged", made, path, "the whole file", Some(0));
             let problem = damage["problem"].as_str().expect("words");
-            assert!(problem.contains("which its name does not say"), "{problem}");
+            assert!(
+                problem.contains("which does not match its name"),
+                "{problem}"
+            );
         }
     });
 }

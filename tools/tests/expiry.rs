@@ -1,5 +1,5 @@
-//! Three processes keep stored entries for a few seconds only: they expire, their objects are deleted, and readers get a
-//! gap.
+//! Runs three nodes with a retention of a few seconds in the object store, and checks that expired
+//! segments are deleted and that readers see a gap.
 
 use engine::clock::SystemClock;
 use engine::{ClientError, GroupId};
@@ -36,7 +36,8 @@ fn what_is_over_expires_from_the_store_and_its_objects_go() {
     let deadline = SystemClock.now().plus(2 * PATIENCE.as_nanos() as u64);
     let mut sent = 0_u128;
     let mut send = |admin: &mut engine::Client| {
-        // A log that is full until the store accepts more refuses writes for a while; writers repeat them.
+        // A log that is full until the store accepts more refuses writes for a while; writers
+        // repeat them.
         loop {
             let body = large_transfers(1 + sent * BATCH, BATCH).as_bytes().to_vec();
             match admin.request(GroupId(0), operation::CREATE_TRANSFERS, body) {
@@ -91,7 +92,8 @@ fn what_is_over_expires_from_the_store_and_its_objects_go() {
         );
         send(&mut admin);
     }
-    // No node has the first entry any more: the reader gets a gap, and the place to continue. The rest is read.
+    // No node has the first entry any more: the reader gets a gap, and the place to continue. The
+    // rest is read.
     let told = loop {
         let told = admin.history(GroupId(0), 1).expect("it is answered");
         if told.entries.is_empty() {

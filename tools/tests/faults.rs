@@ -1,5 +1,5 @@
-//! The short form of `faults` (docs/simulation.md): each fault strikes real processes once, and so do
-//! three of the procedures.
+//! Runs a short version of the fault-injection program `faults` (see docs/simulation.md). Each
+//! fault, and three of the operator procedures, is applied once to real processes.
 
 use std::path::Path;
 

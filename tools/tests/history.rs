@@ -1,5 +1,5 @@
-//! Three processes with an object store are killed with SIGKILL while they seal and store: no entry is out of
-//! reach, and the history is read back from the store.
+//! Kills three nodes with SIGKILL while they seal and upload segments, and checks that every entry
+//! remains readable, also from the object store.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -75,8 +75,8 @@ impl Run<'_> {
         Nodes::start(self.folders, "threads", &flags.concat())
     }
 
-    /// Writes, kills all nodes with SIGKILL as soon as something more is stored, checks, and starts them again; then reads
-    /// the whole history back.
+    /// Writes, kills all nodes with SIGKILL as soon as something more is stored, checks, and starts
+    /// them again; then reads the whole history back.
     fn go(&self, is_there: &dyn Fn() -> bool) {
         let mut nodes = self.start();
         let mut admin = client(self.layout, 1);
@@ -125,7 +125,8 @@ impl Run<'_> {
         check(self.cold, self.keys, self.folders);
     }
 
-    /// The log's own entries, from the first one on, hold every batch that was acknowledged, and no gap.
+    /// The log's own entries, from the first one on, hold every batch that was acknowledged, and no
+    /// gap.
     fn read_back(&self, admin: &mut Client, ids: &[u128]) {
         let (mut next, mut found) = (1, BTreeSet::new());
         loop {
@@ -193,7 +194,8 @@ impl Run<'_> {
         assert_eq!(report["next"], 6, "{report}");
     }
 
-    /// What is stored leaves the nodes, once they have applied that it is: waited for, whatever it takes.
+    /// What is stored leaves the nodes, once they have applied that it is: waited for, whatever it
+    /// takes.
     fn copies_go(&self, admin: &mut Client, mut sent: u128) {
         let deadline = SystemClock.now().plus(PATIENCE.as_nanos() as u64);
         loop {
@@ -275,7 +277,8 @@ fn a_kill_while_nodes_seal_and_store_in_a_bucket_leaves_every_entry_within_reach
     }
 }
 
-/// What is named is there and whole, follows without a gap, and meets what each node still has in files or in its log.
+/// What is named is there and whole, follows without a gap, and meets what each node still has in
+/// files or in its log.
 fn check(cold: &str, keys: &str, folders: &[String]) {
     let report = json(&["cold", "verify", "--cold", cold, "--cold-keys", keys]);
     assert_eq!(report["intact"], true, "{report}");

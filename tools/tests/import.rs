@@ -1,5 +1,7 @@
-//! `quorate import` takes a cluster over that speaks TigerBeetle's protocol: a node of ours, or TigerBeetle's own server where
-//! `REAL_TIGERBEETLE` has its path (0.17.9 or later).
+//! Tests `quorate import` against a source that speaks TigerBeetle's protocol.
+//!
+//! The source is a Quorate node, or TigerBeetle's own server (0.17.9 or later) if
+//! `REAL_TIGERBEETLE` holds the path of its binary.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -133,8 +135,8 @@ fn create(caller: &mut Caller, transfers: &[Transfer]) {
     }
 }
 
-/// A history with everything that there is: all kinds of transfers, flags, timeouts, chains, closed accounts.
-/// Returns the accounts, and the transfers without the plain payments, as they were sent.
+/// A history with everything that there is: all kinds of transfers, flags, timeouts, chains, closed
+/// accounts. Returns the accounts, and the transfers without the plain payments, as they were sent.
 fn live(caller: &mut Caller) -> (Vec<Account>, Vec<Transfer>) {
     let mut accounts: Vec<Account> = (1..=8).map(|id| account(id, 1)).collect();
     accounts.extend((11..=12).map(|id| account(id, 2)));
@@ -260,7 +262,8 @@ fn a_cluster_moves_in_with_its_history_however_often_it_is_interrupted() {
     let addresses = addresses.join(",");
     let client = LedgerClient::new(layout).expect("a client");
 
-    // Account 2 has the one that expires, the one that stays open, and nothing else pending as a debit.
+    // Account 2 has the one that expires, the one that stays open, and nothing else pending as a
+    // debit.
     until("the short one has expired", || {
         let body = caller.request(140, &caller::batch(&2_u128.to_le_bytes(), 16));
         let (account, _) = <Account as zerocopy::FromBytes>::read_from_prefix(&body).expect("one");
@@ -269,7 +272,7 @@ fn a_cluster_moves_in_with_its_history_however_often_it_is_interrupted() {
 
     let mut dry = import(&source, &addresses, &["--dry-run"]);
     let progress = String::from_utf8(dry.output().expect("it runs").stderr).expect("text");
-    assert!(progress.contains("of the history are read"), "{progress}");
+    assert!(progress.contains("transfers of the history"), "{progress}");
     let plan = told(&mut dry);
     assert_eq!(
         (plan["expired"].as_u64(), plan["open"].as_u64()),
@@ -305,7 +308,8 @@ fn a_cluster_moves_in_with_its_history_however_often_it_is_interrupted() {
     check(&client, &mut caller);
     repeat(&client, &mut caller, &sent);
 
-    // Money that moves only here ends the import; if the source has its id in another ledger, only the proof notices.
+    // Money that moves only here ends the import; if the source has its id in another ledger, only
+    // the proof notices.
     for (id, code, cause) in [(21, "E4015", "1: debits_posted differs"), (51, "E4013", "")] {
         let paid = client.create_transfers(&[transfer(id, 1, 1, 2)]);
         paid.expect("room").wait().expect("an answer");

@@ -1,4 +1,4 @@
-//! The output of `quorate inspect` for sealed segments, sound and damaged.
+//! Tests the output of `quorate inspect` for intact and damaged sealed segments.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,5 @@
-//! Encryption at rest with real processes: what shows in files, rotation, destruction, and a key service that is away.
+//! Tests encryption at rest with real processes: no plaintext in files, key rotation, key
+//! destruction, and an unavailable key service.
 
 mod bank;
 mod refusals;

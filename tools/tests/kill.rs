@@ -1,4 +1,5 @@
-//! Three processes are killed with SIGKILL under load, again and again: every acknowledged transfer is there.
+//! Kills three nodes repeatedly with SIGKILL under load, and checks that no acknowledged transfer
+//! is lost.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 

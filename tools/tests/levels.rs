@@ -1,4 +1,5 @@
-//! The level of a cluster rises when it was formatted for it or ordered to, and at no other time.
+//! Tests that a cluster's level rises only to the level of the version that formatted it, or
+//! through `quorate upgrade`.
 
 use std::fs;
 use std::process::Stdio;

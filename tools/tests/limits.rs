@@ -1,4 +1,5 @@
-//! Tables that fill, on a real process: the warning before, limits that grow by themselves, and chains that wait.
+//! Fills the tables of a real node, and checks the early warning, the automatic growth of limits,
+//! and transactions that wait for capacity.
 
 use std::net::SocketAddr;
 use std::ops::Range;

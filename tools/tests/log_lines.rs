@@ -1,4 +1,4 @@
-//! The lines in a node's log about problems: damage, an object store that fails, refused clients.
+//! Tests the lines that a node logs about damage, a failing object store and refused clients.
 
 use std::path::Path;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! `quorate members`, `format --join`, `upgrade` and `bench --roll` as typed, on real processes.
+//! Tests `quorate members`, `format --join`, `upgrade` and `bench --roll` on real processes.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -283,12 +283,12 @@ fn quorums_change_and_what_cannot_work_is_refused() {
     for (flags, cause) in [
         ("--remove 4", "do not fit 3 nodes"),
         ("--election 2", "do not fit 4 nodes"),
-        ("--remove 9", "node 9 is no member"),
+        ("--remove 9", "node 9 is not a member"),
         ("--remove 1,2,3,4", "0 nodes would be left"),
         ("--rest 1,2,3,4", "none lead"),
         ("--add 5", "5=HOST:PORT"),
         ("--replace 2=2", "--lost-disk"),
-        ("--add 4,4", "two newcomers are node 4"),
+        ("--add 4,4", "two new nodes have the id 4"),
         (
             &format!("--add 5={}", site.places[1][0]),
             "node 1 listens at",

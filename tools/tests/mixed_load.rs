@@ -1,4 +1,5 @@
-//! `quorate bench --across`: chains over two groups among the load, on real nodes.
+//! Tests `quorate bench --across`, which mixes cross-group transactions into the load on real
+//! nodes.
 
 use std::process::Stdio;
 

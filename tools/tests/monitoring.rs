@@ -1,4 +1,5 @@
-//! What an operator sees of real nodes: settings, log lines, the admin port, and the first screen when something is wrong.
+//! Tests the monitoring of real nodes: settings, log lines, the admin port, and the console's first
+//! page during failures.
 
 mod failures;
 mod port;
@@ -159,7 +160,8 @@ impl Drop for Node {
     }
 }
 
-/// Reads again and again, at a pace that leaves the processor to the nodes, until the text has all parts.
+/// Reads again and again, at a pace that leaves the processor to the nodes, until the text has all
+/// parts.
 fn until_has(parts: &[&str], mut read: impl FnMut() -> String) -> String {
     let deadline = engine::clock::SystemClock
         .now()

@@ -1,4 +1,5 @@
-//! Every flag and every environment variable of the first public version (commit 3cd7a42) works as it did then.
+//! Every flag and every environment variable of the first public version (commit 3cd7a42) works as
+//! it did then.
 
 use std::process::{Command, Stdio};
 

@@ -1,6 +1,8 @@
-//! The folders of earlier programs, with chapters and snapshots: opened, upgraded, and closed to those programs.
+//! Tests that data folders of earlier versions, with chapters and snapshots, can be opened and
+//! upgraded, and that those versions refuse them afterwards.
 //!
-//! `EARLIER_QUORATES` lists programs as `PATH` does, `OLDER_QUORATE` names one; `.ci/older` builds them.
+//! `EARLIER_QUORATES` lists the earlier binaries, separated as in `PATH`, and `OLDER_QUORATE` names
+//! a single one. `.ci/older` builds them.
 #![expect(clippy::print_stderr, reason = "what runs or is skipped is said")]
 
 use std::path::{Path, PathBuf};

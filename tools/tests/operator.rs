@@ -1,4 +1,5 @@
-//! What operators meet at the command line: host names, changed addresses, environment files, and the lines in the log.
+//! Tests everyday operation from the command line: host names, changed addresses, environment files
+//! and log lines.
 
 use std::io::{BufRead, BufReader, Lines};
 use std::net::SocketAddr;
@@ -297,7 +298,8 @@ fn nodes_are_found_by_name_and_at_changed_addresses() {
     });
 }
 
-/// Our program where names are what this file says, which is looked at anew for every lookup. No name server is asked.
+/// Our program where names are what this file says, which is looked at anew for every lookup. No
+/// name server is asked.
 fn with_hosts(hosts: &Path) -> Command {
     let script = "mount --bind \"$1\" /etc/hosts || exit 99
         mount --bind \"$1.only\" /etc/nsswitch.conf || exit 99

@@ -1,5 +1,5 @@
-//! `quorate doctor` and its peers: it reports running nodes with version, clock, round trip and segments, and others with
-//! the cause.
+//! Tests that `quorate doctor --peers` reports the version, clock, round-trip time and TCP segment
+//! size of running nodes, and the cause for unreachable ones.
 
 use std::process::Output;
 

@@ -1,4 +1,5 @@
-//! The memory of idle nodes: what their data need, or a requested amount, prefaulted while they serve.
+//! Tests that an idle node uses only the memory that its data needs, and prefaults a requested
+//! amount while it serves.
 
 use std::fs;
 

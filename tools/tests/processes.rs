@@ -1,4 +1,4 @@
-//! Three replicas as processes of the binary, for tests that kill and stop them.
+//! A test fixture that runs three nodes as real processes, for tests that kill or pause them.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -37,7 +37,8 @@ pub(crate) struct Nodes {
 }
 
 impl Nodes {
-    /// Starts a process per folder, with `more` flags. Many nodes run at once here: none takes memory before it needs it.
+    /// Starts a process per folder, with `more` flags. Many nodes run at once here: none takes
+    /// memory before it needs it.
     pub(crate) fn start(folders: &[String], io: &str, more: &[&str]) -> Self {
         Self::spawn(folders, io, &[&["--reserve-transfers", "0"], more].concat())
     }
@@ -219,7 +220,8 @@ pub(crate) fn transfers(first: u128, count: u128) -> Vec<Transfer> {
     (first..first + count).map(transfer).collect()
 }
 
-/// The same with other users' data in each, which the log cannot store in a few bytes: it soon has something to seal.
+/// The same with other users' data in each, which the log cannot store in a few bytes: it soon has
+/// something to seal.
 pub(crate) fn large_transfers(first: u128, count: u128) -> Vec<Transfer> {
     let mut transfers = transfers(first, count);
     for transfer in &mut transfers {

@@ -1,7 +1,8 @@
-//! Payments between regions: real processes on loopback, each a cluster of its own, with cut links, kills and wrong maps.
+//! Tests payments between regions under cut links, killed nodes and wrong maps. Each region is a
+//! cluster of real processes on the loopback interface.
 //!
-//! Each region has two accounts for every other one: its debt, and the other's debt. In the end the books of both sides
-//! agree.
+//! Each region has two accounts for every other region: one for what it owes, and one for what it
+//! is owed. At the end the balances on both sides must agree.
 
 pub(crate) mod bank;
 
@@ -217,7 +218,8 @@ fn a_region_that_never_ends_its_payments_stops_no_others() {
         Layout::new(1, vec![NodeAddress { id: 1, address }], 1, 1),
         1,
     );
-    // A sixth of half a million, as the port would have passed them on; their decider never answers.
+    // A sixth of half a million, as the port would have passed them on; their decider never
+    // answers.
     let numbers = (1..=11).map(|request| number(49, u32::MAX, request, 0));
     for (nth, number) in (1_u128..).zip(numbers.clone()) {
         let head = Reserve {

@@ -1,4 +1,5 @@
-//! Repairs by an operator keep the best copy: accepted losses, moved folders and second copies of a node.
+//! Tests that an operator's repairs keep the most complete copy of the data, with accepted losses,
+//! moved folders and duplicated nodes.
 
 use std::fs::{self, File};
 use std::net::SocketAddr;

@@ -1,4 +1,5 @@
-//! A start never removes the only copy of anything, and names the true cause when it fails.
+//! Tests that a starting node never removes the only copy of any data, and reports the real cause
+//! when it cannot start.
 
 use std::collections::BTreeSet;
 use std::fs;

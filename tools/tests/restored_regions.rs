@@ -1,4 +1,5 @@
-//! Payments between regions stay whole and truthfully answered through restores, map changes and retries.
+//! Tests that payments between regions stay atomic, and that clients get correct results, through
+//! restores, map changes and retries.
 //!
 //! The tests hold a payment at a chosen step by pausing the cluster that it needs next.
 
@@ -266,7 +267,8 @@ fn repeat_under_the_old_map(added: &str) {
     assert_eq!(bank.check(&[payment]), 1);
 }
 
-/// Puts a cluster back from a copy that lacks payments, and waits for the report of its partner.
+/// Restores a cluster from a copy that lacks payments, waits for the report of its partner, and
+/// dismisses the report.
 fn notice_restore(restored: usize, partner: usize) {
     let (_base, mut bank) = open(PATIENT, &TWO_REGIONS, &[NORTH]);
     pay_and_find(&mut bank, 1..3);
@@ -278,6 +280,14 @@ fn notice_restore(restored: usize, partner: usize) {
     until("the partner reports it", || went_back(&bank));
     pay_and_find(&mut bank, 6..8);
     assert!(went_back(&bank), "new payments do not repair the books");
+
+    let dismissed = |cluster: u64| {
+        let flag = format!("--dismiss={cluster}");
+        document(&bank, partner, &["transactions", &flag])["dismissed"].as_u64()
+    };
+    assert_eq!(dismissed(77), Some(0), "no other cluster went back");
+    assert!(dismissed(bank.regions[restored].cluster) > Some(0));
+    until("the dismissed report ends", || !went_back(&bank));
 }
 
 /// A request whose answer the test awaits later. It is repeated as TigerBeetle's clients do.
@@ -356,7 +366,8 @@ fn hold_before_decision(bank: &mut Bank, payment: &[Transfer]) -> Request {
     request
 }
 
-/// Returns true if a connection to this port of the loopback has bytes that its process has not read.
+/// Returns true if a connection to this port of the loopback has bytes that its process has not
+/// read.
 fn has_unread_bytes(port: u16) -> bool {
     const ESTABLISHED: &str = "01";
     let sockets = std::fs::read_to_string("/proc/net/tcp").expect("the kernel lists its sockets");
@@ -465,23 +476,24 @@ fn copy(from: &str, to: &str) {
 
 /// Returns true if `quorate status` lists a trouble of this name for a region.
 fn reports(bank: &Bank, at: usize, trouble: &str) -> bool {
-    let status = document(bank, at, "status");
+    let status = document(bank, at, &["status"]);
     let mut troubles = status["troubles"].as_array().into_iter().flatten();
     troubles.any(|found| found["what"] == trouble)
 }
 
 fn open_transactions(bank: &Bank, at: usize) -> Vec<Value> {
-    let listed = document(bank, at, "transactions");
+    let listed = document(bank, at, &["transactions"]);
     let open = listed["transactions"].as_array();
     open.unwrap_or_else(|| panic!("no list: {listed}")).clone()
 }
 
 /// Runs a command against a region, and returns its JSON document, or null if there is none.
-fn document(bank: &Bank, at: usize, verb: &str) -> Value {
+fn document(bank: &Bank, at: usize, words: &[&str]) -> Value {
     let region = &bank.regions[at];
     let cluster = format!("--cluster={}", region.cluster);
     let addresses = format!("--addresses={}", region.nodes[0].listen);
-    let mut command = quorate(&[verb, &cluster, &addresses, "--output=json"]);
+    let mut command = quorate(words);
+    command.args([&cluster, &addresses, "--output=json"]);
     let output = command.stdout(Stdio::piped()).output();
     serde_json::from_slice(&output.expect("the binary runs").stdout).unwrap_or_default()
 }

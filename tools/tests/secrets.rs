@@ -1,4 +1,4 @@
-//! Private keys are secret: no output, log line or answer of a process contains one.
+//! Tests that no output, log line or reply of a process contains a private key.
 
 use std::fs::File;
 use std::path::Path;
@@ -9,8 +9,8 @@ use rustls::pki_types::pem::PemObject;
 
 use crate::processes::{CLUSTER, client, create_accounts, layout_of, quorate, signal, until};
 
-/// Texts that would reveal a key: the lines of its file, and the secret number in the formats in which programs print
-/// bytes.
+/// Texts that would reveal a key: the lines of its file, and the secret number in the formats in
+/// which programs print bytes.
 fn secrets(path: &Path) -> Vec<String> {
     let pem = std::fs::read_to_string(path).expect("a key");
     let key = PrivateKeyDer::from_pem_slice(pem.as_bytes()).expect("a key");

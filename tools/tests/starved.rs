@@ -1,4 +1,5 @@
-//! A leader whose process hardly gets a processor: another node soon leads, and the group stays there.
+//! Starves a leader's process of processor time, and checks that another node soon takes over and
+//! keeps the leadership.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -12,7 +13,8 @@ use crate::processes::{
     Nodes, client, create_accounts, layout, signal, transfers, try_status, until,
 };
 
-/// The process gets a fiftieth of each half second. Its peers hear it often enough to start no election.
+/// The process gets a fiftieth of each half second. Its peers hear it often enough to start no
+/// election.
 const RUNS: Duration = Duration::from_millis(10);
 const STANDS: Duration = Duration::from_millis(490);
 /// Requests that one leader answers in the end.

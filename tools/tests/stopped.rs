@@ -1,5 +1,5 @@
-//! A replica that stops reading, with its process stopped and its sockets open: the others continue within their limits,
-//! and it catches up.
+//! Pauses a replica while its sockets stay open, and checks that the others continue with bounded
+//! resources and that the replica catches up afterwards.
 
 use engine::{Client, GroupId, Layout, NodeId};
 use ledger::instruction::operation;

@@ -1,4 +1,5 @@
-//! Default limits of systems, containers and mounts: a node runs with them, and stops when asked to.
+//! Tests that a node runs under the default limits of systems, containers and mounts, and stops on
+//! a signal.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};

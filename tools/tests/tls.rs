@@ -1,4 +1,5 @@
-//! Certificates as operators make and use them: the commands as typed, real processes, and refusals.
+//! Tests the commands that create certificates, TLS between real processes, and the refusal of
+//! wrong certificates.
 
 use std::net::SocketAddr;
 use std::path::Path;

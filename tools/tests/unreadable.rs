@@ -1,5 +1,5 @@
-//! A chapter becomes unreadable while its node uses it in place: the process continues, reports the file, and fetches it
-//! from a peer.
+//! Makes a chapter unreadable while its node has it mapped, and checks that the process survives,
+//! reports the file and fetches it from a peer.
 
 use std::fs::{self, OpenOptions};
 use std::path::{Path, PathBuf};

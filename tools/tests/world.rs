@@ -1,4 +1,5 @@
-//! `quorate bench --world` as typed: regions pay each other, one is cut off, and the books are checked.
+//! Tests `quorate bench --world`: regions pay each other, one is disconnected, and the balances are
+//! verified.
 
 use std::process::Stdio;
 

@@ -1,4 +1,4 @@
-//! E4xxx: the network and the cluster.
+//! The errors E4xxx, which concern the network and the cluster.
 
 use super::entries;
 
@@ -6,114 +6,117 @@ entries! {
     CANNOT_LISTEN { code: "E4001", title: "the node cannot listen on its address", exit: Failed,
         fix: ["choose a free range of ports: core k listens on the node's port + k",
               "ss -ltnp shows who listens on a port"],
-        explanation: "The address is in use, does not belong to this machine, or its port is reserved for privileged processes. A \
-            node needs as many consecutive ports as it has cores, beginning with the port given at format." }
+        explanation: "The address is in use, does not belong to this machine, or has a port that is reserved for privileged \
+            processes. A node needs one port for each of its cores. The ports are consecutive, and begin with the port that \
+            was given to quorate format." }
     NOBODY_ANSWERS { code: "E4002", title: "no node answers", exit: Unhealthy,
-        fix: ["check the addresses, and on their machines that the nodes run"],
+        fix: ["check the addresses, and check on those machines that the nodes are running"],
         explanation: "None of the given addresses accepted a connection and finished the handshake in time. A refused connection \
             means that nothing listens there; no answer points to a firewall or a machine that is down. The message \
             lists the result for each address." }
     WRONG_CLUSTER { code: "E4003", title: "the other end belongs to another cluster", exit: Failed,
         fix: ["check the address list and --cluster on both sides"],
-        explanation: "In the handshake both ends name their cluster, and the two differ. The connection is closed before any \
-            message, so nodes of a test cluster that dial a production address by mistake do no harm there." }
+        explanation: "Both ends name their cluster in the handshake, and the two numbers differ. The connection is closed \
+            before any other message, so a test cluster that connects to a production address by mistake does no harm there." }
     WRONG_VERSION { code: "E4004", title: "the other end uses another protocol version", exit: Failed,
-        fix: ["run the same release on both ends; after quorate upgrade, nodes with an older program are refused"],
+        fix: ["run the same release on both ends; after quorate upgrade, nodes with an older version are refused"],
         explanation: "The two ends have no protocol version in common. The connection was closed in the handshake, before any \
             request was sent. Both ends continue to serve others." }
     DEGRADED { code: "E4005", title: "the cluster is degraded", exit: Unhealthy,
         fix: ["bring the missing nodes back; quorate status names them and the groups they affect"],
-        explanation: "Some group has no leader, or fewer replicas answer than the cluster has, so it tolerates fewer failures than \
-            planned. With a quorum every acknowledged transfer is safe and service continues; without one, the group's \
-            requests wait." }
+        explanation: "A group has no leader, or some replicas do not answer, so the cluster tolerates fewer failures than \
+            planned. While a group has a quorum, it keeps serving requests and every acknowledged transfer is safe. Without \
+            a quorum its requests wait." }
     BUSY { code: "E4006", title: "the node is busy", exit: Failed,
-        fix: ["try again after a pause that grows with each refusal, or offer less load"],
+        fix: ["retry with exponential backoff, or reduce the load"],
         explanation: "A bounded queue is full, because requests arrive faster than they are carried out. The request was not \
             accepted, so repeating it after a pause is safe." }
     LAYOUT_DIFFERS { code: "E4007", title: "the other end has another layout of the cluster", exit: Failed,
         fix: ["format the nodes of one cluster with the same --nodes, --cores, --groups and limits",
               "run the same release on all nodes:  quorate --version"],
-        explanation: "In the handshake both ends send a digest of what replicas must agree about: members, cores, groups, limits, \
-            and the version of the rules by which entries become state. The two differ, so the nodes would place groups \
-            differently, or apply an entry differently. The connection is closed before any message." }
+        explanation: "In the handshake both ends send a digest of everything on which replicas must agree: members, cores, \
+            groups, limits, and the version of the rules for applying entries. The digests differ, so the nodes would assign \
+            groups to different cores or apply an entry differently. The connection is closed before any other message." }
     NO_HISTORY { code: "E4008", title: "the group's history cannot be read", exit: Failed,
         fix: ["quorate status  shows whether the nodes answer; then try again, with more --timeout",
               "quorate cold verify --cold <address>  checks what is stored"],
-        explanation: "Old entries are read from the log, from sealed segments of the node, or from the object store. If a node's \
-            copy is damaged, or its store does not answer in time, other nodes are asked until the timeout. Entries that \
-            no longer exist, because they expired or no history was kept, are not an error: they are reported as gaps." }
+        explanation: "Old entries are read from a node's log, from its sealed segments, or from the object store. If one \
+            node's copy is damaged or the store does not answer it in time, the other nodes are tried until the timeout. \
+            Entries that have expired or were never archived do not cause this error, and are reported as gaps." }
     TLS_FORGOTTEN { code: "E4009", title: "the node had TLS before and is started without it", exit: Usage,
         fix: ["give --tls DIR (or QUORATE_TLS) as before",
               "or, if the network is trusted:  --trust-network"],
-        explanation: "A node that was once started with --tls records this in its data folder and does not start without it: \
-            otherwise a forgotten flag would open its ports to everybody. With --trust-network it starts, and connects \
-            to other nodes only if they accept connections without TLS." }
+        explanation: "A node that was once started with --tls records this in its data folder and refuses to start without \
+            the flag, because a forgotten flag would open its ports to everybody. With --trust-network it starts without \
+            TLS, and can then connect only to nodes that accept plain connections." }
     CERTIFICATE { code: "E4010", title: "the certificate cannot be used", exit: Failed,
         fix: ["quorate cert list DIR  shows the certificates' holders and dates",
               "quorate cert renew DIR/node-1  makes a new one under the same name"],
-        explanation: "A folder for --tls has cert.pem, key.pem, nodes.pem and clients.pem. The certificate has one URI, \
-            spiffe://DOMAIN/quorate/CLUSTER/node/NUMBER, or client, auditor or operator and a name. It must match its \
-            key, be signed by the authority for its kind, and name the node that uses it. Only the owner may have \
-            permission to read the key." }
+        explanation: "A folder for --tls contains cert.pem, key.pem, nodes.pem and clients.pem. The certificate names its \
+            holder in one URI, such as spiffe://DOMAIN/quorate/CLUSTER/node/ID. For other holders the URI ends with client, \
+            auditor or operator and a name. The certificate must match its key, be signed by the authority for its role, and \
+            name the node that uses it. Only the owner of key.pem may have permission to read it." }
     CERTIFICATE_REFUSED { code: "E4011", title: "the connection cannot be secured", exit: Failed,
-        fix: ["quorate cert list DIR  tells whether a certificate has ended",
-              "the log of the node names the rule that a certificate breaks"],
-        explanation: "Both ends of a connection show a certificate, and each judges that of the other: domain and cluster, \
-            authority, dates, and role. One of them refused, or only one of them speaks TLS. A node tells strangers \
-            little, and its log the whole reason." }
+        fix: ["quorate cert list DIR  shows whether a certificate has expired",
+            "the node's log names the reason why it refused a certificate"],
+        explanation: "Connections use mutual TLS: each end checks the domain, cluster, authority, validity period and role \
+            of the other's certificate. Either one end refused the other, or only one of them uses TLS. A node gives an \
+            unauthenticated client few details, but writes the full reason to its own log." }
     NO_ACCOUNT { code: "E4012", title: "there is no such account", exit: Failed,
-        fix: ["check the number; in hexadecimal it begins with 0x",
-              "quorate changes  shows the accounts that something happened to"],
-        explanation: "An account is known by the number that it was created with, in decimal, or in hexadecimal with 0x \
-            in front. All groups of the cluster were asked, and none has it. Nothing was changed. An account that was \
-            created only after the moment that was asked for is no error: it is told as such." }
-    IMPORT_INTO_OTHERS { code: "E4013", title: "the cluster holds something that was not imported from there", exit: Failed,
-        fix: ["import into an empty cluster:  quorate format  makes one",
-              "check --from and --from-cluster, if this is an import that goes on"],
-        explanation: "Imported accounts and transfers keep their timestamps, and those must rise. So a cluster that has other \
-            accounts or transfers cannot take a history over. Nothing was changed. An import that was interrupted goes on \
-            if it is started again with the same source." }
-    IMPORT_STOPPED { code: "E4014", title: "the history cannot be taken over as it is", exit: Failed,
-        fix: ["do what the cause says, then run the same command again: it goes on where it stopped"],
-        explanation: "The cause names the account or transfer that could not be taken over, and the ledger's status for it. What \
-            happened before it is taken over and stays. The source was only read: programs can go on using it." }
+        fix: ["check the id; in hexadecimal it begins with 0x",
+            "quorate changes  lists the transfers with the ids of their accounts"],
+        explanation: "An account is identified by the id with which it was created, written in decimal or in hexadecimal \
+            with 0x. No group of the cluster has an account with this id. Nothing was changed. An account that was created \
+            after the requested time does not cause this error, and is shown as created later." }
+    IMPORT_INTO_OTHERS { code: "E4013", title: "the cluster holds data that was not imported from this source", exit: Failed,
+        fix: ["import into an empty cluster, which quorate format creates",
+            "if you are resuming an import, check --from and --from-cluster"],
+        explanation: "Imported accounts and transfers keep their timestamps, and timestamps must always increase. A cluster \
+            that already has other accounts or transfers therefore cannot import a history. Nothing was changed. An \
+            interrupted import resumes if it is started again with the same source." }
+    IMPORT_STOPPED { code: "E4014", title: "the import cannot continue", exit: Failed,
+        fix: ["fix the cause, then run the same command again: it resumes where it stopped"],
+        explanation: "The cause names the account or transfer that could not be imported, and the status with which the \
+            ledger rejected it. Everything before it has been imported and is kept. The source was only read, so \
+            applications can continue to use it." }
     IMPORT_DIFFERS { code: "E4015", title: "not every account is equal after the import", exit: Failed,
-        fix: ["if TigerBeetle was written to meanwhile, stop its clients and run the same command again",
-              "else keep using TigerBeetle, and report the accounts that the cause names"],
-        explanation: "At the end every account of the source is looked up in the new cluster and compared: balances, flags, user \
-            data, timestamp. Some differ. The usual reason is a program that still writes to the source. Do not switch over \
-            before the command ends without this error." }
-    SOURCE_IN_USE { code: "E4016", title: "the cluster that is imported is still written to", exit: Failed,
-        fix: ["stop all programs that write to TigerBeetle, then run the same command again",
-              "or take over what there is, without a comparison:  --ahead"],
-        explanation: "An import ends with a comparison of all accounts, and that needs a source that stands still. It was caught \
-            up with several times, and each time something had been added. What was taken over stays, and a later run \
-            goes on from there." }
+        fix: ["if TigerBeetle took writes during the import, stop its clients and run the same command again",
+            "otherwise keep using TigerBeetle, and report a bug with the accounts that the cause names"],
+        explanation: "At the end of an import, the balances, flags, user data and timestamp of every account in the source \
+            are compared with those in the new cluster. Some accounts differ. The usual reason is an application that still \
+            writes to the source. Do not switch over before the command ends without this error." }
+    SOURCE_IN_USE { code: "E4016", title: "the source of the import is still taking writes", exit: Failed,
+        fix: ["stop all applications that write to TigerBeetle, then run the same command again",
+            "or copy the history so far, without the final comparison:  --ahead"],
+        explanation: "An import ends with a comparison of all accounts, which requires that the source does not change. The \
+            import caught up with the source several times, and found new transfers each time. The data that was copied is \
+            kept, and a later run continues from there." }
     LIMIT_REFUSED { code: "E4017", title: "the credit limit was not set", exit: Failed,
-        fix: ["look the account up, and give its ledger with --ledger",
-              "account_is_unlimited: the account was created without a flag that limits it, and needs none"],
-        explanation: "The ledger answered the change with the status in the message; docs/ledger.md lists them under \
+        fix: ["check the account's id, and give its ledger with --ledger",
+            "account_is_unlimited means that the account was created without a flag that limits its balance, so it needs no credit"],
+        explanation: "The ledger rejected the change with the status in the message, which docs/ledger.md explains under \
             set_credit_limits. Nothing was changed. Only accounts with the flag debits_must_not_exceed_credits or \
-            credits_must_not_exceed_debits have a credit limit; flags are chosen when an account is created." }
-    LIMITS_FIXED { code: "E4018", title: "the group cannot tell or raise its limits", exit: Failed,
+            credits_must_not_exceed_debits have a credit limit, and those flags are set when an account is created." }
+    LIMITS_FIXED { code: "E4018", title: "the group cannot report or raise its limits", exit: Failed,
         fix: ["install this version on every node, then:  quorate upgrade"],
-        explanation: "All replicas of a group must agree on when a table is full. So limits can be raised only once every node \
-            runs a program that knows how, and the cluster was upgraded to level 2. Nothing was changed in this group." }
+        explanation: "All replicas of a group must agree on when a table is full. Limits can therefore be raised only after \
+            every node runs a version that supports it, and the cluster has been upgraded to level 2. Nothing was changed in \
+            this group." }
     ORDER_REFUSED { code: "E4040", title: "the members cannot be changed in this way", exit: Failed,
-        fix: ["see who the members are, and what was last ordered:  quorate members"],
-        explanation: "The change does not fit the cluster as it is; the cause says why. Nodes are known by their numbers, and \
-            the number of a removed node is never used again. Of two orders that are given at the same time, one is refused. \
-            Clients are served as before." }
+        fix: ["show the members and the state of the latest change:  quorate members"],
+        explanation: "The membership change is not valid for the current cluster, and the cause says why. Nodes are \
+            identified by their ids, and the id of a removed node is never used again. If two changes are requested at the \
+            same time, one is refused. Clients are served as before." }
     NOT_UPGRADED { code: "E4041", title: "the cluster is not upgraded", exit: Failed,
-        fix: ["install the newer program on one node after the other, then run:  quorate upgrade",
-              "if a node is lost for good:  quorate upgrade --without NODE"],
-        explanation: "A cluster keeps the formats and operations of the program that formatted it until quorate upgrade \
-            raises its level, so that going back is possible. That needs every node to answer with a program that knows \
-            the level. Members change from level 2 on. Nothing was changed." }
+        fix: ["install the newer version on one node at a time, then run:  quorate upgrade",
+            "if a node is permanently lost:  quorate upgrade --without NODE"],
+        explanation: "A cluster uses only the formats and operations of the version that formatted it until quorate upgrade \
+            raises its level. Until then a downgrade is possible. Raising the level requires that every node answers and \
+            runs a version that supports the new level. Membership changes require level 2. Nothing was changed." }
     ORDER_UNFINISHED { code: "E4042", title: "the change is not complete yet", exit: Failed,
-        fix: ["start the nodes that are waited for, and run the same command again",
-              "or call a newcomer off:  quorate members --remove NODE"],
-        explanation: "The time given with --timeout is over. Groups that have the order go on with it by themselves; the \
-            same command gives it to the others and waits again. Do not stop a node that is being removed before the \
-            command has succeeded." }
+        fix: ["start the nodes that the cause names, and run the same command again",
+            "or cancel the addition of a node:  quorate members --remove NODE"],
+        explanation: "The time given with --timeout has passed. Groups that have already received the change continue with \
+            it by themselves. Running the same command again sends it to the other groups and waits again. Do not stop a \
+            node that is being removed before the command has succeeded." }
 }

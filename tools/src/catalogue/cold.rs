@@ -1,4 +1,4 @@
-//! E6xxx: the object store of cold segments.
+//! The errors E6xxx, which concern the object store.
 
 use super::entries;
 
@@ -6,30 +6,29 @@ entries! {
     COLD_ADDRESS { code: "E6001", title: "the object store's address cannot be used", exit: Usage,
         fix: ["a folder:  --cold file:///var/lib/quorate/cold",
               "a bucket:  --cold 's3://bucket/prefix?endpoint=http://127.0.0.1:9000&region=us-east-1'"],
-        explanation: "Sealed segments are stored in a local folder or in a bucket of S3 or a compatible store. The address names \
-            only the place: credentials come from the environment (AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, \
-            AWS_SESSION_TOKEN) or from the machine's role, so that they do not appear in shell histories and process \
-            lists." }
+        explanation: "Sealed segments are stored in a local folder, or in a bucket of S3 or a compatible store. The address \
+            must not contain credentials, so that they do not appear in shell histories and process lists. Credentials come \
+            from the environment (AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_SESSION_TOKEN) or from the machine's role." }
     COLD_UNREACHABLE { code: "E6002", title: "the object store does not work", exit: Failed,
         fix: ["check the address, the credentials in the environment, and that the bucket exists",
-              "a refusal names the missing right: docs/buckets.md lists all of them, with a policy to copy",
-              "a bucket that replaces existing objects is refused: use one without versions",
-              "try again later; waiting loses nothing"],
-        explanation: "The store could not be reached, was busy for too long, or refused. Segments that are not stored yet stay on \
-            the local disk and are offered again, with growing pauses. A local copy is deleted only after the store \
-            returned the whole segment." }
+            "if access was denied, the cause names the missing permission: docs/buckets.md lists all of them, with a policy to copy",
+            "a bucket that replaces existing objects is refused: use one without versioning",
+            "try again later; no data is lost in the meantime"],
+        explanation: "The store could not be reached, was busy for too long, or refused the request. Segments that are not \
+            uploaded yet stay on the local disk, and their upload is retried with backoff. A local copy is deleted only \
+            after the complete segment has been read back from the store." }
     COLD_DAMAGED { code: "E6003", title: "data in the object store is damaged", exit: Unhealthy,
         fix: ["quorate cold verify --cold <address>  lists every damaged object",
               "restore these objects from another copy of the bucket; a replica that still has the segment stores it again once the damaged object is deleted"],
-        explanation: "An object fails its checksum, cannot be decrypted with its key, or contains another file than its name says. \
-            Objects are never overwritten, so this is corruption, a truncated copy, or a manual change. Damaged data is \
-            never returned." }
+        explanation: "An object fails its checksum, cannot be decrypted with its key, or has content that does not match its \
+            name. Quorate never overwrites objects, so the cause is corruption, a truncated copy or a manual change. Damaged \
+            data is never returned to a reader." }
     COLD_KEY { code: "E6004", title: "a key of the object store is missing or wrong", exit: Failed,
         fix: ["give the file with the key:  --cold-keys <file>",
               "each line of the file is a name and 64 hexadecimal digits; the last key encrypts new objects"],
-        explanation: "Each object is encrypted with its own key, which is stored beside it, encrypted with a key from the file. \
-            Without that key nobody can read the object. If the key was destroyed on purpose, to erase data, this error \
-            is expected." }
+        explanation: "Each object is encrypted with its own data key, which is stored beside it, wrapped by a key from the \
+            key file (envelope encryption). Without that key nobody can read the object. If the key was destroyed on \
+            purpose, to erase data, this error is expected." }
     COLD_UNKNOWN_SEGMENT { code: "E6005", title: "no such segment in the object store", exit: Failed,
         fix: ["quorate cold ls --cold <address>  lists what is there"],
         explanation: "The group's manifest has no segment with this index. It was never stored, is still on the local disks, or \

@@ -1,4 +1,4 @@
-//! E2xxx: this machine, its kernel, its limits and its processors.
+//! The errors E2xxx, which concern this machine's kernel, resource limits and processors.
 
 use super::entries;
 
@@ -19,42 +19,43 @@ entries! {
     RING_TOO_OLD { code: "E2103", title: "the kernel's io_uring lacks operations", exit: Environment,
         fix: ["use a Linux kernel of version 5.8 or later",
               "or run with --io threads, which needs no io_uring"],
-        explanation: "A ring could be made, but the kernel does not support every operation that the log and the sockets need. \
-            Quorate asks the kernel for its operations, not for its version, because vendors' kernels have backports." }
+        explanation: "An io_uring instance could be created, but the kernel does not support every operation that the log \
+            and the sockets need. Quorate probes the operations and ignores the kernel's version, because distributions \
+            backport features." }
     RING_BLOCKED_BY_SECCOMP { code: "E2104", title: "io_uring is blocked by seccomp", exit: Environment,
         fix: ["allow io_uring_setup, io_uring_enter and io_uring_register in the container's seccomp profile",
               "or, without changing the container:  --io threads"],
-        explanation: "io_uring_setup answered EPERM although kernel.io_uring_disabled is 0: a seccomp filter \
-            rejects the call. The default profiles of Docker (since version 25), of containerd and of several \
-            orchestrators do so. Give the container a profile that allows the three io_uring calls; giving it \
-            no profile at all (seccomp=unconfined) opens more than is needed. The portable driver \
-            (--io threads) works under the default profiles." }
+        explanation: "io_uring_setup returned EPERM although kernel.io_uring_disabled is 0, so a seccomp filter rejects the \
+            call. The default profiles of Docker (since version 25), of containerd and of several orchestrators do that. \
+            Give the container a profile that allows the three io_uring calls. Disabling seccomp entirely \
+            (seccomp=unconfined) allows more than is needed. The portable driver (--io threads) works under the default \
+            profiles." }
     LOCKED_MEMORY { code: "E2105", title: "too little memory may be locked", exit: Environment,
         fix: ["in the systemd unit:  LimitMEMLOCK=infinity",
               "or in the shell, before the start:  ulimit -l unlimited"],
-        explanation: "With --io glommio a process needs 512 KiB of lockable memory for its rings (RLIMIT_MEMLOCK), and more for \
-            the log's registered write buffers. Below the first limit glommio does not start, and a node without --io \
-            uses plain threads; below the second the buffers stay unregistered and every write costs more. Containers \
-            often set 64 KiB." }
+        explanation: "With --io glommio a process must be allowed to lock 512 KiB of memory for its rings (RLIMIT_MEMLOCK), \
+            and more for the log's registered write buffers. With less than 512 KiB glommio cannot start, and a node that \
+            was started without --io falls back to plain threads. With too little for the buffers, they stay unregistered \
+            and every write is slower. Containers often set a limit of 64 KiB." }
     OPEN_FILES { code: "E2106", title: "too few files may be open", exit: Environment,
         fix: ["in the systemd unit:  LimitNOFILE=65536",
               "or in the shell, before the start:  ulimit -n 65536"],
-        explanation: "Every connection and every log segment is an open file. A node raises its limit (RLIMIT_NOFILE) to the \
-            highest allowed value. When that is reached, new connections wait until others have ended, and the log \
-            cannot open its next segment." }
+        explanation: "Every connection and every log segment needs a file descriptor. A node raises its limit \
+            (RLIMIT_NOFILE) to the highest allowed value. At that limit, new connections wait until others are closed, and \
+            the log cannot open its next segment." }
     TOO_FEW_CORES { code: "E2107", title: "the machine has too few cores", exit: Environment,
-        fix: ["ask for fewer cores with --cores, or give the process more (cgroup cpuset, taskset)"],
-        explanation: "Quorate pins a thread to each processor given with --cpus, and two threads on one would wait for each other. \
-            Without --cpus, a node with more cores than processors does not pin them; they share the processors, which \
-            is slower. Only processors that the process may use count, after cpusets and affinity masks; --cpus may also \
-            name isolated ones (isolcpus)." }
+        fix: ["format the cluster with fewer --cores, or give the process more processors (cgroup cpuset, taskset)"],
+        explanation: "Quorate pins one thread to each processor that --cpus lists, and two threads on the same processor \
+            would wait for each other. Without --cpus, a node that has more cores than processors leaves its threads \
+            unpinned, which works but is slower. Only the processors that cpusets and affinity masks allow to the process \
+            count, although --cpus may also name isolated ones (isolcpus)." }
     NO_UNNAMED_FILES { code: "E2108", title: "the folder for accounts cannot be used", exit: Environment,
         fix: ["give --accounts-dir an existing folder with free space, writable by this user",
               "its file system must support unnamed files: ext4, XFS, btrfs or ZFS",
               "or leave --accounts-dir out: accounts then stay in memory"],
-        explanation: "With --accounts-dir, accounts are in unnamed files (O_TMPFILE) with preallocated space (fallocate), where \
-            the file system supports that. The files are mapped, so that the system keeps the used parts in memory. A \
-            test file could not be made, filled or mapped." }
+        explanation: "With --accounts-dir, accounts are kept in unnamed files (O_TMPFILE), whose space is preallocated \
+            (fallocate) if the file system supports that. The files are mapped into memory, so that the kernel keeps only \
+            the pages in use there. The node could not create, fill or map a test file in that folder." }
     MAPPINGS { code: "E2109", title: "the process is out of memory mappings or of memory", exit: Environment,
         fix: ["sudo sysctl -w vm.max_map_count=16777216,  and put that setting into /etc/sysctl.d",
               "lift a limit of the address space:  LimitAS=infinity in the systemd unit, or  ulimit -v unlimited",

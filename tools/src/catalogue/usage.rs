@@ -1,24 +1,24 @@
-//! E1xxx: the command line and the configuration.
+//! The errors E1xxx, which concern the command line and the configuration.
 
 use super::entries;
 
 entries! {
     COMMAND_LINE { code: "E1001", title: "the command line cannot be understood", exit: Usage,
-        fix: ["quorate --help lists the commands; quorate <command> --help their flags, with examples"],
+        fix: ["quorate --help lists the commands, and quorate <command> --help shows their flags with examples"],
         explanation: "A command, a flag or a value is unknown, or a required one is missing. Nothing was changed. Flags may also \
             come from environment variables, which --help names: a wrong value there is reported in the same way." }
     VALUES_CONTRADICT { code: "E1002", title: "two settings contradict each other", exit: Usage,
         fix: ["change one of the two; quorate <command> --help explains both"],
-        explanation: "Each value is valid, but not both together: for example a node that is not among the nodes of its cluster, \
-            or fewer clients than groups. Nothing was changed." }
+        explanation: "Each value is valid by itself, but they cannot be used together. Examples are a node that is missing \
+            from --nodes, and a benchmark with fewer clients than groups. Nothing was changed." }
     CONFIGURATION { code: "E1003", title: "the configuration cannot be used", exit: Usage,
         fix: ["correct the named key; an unknown key is refused so that a typing error cannot go unnoticed"],
         explanation: "A configuration file cannot be read, is not valid TOML, or has an unknown key or a value out of range. The \
             message names the file and the key. The node does not start with an incomplete configuration." }
-    UNKNOWN_CODE { code: "E1004", title: "there is no error of that code", exit: Usage,
+    UNKNOWN_CODE { code: "E1004", title: "there is no error with that code", exit: Usage,
         fix: ["quorate explain lists all codes"],
-        explanation: "Codes are the letter E and four digits, printed in brackets after the word error. An unknown code may come \
-            from a newer version: ask the binary that printed it." }
+        explanation: "A code is the letter E and four digits, and is printed in brackets after the word error. An unknown \
+            code may come from a newer version, so run quorate explain with the binary that printed it." }
     UNKNOWN_TOPIC { code: "E1005", title: "there are no examples on that topic", exit: Usage,
         fix: ["quorate examples lists the topics"],
         explanation: "Examples are grouped by topic and built into the binary, so that they fit its version. Without a topic, \
@@ -32,6 +32,7 @@ entries! {
     ADMIN_TOKEN { code: "E1060", title: "the admin port needs a token", exit: Usage,
         fix: ["make one:  head -c 24 /dev/urandom | base64 > admin.token,  and give --admin-token-file admin.token",
               "or listen on the loopback:  --admin 127.0.0.1:9640"],
-        explanation: "The admin port changes nothing and shows no accounts, but it shows addresses, settings, load and log lines. \
-            Beyond the loopback it asks for a token. It has no TLS: on a network that you do not trust, use a tunnel or a proxy." }
+        explanation: "The admin port is read-only and shows no accounts, but it does show addresses, settings, load and log \
+            lines. It therefore requires a token on any address other than the loopback. The port has no TLS, so use a \
+            tunnel or a reverse proxy on a network that you do not trust." }
 }

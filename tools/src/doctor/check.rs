@@ -1,4 +1,4 @@
-//! One finding of the examination: subject, observation, meaning, and what to do.
+//! The result of one of the doctor's checks: its subject, evidence, verdict, cause and fix.
 
 use std::fmt;
 
@@ -6,21 +6,21 @@ use serde::Serialize;
 
 use crate::catalogue::Entry;
 
-/// What a finding means for running Quorate here.
+/// The consequence of a check's result for running Quorate on this machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Verdict {
-    /// As it should be.
+    /// The machine meets the requirement.
     Ok,
-    /// For information; nothing to do.
+    /// The result is only informative, and needs no action.
     Info,
-    /// It works, with a drawback.
+    /// Quorate works, but with a drawback.
     Warn,
-    /// It does not work.
+    /// Quorate cannot work.
     Fatal,
 }
 
-/// A finding. Lines of `fix` are shell commands, or comments that start with `#`.
+/// The result of a check. Each line of `fix` is a shell command, or a comment that starts with `#`.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Check {
     pub(crate) name: &'static str,
@@ -59,19 +59,19 @@ impl Check {
         Self::new(name, Verdict::Fatal, evidence)
     }
 
-    /// Why it is so, or why it matters.
+    /// Sets the cause of the problem, or the reason why it matters.
     pub(crate) fn because(mut self, cause: impl Into<String>) -> Self {
         self.cause = Some(cause.into());
         self
     }
 
-    /// What to do, most advisable first.
+    /// Adds remedies, with the best one first.
     pub(crate) fn fix<Line: Into<String>>(mut self, lines: impl IntoIterator<Item = Line>) -> Self {
         self.fix.extend(lines.into_iter().map(Into::into));
         self
     }
 
-    /// The error that a node would report for the same cause.
+    /// Sets the error code that a node would report for the same cause.
     pub(crate) fn code(mut self, entry: &'static Entry) -> Self {
         self.code = Some(entry.code);
         self
@@ -101,7 +101,7 @@ impl fmt::Display for Check {
     }
 }
 
-/// For tests of checks: the verdict is the expected one, and one that needs action names it.
+/// Asserts the verdict of a check, and that a warning or a fatal verdict has a cause and a fix.
 #[cfg(test)]
 pub(super) fn assert_verdict(check: &Check, expected: Verdict) {
     assert_eq!(check.verdict, expected, "{check}");

@@ -17,11 +17,11 @@ use crate::quantity::display_nanos;
 const BLOCK_BYTES: usize = 4096;
 const SECTOR_BYTES: usize = 512;
 const SAMPLES: usize = 200;
-/// A disk so slow that all samples would take longer is judged by those taken until then.
+/// The time limit for sampling. A slow disk is judged by the samples taken until then.
 const SAMPLING_NANOS_MAX: u64 = 5_000_000_000;
 const P99_NANOS_WISHED: u64 = 2_000_000;
 
-/// A block at an address that direct I/O accepts.
+/// A block that is aligned in memory as direct I/O requires.
 #[repr(align(4096))]
 struct Block([u8; BLOCK_BYTES]);
 
@@ -44,12 +44,12 @@ pub(super) fn examine(folder: &Path) -> Vec<Check> {
     checks
 }
 
-/// What a file opened with `O_DIRECT` accepts.
+/// The write sizes that a file opened with `O_DIRECT` accepts.
 #[derive(Debug)]
 struct Direct {
     whole_blocks: io::Result<()>,
     sectors: bool,
-    /// A node lives in the folder, and has its log there.
+    /// True if the folder already is the data folder of a node.
     has_node: bool,
 }
 
@@ -73,7 +73,8 @@ fn gather_direct(folder: &Path) -> Direct {
     }
 }
 
-/// A file that is removed when the first half of the pair is dropped; the second writes durably, past the page cache.
+/// Creates a temporary file. Returns a guard that removes it when dropped, and a handle whose
+/// writes are durable and bypass the page cache.
 fn open_direct(folder: &Path) -> io::Result<(NamedTempFile, File)> {
     let named = NamedTempFile::with_prefix_in("quorate-doctor-", folder)?;
     let flags = libc::O_DIRECT | libc::O_DSYNC;
@@ -96,7 +97,7 @@ fn judge_direct(evidence: &Direct) -> Check {
             .code(&disk::NO_DIRECT_IO),
         Err(error) if error.kind() == io::ErrorKind::StorageFull && evidence.has_node => {
             Check::warn(NAME, "a small file does not fit")
-                .because("the node that lives here starts, answers reads, and refuses writes until there is room")
+                .because("the node in this folder starts and answers reads, but refuses writes until space is freed")
                 .fix(disk::DISK_FULL.fix.iter().map(|line| format!("# {line}")))
                 .code(&disk::DISK_FULL)
         }
@@ -111,10 +112,11 @@ fn judge_direct(evidence: &Direct) -> Check {
     }
 }
 
-/// Durations of durable 4 KiB writes, one at a time, to a file that was written in full before.
+/// Measures sequential durable writes of 4 KiB to a preallocated file, and returns their durations
+/// in nanoseconds.
 fn sample_writes(folder: &Path) -> io::Result<Vec<u64>> {
     let (_named, file) = open_direct(folder)?;
-    // Room and content first: the log does not grow its files either.
+    // Fill the file first, because the log also overwrites its files and never extends them.
     fs::write(_named.path(), vec![0; SAMPLES * BLOCK_BYTES])?;
     file.sync_all()?;
     let block = Block([0x51; BLOCK_BYTES]);
@@ -153,17 +155,17 @@ fn judge_latency(mut nanos: Vec<u64>) -> Check {
     }
 }
 
-/// The nearest rank, of sorted values.
+/// Returns a percentile of sorted values, by the nearest-rank method.
 fn percentile(sorted: &[u64], percent: usize) -> Option<u64> {
     let rank = (sorted.len() * percent).div_ceil(100).max(1);
     sorted.get(rank - 1).copied()
 }
 
-/// A property of the device under the folder.
+/// Reads a sysfs queue attribute of the block device that holds the folder.
 fn queue(folder: &Path, name: &str) -> Option<String> {
     let device = fs::metadata(folder).ok()?.dev();
     let device = format!("/sys/dev/block/{}:{}", major(device), minor(device));
-    // A partition has no queue of its own: it is the whole disk's, one level up.
+    // A partition has no queue folder. It uses that of the whole disk, one level up.
     kernel::read(format!("{device}/queue/{name}"))
         .or_else(|| kernel::read(format!("{device}/../queue/{name}")))
 }
@@ -171,9 +173,9 @@ fn queue(folder: &Path, name: &str) -> Option<String> {
 fn judge_cache(cache: Option<&str>) -> Check {
     const NAME: &str = "disk cache";
     match cache {
-        Some("write through") => Check::ok(NAME, "the device has no volatile cache, or protects it"),
+        Some("write through") => Check::ok(NAME, "the device has no volatile cache, or has power-loss protection"),
         Some("write back") => Check::warn(NAME, "the device has a volatile cache")
-            .because("each durable write makes the kernel flush it; whether the device obeys cannot be tested")
+            .because("each durable write must flush the cache, and no test can prove that the device really does so")
             .fix(["# prefer a disk with power-loss protection; in a virtual machine ask the provider whether flushes reach the disk"]),
         _ => Check::info(NAME, "unknown: there is no block device under the folder, or the kernel does not report it"),
     }

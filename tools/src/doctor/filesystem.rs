@@ -12,7 +12,7 @@ const FREE_BYTES_MIN: u64 = 1 << 30;
 const FREE_BYTES_WISHED: u64 = 20 << 30;
 const FREE_FILES_WISHED: u64 = 10_000;
 
-/// The relevant file systems and their numbers in `statfs`.
+/// The magic numbers that `statfs` returns for the relevant file systems, with their names.
 const KINDS: [(u64, &str); 12] = [
     (0xEF53, "ext4"),
     (0x5846_5342, "xfs"),
@@ -78,18 +78,18 @@ fn judge_kind(kind: &str) -> Check {
             warn("it lives in memory: nothing on it survives a restart of the machine")
         }
         "btrfs" => warn(
-            "it copies on write what is in a snapshot: keep the folder out of them, or writes cost more",
+            "files in a btrfs snapshot are copied on write, which slows the log: exclude the folder from snapshots",
         ),
         "zfs" | "f2fs" => warn(
-            "it copies on write: pre-written segments do not keep their place, writes cost more",
+            "it is copy-on-write, so preallocated segments are not overwritten in place and writes are slower",
         ),
-        "overlay" => {
-            warn("it is a container's layer: mount a volume, or the data goes with the container")
-        }
+        "overlay" => warn(
+            "it is a container's layer: mount a volume, or the data is lost with the container",
+        ),
         "nfs" | "fuse" | "cifs" | "9p" => {
-            warn("it is served by another program or machine: durability is that one's promise")
+            warn("it is served by another program or machine, on which durability then depends")
         }
-        _ => Check::info(NAME, "of a kind that was not tried"),
+        _ => Check::info(NAME, "a type on which Quorate has not been tested"),
     }
 }
 
@@ -99,7 +99,7 @@ fn judge_space(bytes: u64, files: u64) -> Check {
     let fix = ["# give the data folder a larger disk, or free space on this one"];
     if bytes < FREE_BYTES_MIN {
         let cause = format!(
-            "the log fills its segments before it uses them; below {} it is soon full",
+            "the log preallocates its segments, so a disk with less than {} is soon full",
             display_size(FREE_BYTES_MIN)
         );
         Check::warn(NAME, seen)
@@ -116,7 +116,7 @@ fn judge_space(bytes: u64, files: u64) -> Check {
             .fix(fix)
             .code(&disk::DISK_FULL)
     } else if (1..FREE_FILES_WISHED).contains(&files) {
-        // Some file systems do not count files and return 0.
+        // A count of 0 is no shortage: file systems without a limit on inodes report it.
         Check::warn(NAME, seen)
             .because("the file system is running out of inodes")
             .fix(fix)

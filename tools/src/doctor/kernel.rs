@@ -3,21 +3,21 @@
 use std::fs;
 use std::path::Path;
 
-/// The file's text without surrounding white space; nothing when it is not there or not for us.
+/// Returns the trimmed text of a file, or `None` if the file is missing or unreadable.
 pub(super) fn read(path: impl AsRef<Path>) -> Option<String> {
     fs::read_to_string(path)
         .ok()
         .map(|text| text.trim().to_owned())
 }
 
-/// The value behind `name:` in a file of such lines, like `/proc/self/status`.
+/// Returns the value after `name:` in a file of such lines, like `/proc/self/status`.
 pub(super) fn field<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     text.lines()
         .find_map(|line| line.strip_prefix(name)?.trim_start().strip_prefix(':'))
         .map(str::trim)
 }
 
-/// The chosen word of a list like `always [madvise] never`.
+/// Returns the selected word, which is in brackets, of a list like `always [madvise] never`.
 pub(super) fn chosen(text: &str) -> Option<&str> {
     text.split_once('[')?
         .1

@@ -1,34 +1,38 @@
-//! Examines the limits of a process: locked memory for rings and buffers, open files for connections and segments.
+//! Examines the limits of a process: locked memory for rings and buffers, open files for
+//! connections and segments.
 
 use rustix::process::{Resource, getrlimit};
 
 use super::check::{Check, Verdict};
 use super::kernel;
-use crate::arguments::Io;
 use crate::catalogue::environment;
+use crate::choices::Io;
 use crate::quantity::display_size;
 
-/// What glommio demands of the limit before it starts an executor, however many there are.
+/// The limit on locked memory that glommio requires to start, for any number of executors.
 const RING_BYTES: u64 = 512 << 10;
-/// Write buffers that a core's log registers with the kernel: several writes in flight, each up to a few MiB.
+/// The size of the write buffers that a core's log registers with the kernel. Several writes of up
+/// to a few MiB may be in flight.
 const REGISTERED_BYTES_PER_CORE: u64 = 16 << 20;
-/// Connections and segments of a small cluster, with room.
+/// The number of open files that the connections and segments of a small cluster need, with a
+/// margin.
 const OPEN_FILES_MIN: u64 = 4_096;
-/// `CAP_IPC_LOCK` in the mask of effective capabilities: lifts the limit on locked memory.
+/// The bit of `CAP_IPC_LOCK` in the capability mask. That capability lifts the limit on locked
+/// memory.
 const CAP_IPC_LOCK: u32 = 14;
-/// `CAP_SYS_RESOURCE`: may raise any limit.
+/// The bit of `CAP_SYS_RESOURCE`, the capability to raise any resource limit.
 const CAP_SYS_RESOURCE: u32 = 24;
 
 #[derive(Debug)]
 pub(super) struct LockedMemory {
-    /// The limit to which a node can raise its own; `None` means no limit.
+    /// The hard limit on locked memory, up to which a node raises its own. `None` means unlimited.
     limit: Option<u64>,
     privileged: bool,
     cores: u32,
     wanted: Option<Io>,
 }
 
-/// Whether the limits allow the rings of the io_uring driver.
+/// Returns whether the limit on locked memory allows the rings of the io_uring driver.
 pub(super) fn rings_may_be_locked() -> bool {
     let limit = gather_locked_memory(1, None).limit;
     limit.is_none_or(|limit| limit >= RING_BYTES)
@@ -69,7 +73,7 @@ pub(super) fn judge_locked_memory(evidence: &LockedMemory) -> Check {
             None => Verdict::Warn,
         };
         let cause = format!(
-            "glommio refuses to start below {}; a node that is not told otherwise works with plain threads then",
+            "glommio refuses to start below {}; without --io a node then falls back to plain threads",
             display_size(RING_BYTES)
         );
         Check::new(NAME, verdict, seen)
@@ -90,7 +94,7 @@ pub(super) fn judge_locked_memory(evidence: &LockedMemory) -> Check {
     }
 }
 
-/// A node raises its limit to the highest that it may have.
+/// Returns the hard limit on open files, because a node raises its soft limit to that value.
 pub(super) fn gather_open_files() -> Option<u64> {
     getrlimit(Resource::Nofile).maximum
 }

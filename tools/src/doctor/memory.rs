@@ -16,15 +16,15 @@ pub(super) fn examine() -> Vec<Check> {
 fn judge_pages(chosen: Option<&str>) -> Check {
     const NAME: &str = "huge pages";
     match chosen {
-        Some("always") => Check::warn(NAME, "transparent ones are made always")
+        Some("always") => Check::warn(NAME, "transparent huge pages are always on")
             .because("the kernel stops threads for milliseconds to build huge pages")
             .fix(["echo madvise | sudo tee /sys/kernel/mm/transparent_hugepage/enabled"]),
-        Some(chosen) => Check::ok(NAME, format!("transparent ones: {chosen}")),
-        None => Check::ok(NAME, "no transparent ones"),
+        Some(chosen) => Check::ok(NAME, format!("transparent huge pages: {chosen}")),
+        None => Check::ok(NAME, "no transparent huge pages"),
     }
 }
 
-/// Bytes of swap space in use or not, from the table in `/proc/swaps`.
+/// Returns the total size of all swap space in bytes, from the table in `/proc/swaps`.
 fn parse_swap(table: &str) -> u64 {
     let kibibytes = table
         .lines()

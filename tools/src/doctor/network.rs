@@ -1,4 +1,5 @@
-//! Examines the network: kernel support for tests and encryption, and whether the peers can be reached.
+//! Examines the network: kernel support for tests and encryption, and whether the peers can be
+//! reached.
 
 use std::io;
 use std::net::{SocketAddr, TcpStream};
@@ -21,14 +22,16 @@ use crate::catalogue::cluster;
 use crate::certificates;
 use crate::quantity::display_nanos;
 
-/// Connections made to a peer; the quickest is its round trip.
+/// The number of connections made to a peer. The fastest one gives the round-trip time.
 const TRIES: usize = 5;
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// A round trip above this makes a quorum over the peers slow within one region.
+/// The round-trip time above which the doctor warns that commits will be slow.
 const ROUND_TRIP_NANOS_WISHED: u64 = 10_000_000;
-/// What an Ethernet of 1,500 bytes leaves, with options and a common tunnel.
+/// The smallest TCP segment size without a warning. An MTU of 1,500 bytes leaves at least this much
+/// after TCP options and a common tunnel.
 const SEGMENT_BYTES_WISHED: u32 = 1_300;
-/// Clocks that a time service keeps are within a few milliseconds of each other.
+/// The clock offset above which the doctor warns. Synchronized clocks differ by only a few
+/// milliseconds.
 const CLOCKS_APART_NANOS_WISHED: u64 = 50_000_000;
 const PEER: &str = "peer";
 
@@ -46,7 +49,8 @@ pub(super) fn examine(peers: &[SocketAddr], cluster: Option<u64>, tls: Option<&T
     checks
 }
 
-/// Whether the kernel can delay packets; `None` if its configuration is not available.
+/// Returns whether the kernel has netem to delay packets, or `None` if its configuration is not
+/// available.
 fn has_netem() -> Option<bool> {
     if Path::new("/proc/config.gz").exists() {
         let mut command = Command::new("zcat");
@@ -95,16 +99,16 @@ fn judge_offload(protocols: Option<&str>) -> Check {
     if has_tls {
         Check::ok(NAME, "the kernel can encrypt connections")
     } else {
-        Check::info(NAME, "not offered; nothing here needs it")
+        Check::info(NAME, "not available, and Quorate does not need it")
     }
 }
 
-/// The way to a peer.
+/// The measured properties of the network path to a peer.
 #[derive(Clone, Copy, Debug)]
 struct Link {
-    /// The quickest connection took so long.
+    /// The duration of the fastest TCP handshake.
     round_trip_nanos: u64,
-    /// Bytes of a TCP segment, what the path takes whole less 40 to 60 of headers.
+    /// The maximum TCP segment size, which is the path's MTU minus 40 to 60 bytes of headers.
     segment_bytes: u32,
 }
 
@@ -113,11 +117,11 @@ struct Link {
 struct Greeting {
     node: u32,
     version: String,
-    /// Its wall clock less this machine's, give or take half a round trip.
+    /// The node's wall clock minus this machine's, accurate to half a round trip.
     ahead_nanos: i64,
 }
 
-/// What a peer answered.
+/// The outcome of contacting a peer.
 #[derive(Debug)]
 enum Visit {
     /// The connection failed.
@@ -168,7 +172,7 @@ fn visit(peer: SocketAddr, cluster: Option<u64>, tls: Option<&Tls>) -> Visit {
     }
 }
 
-/// Requests a node's status without groups, and compares clocks.
+/// Requests a node's status without its groups, and compares its clock with this machine's.
 fn greet(mut connection: ClientConnection) -> Result<Greeting, ClientError> {
     let before = wall_nanos();
     connection.ask(&InspectHead {
@@ -188,7 +192,7 @@ fn greet(mut connection: ClientConnection) -> Result<Greeting, ClientError> {
     })
 }
 
-/// The part of a status that is compared.
+/// The fields of a node's status that the doctor compares with its own values.
 #[derive(Default, Deserialize)]
 struct Said {
     version: Option<String>,
@@ -207,7 +211,7 @@ fn judge_link(link: Link, who: String) -> Check {
             .fix(["# keep the members of a group in one region, or expect its latency"])
     } else if bytes < SEGMENT_BYTES_WISHED {
         Check::warn(PEER, seen)
-            .because("there is a tunnel or a link with a small MTU on the way: more packets, more interruptions for each batch")
+            .because("a tunnel or a link on the path has a small MTU, so each batch needs more packets and interrupts")
             .fix([format!("tracepath {}", who.split(' ').next().unwrap_or_default())])
     } else {
         Check::ok(PEER, seen)

@@ -5,7 +5,7 @@ use std::path::Path;
 use super::check::Check;
 use super::kernel;
 
-/// Names under which processors' counters appear.
+/// The names under which Linux lists the hardware counters of common processors.
 const COUNTERS: [&str; 4] = ["cpu", "cpu_core", "armv8_pmuv3_0", "armv8_cortex_a72"];
 
 pub(super) fn examine() -> Vec<Check> {

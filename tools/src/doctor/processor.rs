@@ -1,4 +1,4 @@
-//! Examines the processors: number, load, frequency and faults.
+//! Examines the processors: their number, load, frequency, isolation, topology and interrupts.
 
 use super::check::Check;
 use super::kernel;
@@ -60,9 +60,7 @@ fn judge_governor(governor: Option<&str>) -> Check {
     match governor {
         Some("performance") => Check::ok(NAME, "governor performance"),
         Some(governor) => Check::warn(NAME, format!("governor {governor}"))
-            .because(
-                "a core that slept runs slowly at first, which lands in the tail of the latencies",
-            )
+            .because("a processor that was idle runs slowly at first, which increases tail latency")
             .fix([
                 "echo performance | sudo tee /sys/devices/system/cpu/cpu*/cpufreq/scaling_governor",
             ]),
@@ -90,7 +88,7 @@ fn judge_threads(active: Option<&str>) -> Check {
     const NAME: &str = "hyper-threading";
     match active {
         Some("1") => Check::warn(NAME, "on")
-            .because("two pinned threads may share one physical core and halve each other")
+            .because("two pinned threads may share one physical core and run at half speed")
             .fix([
                 "echo off | sudo tee /sys/devices/system/cpu/smt/control",
                 "# or use one core number of each pair only: lscpu -e",
@@ -112,7 +110,8 @@ fn judge_nodes(online: Option<&str>) -> Check {
     }
 }
 
-/// The mask of processors that new interrupts go to, against the ones that cores are pinned to: from 0 on.
+/// Checks whether the default interrupt affinity `mask` includes any of the first `wanted`
+/// processors, to which a node pins its cores.
 fn judge_interrupts(mask: Option<&str>, wanted: u32) -> Check {
     const NAME: &str = "interrupts";
     let low = mask.and_then(|mask| u32::from_str_radix(mask.rsplit(',').next()?, 16).ok());
@@ -120,11 +119,11 @@ fn judge_interrupts(mask: Option<&str>, wanted: u32) -> Check {
     match low {
         Some(low) if low & pinned == 0 => Check::ok(
             NAME,
-            "go to other processors than the first, where cores are pinned",
+            "avoid the first processors, to which cores are pinned",
         ),
         Some(_) => Check::info(
             NAME,
-            "may land on pinned cores; /proc/irq/*/smp_affinity_list moves them, start --cpus moves the cores",
+            "may hit pinned cores; move them with /proc/irq/*/smp_affinity_list, or move the cores with start --cpus",
         ),
         None => Check::info(NAME, "the kernel does not report where they go"),
     }

@@ -1,4 +1,5 @@
-//! Examines whether io_uring can be used, and if not, what prevents it: the kernel, a setting, or a filter.
+//! Examines whether io_uring can be used, and if not, what prevents it: the kernel, a setting, or a
+//! filter.
 //!
 //! The test creates a ring; the kernel's version is reported but does not decide.
 
@@ -9,8 +10,8 @@ use io_uring::{IoUring, Probe, opcode};
 
 use super::check::{Check, Verdict};
 use super::kernel;
-use crate::arguments::Io;
 use crate::catalogue::{Entry, environment};
+use crate::choices::Io;
 
 const NAME: &str = "io_uring";
 
@@ -27,23 +28,23 @@ const NEEDED: [(&str, u8); 9] = [
     ("timeout", opcode::Timeout::CODE),
 ];
 
-/// The kernel's reactions to a real ring.
+/// The outcome of creating an io_uring instance.
 #[derive(Debug)]
 pub(super) enum Setup {
-    /// A ring was set up; these needed operations are unknown to it.
+    /// The ring was created. `missing` lists the needed operations that it does not support.
     Works { missing: Vec<&'static str> },
     /// `io_uring_setup` returned this error number.
     Refused { errno: i32 },
 }
 
-/// What was seen.
+/// The facts from which the verdict on io_uring is derived.
 #[derive(Debug)]
 pub(super) struct Evidence {
     setup: Setup,
     kernel: String,
-    /// `kernel.io_uring_disabled`, where the kernel has it (6.6 and later).
+    /// The value of `kernel.io_uring_disabled`, which exists since Linux 6.6.
     disabled: Option<u8>,
-    /// Does a seccomp filter watch this process?
+    /// True if a seccomp filter applies to this process.
     filtered: bool,
     container: bool,
     wanted: Option<Io>,
@@ -64,7 +65,7 @@ pub(super) fn gather(wanted: Option<Io>) -> Evidence {
     }
 }
 
-/// Whether a ring can be made that supports all operations needed.
+/// Returns whether a ring can be created that supports all needed operations.
 pub(super) fn works() -> bool {
     matches!(set_up(), Setup::Works { missing } if missing.is_empty())
 }
@@ -78,7 +79,7 @@ fn set_up() -> Setup {
         Err(error) => return refused(error),
     };
     let mut probe = Probe::new();
-    // A kernel that cannot be probed (before 5.6) lacks what is needed as well.
+    // A kernel that cannot be probed (before 5.6) also lacks the needed operations.
     let probed = ring.submitter().register_probe(&mut probe).is_ok();
     let missing = NEEDED
         .iter()
@@ -164,7 +165,8 @@ pub(super) fn why_refused(errno: i32, evidence: &Evidence) -> (String, &'static 
     }
 }
 
-/// Without io_uring the portable driver is used: only an explicit `--io glommio` fails.
+/// Returns the result for unusable io_uring. It is fatal only with an explicit `--io glommio`,
+/// because a node otherwise falls back to the portable driver.
 fn unusable(evidence: &Evidence, seen: String, cause: String, entry: &'static Entry) -> Check {
     let verdict = match evidence.wanted {
         Some(Io::Glommio) => Verdict::Fatal,

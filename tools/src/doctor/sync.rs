@@ -7,10 +7,10 @@
 use super::check::Check;
 use crate::quantity::display_nanos;
 
-/// A larger estimated error is reported.
+/// The estimated clock error above which the doctor warns.
 const ERROR_NANOS_WISHED: u64 = 10_000_000;
 
-/// The state of the kernel's clock discipline.
+/// The kernel's view of clock synchronization, as `adjtimex` reports it.
 #[derive(Clone, Copy, Debug)]
 struct Discipline {
     is_synchronized: bool,
@@ -22,7 +22,8 @@ pub(super) fn examine() -> Check {
 }
 
 fn gather() -> Option<Discipline> {
-    // SAFETY: all fields are numbers, for which zeros are valid; with no mode set the call only fills them in.
+    // SAFETY: all fields are numbers, for which zeros are valid; with no mode set the call only
+    // fills them in.
     let (state, timex) = unsafe {
         let mut timex: libc::timex = std::mem::zeroed();
         (libc::adjtimex(&raw mut timex), timex)
@@ -41,8 +42,7 @@ fn judge(discipline: Option<Discipline>) -> Check {
         "sudo systemctl enable --now systemd-timesyncd",
         "# or chrony, or the provider's PTP device: chronyc tracking",
     ];
-    let because =
-        "timestamps of transfers come from it; groups stay correct, but their times may differ";
+    let because = "timestamps of transfers come from this clock; the ledger stays correct, but its timestamps may be inaccurate";
     match discipline {
         None => Check::info(
             NAME,

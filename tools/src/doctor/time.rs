@@ -1,4 +1,5 @@
-//! Examines timing: the clock source, interruptions of busy cores, and time stolen by the hypervisor.
+//! Examines timing: the clock source, interruptions of busy cores, and time stolen by the
+//! hypervisor.
 
 use std::time::Duration;
 
@@ -11,13 +12,14 @@ use crate::quantity::display_nanos;
 const GAP_NANOS: u64 = 1_000_000;
 const STEAL_PERCENT_WISHED: f64 = 1.0;
 
-/// Nanoseconds on the monotonic clock. The doctor measures the machine, so it reads the machine's clock.
+/// Returns the monotonic clock in nanoseconds. The doctor measures the machine, so it reads the
+/// clock directly.
 pub(super) fn now_nanos() -> u64 {
     let now = clock_gettime(ClockId::Monotonic);
     now.tv_sec as u64 * 1_000_000_000 + now.tv_nsec as u64
 }
 
-/// Nanoseconds since the Unix epoch, to be compared with other machines.
+/// Returns the wall clock in nanoseconds since the Unix epoch, for comparison with other machines.
 pub(super) fn wall_nanos() -> u64 {
     let now = clock_gettime(ClockId::Realtime);
     now.tv_sec as u64 * 1_000_000_000 + now.tv_nsec as u64
@@ -45,7 +47,7 @@ fn judge_source(source: Option<&str>) -> Check {
             Check::ok(NAME, format!("{source}: the hypervisor's, read without a system call"))
         }
         Some(source) => Check::warn(NAME, source)
-            .because("each reading is a system call or a slow device access; stage times cost more than the stages")
+            .because("reading this clock needs a system call or a slow device access, so timing a stage costs more than running it")
             .fix([
                 "cat /sys/devices/system/clocksource/clocksource0/available_clocksource",
                 "echo tsc | sudo tee /sys/devices/system/clocksource/clocksource0/current_clocksource",
@@ -54,7 +56,7 @@ fn judge_source(source: Option<&str>) -> Check {
     }
 }
 
-/// Moments in which a loop that does nothing but read the clock was not running.
+/// Statistics of the pauses of at least 1 ms in a busy loop that only reads the clock.
 #[derive(Debug, Default)]
 struct Gaps {
     count: u64,
@@ -100,14 +102,15 @@ fn judge_gaps(gaps: &Gaps) -> Check {
         .fix(["# stop other work, or keep it off these cores (isolcpus, cpusets); in a virtual machine ask for dedicated cores"])
 }
 
-/// Total and stolen ticks since boot.
+/// Returns the total processor ticks since boot, and the ticks that the hypervisor has stolen.
 fn processor_times() -> Option<(u64, u64)> {
     let stat = kernel::read("/proc/stat")?;
     parse_processor_times(&stat)
 }
 
 fn parse_processor_times(stat: &str) -> Option<(u64, u64)> {
-    // user nice system idle iowait irq softirq steal; the guest times after them are included in user and nice.
+    // The columns are user, nice, system, idle, iowait, irq, softirq and steal. The guest times
+    // that follow are already included in user and nice.
     let ticks: Vec<u64> = stat
         .lines()
         .next()?

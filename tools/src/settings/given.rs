@@ -1,7 +1,8 @@
-//! The settings that a node is given, each with its origin: a flag counts before the environment, and that before the file.
+//! Collects the settings of a node with their origins. A flag overrides the environment, and the
+//! environment overrides the settings file.
 //!
-//! Values of the file and the environment become words of the command line, so clap alone knows defaults and which flag needs
-//! which.
+//! Values from the file and the environment are appended to the command line as flags. Defaults and
+//! dependencies between flags are therefore defined only once, for clap.
 
 use std::env;
 use std::ffi::OsString;
@@ -17,21 +18,23 @@ use crate::catalogue::usage;
 use crate::failure::Failure;
 use crate::settings::table::{self, Definition};
 
-/// Read if neither a file nor a data folder is named, so that it never changes a node that somebody starts beside the service.
+/// The default settings file. It is read only if neither a file nor a data folder is given, so it
+/// never affects a second node that somebody starts by hand beside the service.
 pub(crate) const USUAL_FILE: &str = "/etc/quorate/node.toml";
 
-/// One setting that was given.
+/// One setting that the operator has given.
 #[derive(Clone, Debug)]
 pub(crate) struct Setting {
     pub(crate) definition: Definition,
     pub(crate) value: OsString,
-    /// A variable, or a file and its line; `None` for a flag.
+    /// The environment variable, or the file and line, that gave the setting. It is `None` for a
+    /// flag.
     origin: Option<String>,
-    /// What it adds to the command line.
+    /// The flag that is appended to the command line for this setting, if one is needed.
     word: Option<OsString>,
 }
 
-/// All of them.
+/// All settings that the operator has given, and the settings file that was read.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Settings {
     pub(crate) given: Vec<Setting>,
@@ -58,7 +61,7 @@ impl Setting {
         }
     }
 
-    /// Key, value and origin, for anybody to read.
+    /// Returns the key, value and origin for display. A value that might be a secret is hidden.
     pub(crate) fn shown(&self) -> [String; 3] {
         let value = if self.definition.is_harmless() {
             printable(&self.value.to_string_lossy())
@@ -81,7 +84,8 @@ impl Setting {
 }
 
 impl Settings {
-    /// Those of a line with `start`. None for other verbs, and for a line that clap will refuse or answer with help.
+    /// Collects the settings for a command line with `start`. The result is empty for other
+    /// subcommands, and for a line that clap will reject or answer with help.
     pub(crate) fn of(line: &[OsString]) -> Result<Self, Failure> {
         let table = table::all();
         let Some(given) = typed(line, &table) else {
@@ -101,7 +105,8 @@ impl Settings {
                 );
             }
         }
-        // A file that may not be read is an error, not a missing one.
+        // If the check is denied, assume that the file exists, so that reading it reports the
+        // error.
         let is_usual = settings.get("data_dir").is_none()
             && Path::new(USUAL_FILE).try_exists().unwrap_or(true);
         settings.file = settings
@@ -129,12 +134,13 @@ impl Settings {
             .find(|setting| setting.definition.key == key)
     }
 
-    /// What follows the typed line.
+    /// Returns the flags to append to the command line for the settings from the file and the
+    /// environment.
     pub(crate) fn words(&self) -> impl Iterator<Item = OsString> {
         self.given.iter().filter_map(|setting| setting.word.clone())
     }
 
-    /// Adds the origin of each setting that the error names, by key, flag or value.
+    /// Adds to an error the origin of each setting that it mentions by key, flag or value.
     pub(crate) fn blame(&self, failure: Failure) -> Failure {
         let text = failure.evidence();
         let words = || {
@@ -144,7 +150,8 @@ impl Settings {
         let is_named = |Setting {
                             definition, value, ..
                         }: &&Setting| {
-            // Short keys, such as `log`, are everyday words too, and so are short values.
+            // Short keys such as `log`, and short values, are ignored because they are also
+            // ordinary words.
             let is_key = |word: &str| {
                 (word.contains('_') && word == definition.key) || word == definition.long()
             };
@@ -160,7 +167,8 @@ impl Settings {
         })
     }
 
-    /// The error for a file that lacks a setting, if that is why clap refuses the line.
+    /// If clap rejected the line because a required setting is missing, returns an error that names
+    /// the settings file.
     pub(crate) fn lack(&self, error: &clap::Error) -> Option<Failure> {
         let (file, flag) = (self.file.as_ref()?, missing(error).into_iter().next()?);
         let key = flag
@@ -194,7 +202,7 @@ fn missing(error: &clap::Error) -> Vec<String> {
     }
 }
 
-/// The flags on a line with `start`, whatever else they need.
+/// Returns the flags that were typed on a line with `start`, without checking for required flags.
 fn typed(line: &[OsString], table: &[Definition]) -> Option<Vec<Setting>> {
     let alone = |flag: clap::Arg| {
         flag.env(None)
@@ -226,7 +234,7 @@ fn refused(cause: &str, place: &str, fix: String) -> Failure {
     Failure::new(&usage::CONFIGURATION, printable(cause), printable(place)).with_fix(vec![fix])
 }
 
-/// All settings of a file. Those that a flag overrides are checked as well.
+/// Reads and validates all settings of a file, including those that a flag overrides.
 fn read(file: &Path, table: &[Definition]) -> Result<Vec<Setting>, Failure> {
     let place = |line| printable(&format!("{}, line {line}", file.display()));
     let text = settings_file::read_text(file).map_err(|error| {
@@ -265,7 +273,7 @@ fn read(file: &Path, table: &[Definition]) -> Result<Vec<Setting>, Failure> {
             ));
         }
         let value = match definition.kind() {
-            // As in the environment, it means the default.
+            // An empty value means the default, as in the environment.
             _ if entry.value.is_empty() => continue,
             Some("DIR" | "FILE") => file.with_file_name(&entry.value).into_os_string(),
             _ => entry.value.into(),
@@ -279,7 +287,8 @@ fn read(file: &Path, table: &[Definition]) -> Result<Vec<Setting>, Failure> {
     Ok(settings)
 }
 
-/// The setting that an entry is for, or a cause and a fix.
+/// Finds the definition of an entry in the file. On failure it returns a cause and a fix, such as
+/// the most similar key.
 fn define<'a>(
     Entry {
         key,

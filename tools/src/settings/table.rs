@@ -1,6 +1,7 @@
-//! The table of a node's settings, which is the flags of `quorate start`.
+//! The table of a node's settings, which is derived from the flags of `quorate start`.
 //!
-//! `--log-max` is `log_max` in the file and `QUORATE_LOG_MAX` in the environment, with the same parser and the same help.
+//! The flag `--log-max` is `log_max` in the file and `QUORATE_LOG_MAX` in the environment. All
+//! three share one parser and one help text.
 
 use std::error::Error;
 use std::ffi::{OsStr, OsString};
@@ -9,11 +10,13 @@ use clap::{Arg, Command, CommandFactory};
 
 use crate::arguments::Cli;
 
-/// Statements about one start. In a file or the environment they would hold for every later one.
+/// The settings that apply to a single start and are accepted only as flags. In a file or the
+/// environment they would apply to every later start too.
 const ONCE: [&str; 2] = ["lost_disk", "accept_loss"];
-/// `QUORATE_CLUSTER` names the cluster that other commands ask.
+/// The settings without an environment variable. `QUORATE_CLUSTER` is reserved for the subcommands
+/// that query a cluster.
 const WITHOUT_VARIABLE: [&str; 1] = ["cluster"];
-/// What a reload changes.
+/// The settings that a reload changes without a restart.
 const RELOADED: [&str; 9] = [
     "log",
     "log_format",
@@ -25,17 +28,18 @@ const RELOADED: [&str; 9] = [
     "location",
     "coordinates",
 ];
-/// Kinds of values that cannot hold a secret. Only these are shown to those who did not give them.
+/// The value names of flags that cannot hold a secret. Only such values are shown in the log and
+/// the console.
 const HARMLESS: &str = "DIR FILE SIZE N TIME ID IO LIST LEVEL FORMAT CODEC CLASS GROUPS TEXT LAT,LON HOST:PORT ID=HOST:PORT";
 
-/// One setting.
+/// The definition of one setting: its key in the file, and its flag.
 #[derive(Clone, Debug)]
 pub(crate) struct Definition {
     pub(crate) key: String,
     pub(crate) flag: Arg,
 }
 
-/// All settings, in the order of the help.
+/// Returns the definitions of all settings, in the order of the help.
 pub(crate) fn all() -> Vec<Definition> {
     let cli = Cli::command();
     let start = cli.find_subcommand("start").expect("a verb");
@@ -57,7 +61,7 @@ impl Definition {
         format!("--{}", self.key.replace('_', "-"))
     }
 
-    /// Former names count, too.
+    /// Returns whether `key` is the name or a former name of this setting.
     pub(crate) fn is_called(&self, key: &str) -> bool {
         self.key == key
             || self
@@ -82,7 +86,7 @@ impl Definition {
         RELOADED.contains(&&*self.key)
     }
 
-    /// As in the help; `None` for a switch.
+    /// Returns the value name that the help shows, such as `SIZE`, or `None` for a switch.
     pub(crate) fn kind(&self) -> Option<&str> {
         let name = self.flag.get_value_names().and_then(<[_]>::first);
         self.flag
@@ -108,7 +112,8 @@ impl Definition {
             .unwrap_or_default()
     }
 
-    /// The word of a command line that gives this value, if one is needed; or why the flag's parser refuses it.
+    /// Validates a value and returns the flag that sets it, or `None` for a switch that is off. The
+    /// error is the reason why the flag's parser rejects the value.
     pub(crate) fn word(&self, value: &OsStr) -> Result<Option<OsString>, String> {
         if self.kind().is_none() {
             return match value.to_ascii_lowercase().to_str() {

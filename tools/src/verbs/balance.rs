@@ -1,4 +1,5 @@
-//! `quorate balance`: what accounts held at any moment, or what came and went in a period.
+//! `quorate balance` shows the balances of accounts at any point in time, or their debits and
+//! credits by period.
 
 use std::time::Duration;
 
@@ -10,8 +11,8 @@ use ledger::period::{self, BalanceAt};
 use serde::Serialize;
 
 use crate::answer::{Answer, SCHEMA_VERSION, to_json};
-use crate::arguments::Output;
 use crate::catalogue::{cluster, usage};
+use crate::choices::Output;
 use crate::client::Ledger;
 use crate::failure::Failure;
 use crate::moment::{Moment, display_instant, parse_moment};
@@ -26,37 +27,39 @@ Examples:
   quorate balance 0x3e9 --at 2026-06-30 --cluster 1 --addresses 127.0.0.1:4000
   quorate balance 1001 --from 2026-01 --to 2026-06 --every month --cluster 1 --addresses 127.0.0.1:4000
 
-Times are UTC unless they have an offset: 2026-06-30T14:05:00+02:00. A day or a month alone is meant as a whole: --at and --to
-reach to its end.";
+Times are in UTC unless they have an offset, as in 2026-06-30T14:05:00+02:00. A day or a month \
+without a time means its start for --from, and its end for --at and --to.";
 
 /// Flags of `quorate balance`.
 #[derive(Clone, Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Arguments {
-    /// Accounts, as a number or in hexadecimal with 0x
+    /// Ids of the accounts, in decimal or in hexadecimal with 0x
     #[arg(value_name = "ACCOUNT", required = true, value_parser = parse_id)]
     pub(crate) accounts: Vec<u128>,
 
     #[command(flatten)]
     pub(crate) nodes: Nodes,
 
-    /// The moment of the balances, what happened at it included [default: now]
+    /// Show the balances at this time, including transfers at that very time [default: now]
     #[arg(long, value_name = "TIME", value_parser = parse_moment, conflicts_with_all = ["from", "to", "every", "code"])]
     pub(crate) at: Option<Moment>,
 
-    /// Sums of what came and went instead of balances: from this moment on [default: since there are transfers]
+    /// Show totals of debits and credits instead of balances, from this time on [default: the first
+    /// transfer]
     #[arg(long, value_name = "TIME", value_parser = parse_moment)]
     pub(crate) from: Option<Moment>,
 
-    /// Sums until this moment, which counts [default: now]
+    /// Show totals up to and including this time [default: now]
     #[arg(long, value_name = "TIME", value_parser = parse_moment)]
     pub(crate) to: Option<Moment>,
 
-    /// Sums for each hour, day, week, month or year, or for each period of a length, as in 15m [default: one for all]
+    /// Show totals for each hour, day, week, month or year, or for intervals such as 15m [default:
+    /// one total]
     #[arg(long, value_name = "PERIOD", value_parser = sums::parse_every)]
     pub(crate) every: Option<sums::Every>,
 
-    /// Sums of transfers with this code only
+    /// Count only transfers with this code in the totals
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) code: Option<u16>,
 
@@ -68,7 +71,7 @@ pub(crate) struct Arguments {
 #[derive(Serialize)]
 struct Report {
     schema_version: u32,
-    /// Null: now.
+    /// The time of the balances, or null for the current balances.
     at: Option<String>,
     accounts: Vec<Line>,
 }
@@ -77,13 +80,14 @@ struct Report {
 struct Line {
     id: u128,
     ledger: u32,
-    /// False: the account was created later.
+    /// False if the account was created after the requested time.
     existed: bool,
     debits_posted: u128,
     credits_posted: u128,
     debits_pending: u128,
     credits_pending: u128,
-    /// When the balances last changed until then; of an account that was created later, when.
+    /// The time of the last change up to the requested time. For an account that was created later,
+    /// it is the time of its creation.
     changed: String,
     changed_ns: u64,
 }
@@ -97,7 +101,7 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
     if is_period || arguments.every.is_some() || arguments.code.is_some() {
         return sums::run(arguments, &ledger, &accounts, output);
     }
-    // A day that is not over yet is told as it is.
+    // For a day or month that has not ended yet, show the current balances.
     let at = arguments.at.filter(|at| at.last < now);
     let at = at.map_or(0, |at| at.last);
     let moment = |id: &u128| period::Moment {
@@ -124,15 +128,15 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
     }))
 }
 
-/// Refuses a date in the future.
+/// Rejects a time in the future, and a period that ends before it begins.
 fn check(arguments: &Arguments, now: u64) -> Result<(), Failure> {
     let asked = [("--at", arguments.at), ("--from", arguments.from)];
     for (flag, moment) in asked {
         if let Some(moment) = moment.filter(|moment| moment.first > now) {
             let (then, now) = (display_instant(moment.first), display_instant(now));
-            let cause = format!("{then} has not come yet: it is {now} here");
+            let cause = format!("{then} is in the future: this machine's clock says {now}");
             return Err(Failure::new(&usage::VALUES_CONTRADICT, cause, flag)
-                .with_fix(vec![format!("give {flag} a moment that has passed")]));
+                .with_fix(vec![format!("give {flag} a time in the past")]));
         }
     }
     if let (Some(from), Some(to)) = (arguments.from, arguments.to)
@@ -149,7 +153,7 @@ fn check(arguments: &Arguments, now: u64) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The accounts, in the order in which they were asked for.
+/// Looks up the accounts and returns them in the order of `ids`. Fails if one does not exist.
 fn find(ledger: &Ledger, ids: &[u128]) -> Result<Vec<Account>, Failure> {
     const AT_ONCE: usize = 8_000;
     let mut found: Vec<Account> = Vec::new();
@@ -225,7 +229,7 @@ fn render(report: &Report) -> String {
     table(&rows)
 }
 
-/// Columns as wide as they have to be; the first and the last begin at the left.
+/// Formats rows as a table. The first and the last column are aligned left, and the others right.
 fn table<const N: usize>(rows: &[[String; N]]) -> String {
     let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max();
     let widths: Vec<usize> = (0..N).map(|column| width(column).unwrap_or(0)).collect();
@@ -244,11 +248,11 @@ fn table<const N: usize>(rows: &[[String; N]]) -> String {
     text
 }
 
-/// An id as other commands print it, or in hexadecimal.
+/// Parses an account id in decimal, or in hexadecimal with `0x`.
 fn parse_id(text: &str) -> Result<u128, String> {
     let digits = text.strip_prefix("0x").or_else(|| text.strip_prefix("0X"));
     let id = match digits {
-        // `from_str_radix` takes a sign.
+        // `from_str_radix` would accept a leading plus sign.
         Some(digits) if !digits.starts_with('+') => u128::from_str_radix(digits, 16).ok(),
         Some(_) => None,
         None => text.parse().ok().filter(|_| !text.starts_with('+')),

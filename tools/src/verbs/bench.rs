@@ -1,4 +1,5 @@
-//! `quorate bench`: lays out a cluster on this machine, loads it, proves the result, reports.
+//! `quorate bench` starts a temporary cluster on this machine, puts it under load, verifies the
+//! result and prints a report.
 
 mod roll;
 mod world;
@@ -16,9 +17,9 @@ use net::tls::name::{Holder, Label};
 use signal_hook::consts::{SIGINT, SIGTERM};
 
 use crate::answer::{Answer, Exit, to_json};
-use crate::arguments::{Io, Output};
 use crate::authority::{Authority, AuthorityError};
 use crate::catalogue::{internal, usage};
+use crate::choices::{Io, Output};
 use crate::failure::Failure;
 use crate::quantity::{parse_duration, parse_positive_duration, parse_size};
 use crate::refusal;
@@ -32,50 +33,51 @@ Examples:
   quorate bench --io threads --cores 2 --groups 64 --clients 64
   quorate bench --groups 4 --across 100 --batch 1
   quorate bench --duration 5s --unprepared-too
-  quorate bench --world bank20x5 --regions de,us,in --decision-nodes 3 --cut us
   quorate bench --tls
   quorate bench --roll
 
-Without --rate the load is closed: each client sends its next batch when the last one is
-answered. That measures throughput; its latencies say how long a saturated system takes.
-With --rate the load is open, and latency counts from the moment at which a batch should have
-been sent.
-
-A run whose proof fails ends with exit code 1, whatever its throughput.";
+Without --rate the load is a closed loop: each client sends its next batch when the previous one \
+is answered. That measures throughput, and the latencies are those of a saturated system. With \
+--rate the load is an open loop, and latency counts from the time at which a batch was due to be \
+sent. If the verification of the result fails, the exit code is 1. docs/benchmarks.md describes \
+the files that --world needs.";
 
 /// Flags of `quorate bench`.
 #[derive(Clone, Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Arguments {
-    /// Replicas of every group, each a process of its own on this machine
+    /// Number of replicas; each is a process on this machine
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=5), help_heading = "Cluster")]
     pub(crate) replicas: u32,
 
-    /// Pinned cores per replica
+    /// Number of cores of each replica
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=256), help_heading = "Cluster")]
     pub(crate) cores: u32,
 
-    /// Raft groups, spread over the cores; at most as many as clients
+    /// Number of Raft groups, spread over the cores; at most --clients
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=65_536), help_heading = "Cluster")]
     pub(crate) groups: u32,
 
-    /// What drives disk and sockets [default: glommio where io_uring works, else threads]
+    /// I/O driver [default: glommio if io_uring works, otherwise threads]
     #[arg(long, value_enum, env = "QUORATE_IO", help_heading = "Cluster")]
     pub(crate) io: Option<Io>,
 
-    /// Encrypt all connections, with certificates made for the run, as `quorate start --tls` does
+    /// Encrypt all connections as `quorate start --tls` does, with temporary certificates
     #[arg(long, help_heading = "Cluster")]
     pub(crate) tls: bool,
 
-    /// Encrypt the replicas' disks with the keys of file:PATH or command:PROGRAM, as `quorate start --keys` does
+    /// Encrypt the replicas' disks with the keys of file:PATH or command:PROGRAM, as
+    /// `quorate start --keys` does
     #[arg(long, value_name = "PROVIDER", help_heading = "Cluster")]
     pub(crate) keys: Option<String>,
 
-    /// Read the metrics of every replica at this interval, to see what that costs [default: no admin ports]
+    /// Scrape the metrics of every replica at this interval, to measure the overhead [default: no
+    /// admin ports]
     #[arg(long, value_name = "TIME", value_parser = parse_positive_duration, conflicts_with = "world", help_heading = "Cluster")]
     pub(crate) scrape: Option<Duration>,
 
-    /// Where to make the temporary folder of the run, removed at the end [default: the system's]
+    /// Folder in which to create the run's temporary data, which is removed at the end [default:
+    /// the system's temporary folder]
     #[arg(
         long,
         value_name = "DIR",
@@ -84,39 +86,40 @@ pub(crate) struct Arguments {
     )]
     pub(crate) data_dir: Option<PathBuf>,
 
-    /// Client sessions
+    /// Number of client sessions
     #[arg(long, value_name = "N", default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..=65_535), help_heading = "Load")]
     pub(crate) clients: u32,
 
-    /// Connections that the sessions share evenly [default: each has its own]
+    /// Number of connections, which the sessions share evenly [default: one per session]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=65_535), help_heading = "Load")]
     pub(crate) connections: Option<u32>,
 
-    /// Batches in flight per session [default: 1; with --rate 64]
+    /// Number of batches in flight per session [default: 1, or 64 with --rate]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1_024), help_heading = "Load")]
     pub(crate) window: Option<u32>,
 
-    /// Transfers per batch
+    /// Number of transfers per batch
     #[arg(long, value_name = "N", default_value_t = 8_189, value_parser = clap::value_parser!(u32).range(1..=8_189), help_heading = "Load")]
     pub(crate) batch: u32,
 
-    /// Accounts per group to move money between
+    /// Number of accounts per group
     #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(2..=100_000_000), help_heading = "Load")]
     pub(crate) accounts: u32,
 
-    /// Skew of the choice of accounts, 0.99 is usual for hot ones [default: uniform]
+    /// Choose accounts by a Zipf distribution with this skew; 0.99 is usual for hot accounts
+    /// [default: uniform]
     #[arg(long, value_name = "THETA", help_heading = "Load")]
     pub(crate) zipf: Option<f64>,
 
-    /// Give transfers random ids, like version 4 UUIDs [default: ids that rise]
+    /// Give transfers random ids, like version 4 UUIDs [default: increasing ids]
     #[arg(long, help_heading = "Load")]
     pub(crate) random_ids: bool,
 
-    /// Linked chains of two transfers in two groups, of a thousand requests
+    /// Number of requests per thousand that are cross-group transactions of two linked transfers
     #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=1_000), help_heading = "Load")]
     pub(crate) across: u32,
 
-    /// Offered load in transfers per second [default: as fast as answers come]
+    /// Offered load in transfers per second [default: as fast as replies arrive]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=1_000_000_000), help_heading = "Load")]
     pub(crate) rate: Option<u64>,
 
@@ -124,19 +127,20 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = parse_positive_duration, help_heading = "Load")]
     pub(crate) duration: Duration,
 
-    /// How long to load before measuring
+    /// How long to run the load before measuring
     #[arg(long, value_name = "TIME", default_value = "2s", value_parser = parse_duration, help_heading = "Load")]
     pub(crate) warmup: Duration,
 
-    /// Seed of every choice of the load: the same seed offers the same load
+    /// Seed of the random load; the same seed generates the same load
     #[arg(long, value_name = "N", default_value_t = 42, help_heading = "Load")]
     pub(crate) seed: u64,
 
-    /// Threads that carry the sessions [default: one per four processors]
+    /// Number of threads that run the sessions [default: one per four processors]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=256), help_heading = "Load")]
     pub(crate) threads: Option<u32>,
 
-    /// A flag that every replica is started with besides, given once for each word: --start-flag=--log-keep=64MiB
+    /// Extra flag for `quorate start` on every replica, as in --start-flag=--log-keep=64MiB; can be
+    /// repeated
     #[arg(
         long = "start-flag",
         value_name = "FLAG",
@@ -145,23 +149,26 @@ pub(crate) struct Arguments {
     )]
     pub(crate) start_flags: Vec<String>,
 
-    /// Transfers per group for which the replicas prefault memory [default: what the run is expected to make]
+    /// Number of transfers per group for which the replicas prefault memory [default: the number
+    /// that the run is expected to create]
     #[arg(long, value_name = "N", help_heading = "Cluster")]
     pub(crate) reserve_transfers: Option<u64>,
 
-    /// Bytes of log per core laid out before the load [default: what the run is expected to write]
+    /// Size of the log to preallocate for each core [default: the size that the run is expected to
+    /// write]
     #[arg(long, value_name = "SIZE", value_parser = parse_size, help_heading = "Cluster")]
     pub(crate) preallocate: Option<u64>,
 
-    /// Measure once more with nothing touched or laid out beforehand, and report both
+    /// Run again without prefaulted memory and preallocated logs, and report both results
     #[arg(long, help_heading = "Report")]
     pub(crate) unprepared_too: bool,
 
-    /// Whole runs, each on new replicas; the report is that of the median run
+    /// Number of runs, each on new replicas; the report shows the median run
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1_000), help_heading = "Report")]
     pub(crate) repeats: u32,
 
-    /// Write histograms to this file, one line per second and stage, for HdrHistogram's readers
+    /// Write the histograms to this file in HdrHistogram's log format, one line per second and
+    /// stage
     #[arg(long, value_name = "FILE", help_heading = "Report")]
     pub(crate) hlog: Option<PathBuf>,
 
@@ -177,18 +184,18 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
     world::run(arguments, output).unwrap_or_else(|| measure(arguments, output))
 }
 
-/// Checks combinations of flags.
+/// Rejects combinations of flags that contradict each other.
 fn check(arguments: &Arguments) -> Result<(), Failure> {
     let refuse = |cause: String, flags| Err(Failure::new(&usage::VALUES_CONTRADICT, cause, flags));
     if arguments.replicas.is_multiple_of(2) {
         let cause = format!(
-            "{} replicas tolerate no more failures than one fewer",
+            "{} replicas tolerate no more failures than one replica fewer; use an odd number",
             arguments.replicas
         );
         return refuse(cause, "--replicas");
     }
     if arguments.across > 0 && arguments.groups < 2 {
-        let cause = "chains over two groups need as many; there is one";
+        let cause = "cross-group transactions need at least two groups, and there is only one";
         return refuse(cause.to_owned(), "--across and --groups");
     }
     if arguments.clients < arguments.groups && !arguments.roll.roll {
@@ -202,7 +209,7 @@ fn check(arguments: &Arguments) -> Result<(), Failure> {
         && (!arguments.clients.is_multiple_of(connections) || connections < arguments.groups)
     {
         let cause = format!(
-            "{} clients on {connections} connections: each connection carries as many, and each of {} groups has one",
+            "{connections} connections must divide the {} clients evenly, and each of the {} groups needs one",
             arguments.clients, arguments.groups
         );
         return refuse(cause, "--clients and --connections");
@@ -210,7 +217,7 @@ fn check(arguments: &Arguments) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The only function of the subcommand that calls the crate `bench`.
+/// Converts the flags into the benchmark's options, runs it, and formats its report.
 fn measure(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
     let options = Options {
         replicas: arguments.replicas,
@@ -268,7 +275,7 @@ fn measure(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
     Ok(Answer { text, exit })
 }
 
-/// What the replicas are started with.
+/// Returns the extra flags with which every replica is started.
 fn start_flags(arguments: &Arguments) -> Result<Vec<String>, Failure> {
     let mut flags = arguments.start_flags.clone();
     if let Some(keys) = &arguments.keys {
@@ -278,9 +285,9 @@ fn start_flags(arguments: &Arguments) -> Result<Vec<String>, Failure> {
     Ok(flags)
 }
 
-/// Why a run has no report.
+/// Translates the error of a run, and reports an interruption by a signal as such.
 fn failure(error: &BenchError, is_stopped: &AtomicBool) -> Failure {
-    // A signal from a terminal reaches the replicas, too: it does not matter which ended first.
+    // A signal from a terminal also reaches the replicas, so their exit may be noticed first.
     if is_stopped.load(Ordering::Relaxed) {
         let cause = "it was stopped; its replicas have ended and its folder is removed";
         return Failure::new(&internal::RUN_INTERRUPTED, cause, "quorate bench");
@@ -288,7 +295,7 @@ fn failure(error: &BenchError, is_stopped: &AtomicBool) -> Failure {
     refusal::of_bench(error)
 }
 
-/// Makes the certificates of the replicas and of the load.
+/// Creates the certificates of the replicas and of the load generator.
 fn certify(folder: &Path, cluster: u64, nodes: u32) -> io::Result<()> {
     let make = || {
         let authority = Authority::create(&folder.join("authority"), "bench.example", cluster)?;
@@ -302,11 +309,12 @@ fn certify(folder: &Path, cluster: u64, nodes: u32) -> io::Result<()> {
     made.map(drop).map_err(io::Error::other)
 }
 
-/// Becomes true with the first SIGINT or SIGTERM; the second one ends the process at once.
+/// Returns a flag that the first SIGINT or SIGTERM sets. A second signal ends the process at once.
 fn stopped_by_signals() -> Result<Arc<AtomicBool>, Failure> {
     let flag = Arc::new(AtomicBool::new(false));
     for signal in [SIGINT, SIGTERM] {
-        // In this order: the first signal finds the flag unset.
+        // The handler that exits is registered first, so that the first signal finds the flag still
+        // unset.
         signal_hook::flag::register_conditional_default(signal, Arc::clone(&flag))
             .and_then(|_| signal_hook::flag::register(signal, Arc::clone(&flag)))
             .map_err(|error| {

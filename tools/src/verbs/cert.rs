@@ -1,4 +1,4 @@
-//! `quorate cert`: makes the certificates of a cluster, renews them, and lists when they end.
+//! `quorate cert` creates, renews, revokes and lists the TLS certificates of a cluster.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -11,9 +11,9 @@ use net::tls::name::{Holder, Label, is_domain};
 use serde::Serialize;
 
 use crate::answer::{Answer, SCHEMA_VERSION, to_json};
-use crate::arguments::Output;
 use crate::authority::{Authority, AuthorityError, REGIONS, REVOKED, read};
 use crate::catalogue::{cluster, usage};
+use crate::choices::Output;
 use crate::failure::Failure;
 use crate::quantity::parse_cluster;
 use crate::quantity::parse_days;
@@ -27,9 +27,10 @@ Examples:
   quorate cert revoke tls/client-payments
   quorate cert list tls
 
-Each holder has a folder for --tls. The authority's folder signs them all: keep it off the nodes.";
+Each holder of a certificate gets its own folder, which is the value for --tls. The folder \
+`authority` can sign new certificates, so never copy it to a node.";
 
-/// Most nodes of a cluster.
+/// The maximum number of nodes in a cluster.
 const NODES_MAX: u32 = engine::config::NODES_MAX as u32;
 const AUTHORITY: &str = "authority";
 
@@ -41,21 +42,23 @@ pub(crate) struct Arguments {
     pub(crate) action: Action,
 }
 
-/// What is done with certificates.
+/// The subcommands of `quorate cert`.
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum Action {
-    /// Make the authorities of a cluster, and certificates for its nodes and its first operator, `admin`
+    /// Create the certificate authorities of a cluster, and certificates for its nodes and for the
+    /// operator `admin`
     New {
-        /// The cluster's domain; the same in all certificates
+        /// Trust domain of the cluster, which appears in all its certificates
         #[arg(long, value_name = "DOMAIN", value_parser = parse_domain)]
         domain: String,
         /// Number of the cluster
         #[arg(long, value_name = "ID", env = "QUORATE_CLUSTER", value_parser = parse_cluster, required_unless_present = "regions")]
         cluster: Option<u64>,
-        /// How many nodes: 1 to N; `cert add node` makes others
+        /// Create certificates for the nodes 1 to N; `quorate cert add node` adds others
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=i64::from(NODES_MAX)), required_unless_present = "regions")]
         nodes: Option<u32>,
-        /// Make certificates for the peering ports of these regions instead, named as in the map
+        /// Create certificates for the peering ports of these regions instead, with their names in
+        /// the map
         #[arg(
             long,
             value_name = "NAMES",
@@ -66,58 +69,59 @@ pub(crate) enum Action {
         #[command(flatten)]
         place: Place,
     },
-    /// Make a certificate for one more holder
+    /// Create a certificate for another node, client, auditor, operator or region
     Add {
-        /// Its role: be a node, use the ledger, only read it, query and control nodes, or represent a region
+        /// Role of the holder: a client uses the ledger, an auditor only reads it, and an operator
+        /// queries and controls nodes
         #[arg(value_enum)]
         role: Role,
-        /// Its name; the number of a node
+        /// Name of the holder, or the id of a node
         #[arg(value_name = "NAME")]
         name: String,
         #[command(flatten)]
         place: Place,
     },
-    /// Make new certificates under the same names, with new keys
+    /// Replace certificates by new ones with the same names and new keys
     Renew {
-        /// Folders of holders
+        /// Folders of the certificates to renew
         #[arg(required = true, value_name = "DIR")]
         holders: Vec<PathBuf>,
-        /// The authority's folder [default: `authority` beside each of them]
+        /// Folder of the authority [default: `authority` beside each certificate's folder]
         #[arg(long, value_name = "DIR")]
         authority: Option<PathBuf>,
-        /// Days for which they are valid
+        /// Number of days for which the new certificates are valid
         #[arg(long, value_name = "N", default_value_t = 365, value_parser = parse_days)]
         days: u32,
     },
-    /// Have nodes refuse all certificates that a holder was given so far, and end its connections
+    /// Revoke all certificates of a holder, so that nodes refuse them and close its connections
     Revoke {
-        /// Folders of holders; those that are lost, too
+        /// Folders of the holders; a folder that no longer exists may be named too
         #[arg(required = true, value_name = "DIR")]
         holders: Vec<PathBuf>,
-        /// The authority's folder [default: `authority` beside each of them]
+        /// Folder of the authority [default: `authority` beside each holder's folder]
         #[arg(long, value_name = "DIR")]
         authority: Option<PathBuf>,
     },
-    /// Tell whose certificates there are, and until when they are valid
+    /// List certificates with their holders and expiry dates
     List {
-        /// A folder of a holder, or one with such folders
+        /// Folder of one holder, or a folder that contains such folders
         #[arg(default_value = "tls", value_name = "DIR")]
         dir: PathBuf,
     },
 }
 
-/// Where certificates are written, and how long they are valid.
+/// The flags for the output folder and the lifetime of new certificates.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Place {
-    /// The folder of all holders, with that of their authority
+    /// Folder that contains the folders of the authority and of all holders
     #[arg(long, default_value = "tls", value_name = "DIR")]
     out: PathBuf,
-    /// Days for which a certificate is valid
+    /// Number of days for which a certificate is valid
     #[arg(long, value_name = "N", default_value_t = 365, value_parser = parse_days)]
     days: u32,
 }
 
-/// What a holder may do.
+/// The role in a certificate, which determines the permissions of its holder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Role {
     Node,
@@ -127,7 +131,7 @@ pub(crate) enum Role {
     Region,
 }
 
-/// One certificate, for people and programs.
+/// One certificate in the output.
 #[derive(Debug, Serialize)]
 struct Row {
     dir: String,
@@ -144,7 +148,7 @@ struct Report {
     certificates: Vec<Row>,
 }
 
-/// What was revoked, and the list that nodes have to have.
+/// The revoked certificates, and the path of the list that must be copied to the nodes.
 #[derive(Debug, Serialize)]
 struct Revocation {
     schema_version: u32,
@@ -207,7 +211,8 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
     Ok(Answer::looked(text, is_sound))
 }
 
-/// A second authority in the place of the first would make all certificates of the cluster worthless.
+/// Fails if the folder already has an authority. Replacing it would invalidate all certificates of
+/// the cluster.
 fn check_new(out: &Path) -> Result<(), Failure> {
     let authority = out.join(AUTHORITY);
     if !authority.exists() {
@@ -243,7 +248,7 @@ fn holder(role: Role, name: &str) -> Result<Holder, Failure> {
         let cause = match role {
             Role::Node => format!("`{name}` is not the number of a node"),
             _ => format!(
-                "`{name}` is no name: 1 to {} letters, digits, dots, hyphens or underscores",
+                "`{name}` is not a valid name: use 1 to {} letters, digits, dots, hyphens or underscores",
                 Label::BYTES_MAX
             ),
         };
@@ -252,7 +257,7 @@ fn holder(role: Role, name: &str) -> Result<Holder, Failure> {
     holder.ok_or_else(refused)
 }
 
-/// Signs for a holder without a folder.
+/// Issues a certificate to a new holder. Fails if the holder already has a folder.
 fn add(authority: &Authority, holder: Holder, place: &Place) -> Result<Row, Failure> {
     let dir = place.out.join(holder.to_string().replace('/', "-"));
     if dir.exists() {
@@ -289,7 +294,7 @@ fn revoke(
         let his = Authority::open(place).and_then(|authority| authority.revoke(dir));
         let his = his.map_err(|error| told(&error, dir))?;
         if his.is_empty() {
-            let cause = "no certificate of such a holder was ever made here";
+            let cause = "this authority has never issued a certificate to that holder";
             let place = dir.display().to_string();
             return Err(Failure::new(&cluster::CERTIFICATE, cause, place));
         }
@@ -328,7 +333,7 @@ fn list(dir: &Path) -> Result<Vec<Row>, Failure> {
     dirs.retain(|dir| dir.join("cert.pem").is_file());
     dirs.sort();
     if dirs.is_empty() {
-        let cause = "there is no cert.pem, in it or in a folder of it";
+        let cause = "there is no cert.pem in this folder or its subfolders";
         return Err(Failure::new(&cluster::CERTIFICATE, cause, place()));
     }
     let rows = dirs.iter().map(|dir| {
@@ -367,8 +372,8 @@ fn render(rows: &[Row]) -> String {
 fn parse_domain(text: &str) -> Result<String, String> {
     match is_domain(text) {
         true => Ok(text.to_owned()),
-        false => {
-            Err("expected small letters, digits, dots and hyphens, as in bank.example".to_owned())
-        }
+        false => Err(
+            "expected lower-case letters, digits, dots and hyphens, as in bank.example".to_owned(),
+        ),
     }
 }

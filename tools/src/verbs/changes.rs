@@ -1,10 +1,12 @@
-//! `quorate changes`: prints the changes in a group's ledger, from any one on, as lines of JSON.
+//! `quorate changes` prints the changes of a group's ledger as lines of JSON, starting at any
+//! position.
 //!
-//! The lines have the fields of TigerBeetle's change data capture, the change's number and a
+//! Each line has the fields of TigerBeetle's change data capture, the number of the change, and a
 //! cursor.
 //!
-//! A ledger that was restored from a backup gives the numbers of its lost changes to new ones. So
-//! every request begins one change early, and checks that this is still the change that was printed.
+//! A ledger that was restored from a backup reuses the numbers of its lost changes. To detect this,
+//! every request starts one change early and checks that this change is still the one that was
+//! printed.
 
 mod cursor;
 
@@ -33,13 +35,14 @@ Examples:
   quorate changes --cluster 1 --addresses 127.0.0.1:4000
   quorate changes --cluster 1 --addresses 127.0.0.1:4000 --ledger 978 --from 120000 --follow
 
-Each line has a number and a cursor. To continue after an interruption, give --after the cursor of the last line that you
-have processed. The command fails if the ledger no longer has that change, as after a restore from a backup.
-With several groups each has its own numbers: name a ledger of the group.";
+Each line has a number and a cursor. To resume after an interruption, pass the cursor of the last \
+line that you have processed to --after. The command fails if the ledger no longer has that \
+change, as after a restore from a backup. Each group numbers its changes separately; use --ledger \
+to choose the group.";
 
-/// Pause before the leader is asked for more.
+/// The polling interval of `--follow` when there are no new changes.
 const IDLE: Duration = Duration::from_millis(200);
-/// Largest whole number that a double distinguishes from its neighbours.
+/// The largest integer that a double distinguishes from its neighbours.
 const EXACT_MAX: u128 = (1 << 53) - 1;
 
 /// Flags of `quorate changes`.
@@ -49,24 +52,24 @@ pub(crate) struct Arguments {
     #[command(flatten)]
     pub(crate) nodes: Nodes,
 
-    /// A ledger: prints the changes of its group, which include those of the group's other ledgers [default: the first
-    /// group's]
+    /// Print the changes of the group that holds this ledger, including its other ledgers [default:
+    /// group 0]
     #[arg(long, value_name = "LEDGER")]
     pub(crate) ledger: Option<u32>,
 
-    /// The number of the first change
+    /// Number of the first change to print
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub(crate) from: u64,
 
-    /// Continue behind the line with this cursor, and fail if the ledger no longer has that change
+    /// Continue after the line with this cursor, and fail if the ledger no longer has that change
     #[arg(long, value_name = "CURSOR", conflicts_with = "from")]
     pub(crate) after: Option<Cursor>,
 
-    /// Changes at most [default: all that there are]
+    /// Maximum number of changes to print [default: all]
     #[arg(long, value_name = "N")]
     pub(crate) count: Option<u64>,
 
-    /// Wait for more at the end
+    /// Keep waiting for new changes after the last one
     #[arg(long)]
     pub(crate) follow: bool,
 
@@ -125,7 +128,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Answer, Failure> {
     Ok(Answer::done(String::new()))
 }
 
-/// The changes of one group.
+/// A reader of the changes of one group.
 struct Feed<'a> {
     client: Client,
     group: GroupId,
@@ -153,7 +156,10 @@ impl Feed<'_> {
             )
         })?;
         let changes = <[Change]>::ref_from_bytes(&reply).map_err(|_| {
-            let cause = format!("{} bytes are no changes", reply.len());
+            let cause = format!(
+                "the reply of {} bytes is not a list of changes",
+                reply.len()
+            );
             Failure::new(&cluster::WRONG_VERSION, cause, self.nodes.places())
         })?;
         Ok(changes.to_vec())
@@ -209,7 +215,7 @@ fn print(lines: impl Iterator<Item = Value>) -> io::Result<()> {
     out.flush()
 }
 
-/// A number, as text where a reader could lose a digit.
+/// Converts an integer to JSON, as a string if a double could not hold it exactly.
 fn number(value: impl Into<u128>) -> Value {
     let value = value.into();
     if value <= EXACT_MAX {

@@ -1,4 +1,5 @@
-//! `quorate cold`: lists, verifies and fetches files in the object store; changes nothing there.
+//! `quorate cold` lists, verifies and downloads the segments in the object store, and changes
+//! nothing there.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -22,8 +23,8 @@ use indicatif::{ProgressBar, ProgressStyle};
 use serde::Serialize;
 
 use crate::answer::{Answer, SCHEMA_VERSION, to_json};
-use crate::arguments::Output;
 use crate::catalogue::{Entry, cold as entries, disk};
+use crate::choices::Output;
 use crate::failure::Failure;
 
 const EXAMPLES: &str = "\
@@ -32,8 +33,8 @@ Examples:
   quorate cold verify --cold s3://ledger/eu --group 3
   quorate cold fetch --cold s3://ledger/eu --group 3 --index 120000 --to segment.qsg
 
-Credentials of a bucket come from the environment: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY.
-Exit code 0: everything requested is there and intact; 3: something is damaged or missing, or verify found nothing.";
+The credentials for a bucket come from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. The exit code \
+is 3 if something is damaged or missing, or if verify finds no segments.";
 
 /// Flags of `quorate cold`.
 #[derive(Clone, Debug, Args)]
@@ -42,15 +43,15 @@ pub(crate) struct Arguments {
     #[command(subcommand)]
     pub(crate) action: Action,
 
-    /// Where the objects are: file:///folder or s3://bucket/prefix?endpoint=URL&region=NAME
+    /// Address of the object store: file:///folder or s3://bucket/prefix?endpoint=URL&region=NAME
     #[arg(long, global = true, value_name = "ADDRESS", env = "QUORATE_COLD")]
     pub(crate) cold: Option<String>,
 
-    /// File of keys, needed for objects that are encrypted
+    /// Key file, if the nodes encrypt objects with --cold-keys
     #[arg(long, global = true, value_name = "FILE", env = "QUORATE_COLD_KEYS")]
     pub(crate) cold_keys: Option<PathBuf>,
 
-    /// The nodes' key provider, file:PATH or command:PROGRAM, unless they have --cold-keys
+    /// Key provider (file:PATH or command:PROGRAM), if the nodes encrypt objects with --keys
     #[arg(
         long,
         global = true,
@@ -60,28 +61,28 @@ pub(crate) struct Arguments {
     )]
     pub(crate) keys: Option<String>,
 
-    /// This group only [default: all]
+    /// Use only this group [default: all groups]
     #[arg(long, global = true, value_name = "N")]
     pub(crate) group: Option<u64>,
 }
 
-/// What to do with the store.
+/// The subcommands of `quorate cold`.
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum Action {
-    /// List the segments that the manifests name
+    /// List the segments in the groups' manifests
     Ls,
-    /// Read every segment and compare it with its checksums and its name
+    /// Read every segment, and check it against its checksums and its name
     Verify {
-        /// Check encrypted segments by their checksums alone: that finds damage, but no forgery
+        /// Check encrypted segments only by their checksums, which detects damage but not forgery
         #[arg(long)]
         without_keys: bool,
     },
-    /// Download one segment as the file that it was
+    /// Download one sealed segment into a file
     Fetch {
-        /// An index of the group's log that the segment holds
+        /// Any log index that the segment contains
         #[arg(long, value_name = "INDEX")]
         index: u64,
-        /// The file to write; must not exist
+        /// The file to write, which must not exist yet
         #[arg(long, value_name = "FILE")]
         to: PathBuf,
     },
@@ -109,21 +110,21 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
 struct Report {
     schema_version: u32,
     location: String,
-    /// Whether objects exist and none is known to be damaged; only `verify` checks them.
+    /// True if objects exist and none is known to be damaged. Only `verify` checks their content.
     intact: bool,
-    /// The store has none of the requested objects.
+    /// True if the store has none of the requested objects.
     empty: bool,
     #[serde(skip)]
     is_verified: bool,
     segments: Vec<Line>,
     /// The problems of the groups' manifests; only `verify` looks for them.
     manifests: Vec<Damage>,
-    /// Objects that no manifest references, left by interrupted uploads or by merges; a group's leader deletes them when
-    /// they are old enough.
+    /// The number of objects that no manifest references, left by interrupted uploads or by merges.
+    /// A group's leader deletes them after a grace period.
     unnamed_objects: u64,
 }
 
-/// An object in a manifest that is missing or damaged.
+/// A missing or damaged edit of a group's manifest.
 #[derive(Serialize)]
 struct Damage {
     object: String,
@@ -132,17 +133,16 @@ struct Damage {
     what_to_do: &'static str,
 }
 
-/// For a segment that cannot be read.
+/// The remedy for a segment that cannot be read.
 const BRING_BACK: &str = "bring the object back from another copy of the store: until then these entries cannot be read from here; a node that still has the file stores it again";
 
-/// For a manifest that cannot be read.
-const BRING_EDIT_BACK: &str = "bring the object back from another copy of the store, under this very name: edits are never \
-    changed nor deleted, and what they name is not known without them; nodes keep their files meanwhile";
+/// The remedy for a manifest that cannot be read.
+const BRING_EDIT_BACK: &str = "bring the object back from another copy of the store, under the same name: without this edit the manifest's list of segments is unknown; the nodes keep their files meanwhile";
 
-/// What an empty place may mean.
-const NOTHING: &str = "  if nodes have stored entries (quorate status tells), the address is wrong: compare it, its prefix and its region with their --cold";
+/// The hint for a store that holds nothing.
+const NOTHING: &str = "  if nodes have stored entries (see quorate status), the address is wrong: compare it, its prefix and its region with their --cold";
 
-/// For segments without a manifest.
+/// The remedy for segments without a manifest.
 const WITHOUT_MANIFEST: &str = "bring the manifest's edits back from another copy of the store: without them it is unknown what is stored, and nothing here is deleted";
 
 #[derive(Serialize)]
@@ -153,7 +153,8 @@ struct Line {
     last: u64,
     bytes: u64,
     retention: Retention,
-    /// Of a locked one that was verified: up to this second the store itself keeps it, 0 when it is Quorate alone.
+    /// For a verified segment with a retention lock: the Unix time in seconds until which the store
+    /// itself enforces the lock, or 0 if only Quorate enforces it.
     #[serde(skip_serializing_if = "Option::is_none")]
     store_lock: Option<u64>,
     /// The problem of the segment; absent if it was not verified or is intact.
@@ -163,7 +164,7 @@ struct Line {
     what_to_do: Option<&'static str>,
 }
 
-/// The store, and the patience to wait for it.
+/// A blocking client of the object store.
 pub(super) struct Session {
     tier: Tier<Remote>,
     woken: Receiver<()>,
@@ -201,7 +202,7 @@ impl Session {
         }
         let (wake, woken) = channel();
         let wake = Arc::new(move || {
-            // The receiver may have finished.
+            // The session may already have been dropped.
             let _ = wake.send(());
         });
         let store =
@@ -213,7 +214,7 @@ impl Session {
         })
     }
 
-    /// Has the store do one task; tries again a few times after failures that may pass.
+    /// Runs one task on the store, and retries it up to four times after transient failures.
     pub(super) fn perform(&mut self, task: &Task) -> Result<Outcome, StoreError> {
         let (mut ended, mut failures) = (Vec::new(), 0);
         loop {
@@ -226,7 +227,7 @@ impl Session {
                 Err(error) if error.is_passing() && failures < 4 => failures += 1,
                 result => return result,
             }
-            // Nothing is under way, so this is the pause.
+            // No task is running that could send a wake-up, so this waits for the whole backoff.
             let _ = self
                 .woken
                 .recv_timeout(Duration::from_nanos(cold::retry::wait(failures, 0)));
@@ -242,7 +243,7 @@ impl Session {
             if let Some((_, result)) = self.tier.next_finished() {
                 return result;
             }
-            // Woken by an answer; or it is time to try again what failed.
+            // Wait for an answer from the store, or until a failed request may be due for a retry.
             let _ = self.woken.recv_timeout(Duration::from_millis(100));
         }
     }
@@ -291,7 +292,8 @@ impl Session {
         Ok(Answer::looked(report.text(output), true))
     }
 
-    /// What a group's manifest names, as far as it can be read; what is wrong with it goes into the report.
+    /// Returns the segments in a group's manifest, as far as it can be read, and adds the
+    /// manifest's problems to the report.
     fn named(&mut self, group: u64, report: &mut Report) -> Result<Vec<Stored>, Failure> {
         let mut damaged = |object: String, damage: String| {
             report.manifests.push(Damage {
@@ -309,7 +311,7 @@ impl Session {
                 damaged(name, error.to_string());
                 None
             }
-            // An edit in between is missing; it is reported below.
+            // An edit in the middle of the manifest is missing, which the loop below reports.
             Err(JobError::Store(StoreError::NotFound)) => None,
             Err(error) => return Err(self.failure(&error)),
         };
@@ -326,7 +328,8 @@ impl Session {
             let damage = format!("no such object, and edits up to {newest} are there");
             damaged(name::edit(group, missing), damage);
         }
-        // A first file that is being stored has no manifest either, but not for so long.
+        // A group's first segment also has no manifest during its upload, so only segments older
+        // than the grace period count.
         let day_ago = (SystemClock.wall() / 1_000_000_000).saturating_sub(GRACE);
         let is_segment = |object: &&Listed| object.name.starts_with(&name::segments_of(group));
         let old = all
@@ -362,7 +365,7 @@ impl Session {
             stored.extend(self.named(group, &mut report)?);
         }
         let bytes = stored.iter().map(|stored| stored.segment.bytes).sum();
-        // Draws on standard error, and only where that is a terminal.
+        // The bar is drawn on standard error, and only if that is a terminal.
         let bar = ProgressBar::new(bytes).with_style(
             ProgressStyle::with_template("verifying {bar:40} {bytes}/{total_bytes} {eta}")
                 .expect("the template is valid"),
@@ -396,7 +399,7 @@ impl Session {
         Ok(Answer::looked(report.text(output), report.intact))
     }
 
-    /// Up to when the store itself keeps it; 0: it does not.
+    /// Returns the Unix time in seconds until which the store locks a segment, or 0 if it does not.
     fn lock_of(&mut self, stored: &Stored) -> Result<u64, Failure> {
         let job = self.tier.lock_of(stored.segment);
         match self.finish(job) {
@@ -495,7 +498,8 @@ fn line(stored: &Stored, damage: Option<String>) -> Line {
     }
 }
 
-/// As text: until when a file is locked, and by whom. `store` is `None` if the store was not asked.
+/// Describes until when a segment is locked, and who enforces the lock. `store` is the store's own
+/// lock time, or `None` if it was not queried.
 fn locked(second: u64, store: Option<u64>) -> String {
     let by = match store {
         None => "",

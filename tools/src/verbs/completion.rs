@@ -11,7 +11,7 @@ Examples:
   quorate completion bash
   quorate completion zsh
 
-For bash, once:  quorate completion bash > ~/.local/share/bash-completion/completions/quorate";
+To install the script for bash, save it as ~/.local/share/bash-completion/completions/quorate.";
 
 /// Flags of `quorate completion`.
 #[derive(Clone, Debug, Args)]

@@ -1,4 +1,4 @@
-//! `quorate config`: checks and shows the settings that `quorate start` would have.
+//! `quorate config` checks and shows the settings that `quorate start` would use.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -7,7 +7,7 @@ use clap::{Args, ValueEnum};
 use serde_json::json;
 
 use crate::answer::{Answer, SCHEMA_VERSION, to_json};
-use crate::arguments::Output;
+use crate::choices::Output;
 use crate::failure::Failure;
 use crate::settings::given::{Setting, USUAL_FILE};
 use crate::settings::table;
@@ -23,22 +23,22 @@ Examples:
 #[derive(Clone, Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Arguments {
-    /// What to do
+    /// The action to perform
     #[arg(value_enum)]
     action: Action,
 
-    /// The file of settings [default: /etc/quorate/node.toml]
+    /// The settings file [default: /etc/quorate/node.toml]
     #[arg(long, value_name = "FILE", env = "QUORATE_CONFIG")]
     config: Option<PathBuf>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Action {
-    /// Check file and environment, also against the data folder; the node may be running
+    /// Validate the file and the environment against the data folder; the node may be running
     Check,
-    /// List what is set, and where
+    /// List the given settings and where each comes from
     Show,
-    /// Print a file with every setting as a comment
+    /// Print a settings file in which every setting is explained and commented out
     Default,
 }
 
@@ -46,7 +46,7 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
     let (text, mut document) = if arguments.action == Action::Default {
         (default_file(), json!({ "file": default_file() }))
     } else {
-        // Named, so that its absence is the error.
+        // Pass the default file explicitly, so that the error names it if it is missing.
         let usual = std::env::var_os("QUORATE_DATA_DIR")
             .is_none()
             .then(|| USUAL_FILE.into());
@@ -91,8 +91,7 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
 
 fn default_file() -> String {
     let mut file =
-        "# Settings of a Quorate node. Flags and QUORATE_ variables count before them.\n"
-            .to_owned();
+        "# Settings of a Quorate node. Flags and QUORATE_ variables override them.\n".to_owned();
     for setting in table::all().iter().filter(|setting| setting.is_in_file()) {
         let help = setting.help()
             + if setting.is_reloaded() {

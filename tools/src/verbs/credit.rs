@@ -1,4 +1,4 @@
-//! `quorate credit`: how far an account may go beyond its own money, now and before; and sets it.
+//! `quorate credit` shows the credit limit of an account and its history, and sets a new limit.
 
 use std::fmt::Write;
 use std::time::Duration;
@@ -10,8 +10,8 @@ use ledger::status::{CreateResult, CreditLimitStatus};
 use serde::Serialize;
 
 use crate::answer::{Answer, SCHEMA_VERSION, to_json};
-use crate::arguments::Output;
 use crate::catalogue::cluster;
+use crate::choices::Output;
 use crate::client::Ledger;
 use crate::failure::Failure;
 use crate::moment::display_instant;
@@ -23,7 +23,8 @@ Examples:
   quorate credit --cluster 1 --addresses 127.0.0.1:4000 --ledger 978 --account 7
   quorate credit --cluster 1 --addresses 127.0.0.1:4000 --ledger 978 --account 7 --set 500000
 
-The account needs the flag debits_must_not_exceed_credits or credits_must_not_exceed_debits. A limit of 0 takes the credit back.";
+The account must have the flag debits_must_not_exceed_credits or credits_must_not_exceed_debits. \
+A limit of 0 withdraws the credit.";
 
 /// Flags of `quorate credit`.
 #[derive(Clone, Debug, Args)]
@@ -32,23 +33,23 @@ pub(crate) struct Arguments {
     #[command(flatten)]
     pub(crate) nodes: Nodes,
 
-    /// The account's ledger
+    /// Ledger of the account
     #[arg(long, value_name = "LEDGER")]
     pub(crate) ledger: u32,
 
-    /// The account
+    /// Id of the account
     #[arg(long, value_name = "ID")]
     pub(crate) account: u128,
 
-    /// The new limit: by how much the account may exceed what is its own
+    /// Set the credit limit, which is the amount by which the account may be overdrawn
     #[arg(long, value_name = "AMOUNT")]
     pub(crate) set: Option<u128>,
 
-    /// The id of the change, by which a repetition is known [default: made of the time]
+    /// Idempotency key of this change [default: derived from the clock]
     #[arg(long, value_name = "ID", requires = "set")]
     pub(crate) id: Option<u128>,
 
-    /// Changes at most, the newest first
+    /// Maximum number of past changes to show, newest first
     #[arg(long, value_name = "N", default_value_t = 10)]
     pub(crate) count: u32,
 
@@ -62,9 +63,9 @@ struct Report {
     schema_version: u32,
     ledger: u32,
     account: u128,
-    /// What is in force.
+    /// The current credit limit.
     limit: u128,
-    /// The newest first.
+    /// The changes of the limit, newest first.
     changes: Vec<Change>,
 }
 
@@ -87,11 +88,12 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
     }))
 }
 
-/// The newest changes of the account's limit.
+/// Returns the latest changes of the account's limit, newest first.
 fn changes(arguments: &Arguments, ledger: &Ledger) -> Result<Vec<CreditLimit>, Failure> {
     let filter = CreditLimitFilter {
         account_id: arguments.account.into(),
-        // All that fit: another group may have an account with this id, whose changes are among them.
+        // Request as many as fit. Another group may have an account with the same id, whose changes
+        // are filtered out below.
         limit: u32::MAX.into(),
         ..CreditLimitFilter::default()
     };
@@ -101,7 +103,7 @@ fn changes(arguments: &Arguments, ledger: &Ledger) -> Result<Vec<CreditLimit>, F
     Ok(changes)
 }
 
-/// What is in force.
+/// Returns the current limit, which is 0 if none was ever set.
 fn newest(changes: &[CreditLimit]) -> u128 {
     changes.first().map_or(0, |change| change.amount.get())
 }
@@ -122,7 +124,8 @@ fn report(arguments: &Arguments, changes: &[CreditLimit]) -> Report {
 }
 
 fn set(arguments: &Arguments, ledger: &Ledger, amount: u128) -> Result<(), Failure> {
-    // Rises like ids of transfers that are made of the time.
+    // The default id starts with the time in milliseconds, so it increases like time-based transfer
+    // ids.
     let now = u128::from(SystemClock.wall() / 1_000_000) << 80;
     let id = now | u128::from(std::process::id()) << 48 | arguments.account & 0xFFFF_FFFF_FFFF;
     let change = CreditLimit {

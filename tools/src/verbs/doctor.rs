@@ -8,8 +8,8 @@ use clap::Args;
 use serde::Serialize;
 
 use crate::answer::{self, Answer, Exit, SCHEMA_VERSION};
-use crate::arguments::{Io, Output};
 use crate::certificates;
+use crate::choices::{Io, Output};
 use crate::doctor::check::{Check, Verdict};
 use crate::doctor::{self, Wishes};
 use crate::failure::Failure;
@@ -23,8 +23,9 @@ Examples:
   quorate doctor --io glommio --output json
   quorate doctor --peers 10.0.0.2:4000,10.0.0.3:4000 --cluster 7
 
-Verdicts: ok; info: for information; warn: works, with a drawback; fatal: does not work.
---fix prints commands and runs none of them. Exit code 0: nothing fatal; 4: something is.";
+Each check ends as ok, info (no action needed), warn (Quorate works, with a drawback) or fatal \
+(Quorate cannot work). --fix only prints commands and runs none of them. The exit code is 4 if \
+any check is fatal.";
 
 /// Flags of `quorate doctor`.
 #[derive(Clone, Debug, Args)]
@@ -43,7 +44,7 @@ pub(crate) struct Arguments {
     #[arg(long, value_enum, env = "QUORATE_IO")]
     pub(crate) io: Option<Io>,
 
-    /// Pinned cores that a node shall use [default: all that the process may run on]
+    /// Number of cores that the node will use [default: all processors available to this process]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=256))]
     pub(crate) cores: Option<u32>,
 
@@ -51,11 +52,11 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "TIME", default_value = "1s", value_parser = parse_positive_duration)]
     pub(crate) watch: Duration,
 
-    /// Where core 0 of other nodes listens: they must be reachable
+    /// Addresses of other nodes (the port of core 0) that must be reachable
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
     pub(crate) peers: Vec<SocketAddr>,
 
-    /// The cluster that the peers must belong to [default: they are not asked]
+    /// Cluster to which the peers must belong [default: only test that they accept connections]
     #[arg(long, value_name = "ID", env = "QUORATE_CLUSTER", value_parser = parse_cluster)]
     pub(crate) cluster: Option<u64>,
 
@@ -63,7 +64,7 @@ pub(crate) struct Arguments {
     #[arg(long, requires = "peers", value_name = "DIR")]
     pub(crate) tls: Option<PathBuf>,
 
-    /// Print the commands that would help, as a shell script, in place of the report
+    /// Print the suggested commands as a shell script instead of the report
     #[arg(long)]
     pub(crate) fix: bool,
 }
@@ -99,7 +100,7 @@ fn available_cores() -> u32 {
         .map_or(1, |cores| u32::try_from(cores.get()).unwrap_or(u32::MAX))
 }
 
-/// How many checks came to which verdict.
+/// The number of checks with each verdict.
 #[derive(Debug, Default, Serialize)]
 struct Count {
     ok: usize,

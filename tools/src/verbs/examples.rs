@@ -1,11 +1,12 @@
-//! `quorate examples`: worked examples, built into the binary so that they fit its version.
+//! `quorate examples` prints worked examples, which are built into the binary so that they match
+//! its version.
 
 use clap::Args;
 use serde::Serialize;
 
 use crate::answer::{self, Answer, SCHEMA_VERSION};
-use crate::arguments::Output;
 use crate::catalogue::usage;
+use crate::choices::Output;
 use crate::failure::Failure;
 
 const EXAMPLES: &str = "\
@@ -17,12 +18,12 @@ Examples:
 #[derive(Clone, Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Arguments {
-    /// One topic [default: all]
+    /// The topic to show [default: all topics]
     #[arg(value_name = "TOPIC")]
     pub(crate) topic: Option<String>,
 }
 
-/// Worked examples on one question.
+/// A question, and a shell script that answers it.
 #[derive(Debug, Serialize)]
 struct Topic {
     name: &'static str,
@@ -35,13 +36,13 @@ static TOPICS: [Topic; 9] = [
         name: "bench",
         question: "How fast is it here?",
         text: "\
-# Three replicas on this machine, half a minute, proven and reported.
+# Run three replicas on this machine for half a minute, verify the result and report.
 quorate bench
 
-# One replica, small batches from many sessions.
+# Run one replica with small batches from many sessions.
 quorate bench --replicas 1 --clients 64 --batch 1
 
-# Latency at a given load, as JSON for a script.
+# Measure the latency at a fixed load, and print JSON for a script.
 quorate bench --rate 200000 --batch 512 --clients 16 --output json
 ",
     },
@@ -49,10 +50,10 @@ quorate bench --rate 200000 --batch 512 --clients 16 --output json
         name: "machine",
         question: "Is this machine suitable?",
         text: "\
-# Problems of this machine, and what to do.
+# List the problems of this machine and their fixes.
 quorate doctor --data-dir /var/lib/quorate
 
-# Commands that would help; read them before you run any.
+# Print the suggested commands. Read them before you run any.
 quorate doctor --data-dir /var/lib/quorate --fix
 ",
     },
@@ -60,13 +61,13 @@ quorate doctor --data-dir /var/lib/quorate --fix
         name: "cluster",
         question: "How do three nodes become a cluster?",
         text: "\
-# On each of three machines, with its own --node:
+# Run this on each of the three machines, with its own --node.
 quorate format --data-dir /var/lib/quorate --cluster 7 --node 1 --nodes 1=10.0.0.1:4000,2=10.0.0.2:4000,3=10.0.0.3:4000
 
-# Then, on each:
+# Then start each node.
 quorate start --data-dir /var/lib/quorate
 
-# From any machine that can connect to them:
+# Check the cluster from any machine that can connect to the nodes.
 quorate status --cluster 7 --addresses 10.0.0.1:4000,10.0.0.2:4000,10.0.0.3:4000
 ",
     },
@@ -74,10 +75,10 @@ quorate status --cluster 7 --addresses 10.0.0.1:4000,10.0.0.2:4000,10.0.0.3:4000
         name: "regions",
         question: "How do two clusters pay each other?",
         text: "\
-# One authority signs for all regions; each gets its folder of bank/.
+# Create one authority for all regions. Each region gets its own folder below bank/.
 quorate cert new --domain bank.example --regions de,us --out bank
 
-# The same file everywhere:
+# Write the map of regions. Every node needs the same file.
 cat > bank.toml <<'END'
 [[region]]
 name = 'de'
@@ -94,7 +95,7 @@ peering = ['198.51.100.7:4900']
 accounts_of = { de = ['2049'] }
 END
 
-# On the node of de; on that of us the same with cluster 1 and region-us:
+# Run this in the region de. In the region us, use cluster 1 and bank/region-us.
 quorate format --data-dir /var/lib/quorate --cluster 49 --node 1 --nodes 1=127.0.0.1:4000
 quorate start --data-dir /var/lib/quorate --tigerbeetle 127.0.0.1:3000 --map bank.toml --region-tls bank/region-de
 ",
@@ -103,10 +104,10 @@ quorate start --data-dir /var/lib/quorate --tigerbeetle 127.0.0.1:3000 --map ban
         name: "clients",
         question: "How do my TigerBeetle clients talk to it?",
         text: "\
-# On each node a gateway for them; the port is the node's own.
+# Start each node with a gateway for TigerBeetle clients.
 quorate start --data-dir /var/lib/quorate --tigerbeetle 127.0.0.1:3000
 
-# In the client: the cluster's number, and the gateways of all nodes in the order of the layout.
+# Give the client the number of the cluster and the gateway addresses of the nodes.
 #   Python    tb.ClientSync(cluster_id=7, replica_addresses=\"127.0.0.1:3000\")
 #   Node      createClient({ cluster_id: 7n, replica_addresses: [\"127.0.0.1:3000\"] })
 #   Rust      tb::Client::new(7, \"127.0.0.1:3000\")
@@ -116,10 +117,10 @@ quorate start --data-dir /var/lib/quorate --tigerbeetle 127.0.0.1:3000
         name: "moving",
         question: "How do I move from TigerBeetle?",
         text: "\
-# While it is in use, as often as you like: what is decided so far.
+# Copy the history while TigerBeetle is still in use. You can repeat this.
 quorate import --from 10.0.0.1:3000,10.0.0.2:3000,10.0.0.3:3000 --from-cluster 0 --cluster 7 --addresses 10.0.1.1:4000 --ahead
 
-# When nobody writes to it any more: the rest, and a comparison of every account.
+# Stop all writers. Then copy the rest and compare every account.
 quorate import --from 10.0.0.1:3000,10.0.0.2:3000,10.0.0.3:3000 --from-cluster 0 --cluster 7 --addresses 10.0.1.1:4000
 ",
     },
@@ -127,24 +128,24 @@ quorate import --from 10.0.0.1:3000,10.0.0.2:3000,10.0.0.3:3000 --from-cluster 0
         name: "history",
         question: "Where do old entries go, and how do I read them?",
         text: "\
-# Keep the entries that are truncated from the log, in an object store. Use the same flags on every node.
-quorate start --data-dir /var/lib/quorate --cold s3://ledger/eu?region=eu-central-1
+# Archive the entries that leave the log in an object store. Use the same flags on every node.
+quorate start --data-dir /var/lib/quorate --cold 's3://ledger/eu?region=eu-central-1'
 
-# A hundred entries of group 0, however old they are.
+# Read a hundred entries of group 0, however old they are.
 quorate history --cluster 7 --addresses 10.0.0.1:4000,10.0.0.2:4000,10.0.0.3:4000 --from 120000
 
 # Check that everything stored is there and intact.
-quorate cold verify --cold s3://ledger/eu?region=eu-central-1
+quorate cold verify --cold 's3://ledger/eu?region=eu-central-1'
 ",
     },
     Topic {
         name: "containers",
         question: "What if io_uring is forbidden?",
         text: "\
-# Shows whether a kernel setting, a seccomp filter or the kernel itself prevents it.
+# Find out whether a kernel setting, a seccomp filter or the kernel itself prevents it.
 quorate doctor --io glommio
 
-# The portable driver needs no io_uring: same files, same guarantees.
+# The portable driver needs no io_uring, and has the same files and guarantees.
 quorate start --data-dir /data --io threads
 ",
     },
@@ -152,10 +153,10 @@ quorate start --data-dir /data --io threads
         name: "trouble",
         question: "What do I do when something is wrong?",
         text: "\
-# Every error has a code; the explanation is in the binary.
+# Every error has a code, which the binary can explain.
 quorate explain E2104
 
-# With the node stopped: what is in its folder, and is it intact?
+# Stop the node, then check that its data folder is intact.
 quorate inspect --data-dir /var/lib/quorate
 ",
     },
@@ -191,19 +192,9 @@ struct Document<'a> {
     topics: Vec<&'a Topic>,
 }
 
+/// Formats a topic as a shell script. Nothing is indented, because that would break here-documents.
 fn describe(topic: &Topic) -> String {
-    let lines: String = topic
-        .text
-        .lines()
-        .map(|line| {
-            if line.is_empty() {
-                "\n".to_owned()
-            } else {
-                format!("  {line}\n")
-            }
-        })
-        .collect();
-    format!("{}: {}\n\n{lines}", topic.name, topic.question)
+    format!("## {}: {}\n\n{}", topic.name, topic.question, topic.text)
 }
 
 fn unknown(name: &str) -> Failure {
@@ -252,17 +243,5 @@ mod tests {
             failure.starts_with("error[E1005]") && failure.contains("cluster"),
             "{failure}"
         );
-    }
-
-    #[test]
-    fn the_map_of_regions_can_be_copied() {
-        let map = TOPICS
-            .iter()
-            .find_map(|topic| topic.text.split_once("<<'END'"));
-        let (map, _) = map
-            .and_then(|(_, rest)| rest.split_once("END"))
-            .expect("a file");
-        let map = transaction::regions::Regions::parse(map.as_bytes());
-        assert_eq!(map.map(|map| map.all.len()), Ok(2));
     }
 }

@@ -4,8 +4,8 @@ use clap::Args;
 use serde::Serialize;
 
 use crate::answer::{self, Answer, SCHEMA_VERSION};
-use crate::arguments::Output;
 use crate::catalogue::{self, Entry, usage};
+use crate::choices::Output;
 use crate::failure::Failure;
 
 const WIDTH: usize = 88;
@@ -19,7 +19,7 @@ Examples:
 #[derive(Clone, Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Arguments {
-    /// The code in brackets behind the word error [default: list all]
+    /// The error code, such as E2104 [default: list all codes]
     #[arg(value_name = "CODE")]
     pub(crate) code: Option<String>,
 }

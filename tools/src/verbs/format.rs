@@ -1,18 +1,20 @@
-//! `quorate format`: prepares a data folder for a node of a new cluster, or of one that runs.
+//! `quorate format` prepares the data folder of a node, for a new cluster or to join a running one.
 
 use std::path::PathBuf;
 
 use clap::Args;
 use engine::addresses::Addresses;
 use engine::addresses::place::Place;
-use engine::config::{Layout, NodeAddress};
+use engine::config::size::ByteSize;
+use engine::config::{Layout, Limits, NodeAddress};
 use engine::folder::FormatOptions;
 use engine::{log, members};
 use serde::Serialize;
+use wal::limits::SEGMENT_BYTES;
 
 use crate::answer::{Answer, SCHEMA_VERSION, to_json};
-use crate::arguments::Output;
 use crate::catalogue::{cluster, usage};
+use crate::choices::Output;
 use crate::failure::Failure;
 use crate::nodes::Nodes;
 use crate::orders::Survey;
@@ -25,9 +27,10 @@ Examples:
   quorate format --data-dir ./alone --cluster 1 --node 1 --nodes 1=127.0.0.1:4000 --cores 2 --groups 4
   quorate format --data-dir /var/lib/quorate --cluster 7 --join 10.0.0.1:4000 --address 10.0.0.4:4000
 
-Run it once per node, with the same flags on each but --node and --data-dir. The address is where
-core 0 of the node listens; core k listens k ports higher. A name is looked up at every start. The folder is made when it is missing and
-refused when it holds anything; nothing here deletes data.";
+Run the command once for each node, with the same flags except --node and --data-dir. Core 0 of a \
+node listens on the given port, and core k on that port + k. Host names are resolved at every \
+start. A missing folder is created, and a folder that is not empty is refused, so the command \
+never deletes data.";
 
 /// Flags of `quorate format`.
 #[derive(Clone, Debug, Args)]
@@ -37,49 +40,57 @@ pub(crate) struct Arguments {
     #[arg(long, alias = "data", value_name = "DIR", env = "QUORATE_DATA_DIR")]
     pub(crate) data_dir: PathBuf,
 
-    /// Number of the cluster: nodes and clients of different clusters refuse each other
+    /// Number of the cluster; nodes and clients of different clusters refuse each other
     #[arg(long, value_name = "ID", value_parser = parse_cluster)]
     pub(crate) cluster: u64,
 
-    /// Which of the nodes lives in this folder [with --join: the next free number]
+    /// Id of the node that will use this folder [with --join: the next free id]
     #[arg(long, value_name = "ID", required_unless_present = "join")]
     pub(crate) node: Option<u32>,
 
-    /// Every node of the cluster; ids start at 1 and are never given to another node
+    /// All nodes of the cluster; ids start at 1 and are never reused
     #[arg(long, value_name = "ID=HOST:PORT", value_delimiter = ',', required_unless_present = "join", value_parser = parse_node)]
     pub(crate) nodes: Vec<Node>,
 
-    /// Pinned cores of each node, each with a log of its own
+    /// Number of cores of each node; each is a pinned thread with its own log. It cannot be changed
+    /// later
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=256))]
     pub(crate) cores: u16,
 
-    /// Raft groups of the cluster, spread over the cores
+    /// Number of Raft groups, which are spread over the cores. It cannot be changed later
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=1 << 20))]
     pub(crate) groups: u64,
 
-    /// Accounts that one group may hold; `quorate limits` raises it later [default: 1048576, which means as many as
-    /// a quarter of the memory holds]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..), help_heading = "Limits")]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..), help_heading = "Limits", help = format!(
+        "Maximum number of accounts in a group; `quorate limits` raises it later. The default \
+         grows automatically to what fits into a quarter of the memory [default: {}]",
+        Limits::default().accounts_max
+    ))]
     pub(crate) accounts_max: Option<u64>,
 
-    /// Transfers that one group may hold; they take space on disk, not memory. The same for all nodes [default: 16777216,
-    /// which means no limit but the disk]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..), help_heading = "Limits")]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..), help_heading = "Limits", help = format!(
+        "Maximum number of transfers in a group, which take disk space and not memory. The default \
+         grows automatically, so that only the disk limits it [default: {}]",
+        Limits::default().transfers_max
+    ))]
     pub(crate) transfers_max: Option<u64>,
 
-    /// Size of one log segment [default: the engine's]
-    #[arg(long, value_name = "SIZE", value_parser = parse_size, help_heading = "Limits")]
+    #[arg(long, value_name = "SIZE", value_parser = parse_size, help_heading = "Limits", help = format!(
+        "Size of one log segment; with --join the cluster's size is the default [default: {}]",
+        ByteSize(SEGMENT_BYTES)
+    ))]
     pub(crate) segment: Option<u64>,
 
-    /// Size of each core's log that is laid out beforehand [default: the engine's]
-    #[arg(long, value_name = "SIZE", value_parser = parse_size, help_heading = "Limits")]
-    pub(crate) preallocate: Option<u64>,
+    /// Disk space to preallocate for the log of each core; a log has at least two segments anyway
+    #[arg(long, value_name = "SIZE", default_value_t = 0, value_parser = parse_size, help_heading = "Limits")]
+    pub(crate) preallocate: u64,
 
-    /// Nodes of a running cluster, which tell its layout; `quorate members` then makes this node a member
+    /// Copy the layout from these nodes of a running cluster; `quorate members --add` then makes
+    /// this node a member
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', requires = "address", conflicts_with_all = ["nodes", "cores", "groups", "accounts_max", "transfers_max"], help_heading = "Joining")]
     pub(crate) join: Vec<Place>,
 
-    /// Where the others will find this node
+    /// Address at which the other nodes will reach this node
     #[arg(
         long,
         value_name = "HOST:PORT",
@@ -89,7 +100,8 @@ pub(crate) struct Arguments {
     )]
     pub(crate) address: Option<Place>,
 
-    /// Ask over TLS, with the certificate of this node or of an operator in this folder
+    /// Connect over TLS with the certificate in this folder, which belongs to this node or an
+    /// operator
     #[arg(
         long,
         value_name = "DIR",
@@ -99,7 +111,7 @@ pub(crate) struct Arguments {
     pub(crate) tls: Option<PathBuf>,
 }
 
-/// A node as the command line names it.
+/// A node's id and address, as given on the command line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Node {
     pub(crate) id: u32,
@@ -182,7 +194,7 @@ fn options(arguments: &Arguments, mut layout: Layout, node: u32) -> FormatOption
     FormatOptions {
         layout,
         node,
-        prewrite_bytes: arguments.preallocate.unwrap_or(0),
+        prewrite_bytes: arguments.preallocate,
     }
 }
 

@@ -1,5 +1,5 @@
-//! `quorate history`: prints the entries of a group from any index on, from the nodes' logs, sealed segments and the
-//! object store.
+//! `quorate history` prints the log entries of a group from any index on, whether they are in the
+//! nodes' logs, in sealed segments or in the object store.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -11,8 +11,8 @@ use net::inspect::{InspectHead, Topic};
 use serde::{Deserialize, Serialize};
 
 use crate::answer::{Answer, SCHEMA_VERSION, to_json};
-use crate::arguments::Output;
 use crate::catalogue::cluster;
+use crate::choices::Output;
 use crate::failure::Failure;
 use crate::nodes::{Nodes, Silence};
 use crate::quantity::parse_positive_duration;
@@ -22,7 +22,8 @@ Examples:
   quorate history --cluster 7 --addresses 10.0.0.1:4000,10.0.0.2:4000,10.0.0.3:4000 --group 0
   quorate history --cluster 1 --addresses 127.0.0.1:4000 --group 3 --from 120000 --count 50 --output json
 
-Entries that no longer exist are shown as gaps. A node keeps its history with start --keep-history or --cold.";
+Entries that no longer exist are shown as gaps. A node archives old entries only if it was \
+started with --keep-history or --cold.";
 
 /// Flags of `quorate history`.
 #[derive(Clone, Debug, Args)]
@@ -31,15 +32,15 @@ pub(crate) struct Arguments {
     #[command(flatten)]
     pub(crate) nodes: Nodes,
 
-    /// The group
+    /// The group whose log to read
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub(crate) group: u64,
 
-    /// The first entry
+    /// Index of the first entry
     #[arg(long, value_name = "INDEX", default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) from: u64,
 
-    /// Entries at most
+    /// Maximum number of entries
     #[arg(long, value_name = "N", default_value_t = 100)]
     pub(crate) count: u64,
 
@@ -62,9 +63,9 @@ struct Report {
     group: u64,
     entries: Vec<Line>,
     gaps: Vec<Gap>,
-    /// The index to continue at.
+    /// The index at which to continue reading.
     next: u64,
-    /// The last entry that there is.
+    /// The index of the group's last applied entry.
     applied: u64,
 }
 
@@ -124,7 +125,7 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
     }))
 }
 
-/// The cluster's layout, from the nodes that answer.
+/// Queries the given nodes, and builds the cluster's layout from those that answer.
 pub(crate) fn layout(asked: &Nodes, timeout: Duration) -> Result<Layout, Failure> {
     asked.open_certificates()?;
     let mut nodes = Vec::new();

@@ -1,11 +1,14 @@
-//! `quorate import`: takes a running TigerBeetle cluster over, with accounts, history and timestamps, and compares every balance.
+//! `quorate import` copies a running TigerBeetle cluster with its accounts, history and timestamps,
+//! and compares every balance.
 //!
 //! ```text
-//!  read the history ──> take over what is decided ──> is the source quiet? ──> the rest ──> compare all accounts
+//! read the history ─> copy what is final ─> wait for a quiet source ─> copy the rest ─> compare
 //! ```
 //!
-//! - Where an earlier run stopped is read from the new cluster itself: there is no file to keep.
-//! - One request is under way at a time: what an interrupted run left half done is among the newest that the cluster holds.
+//! - An interrupted import resumes from what it finds in the new cluster, so it needs no state
+//!   file.
+//! - Only one request is in flight at a time. Anything that an interrupted run left incomplete is
+//!   therefore among the newest rows of the new cluster.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,16 +17,16 @@ use clap::Args;
 use engine::addresses::place::Place;
 use engine::clock::SystemClock;
 use engine::gateway::route::group_of;
+use net::tigerbeetle::client::{Client, ClientError, Options};
 
 use crate::answer::{Answer, SCHEMA_VERSION, to_json};
-use crate::arguments::Output;
 use crate::catalogue::cluster;
+use crate::choices::Output;
 use crate::client::Ledger;
 use crate::failure::Failure;
 use crate::moment::display_instant as told;
 use crate::nodes::Nodes;
 use crate::quantity::parse_positive_duration;
-use crate::tigerbeetle::{Source, SourceError};
 
 mod accounts;
 mod history;
@@ -43,38 +46,40 @@ Examples:
   quorate import --from 10.0.0.1:3000,10.0.0.2:3000,10.0.0.3:3000 --from-cluster 0 --cluster 7 --addresses 10.0.1.1:4000 --dry-run
   quorate import --from 127.0.0.1:3000 --from-cluster 0 --cluster 7 --addresses 127.0.0.1:4000
 
-Begin with an empty cluster. --ahead takes over most of the history while TigerBeetle is in use. Then stop all programs that write to it,
-run the command without --ahead, and let them go on with the new cluster. A run that was interrupted goes on where it stopped.";
+Start with an empty cluster. Use --ahead to copy most of the history while TigerBeetle is still \
+in use. Then stop all applications that write to it, run the command without --ahead, and point \
+the applications at the new cluster. An interrupted import resumes where it stopped.";
 
-/// Most accounts or transfers in a request.
+/// The maximum number of accounts or transfers in one request.
 const BATCH: usize = 8_189;
-/// How often a source that is written to is caught up with before that is taken for a mistake.
+/// The number of times that the import catches up with new writes to the source before it fails.
 const ROUNDS: u32 = 5;
-/// How often it is said how far the work is.
+/// The interval between log lines about the progress.
 const SAY: Duration = Duration::from_secs(5);
-/// Accounts that are named where they differ.
+/// The maximum number of differing accounts that the error lists.
 const DIFFERING_MAX: usize = 10;
 
 /// Flags of `quorate import`.
 #[derive(Clone, Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Arguments {
-    /// Where TigerBeetle's replicas listen: all of them, in the order in which they know one another
+    /// Addresses of all TigerBeetle replicas, in the order of their own --addresses
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', required = true)]
     pub(crate) from: Vec<Place>,
 
-    /// Number of TigerBeetle's cluster
+    /// Id of the TigerBeetle cluster
     #[arg(long, value_name = "ID")]
     pub(crate) from_cluster: u128,
 
     #[command(flatten)]
     pub(crate) nodes: Nodes,
 
-    /// Take over what is decided while TigerBeetle is in use, and compare nothing yet; may be repeated
+    /// Copy the history while TigerBeetle still takes writes, and skip the final comparison. Can be
+    /// run repeatedly
     #[arg(long)]
     pub(crate) ahead: bool,
 
-    /// Only say what would be taken over, and what becomes of it
+    /// Only report what would be copied, and how it would differ from the original
     #[arg(long, conflicts_with = "ahead")]
     pub(crate) dry_run: bool,
 
@@ -83,19 +88,23 @@ pub(crate) struct Arguments {
     pub(crate) timeout: Duration,
 }
 
-/// Both clusters.
+/// The connections to the source and the target cluster, and the progress of the import.
 struct Import<'a> {
-    source: Source,
+    source: Client,
     target: Ledger<'a>,
     from: &'a [Place],
-    /// When it was said last how far the work is.
+    /// The time of the last log line about the progress.
     said_at: Option<u64>,
     total: u64,
 }
 
 pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
     let target = Ledger::connect(&arguments.nodes, arguments.timeout)?;
-    let source = Source::connect(arguments.from_cluster, &arguments.from, arguments.timeout);
+    // A dry run prints the notes in its report instead.
+    let client = u128::from(SystemClock.wall()) << 32 | u128::from(std::process::id());
+    let mut options = Options::new(arguments.from_cluster, client, || SystemClock.now().0);
+    options.timeout = arguments.timeout;
+    let source = Client::connect(&arguments.from, options);
     let mut import = Import {
         source: source.map_err(|error| silent(&arguments.from, &error))?,
         target,
@@ -114,7 +123,7 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
         notes: report::notes(&history, import.target.groups, arguments.ahead),
         ..Report::default()
     };
-    // The answer of a run that does nothing has them.
+    // Copy the accounts first. They include those of every transfer that was read so far.
     for note in report.notes.iter().filter(|_| !arguments.dry_run) {
         log::info!(target: "quorate", "{note}");
     }
@@ -149,7 +158,7 @@ fn take_over(
 ) -> Result<(), Failure> {
     let mut replay = Replay::from(transfers.next, transfers.known);
     for round in 0.. {
-        // Accounts of all transfers that were read are there by now.
+        // Returns the group of the new cluster that holds a ledger.
         accounts::take_over(import, &mut accounts.next, accounts.known)?;
         replay.run(import, history.horizon(), &BTreeMap::new())?;
         (report.until_ns, report.unlinked) = (history.horizon(), replay.unlinked);
@@ -157,7 +166,7 @@ fn take_over(
             return replay.late.first().map_or(Ok(()), |late| {
                 let id = late.transfer_id.get();
                 let cause =
-                    format!("an earlier run, without --ahead, left transfer {id} for its end");
+                    format!("an earlier run, without --ahead, left transfer {id} to be recreated at the end of the import");
                 let fix = vec!["run the command without --ahead".to_owned()];
                 let failure = Failure::new(&cluster::IMPORT_STOPPED, cause, import.places());
                 Err(failure.with_fix(fix))
@@ -167,7 +176,7 @@ fn take_over(
             break;
         }
         if round == ROUNDS {
-            let cause = "it was written to whenever all of it was taken over";
+            let cause = "new transfers appeared each time that the import had caught up";
             return Err(Failure::new(
                 &cluster::SOURCE_IN_USE,
                 cause,
@@ -178,7 +187,7 @@ fn take_over(
     let open = history.open.clone();
     replay.run(import, history.next, &open)?;
     if !open.is_empty() && import.read(history)? > 0 {
-        let cause = "it was written to after pending transfers with a timeout were left out to be made anew";
+        let cause = "new transfers appeared after the import had skipped the open pending transfers in order to recreate them";
         return Err(
             Failure::new(&cluster::SOURCE_IN_USE, cause, import.places()).with_fix(vec![
                 "stop all programs that write to TigerBeetle".to_owned(),
@@ -209,27 +218,25 @@ fn take_over(
 }
 
 impl Import<'_> {
-    /// The group of the new cluster that a ledger lies in.
+    /// Returns the addresses of the TigerBeetle replicas as text for error messages.
     fn group_of(&self, ledger: u32) -> u64 {
         group_of(ledger, self.target.groups)
     }
 
-    /// Where TigerBeetle listens, for people.
+    /// Reads the source's history to its end, and returns the number of new transfers.
     fn places(&self) -> String {
         places(self.from)
     }
 
-    fn silent(&self, error: &SourceError) -> Failure {
+    fn silent(&self, error: &ClientError) -> Failure {
         silent(self.from, error)
     }
 
-    /// Reads the history on to its end; how much was written since the last time.
+    /// Returns an explanation to append to the status with which the new cluster rejected an event.
     fn read(&mut self, history: &mut History) -> Result<u64, Failure> {
         let said_at = &mut self.said_at;
         let read = history.read(&mut self.source, |count| {
-            say(said_at, || {
-                format!("{count} transfers of the history are read")
-            });
+            say(said_at, || format!("read {count} transfers of the history"));
         });
         self.total = history.transfers + history.expired;
         read.map_err(|error| silent(self.from, &error))
@@ -238,7 +245,7 @@ impl Import<'_> {
     fn progress(&mut self, done: u64) {
         let total = self.total;
         say(&mut self.said_at, || {
-            format!("{done} of at most {total} transfers are taken over")
+            format!("imported {done} of at most {total} transfers")
         });
     }
 }
@@ -256,10 +263,10 @@ fn places(places: &[Place]) -> String {
     format!("--from {}", places.join(","))
 }
 
-fn silent(from: &[Place], error: &SourceError) -> Failure {
+fn silent(from: &[Place], error: &ClientError) -> Failure {
     let fix = [
-        "give all replicas of the cluster, in the order in which they know one another",
-        "check --from-cluster: replicas close connections that mean another cluster",
+        "give all replicas of the cluster, in the order of their own --addresses",
+        "check --from-cluster: replicas close connections that name another cluster",
     ];
     let fix = fix.map(str::to_owned).to_vec();
     Failure::new(&cluster::NOBODY_ANSWERS, error.to_string(), places(from)).with_fix(fix)

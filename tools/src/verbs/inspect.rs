@@ -1,11 +1,12 @@
-//! `quorate inspect`: looks into the data folder of a stopped node, or into sealed segments, and changes nothing.
+//! `quorate inspect` examines the data folder of a stopped node, or sealed segments, and changes
+//! nothing.
 
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
 use crate::answer::Answer;
-use crate::arguments::Output;
+use crate::choices::Output;
 use crate::failure::Failure;
 
 mod encrypted;
@@ -23,9 +24,9 @@ Examples:
   quorate inspect segment /var/lib/quorate/core-000/archive/sealed-00000000-00000000000000000001
   quorate inspect integrity /var/lib/quorate
 
-Prints the folder's identity, its segments, the last record of each group, and where the log is
-torn or damaged. Exit code 0: intact, or torn at the tail as a crash leaves it; 3: damaged before
-the tail.";
+Without a subcommand it prints the folder's identity, its log segments, the last record of each \
+group, and any damage to the log. The exit code is 0 if the log is intact or only has a torn tail \
+from a crash, and 3 if it is damaged.";
 
 /// Flags of `quorate inspect`.
 #[derive(Clone, Debug, Args)]
@@ -34,7 +35,7 @@ pub(crate) struct Arguments {
     #[command(subcommand)]
     what: Option<What>,
 
-    /// The data folder of a node that does not run
+    /// The data folder of a stopped node
     #[arg(
         long,
         alias = "data",
@@ -44,21 +45,21 @@ pub(crate) struct Arguments {
     )]
     data_dir: Option<PathBuf>,
 
-    /// Look at the log of this core only, counted from 0
+    /// Examine only the log of this core, counted from 0
     #[arg(long, value_name = "N")]
     pub(crate) core: Option<u16>,
 }
 
-/// What else can be looked into.
+/// The subcommands of `quorate inspect`.
 #[derive(Clone, Debug, Subcommand)]
 enum What {
-    /// Look into the log of a stopped node: segments, groups, torn tail, damage
+    /// Examine the log of a stopped node: its segments, groups, torn tail and damage
     Wal(log::Arguments),
-    /// Look at what groups' states are made of, and check every file that their manifests name
+    /// List the files that hold each group's state, and verify them against the manifests
     Manifest(log::Arguments),
-    /// Look into a sealed segment, and check every byte of it
+    /// Describe a sealed segment, and verify every byte of it
     Segment(sealed_file::Arguments),
-    /// Check every byte of a stopped node's folder, or of all sealed segments below any folder
+    /// Verify every byte of a stopped node's folder, or of all sealed segments below any folder
     Integrity(integrity::Arguments),
 }
 

@@ -1,4 +1,5 @@
-//! `quorate keys`: makes keys for encryption at rest, rotates them, and checks what they open.
+//! `quorate keys` creates and rotates the keys for encryption at rest, and checks that they decrypt
+//! the data.
 
 use std::fmt::Write as _;
 use std::fs::File;
@@ -15,8 +16,8 @@ use net::tls::fault::Date;
 use serde_json::json;
 
 use crate::answer::{Answer, SCHEMA_VERSION, to_json};
-use crate::arguments::Output;
 use crate::catalogue::disk;
+use crate::choices::Output;
 use crate::failure::Failure;
 use crate::keys;
 use crate::verbs::cold::Session;
@@ -28,7 +29,8 @@ Examples:
   quorate keys rotate --keys command:/usr/local/bin/kms --from file:/run/keys/region --cold s3://ledger/eu
   quorate keys check --keys file:newest-only --data-dir /var/lib/quorate --cold s3://ledger/eu
 
-Nodes may run meanwhile. Exit code 3: some stored objects do not open.";
+The nodes may keep running during these commands. The exit code is 3 if some stored objects \
+cannot be decrypted.";
 
 /// Flags of `quorate keys`.
 #[derive(Clone, Debug, Args)]
@@ -40,21 +42,21 @@ pub(crate) struct Arguments {
 
 #[derive(Clone, Debug, Subcommand)]
 enum Action {
-    /// Add a random key to a key file, which is made if it is missing
+    /// Add a random key to a key file, and create the file if it is missing
     New {
         /// The key file; keep it off the disks that it protects
         file: PathBuf,
     },
-    /// Put everything under the provider's newest key, without rewriting data
+    /// Wrap all data keys with the provider's newest key, without rewriting the data
     Rotate {
         #[command(flatten)]
         targets: Targets,
 
-        /// The former provider, if --keys names another one
+        /// The previous key provider, when changing to the one that --keys names
         #[arg(long, value_name = "PROVIDER")]
         from: Option<String>,
     },
-    /// Check that the provider's keys open everything, before others are destroyed
+    /// Check that the provider's keys decrypt everything, before you destroy older keys
     Check(Targets),
 }
 
@@ -70,11 +72,11 @@ struct Targets {
     )]
     keys: String,
 
-    /// A node's data folder
+    /// The data folder of a node
     #[arg(long, group = "target", value_name = "DIR", env = "QUORATE_DATA_DIR")]
     data_dir: Option<PathBuf>,
 
-    /// The cluster's object store
+    /// Address of the cluster's object store
     #[arg(long, group = "target", value_name = "ADDRESS", env = "QUORATE_COLD")]
     cold: Option<String>,
 }
@@ -105,7 +107,7 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
     }
 }
 
-/// Appends a key in the file's own encoding; returns its name.
+/// Appends a random key to a key file, in the file's text encoding, and returns the key's name.
 fn add_key(path: &Path) -> io::Result<String> {
     let mut options = File::options();
     let mut file = options
@@ -136,7 +138,8 @@ fn add_key(path: &Path) -> io::Result<String> {
         [0xfe, 0xff, ..] => wide(u16::to_be_bytes),
         _ => line.into_bytes(),
     };
-    // Half a line, on a full disk, would make the older keys unreadable too.
+    // Undo a partial write, as on a full disk, because half a line would make the older keys
+    // unreadable too.
     file.write_all(&bytes)
         .inspect_err(|_| drop(file.set_len(before.len() as u64)))?;
     file.sync_all()?;
@@ -144,7 +147,8 @@ fn add_key(path: &Path) -> io::Result<String> {
     Ok(name)
 }
 
-/// Opens all keys of the targets, and rewraps them if asked to.
+/// Unwraps all data keys of the data folder and the object store. With `rotates` it also wraps them
+/// again with the newest key.
 fn visit(
     targets: &Targets,
     mut provider: Provider,

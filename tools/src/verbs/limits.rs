@@ -1,4 +1,5 @@
-//! `quorate limits`: how full the tables of each group are; and raises their limits while the cluster runs.
+//! `quorate limits` shows how full the tables of each group are, and raises their limits while the
+//! cluster runs.
 
 use std::fmt::Write;
 use std::time::Duration;
@@ -14,8 +15,8 @@ use serde::Serialize;
 use zerocopy::{FromBytes, IntoBytes};
 
 use crate::answer::{Answer, SCHEMA_VERSION, to_json};
-use crate::arguments::Output;
 use crate::catalogue::cluster;
+use crate::choices::Output;
 use crate::failure::Failure;
 use crate::nodes::Nodes;
 use crate::quantity::parse_positive_duration;
@@ -26,7 +27,8 @@ Examples:
   quorate limits --cluster 1 --addresses 127.0.0.1:4000
   quorate limits --cluster 1 --addresses 127.0.0.1:4000 --accounts-max 20000000
 
-Limits only rise: a group that has a higher one keeps it. If the command is stopped, run it again.";
+Limits are never lowered, so a group that already has a higher limit keeps it. If the command is \
+interrupted, run it again.";
 
 /// Flags of `quorate limits`.
 #[derive(Clone, Debug, Args)]
@@ -35,15 +37,16 @@ pub(crate) struct Arguments {
     #[command(flatten)]
     pub(crate) nodes: Nodes,
 
-    /// Accounts that each group may hold; one takes 146 bytes of memory on every node
+    /// Raise the maximum number of accounts per group; each takes 146 bytes of memory on every node
     #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..=ROWS_MAX as u64))]
     pub(crate) accounts_max: Option<u64>,
 
-    /// Transfers that each group may hold; they take space on disk
+    /// Raise the maximum number of transfers per group; transfers take disk space
     #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..=TRANSFERS_MAX as u64))]
     pub(crate) transfers_max: Option<u64>,
 
-    /// Pending transfers that may be open in each group; one takes 200 bytes of memory on every node
+    /// Raise the maximum number of open pending transfers per group; each takes 200 bytes of memory
+    /// on every node
     #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..=ROWS_MAX as u64))]
     pub(crate) pendings_max: Option<u64>,
 

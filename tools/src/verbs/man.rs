@@ -14,7 +14,7 @@ use crate::failure::Failure;
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "Examples:\n  quorate man --out /usr/local/share/man/man1")]
 pub(crate) struct Arguments {
-    /// The folder for quorate.1, quorate-start.1 and so on
+    /// The folder to which quorate.1, quorate-start.1 and the other pages are written
     #[arg(long, value_name = "DIR")]
     out: PathBuf,
 }

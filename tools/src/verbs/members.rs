@@ -1,4 +1,4 @@
-//! `quorate members`: shows the nodes of a running cluster, and changes them.
+//! `quorate members` shows and changes the membership of a running cluster.
 
 mod change;
 mod report;
@@ -11,8 +11,8 @@ use engine::members::Target;
 use self::change::Change;
 use self::report::{Report, cost};
 use crate::answer::{Answer, to_json};
-use crate::arguments::Output;
 use crate::catalogue::cluster;
+use crate::choices::Output;
 use crate::failure::Failure;
 use crate::nodes::Nodes;
 use crate::orders::Survey;
@@ -26,9 +26,9 @@ Examples:
   quorate members --cluster 7 --at 10.0.0.1:4000 --remove 4,5 --dry-run
   quorate members --cluster 7 --at 10.0.0.1:4000 --rest 2
 
-Make a newcomer's folder with `quorate format --join`, and start it. NEW is its HOST:PORT, or
-ID=HOST:PORT if it does not run yet. The command returns when the change is complete; it may be
-stopped and run again.";
+Prepare a new node with `quorate format --join` and start it. NEW is its HOST:PORT, or \
+ID=HOST:PORT if it is not running yet. The command returns when the change is complete, and can \
+safely be interrupted and run again.";
 
 /// Flags of `quorate members`.
 #[derive(Clone, Debug, Args)]
@@ -37,11 +37,12 @@ pub(crate) struct Arguments {
     #[command(flatten)]
     nodes: Nodes,
 
-    /// Only say what the change would cost in safety
+    /// Only report how many node failures the cluster would tolerate during and after the change
     #[arg(long)]
     dry_run: bool,
 
-    /// How long to wait; the cluster goes on with the change afterwards [default: until it is done]
+    /// How long to wait; the cluster continues the change after a timeout [default: until it is
+    /// complete]
     #[arg(long, value_name = "TIME", value_parser = parse_positive_duration)]
     timeout: Option<Duration>,
 
@@ -71,7 +72,8 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
     }))
 }
 
-/// The new target, and what it costs.
+/// Returns the new target configuration, and a description of the failures that the cluster
+/// tolerates during and after the change.
 fn plan(change: &Change, survey: &Survey<'_>) -> Result<(Target, String), String> {
     let node_at = |place: &_| survey.node_at(place).map_err(|silence| silence.to_string());
     let target = change.applied(&survey.target(), &survey.newest, &node_at)?;

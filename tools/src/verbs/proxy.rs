@@ -1,4 +1,5 @@
-//! `quorate proxy`: forwards connections of TigerBeetle's clients, which have no TLS, to nodes over TLS.
+//! `quorate proxy`: forwards connections of TigerBeetle's clients, which have no TLS, to nodes over
+//! TLS.
 
 use std::io::{self, Write};
 use std::net::SocketAddr;
@@ -10,9 +11,9 @@ use net::tls::name::Holder;
 use serde::Serialize;
 
 use crate::answer::{Answer, SCHEMA_VERSION, to_json};
-use crate::arguments::Output;
 use crate::catalogue::{cluster, environment, internal, usage};
 use crate::certificates;
+use crate::choices::Output;
 use crate::ending::Ending;
 use crate::failure::Failure;
 use crate::relay::{Relay, Users};
@@ -22,25 +23,26 @@ Examples:
   quorate proxy --to 10.0.0.1:3000,10.0.0.2:3000,10.0.0.3:3000 --tls tls/client-payments
   quorate proxy --to 10.0.0.1:3000 --tls tls/client-payments --listen 127.0.0.1:3100
 
-It prints the addresses to give to the client, one for each node and in the same order. SIGTERM and SIGINT end it.";
+The command prints the addresses to give to the client, one for each address in --to. It runs \
+until it receives SIGTERM or SIGINT.";
 
 /// Flags of `quorate proxy`.
 #[derive(Clone, Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Arguments {
-    /// Where the nodes serve TigerBeetle's clients (`start --tigerbeetle`), in the order of the layout
+    /// Addresses of the nodes' TigerBeetle gateways (`quorate start --tigerbeetle`)
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', required = true)]
     pub(crate) to: Vec<Place>,
 
-    /// The folder with the certificate of a client, which `quorate cert add client` makes
+    /// Folder with a client certificate, which `quorate cert add client` creates
     #[arg(long, value_name = "DIR", env = "QUORATE_TLS")]
     pub(crate) tls: PathBuf,
 
-    /// Where to listen for the first node; the others follow on the next ports. The loopback alone
+    /// Loopback address to listen on for the first node; the other nodes get the following ports
     #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:3000", value_parser = parse_loopback)]
     pub(crate) listen: SocketAddr,
 
-    /// Ids of users whose processes may connect, besides the one that runs the proxy and root
+    /// Ids of further users whose processes may connect, besides root and the user of the proxy
     #[arg(long, value_name = "UID", value_delimiter = ',')]
     pub(crate) user: Vec<u32>,
 }
@@ -68,7 +70,7 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
         return Err(Failure::new(&cluster::CERTIFICATE, cause, place).with_fix(fix));
     }
     if usize::from(u16::MAX - arguments.listen.port()) < arguments.to.len() {
-        let cause = "there are not enough ports above it";
+        let cause = "the proxy needs one port for each node, and there are too few above this one";
         return Err(Failure::new(&usage::VALUES_CONTRADICT, cause, place));
     }
     let users = Users::of_this_process(&arguments.user);

@@ -11,7 +11,7 @@ use clap::Args;
 use net::inspect::{InspectHead, Topic};
 
 use crate::answer::{Answer, to_json};
-use crate::arguments::Output;
+use crate::choices::Output;
 use crate::failure::Failure;
 use crate::nodes::{Nodes, Silence};
 use crate::quantity::parse_positive_duration;
@@ -23,10 +23,11 @@ Examples:
   quorate status --cluster 1 --addresses 127.0.0.1:4000 --timeout 500ms --output json
   quorate status --cluster 1 --addresses 127.0.0.1:4000 --watch
 
-The first line says how many more nodes may fail. Problems follow, with their duration and what to do.
-Exit code 0: healthy; 3: degraded, or nobody answers; 1: the nodes belong to another cluster.";
+The first line says how many more nodes may fail. Any problems follow, each with its duration and \
+remedy. The exit code is 0 if the cluster is healthy, 3 if it is degraded or no node answers, and \
+1 if the nodes belong to another cluster.";
 
-/// Most pages of groups that are requested from one core.
+/// The maximum number of status pages that are requested from one core.
 const PAGES_MAX: usize = 1024;
 
 /// Flags of `quorate status`.
@@ -40,7 +41,8 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "TIME", default_value = "2s", value_parser = parse_positive_duration)]
     pub(crate) timeout: Duration,
 
-    /// Ask again at this interval, and show load and round trips too; as JSON one document a line [without a value: 2s]
+    /// Repeat at this interval, and also show load and round-trip times. JSON output has one
+    /// document per line [without a value: 2s]
     #[arg(long, value_name = "TIME", num_args = 0..=1, default_missing_value = "2s", value_parser = parse_positive_duration)]
     watch: Option<Duration>,
 
@@ -57,7 +59,7 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
     }
 }
 
-/// Asks all nodes once.
+/// Queries all nodes once, and returns the report.
 fn look(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
     let mut answers = Vec::new();
     for place in &arguments.nodes.addresses {
@@ -85,7 +87,8 @@ fn look(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
     Ok(Answer::looked(text, is_reached))
 }
 
-/// Every core of a node, every page of its groups.
+/// Fetches all status pages of all cores of a node. A silent core other than core 0 is reported as
+/// stuck.
 fn ask_node(arguments: &Arguments, address: SocketAddr) -> Result<Vec<Page>, Silence> {
     let mut pages: Vec<Page> = Vec::new();
     let mut core = 0;

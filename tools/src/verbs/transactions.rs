@@ -1,4 +1,5 @@
-//! `quorate transactions`: lists the open transactions of a cluster, and the payments that other regions lack.
+//! `quorate transactions` lists the open cross-group transactions of a cluster, and the payments
+//! that another region has lost in a restore.
 
 use std::fmt::Write;
 use std::time::Duration;
@@ -16,7 +17,7 @@ use transaction::address;
 use zerocopy::{FromBytes, Immutable, IntoBytes};
 
 use crate::answer::{Answer, SCHEMA_VERSION, to_json};
-use crate::arguments::Output;
+use crate::choices::Output;
 use crate::failure::Failure;
 use crate::moment::display_instant;
 use crate::nodes::Nodes;
@@ -28,12 +29,13 @@ Examples:
   quorate transactions --cluster 49 --addresses 127.0.0.1:4000
   quorate transactions --cluster 49 --addresses 127.0.0.1:4000 --dismiss 1
 
-A chain of transfers over several groups or regions is a transaction. It is open in a group from its
-reservation there until that group learns the decision, which normally takes milliseconds.";
+A linked chain of transfers that spans several groups or regions runs as a transaction with \
+two-phase commit. It is open in a group from the time when the group reserves the amounts until \
+the group learns the decision, which normally takes milliseconds.";
 
-/// Open transactions that one request lists.
+/// The maximum number of open transactions in one reply.
 const PAGE: u32 = 8_000;
-/// Lines of the table; JSON has all transactions.
+/// The maximum number of lines in the table. The JSON output lists all transactions.
 const LINES_MAX: usize = 100;
 
 /// Flags of `quorate transactions`.
@@ -43,7 +45,8 @@ pub(crate) struct Arguments {
     #[command(flatten)]
     pub(crate) nodes: Nodes,
 
-    /// Stop reporting that this cluster went back in time, after the difference is settled. No balance changes
+    /// Stop reporting the payments that this cluster has lost in a restore, after you have settled
+    /// the difference. This changes no balance
     #[arg(long, value_name = "CLUSTER", value_parser = parse_cluster)]
     pub(crate) dismiss: Option<u64>,
 
@@ -55,7 +58,7 @@ pub(crate) struct Arguments {
 #[derive(Default, Serialize)]
 struct Report {
     schema_version: u32,
-    /// The oldest first.
+    /// The open transactions, oldest first.
     transactions: Vec<Open>,
     missing_payments: Vec<Missing>,
     /// The number of missing payments that this command has dismissed.

@@ -1,4 +1,5 @@
-//! `quorate upgrade`: raises the level of all groups to the highest that every node's program knows.
+//! `quorate upgrade` raises the level of all groups to the highest one that every node's version
+//! supports.
 
 use std::time::Duration;
 
@@ -7,8 +8,8 @@ use engine::members::Target;
 use serde::Serialize;
 
 use crate::answer::{Answer, SCHEMA_VERSION, to_json};
-use crate::arguments::Output;
 use crate::catalogue::cluster;
+use crate::choices::Output;
 use crate::failure::Failure;
 use crate::nodes::Nodes;
 use crate::orders::Survey;
@@ -19,8 +20,8 @@ Examples:
   quorate upgrade --cluster 7 --at 10.0.0.1:4000 --dry-run
   quorate upgrade --cluster 7 --at 10.0.0.1:4000
 
-First install the newer program on one node after the other. Until this command the older one can be
-put back; after it the older one is refused.";
+First install the newer version on one node at a time. You can go back to the older version until \
+you run this command. Afterwards the cluster refuses nodes with the older version.";
 
 /// Flags of `quorate upgrade`.
 #[derive(Clone, Debug, Args)]
@@ -29,15 +30,15 @@ pub(crate) struct Arguments {
     #[command(flatten)]
     nodes: Nodes,
 
-    /// Go on although these nodes do not answer; they need the newer program if they return
+    /// Continue although these nodes do not answer; they need the newer version when they return
     #[arg(long, value_name = "NODE", value_delimiter = ',')]
     without: Vec<u32>,
 
-    /// Only say whether it is possible
+    /// Only report whether the upgrade is possible
     #[arg(long)]
     dry_run: bool,
 
-    /// How long to wait [default: until it is done]
+    /// How long to wait [default: until the upgrade is complete]
     #[arg(long, value_name = "TIME", value_parser = parse_positive_duration)]
     timeout: Option<Duration>,
 }
@@ -58,7 +59,7 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
         let (id, place) = (node.id, &node.place);
         match survey.answers.get(&id).map(|cores| cores.first()) {
             Some(Some(core)) => level = level.min(core.program_level),
-            Some(None) => obstacles.push(format!("node {id} at {place} runs an older program")),
+            Some(None) => obstacles.push(format!("node {id} at {place} runs an older version")),
             None if arguments.without.contains(&id) => {}
             None => obstacles.push(format!("node {id} at {place} does not answer")),
         }
@@ -84,13 +85,13 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
             dry_run,
         }),
         Output::Text if level == level_before => {
-            format!("the level is {level}, the highest that all nodes know\n")
+            format!("the level is {level}, the highest that all nodes support\n")
         }
         Output::Text if dry_run => format!(
-            "the level would rise from {level_before} to {level}; older programs would be refused\n"
+            "the level would rise from {level_before} to {level}; older versions would be refused\n"
         ),
         Output::Text => format!(
-            "the level has risen from {level_before} to {level}; older programs are refused\n"
+            "the level has risen from {level_before} to {level}; older versions are refused\n"
         ),
     }))
 }

@@ -1,4 +1,5 @@
-//! One node in a folder of its own: its data folder `n`, its object store `cold`, a key file `k` and its `log`.
+//! A test fixture with one node in a temporary folder, which holds its data folder `n`, its object
+//! store `cold`, a key file `k` and its output `log`.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -121,7 +122,8 @@ impl Bank {
         fs::set_permissions(path, PermissionsExt::from_mode(0o600)).expect("it is ours");
     }
 
-    /// Made by another process: a file that a sibling thread's child has open for writing cannot be run.
+    /// Made by another process: a file that a sibling thread's child has open for writing cannot be
+    /// run.
     pub(super) fn program(&self, name: &str, script: &str) {
         self.shell(&format!(
             "cat > {name} <<'END'\n#!/bin/sh\n{script}\nEND\nchmod +x {name}"
@@ -136,7 +138,8 @@ impl Bank {
         assert!(ended.expect("a shell").success(), "{script}");
     }
 
-    /// Replaces the data folder by one that an earlier program wrote; `digest` has the state that it held.
+    /// Replaces the data folder by one that an earlier program wrote; `digest` has the state that
+    /// it held.
     pub(super) fn unpack(&self, name: &str) {
         let packed = format!("{}/tests/keys/{name}.tar.gz", env!("CARGO_MANIFEST_DIR"));
         self.shell(&format!("rm -r n && tar -xzf '{packed}' --no-same-owner"));

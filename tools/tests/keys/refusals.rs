@@ -1,4 +1,4 @@
-//! Wrong keys and keyrings, and rotations that are interrupted.
+//! Tests that wrong keys and keyrings are refused, and that an interrupted rotation loses nothing.
 
 use engine::keys::{FolderKeys, Provider};
 

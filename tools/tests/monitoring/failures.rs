@@ -1,4 +1,5 @@
-//! Killed nodes, a full disk and a core that stands still: cause and remedy are on the first screen.
+//! Tests that the console's first page shows the cause and the remedy for killed nodes, a full disk
+//! and a stuck core.
 
 use std::io::{self, BufRead, BufReader};
 use std::os::unix::net::UnixDatagram;
@@ -163,7 +164,7 @@ fn a_full_disk_shows_on_the_other_nodes_too_and_goes_when_there_is_space() {
     let told = [
         "node 3: 0 B of 96 MiB are free",
         "enlarge the disk",
-        "node 3: the disk refused a file",
+        "node 3: a snapshot or chapter could not be written",
     ];
     assert!(others[0].shows("/", &told).contains("<h1>Degraded"));
     assert!(until_has(&told, || run(&mut status(&layout, &[])).1).starts_with("degraded"));
@@ -230,7 +231,7 @@ fn a_core_that_stands_still_is_named_and_starves_the_watchdog_of_systemd() {
     node.shows(
         "/",
         &[
-            "A core stands still",
+            "A core is stuck",
             "core 1 has done nothing",
             "restart that node",
         ],

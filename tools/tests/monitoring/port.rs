@@ -1,4 +1,5 @@
-//! The admin port and standard error, when they are misused: the ledger goes on.
+//! Tests that the ledger keeps working while the admin port is misused or standard error is not
+//! read.
 
 use std::io::{BufRead, BufReader};
 use std::net::TcpListener;

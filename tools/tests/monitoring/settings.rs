@@ -1,4 +1,5 @@
-//! Settings from flags, the environment and a file: their order, their errors, and a reload under load.
+//! Tests the precedence of flags, environment variables and the settings file, their errors, and a
+//! reload under load.
 
 use super::*;
 use crate::processes::{client, create_accounts, until};

@@ -1,4 +1,5 @@
-//! The manual's tables and the alerts say what the code does. `QUORATE_REWRITE=1` writes the tables anew.
+//! Checks that the manual's tables and the Prometheus alerts match the code. With
+//! `QUORATE_REWRITE=1` the test regenerates the tables.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,5 @@
-//! A bank of several regions, each a cluster of real processes, and checks of its books.
+//! A test fixture with several regions, each a cluster of real processes, and checks that their
+//! balances agree.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -287,7 +288,8 @@ impl Bank {
         );
     }
 
-    /// A payment from one region to others: what the payer pays is owed to them, and they pay it out.
+    /// A payment from one region to others: what the payer pays is owed to them, and they pay it
+    /// out.
     pub(crate) fn payment(
         &self,
         id: u128,
@@ -319,7 +321,8 @@ impl Bank {
         chain
     }
 
-    /// Nothing is reserved for ever, each payment is there as a whole or not at all, and what one region owes the other is owed.
+    /// Nothing is reserved for ever, each payment is there as a whole or not at all, and what one
+    /// region owes the other is owed.
     pub(crate) fn check(&mut self, payments: &[Vec<Transfer>]) -> usize {
         let places: Vec<usize> = (0..self.regions.len())
             .filter(|at| !self.regions[*at].decides)

@@ -1,6 +1,7 @@
-//! What accounts did, in sums by period.
+//! Computes the totals of an account's debits and credits by period, for `quorate balance`.
 //!
-//! - Nodes know periods of one length. Weeks, months and years are put together from days here.
+//! The nodes support only periods of a fixed length. Calendar weeks, months and years are therefore
+//! added up here from daily totals.
 
 use std::collections::BTreeMap;
 
@@ -10,32 +11,32 @@ use serde::Serialize;
 
 use super::{Arguments, table};
 use crate::answer::{Answer, SCHEMA_VERSION, to_json};
-use crate::arguments::Output;
+use crate::choices::Output;
 use crate::client::Ledger;
 use crate::failure::Failure;
 use crate::moment::{DAY, date_of, days, display_instant};
 use crate::quantity::parse_positive_duration;
 
-/// Periods that are asked for at once.
+/// The maximum number of periods in one request.
 const AT_ONCE: u32 = 8_000;
-/// The first Monday, in days since 1970.
+/// The first Monday after the Unix epoch, in days since 1970-01-01.
 const MONDAY: u64 = 4;
 
-/// How long a period is.
+/// The length of the periods by which totals are grouped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Every {
-    /// Nanoseconds.
+    /// A fixed length in nanoseconds.
     Length(u64),
-    /// From Monday to Sunday.
+    /// A week from Monday to Sunday.
     Week,
-    /// Of the calendar.
+    /// A calendar month.
     Month,
-    /// Of the calendar.
+    /// A calendar year.
     Year,
 }
 
 impl Every {
-    /// The length to ask nodes for.
+    /// Returns the length of the periods to request from the nodes, in nanoseconds.
     const fn length(self) -> u64 {
         match self {
             Self::Length(nanos) => nanos,
@@ -43,13 +44,13 @@ impl Every {
         }
     }
 
-    /// When the period of an instant begins.
+    /// Returns the start of the period that contains `instant`.
     const fn begin(self, instant: u64) -> u64 {
         let day = instant / DAY;
         let (year, month, _) = date_of(day);
         match self {
             Self::Length(nanos) => instant - instant % nanos,
-            // The first days of 1970 are in a week that began before.
+            // The first days of 1970 belong to a week that began before the epoch.
             Self::Week if day < MONDAY => 0,
             Self::Week => (day - (day - MONDAY) % 7) * DAY,
             Self::Month => days(year, month, 1) * DAY,
@@ -58,7 +59,7 @@ impl Every {
     }
 }
 
-/// `hour`, `day`, `week`, `month`, `year`, or a length.
+/// Parses `hour`, `day`, `week`, `month`, `year`, or a duration.
 pub(crate) fn parse_every(text: &str) -> Result<Every, String> {
     Ok(match text {
         "hour" => Every::Length(DAY / 24),
@@ -78,9 +79,9 @@ pub(crate) fn parse_every(text: &str) -> Result<Every, String> {
 #[derive(Serialize)]
 struct Report {
     schema_version: u32,
-    /// Null: no bound.
+    /// The start of the requested range, or null if it has none.
     from: Option<String>,
-    /// Null: no bound.
+    /// The end of the requested range, or null if it has none.
     to: Option<String>,
     accounts: Vec<Line>,
 }
@@ -89,11 +90,12 @@ struct Report {
 struct Line {
     id: u128,
     ledger: u32,
-    /// Those in which something happened.
+    /// The periods in which the account had transfers.
     periods: Vec<Period>,
 }
 
-/// What happened in a period. Voids and expiries take nothing back of what was reserved.
+/// The totals of one period. Voided and expired transfers are not subtracted from the reserved
+/// amounts.
 #[derive(Clone, Default, Serialize)]
 struct Period {
     begin: String,
@@ -171,11 +173,12 @@ fn periods(
         let told = ledger.ask(|client| client.account_sums(&filter))?;
         for sums in &told {
             let first = sums.timestamp_first.get();
-            // Nothing happened in what was read so far.
+            // The node has found no transfer in the range that it has scanned so far.
             if first == 0 {
                 continue;
             }
-            // One period for all begins where it was asked to, or with what there is.
+            // Without `--every` the single period starts at `--from`, or else at the first
+            // transfer.
             let begin = match arguments.every {
                 Some(every) => every.begin(first).max(from),
                 None if from > 0 => from,
@@ -244,7 +247,7 @@ mod tests {
             let every = parse_every(every).expect("a period");
             display_instant(every.begin(instant(text)))
         };
-        // A Tuesday.
+        // This day is a Tuesday.
         let day = "2026-06-30T14:05:00";
         assert_eq!(begin("week", day), "2026-06-29T00:00:00Z");
         assert_eq!(begin("week", "2026-06-29"), "2026-06-29T00:00:00Z");

@@ -1,4 +1,4 @@
-//! `quorate bench --roll`: replaces every node, or its program, under load.
+//! `quorate bench --roll` replaces or upgrades every node, one at a time, under load.
 
 use std::path::PathBuf;
 
@@ -7,10 +7,10 @@ use clap::Args;
 
 use super::{failure, stopped_by_signals};
 use crate::answer::{Answer, Exit, to_json};
-use crate::arguments::Output;
+use crate::choices::Output;
 use crate::failure::Failure;
 
-/// Flags that a rolling change does not heed.
+/// The flags that have no effect on a rolling change, and therefore conflict with `--roll`.
 const UNHEEDED: [&str; 12] = [
     "world",
     "tls",
@@ -30,12 +30,13 @@ const UNHEEDED: [&str; 12] = [
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Rolling change")]
 pub(crate) struct Roll {
-    /// Replace one node after the other at half of the capacity, or at --rate, while leaders and the command are killed.
-    /// The nodes get --election-timeout=400ms --snapshot-after=1GiB --log-keep=2GiB
+    /// Replace the nodes one at a time under load (half of the capacity, or --rate), while leaders
+    /// and the `members` command are killed. The nodes run with --election-timeout=400ms
+    /// --snapshot-after=1GiB --log-keep=2GiB
     #[arg(long, conflicts_with_all = UNHEEDED)]
     pub(super) roll: bool,
 
-    /// Keep the nodes, and upgrade them from this older program
+    /// Start the nodes with this older binary and upgrade them, instead of replacing them
     #[arg(long, value_name = "PROGRAM", requires = "roll")]
     from: Option<PathBuf>,
 }

@@ -1,4 +1,5 @@
-//! `quorate bench --world`: regions that pay each other over measured distances, on this machine.
+//! `quorate bench --world` runs several regions on this machine, which pay each other over links
+//! with realistic delays.
 
 use std::path::{Path, PathBuf};
 
@@ -9,14 +10,14 @@ use clap::Args;
 
 use super::{Arguments, failure, stopped_by_signals};
 use crate::answer::{Answer, Exit, to_json};
-use crate::arguments::Output;
 use crate::catalogue::usage;
+use crate::choices::Output;
 use crate::failure::Failure;
 use crate::verbs::start;
 
-/// Payments a second in each region, unless `--rate` says otherwise.
+/// The default number of payments per second in each region.
 const RATE: f64 = 100.0;
-/// Flags that a world does not heed.
+/// The flags that have no effect on this benchmark, and therefore conflict with `--world`.
 const UNHEEDED: [&str; 21] = [
     "cores",
     "groups",
@@ -41,36 +42,37 @@ const UNHEEDED: [&str; 21] = [
     "hlog",
 ];
 
-/// Flags of a small world.
+/// The flags of the benchmark with several regions.
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "World")]
 pub(crate) struct World {
-    /// Measure regions that pay each other; PREFIX_sites.csv and PREFIX_rtt.csv, in the folder QUORATE_RTT or here, have
-    /// the distances between sites
+    /// Benchmark payments between regions. The sites and their round-trip times come from
+    /// PREFIX_sites.csv and PREFIX_rtt.csv, in the folder QUORATE_RTT or the current one
     #[arg(long, value_name = "PREFIX", requires = "regions", conflicts_with_all = UNHEEDED)]
     pub(crate) world: Option<PathBuf>,
 
-    /// The regions, by the two letters of their countries
+    /// The regions, as two-letter country codes
     #[arg(long, value_name = "NAMES", value_delimiter = ',', requires = "world")]
     pub(crate) regions: Vec<String>,
 
-    /// Nodes of a cluster that decides for them [default: 0, the payer's region decides]
+    /// Number of nodes in a separate decision cluster; with 0 the payer's region decides
     #[arg(long, value_name = "N", requires = "world", default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=5))]
     pub(crate) decision_nodes: u32,
 
-    /// Payments of a hundred that go to another region
+    /// Percentage of payments that go to another region
     #[arg(long, value_name = "N", requires = "world", default_value_t = 10, value_parser = clap::value_parser!(u32).range(0..=100))]
     pub(crate) abroad: u32,
 
-    /// Cut this region off for a third of the run, or a fifth with --kill-deciders
+    /// Disconnect this region for a third of the run, or for a fifth with --kill-deciders
     #[arg(long, value_name = "NAME", requires = "world")]
     pub(crate) cut: Option<String>,
 
-    /// Kill a majority of the nodes that decide, and start them again later
+    /// Kill a majority of the deciding nodes, and restart them later
     #[arg(long, requires = "world")]
     pub(crate) kill_deciders: bool,
 
-    /// Draw the report with a world map into this SVG file [default: world.svg, with text output]
+    /// Draw the report on a world map into this SVG file [default: world.svg, unless the output is
+    /// JSON]
     #[arg(long, value_name = "FILE", requires = "world")]
     pub(crate) picture: Option<PathBuf>,
 }
@@ -84,7 +86,7 @@ pub(super) fn run(arguments: &Arguments, output: Output) -> Option<Result<Answer
 fn measure(arguments: &Arguments, prefix: &Path, output: Output) -> Result<Answer, Failure> {
     let world = &arguments.world;
     if world.regions.len() < 1 + usize::from(world.abroad > 0) {
-        let cause = "one region has nobody to pay: name two, or one with --abroad 0";
+        let cause = "a single region has no other region to pay: name two, or give --abroad 0";
         return Err(Failure::new(&usage::VALUES_CONTRADICT, cause, "--regions"));
     }
     let folder = std::env::var_os("QUORATE_RTT").map(PathBuf::from);
@@ -115,7 +117,8 @@ fn measure(arguments: &Arguments, prefix: &Path, output: Output) -> Result<Answe
         failure(&error, &options.stopped)
     };
     if let Some(path) = &world.picture {
-        // A wrong path shows before the run, and an earlier picture stays until its end.
+        // Open the file before the run, so that a wrong path fails early. Append mode keeps an
+        // earlier picture until the run has ended.
         let opened = std::fs::File::options()
             .append(true)
             .create(true)
@@ -129,7 +132,7 @@ fn measure(arguments: &Arguments, prefix: &Path, output: Output) -> Result<Answe
     }
     let text = match output {
         Output::Text if world.picture.is_some() => report.to_string(),
-        // Nobody asked for the picture, so the report does not fail with it.
+        // The user did not request the picture, so a failure to write it is not an error.
         Output::Text => match std::fs::write("world.svg", picture::draw(&report)) {
             Ok(()) => format!("{report}drawn in world.svg\n"),
             Err(error) => format!("{report}not drawn in world.svg: {error}\n"),

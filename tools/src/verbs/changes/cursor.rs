@@ -1,12 +1,13 @@
-//! A cursor: a reader's position among the changes, with a hash that identifies the history up to it.
+//! A cursor is a reader's position in the stream of changes, with a hash that detects a restored
+//! ledger.
 //!
 //! ```text
-//! 120000-0-5f3c09d1a2b47e66     the number of the change, the distance to its anchor, and a hash of both
+//! 120000-0-5f3c09d1a2b47e66   the change's number, the distance to its anchor, and a hash of both
 //! ```
 //!
-//! The timestamp of a change is unique to one history. An id that failed has no timestamp, and may
-//! fail again under the same number after a restore. So the hash also covers the *anchor*, which is
-//! the latest change with a timestamp.
+//! A change with a timestamp is unique to one history. The change that records a failed transfer id
+//! has no timestamp, and could recur under the same number after a restore. The hash therefore also
+//! covers the *anchor*, which is the latest change with a timestamp.
 
 use std::fmt;
 use std::str::FromStr;
@@ -15,7 +16,7 @@ use ledger::change::Change;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 use zerocopy::IntoBytes;
 
-/// The position right behind one change.
+/// The position immediately after one change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Cursor {
     number: u64,

@@ -1,7 +1,8 @@
-//! Accounts, taken over with their timestamps.
+//! Copies the source's accounts with their timestamps.
 //!
-//! - An account is created without its balances: they follow from its transfers.
-//! - One that a transfer has closed is created open, and closed again by that transfer.
+//! - An account is created with zero balances, which its transfers then rebuild.
+//! - An account that a transfer has closed is created open, and the copy of that transfer closes it
+//!   again.
 
 use ledger::account::{Account, AccountFlags};
 use ledger::filter::{AccountFilter, QueryFilter};
@@ -15,21 +16,22 @@ use super::{Import, told};
 use crate::catalogue::cluster;
 use crate::failure::Failure;
 
-/// Accounts from a moment on, in order of time.
+/// Reads one page of the source's accounts from the timestamp `from` on, oldest first.
 pub(super) fn page(import: &mut Import, from: u64) -> Result<Vec<Account>, Failure> {
     let filter = QueryFilter {
         timestamp_min: from.into(),
-        ..with_limit(import.source.rows_max(QUERY_ACCOUNTS))
+        ..with_limit(import.source.results_max(QUERY_ACCOUNTS))
     };
-    let accounts = import.source.ask(QUERY_ACCOUNTS, &[filter]);
+    let accounts = import.source.request(QUERY_ACCOUNTS, &[filter]);
     accounts.map_err(|error| import.silent(&error))
 }
 
-/// Takes over what there is from `next` on. What the cluster may hold already ends at `known`.
+/// Copies all accounts from the timestamp `next` on, and advances `next`. Accounts up to the
+/// timestamp `known` may already exist in the new cluster.
 pub(super) fn take_over(import: &mut Import, next: &mut u64, known: u64) -> Result<(), Failure> {
     loop {
         let mut accounts = page(import, *next)?;
-        // A chain goes on behind the page.
+        // Leave a linked chain that continues beyond this page for the next page.
         let linked = |account: &Account| account.flags().has(AccountFlags::LINKED);
         let whole = accounts.iter().rposition(|account| !linked(account));
         accounts.truncate(whole.map_or(0, |last| last + 1));
@@ -97,12 +99,12 @@ fn create(import: &mut Import, accounts: &[Account]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Accounts that were created together or not at all.
+/// Splits accounts into their linked chains, each of which was created atomically.
 fn chains(accounts: &[Account]) -> impl Iterator<Item = &[Account]> {
     accounts.chunk_by(|one, _| one.flags().has(AccountFlags::LINKED))
 }
 
-/// An account that was created closed has none.
+/// Returns whether an account has any transfers. An account that was created as closed has none.
 fn has_transfers(import: &mut Import, account: &Account) -> Result<bool, Failure> {
     let filter = AccountFilter {
         account_id: account.id,
@@ -110,7 +112,7 @@ fn has_transfers(import: &mut Import, account: &Account) -> Result<bool, Failure
         flags: (AccountFilter::DEBITS | AccountFilter::CREDITS).into(),
         ..AccountFilter::new_zeroed()
     };
-    let found = import.source.ask(GET_ACCOUNT_TRANSFERS, &[filter]);
+    let found = import.source.request(GET_ACCOUNT_TRANSFERS, &[filter]);
     let found: Vec<Transfer> = found.map_err(|error| import.silent(&error))?;
     Ok(!found.is_empty())
 }

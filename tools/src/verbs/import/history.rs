@@ -1,52 +1,56 @@
-//! The source cluster's history, as far as the import needs it.
+//! Scans the source's history to find the pending transfers with a timeout that are still open.
 //!
-//! - Imported transfers cannot have timeouts (TigerBeetle's own rule). So a pending transfer that has one can be taken over where
-//!   it stands only once it is decided: posted, voided or expired.
-//! - Reading goes on where it stopped: a cluster in use is caught up with.
+//! - An imported transfer cannot have a timeout, which is TigerBeetle's own rule. Such a pending
+//!   transfer can therefore be copied with its timestamp only after it was posted, voided or has
+//!   expired.
+//! - Each scan continues where the last one stopped, so the import can catch up with a source that
+//!   is in use.
 
 use std::collections::BTreeMap;
 
 use ledger::change::{ChangeEvent, ChangeEventsFilter, ChangeKind};
 use ledger::transfer::{NANOS_PER_SECOND, TransferFlags};
+use net::tigerbeetle::client::{Client, ClientError};
 use net::tigerbeetle::operation::GET_CHANGE_EVENTS;
 use zerocopy::FromZeros;
 
-use crate::tigerbeetle::{Source, SourceError};
-
-/// Changes from a moment on, in order of time; none where there are no more.
-pub(super) fn page(source: &mut Source, from: u64) -> Result<Vec<ChangeEvent>, SourceError> {
+/// Reads one page of the source's changes from the timestamp `from` on, oldest first. The page is
+/// empty at the end.
+pub(super) fn page(source: &mut Client, from: u64) -> Result<Vec<ChangeEvent>, ClientError> {
     let filter = ChangeEventsFilter {
         timestamp_min: from.into(),
-        limit: (source.rows_max(GET_CHANGE_EVENTS) as u32).into(),
+        limit: (source.results_max(GET_CHANGE_EVENTS) as u32).into(),
         ..ChangeEventsFilter::new_zeroed()
     };
-    source.ask(GET_CHANGE_EVENTS, &[filter])
+    source.request(GET_CHANGE_EVENTS, &[filter])
 }
 
-/// What has happened so far.
+/// A summary of the source's history, as far as it has been read.
 #[derive(Default)]
 pub(super) struct History {
-    /// Transfers.
+    /// The number of transfers.
     pub(super) transfers: u64,
-    /// Pending transfers that ended because their time was over.
+    /// The number of pending transfers that expired.
     pub(super) expired: u64,
-    /// Pending transfers with a timeout that were posted or voided before.
+    /// The number of pending transfers with a timeout that were posted or voided before they
+    /// expired.
     pub(super) in_time: u64,
-    /// Pending transfers with a timeout that nobody has decided yet, by timestamp.
+    /// The pending transfers with a timeout that are still open, by timestamp.
     pub(super) open: BTreeMap<u64, ChangeEvent>,
-    /// The same by id.
+    /// The timestamp of each transfer in `open`, by its id.
     open_ids: BTreeMap<u128, u64>,
-    /// The first moment that was not read yet.
+    /// The first timestamp that has not been read yet.
     pub(super) next: u64,
 }
 
 impl History {
-    /// Reads on to the end; how much was written since the last time, expiries aside. `told` hears how far it is.
+    /// Reads to the end of the history, and returns the number of new transfers. It calls `told`
+    /// with the total after each page.
     pub(super) fn read(
         &mut self,
-        source: &mut Source,
+        source: &mut Client,
         mut told: impl FnMut(u64),
-    ) -> Result<u64, SourceError> {
+    ) -> Result<u64, ClientError> {
         let before = self.transfers;
         loop {
             let changes = page(source, self.next)?;
@@ -88,19 +92,20 @@ impl History {
         at.is_some_and(|at| self.open.remove(&at).is_some())
     }
 
-    /// The moment before which everything is decided.
+    /// Returns the timestamp before which no pending transfer with a timeout is still open.
     pub(super) fn horizon(&self) -> u64 {
         self.open.keys().next().copied().unwrap_or(self.next)
     }
 }
 
-/// When a pending transfer with a timeout expires.
+/// Returns the time at which a pending transfer with a timeout expires.
 pub(super) fn expires_at(change: &ChangeEvent) -> u64 {
     let timeout = u64::from(change.transfer_timeout.get()) * NANOS_PER_SECOND;
     change.transfer_timestamp.get() + timeout
 }
 
-/// The sides that a pending transfer closes: debit and credit.
+/// Returns whether a pending transfer closes its debit account, and whether it closes its credit
+/// account.
 pub(super) fn closes(change: &ChangeEvent) -> [bool; 2] {
     let flags = TransferFlags(change.transfer_flags.get());
     [TransferFlags::CLOSING_DEBIT, TransferFlags::CLOSING_CREDIT].map(|side| flags.has(side))

@@ -1,5 +1,5 @@
-//! Pending transfers with a timeout that are still open when everything else is taken over: they are made anew, with the time that
-//! is left.
+//! Recreates the pending transfers with a timeout that are still open at the end of the import,
+//! each with its remaining time.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,8 @@ use super::{BATCH, Import, told, transfers};
 use crate::catalogue::cluster;
 use crate::failure::Failure;
 
-/// A pending transfer can be made anew only if its accounts still take one.
+/// Fails if an account of an open pending transfer has been closed since, because the transfer
+/// could then not be recreated.
 pub(super) fn refuse_closed(import: &mut Import, history: &History) -> Result<(), Failure> {
     let closed = closed_accounts(import, history)?;
     let found = history.open.values().find_map(|change| {
@@ -33,13 +34,14 @@ pub(super) fn refuse_closed(import: &mut Import, history: &History) -> Result<()
     );
     let fix = vec![
         format!("void transfer {id}, or wait until {until}"),
-        "--ahead takes over what happened before".to_owned(),
+        "--ahead imports the history before that transfer".to_owned(),
     ];
     let failure = Failure::new(&cluster::IMPORT_STOPPED, cause, import.places());
     Err(failure.with_fix(fix))
 }
 
-/// Accounts of open transfers that are closed, but not by an open transfer.
+/// Returns the closed accounts of open transfers, except those that an open transfer itself has
+/// closed.
 fn closed_accounts(import: &mut Import, history: &History) -> Result<BTreeSet<u128>, Failure> {
     let (mut ids, mut closing) = (BTreeSet::new(), BTreeSet::new());
     for change in history.open.values() {
@@ -51,7 +53,7 @@ fn closed_accounts(import: &mut Import, history: &History) -> Result<BTreeSet<u1
     let ids: Vec<U128> = ids.difference(&closing).map(|id| U128::new(*id)).collect();
     let accounts: Vec<Account> = import
         .source
-        .ask(LOOKUP_ACCOUNTS, &ids)
+        .request(LOOKUP_ACCOUNTS, &ids)
         .map_err(|error| import.silent(&error))?;
     let closed = accounts
         .iter()
@@ -59,12 +61,13 @@ fn closed_accounts(import: &mut Import, history: &History) -> Result<BTreeSet<u1
     Ok(closed.map(|account| account.id.get()).collect())
 }
 
-/// The accounts of a transfer: debit and credit.
+/// Returns the ids of a transfer's debit and credit account.
 fn sides(change: &ChangeEvent) -> [u128; 2] {
     [&change.debit_account, &change.credit_account].map(|account| account.id.get())
 }
 
-/// Makes pending transfers that are still open again, with the time that is left.
+/// Creates the open pending transfers in the new cluster, with new timestamps and their remaining
+/// timeouts.
 pub(super) fn make_anew(import: &mut Import, mut open: Vec<ChangeEvent>) -> Result<(), Failure> {
     open.sort_by_key(|change| change.transfer_timestamp.get());
     for part in open.chunks(BATCH) {
@@ -103,9 +106,11 @@ pub(super) fn make_anew(import: &mut Import, mut open: Vec<ChangeEvent>) -> Resu
     Ok(())
 }
 
-/// Records how these transfers were first sent, so that the ledger recognizes a repetition.
+/// Records the original timeout and flags of these transfers, so that the ledger recognizes a
+/// client's retry of the original request.
 ///
-/// The void of a transfer that does not exist spends its id and changes nothing else.
+/// The record is a failed transfer id that is derived from the original. Voiding a transfer that
+/// does not exist marks that id as failed and changes nothing else.
 fn spend_witnesses(import: &mut Import, open: &[ChangeEvent]) -> Result<(), Failure> {
     let witness = |change: &ChangeEvent| {
         let id = witness_id(&transfers::plain(change));

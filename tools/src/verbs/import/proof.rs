@@ -1,4 +1,4 @@
-//! Compares every account of both clusters.
+//! Verifies an import by comparing every account in the source with its copy.
 
 use std::thread;
 use std::time::Duration;
@@ -11,19 +11,20 @@ use zerocopy::little_endian::U128;
 use super::{BATCH, Import, accounts};
 use crate::failure::Failure;
 
-/// A pending transfer may end in one cluster a moment before it does in the other: so often is what differs looked at again.
+/// The number of times that differing accounts are compared again. A pending transfer may expire
+/// slightly earlier in one cluster than in the other.
 const LOOKS: u32 = 20;
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// What the comparison found.
+/// The result of the comparison.
 #[derive(Default)]
 pub(super) struct Found {
     pub(super) accounts: u64,
-    /// What differs, account by account.
+    /// A description of the difference for each account that differs.
     pub(super) differing: Vec<String>,
 }
 
-/// Looks at all accounts.
+/// Compares all accounts of the source with those of the new cluster.
 pub(super) fn compare(import: &mut Import) -> Result<Found, Failure> {
     let (mut found, mut next, mut suspects) = (Found::default(), 0, Vec::new());
     loop {
@@ -39,7 +40,7 @@ pub(super) fn compare(import: &mut Import) -> Result<Found, Failure> {
     for look in 0..LOOKS {
         found.differing.clear();
         for ids in suspects.chunks(BATCH) {
-            let page = import.source.ask::<U128, Account>(LOOKUP_ACCOUNTS, ids);
+            let page = import.source.request::<U128, Account>(LOOKUP_ACCOUNTS, ids);
             let page = page.map_err(|error| import.silent(&error))?;
             let differing = differing(import, &page)?;
             let told = differing.into_iter().map(|(_, what)| what);
@@ -55,7 +56,8 @@ pub(super) fn compare(import: &mut Import) -> Result<Found, Failure> {
     Ok(found)
 }
 
-/// Those of these accounts that are not the same in the new cluster, and what differs.
+/// Returns the accounts of `page` that differ in the new cluster, each with a description of the
+/// difference.
 fn differing(import: &mut Import, page: &[Account]) -> Result<Vec<(U128, String)>, Failure> {
     let ids: Vec<u128> = page.iter().map(|account| account.id.get()).collect();
     let there = import.target.ask(|client| client.lookup_accounts(&ids))?;
@@ -68,7 +70,8 @@ fn differing(import: &mut Import, page: &[Account]) -> Result<Vec<(U128, String)
     Ok(page.iter().filter_map(differs).collect())
 }
 
-/// The first field that differs. That an account was imported, and with which others it was created, is no part of it.
+/// Describes the first difference between an account and its copy. The flags `imported` and
+/// `linked` are ignored.
 fn difference(account: &Account, other: Option<&Account>) -> Option<String> {
     let Some(other) = other else {
         return Some("it is missing".to_owned());
@@ -91,7 +94,7 @@ fn difference(account: &Account, other: Option<&Account>) -> Option<String> {
             other.credits_pending,
         ),
     ];
-    // Errors end up in logs, where no amount belongs.
+    // The message omits the amounts, because errors end up in logs.
     if let Some((name, ..)) = amounts.iter().find(|(_, here, there)| here != there) {
         return Some(format!("{name} differs"));
     }
@@ -104,7 +107,7 @@ fn difference(account: &Account, other: Option<&Account>) -> Option<String> {
     };
     let (here, there) = (own(account), own(other));
     (here.as_bytes() != there.as_bytes())
-        .then(|| "its ledger, code, flags, user data or timestamp".to_owned())
+        .then(|| "its ledger, code, flags, user data or timestamp differs".to_owned())
 }
 
 #[test]

@@ -1,4 +1,5 @@
-//! What an import tells: how far it came, and what is not as it was.
+//! The report of an import, with its progress and the ways in which the copy differs from the
+//! source.
 
 use serde::Serialize;
 
@@ -8,31 +9,31 @@ use super::{Arguments, told};
 #[derive(Default, Serialize)]
 pub(super) struct Report {
     pub(super) schema_version: u32,
-    /// Whether everything is there, and every account was found equal.
+    /// True if everything was copied and every account was found equal.
     pub(super) complete: bool,
-    /// Accounts that were compared.
+    /// The number of accounts that were compared.
     pub(super) accounts: u64,
-    /// Transfers in the history.
+    /// The number of transfers in the source's history.
     pub(super) transfers: u64,
-    /// Of these, pending transfers that expired.
+    /// The number of pending transfers that expired.
     pub(super) expired: u64,
-    /// Pending transfers with a timeout that are still open.
+    /// The number of pending transfers with a timeout that are still open.
     pub(super) open: usize,
-    /// Chains whose transfers are not linked any more.
+    /// The number of linked chains that were copied as separate transfers.
     pub(super) unlinked: u64,
-    /// Everything before this moment is taken over.
+    /// The time before which everything has been copied.
     pub(super) until: String,
     pub(super) until_ns: u64,
-    /// What is not as it was.
+    /// The ways in which the copy differs from the source.
     pub(super) notes: Vec<String>,
 }
 
-/// What will not be as it was, in sentences.
+/// Describes the ways in which the copy will differ from the source.
 pub(super) fn notes(history: &History, groups: u64, is_ahead: bool) -> Vec<String> {
     let open = history.open.len();
     let mut notes = vec![
         "accounts and transfers keep their timestamps and get the flag `imported`".to_owned(),
-        "ids of transfers that were refused are not taken over: no client is told them".to_owned(),
+        "ids of rejected transfers are not imported, because TigerBeetle's clients cannot list them".to_owned(),
     ];
     if history.in_time > 0 {
         let count = history.in_time;
@@ -49,11 +50,11 @@ pub(super) fn notes(history: &History, groups: u64, is_ahead: bool) -> Vec<Strin
     if open > 0 && is_ahead {
         let until = told(history.horizon());
         notes.push(format!(
-            "pending transfers with a timeout are open: {open}; what happened from {until} on, when the first was made, is left for later"
+            "pending transfers with a timeout are open: {open}; the history from the first of them on ({until}) is left for a later run"
         ));
     } else if open > 0 {
         notes.push(format!(
-            "pending transfers with a timeout that are open are made anew at the end, with the time that is left: {open}"
+            "open pending transfers with a timeout are recreated at the end, with their remaining time: {open}"
         ));
     }
     if groups > 1 {

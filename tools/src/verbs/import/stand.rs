@@ -1,4 +1,6 @@
-//! Where an earlier run stopped, read from the new cluster: what an interrupted request left half done is among its newest rows.
+//! Finds the point at which an interrupted import resumes, from the newest rows of the new cluster.
+//!
+//! It also checks that these rows come from the same source.
 
 use ledger::account::{Account, AccountFlags};
 use ledger::filter::QueryFilter;
@@ -11,15 +13,16 @@ use super::{BATCH, Import, transfers};
 use crate::catalogue::cluster;
 use crate::failure::Failure;
 
-/// Where an earlier run stopped.
+/// The point at which an earlier run stopped.
 pub(super) struct Stand {
-    /// Everything before this moment is there.
+    /// The timestamp before which everything has been copied.
     pub(super) next: u64,
-    /// Something may be there until this one.
+    /// The timestamp up to which some rows may have been copied.
     pub(super) known: u64,
 }
 
-/// The newest rows of the new cluster, as many as a request that was interrupted may have made, and where to go on behind them.
+/// Derives the resume point from the newest timestamps in the new cluster, newest first. It goes
+/// back one full batch, because the last request may have been applied only in part.
 fn stand(newest: &[u64]) -> Stand {
     Stand {
         next: newest.get(BATCH - 1).copied().unwrap_or(0),
@@ -39,7 +42,7 @@ pub(super) fn of_accounts(import: &mut Import) -> Result<Stand, Failure> {
     let known: Vec<Account> = match newest.first() {
         Some(newest) => import
             .source
-            .ask(LOOKUP_ACCOUNTS, &[newest.id])
+            .request(LOOKUP_ACCOUNTS, &[newest.id])
             .map_err(|error| import.silent(&error))?,
         None => Vec::new(),
     };
@@ -49,7 +52,7 @@ pub(super) fn of_accounts(import: &mut Import) -> Result<Stand, Failure> {
             .is_none_or(|known| known.timestamp != newest.timestamp)
     });
     if let Some(account) = own.or(foreign) {
-        let cause = format!("account {} does not come from there", account.id.get());
+        let cause = format!("account {} does not come from the source", account.id.get());
         let place = import.target.places();
         return Err(Failure::new(&cluster::IMPORT_INTO_OTHERS, cause, place));
     }
@@ -68,7 +71,8 @@ pub(super) fn of_transfers(import: &mut Import) -> Result<Stand, Failure> {
         let page: Vec<Transfer> = import
             .target
             .ask(|client| client.query_transfers(&filter))?;
-        // Those that an earlier run has made anew, and one of the others, are known there.
+        // The source must know every transfer without the flag `imported`, which an earlier run has
+        // recreated. One imported transfer is checked too, as a sample.
         let is_imported = |one: &&Transfer| one.flags().has(TransferFlags::IMPORTED);
         let mut of_source: Vec<&Transfer> = page.iter().filter(|one| !is_imported(one)).collect();
         let mut imported = page.iter().filter(is_imported);
@@ -84,7 +88,7 @@ pub(super) fn of_transfers(import: &mut Import) -> Result<Stand, Failure> {
     }
 }
 
-/// All of these transfers must be known to the source.
+/// Fails unless the source has all of these transfers.
 fn check_source(import: &mut Import, transfers: &[&Transfer]) -> Result<(), Failure> {
     if transfers.is_empty() {
         return Ok(());
@@ -92,20 +96,23 @@ fn check_source(import: &mut Import, transfers: &[&Transfer]) -> Result<(), Fail
     let ids: Vec<U128> = transfers.iter().map(|transfer| transfer.id).collect();
     let known: Vec<Transfer> = import
         .source
-        .ask(LOOKUP_TRANSFERS, &ids)
+        .request(LOOKUP_TRANSFERS, &ids)
         .map_err(|error| import.silent(&error))?;
     let is_known = |transfer: &&&Transfer| known.iter().any(|known| known.id == transfer.id);
     match transfers.iter().find(|transfer| !is_known(transfer)) {
         None => Ok(()),
         Some(transfer) => {
-            let cause = format!("transfer {} does not come from there", transfer.id.get());
+            let cause = format!(
+                "transfer {} does not come from the source",
+                transfer.id.get()
+            );
             let place = import.target.places();
             Err(Failure::new(&cluster::IMPORT_INTO_OTHERS, cause, place))
         }
     }
 }
 
-/// All rows, so many at once.
+/// Returns a filter that matches all rows and returns up to `limit` of them.
 pub(super) fn with_limit(limit: usize) -> QueryFilter {
     QueryFilter {
         limit: (limit as u32).into(),

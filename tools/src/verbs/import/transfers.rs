@@ -1,8 +1,11 @@
-//! Transfers, taken over one after the other with their timestamps, so that every balance on the way is the same.
+//! Replays the source's transfers in order and with their timestamps, so that all past balances are
+//! equal too.
 //!
-//! - What was recorded is the final amount: a balancing transfer moves it again, and not more.
-//! - An expiry becomes a void at the same moment: imported transfers have no timeouts that could end.
-//! - A chain stays one where all of it lies in one group of the new cluster.
+//! - The source records the final amount of a balancing transfer, so the copy moves exactly that
+//!   amount.
+//! - An expiry becomes a void with the same timestamp, because imported transfers cannot have
+//!   timeouts.
+//! - A linked chain stays linked if all its transfers are in one group of the new cluster.
 
 use std::collections::BTreeMap;
 
@@ -15,30 +18,32 @@ use super::{BATCH, Import, told};
 use crate::catalogue::cluster;
 use crate::failure::Failure;
 
-/// The id of the void of an expired transfer is that transfer's, with these bits turned over.
+/// The mask that is XORed with the id of an expired transfer to get the id of the void that
+/// replaces its expiry.
 const EXPIRY_BITS: u128 = 0x7175_6f72_6174_6520_6578_7069_7279_0001;
 
-/// Takes transfers over, in order.
+/// The state of replaying the source's transfers into the new cluster.
 pub(super) struct Replay {
-    /// The first moment that is not taken over yet.
+    /// The first timestamp that has not been copied yet.
     pub(super) next: u64,
-    /// The cluster may hold what happened until then.
+    /// The timestamp up to which an earlier run may already have copied transfers.
     known: u64,
-    /// Transfers that are taken over.
+    /// The number of transfers copied so far.
     pub(super) count: u64,
-    /// Chains whose transfers are not linked any more.
+    /// The number of linked chains that were copied as separate transfers.
     pub(super) unlinked: u64,
-    /// Expired transfers that were left out when they were still open, in a run that was interrupted.
+    /// The transfers that an interrupted run skipped because they were open, and that have expired
+    /// since.
     pub(super) late: Vec<ChangeEvent>,
     chain: Vec<Transfer>,
-    /// A transfer of the chain is left out.
+    /// True if a transfer of the current chain was skipped.
     is_cut: bool,
     batch: Vec<Transfer>,
     expired: Vec<ChangeEvent>,
 }
 
 impl Replay {
-    /// Goes on where an earlier run stopped.
+    /// Resumes at the point where an earlier run stopped.
     pub(super) fn from(next: u64, known: u64) -> Self {
         Self {
             next,
@@ -53,7 +58,8 @@ impl Replay {
         }
     }
 
-    /// Takes over what happened before `until`, but for the pending transfers made at the moments of `without`.
+    /// Copies the changes before the timestamp `until`, except the pending transfers whose
+    /// timestamps are keys of `without`.
     pub(super) fn run(
         &mut self,
         import: &mut Import,
@@ -75,7 +81,7 @@ impl Replay {
             import.progress(self.count);
         }
         self.send(import)?;
-        // The rest of a chain that begins before the end is for the next time.
+        // Drop an incomplete chain. The next call reads it again from its start.
         self.chain.clear();
         self.is_cut = false;
         Ok(())
@@ -125,7 +131,8 @@ impl Replay {
         Ok(())
     }
 
-    /// Creates what waits; what is there already, from a run that was interrupted, is compared instead.
+    /// Creates the batched transfers. Those that an interrupted run has already created are only
+    /// checked for the same timestamp.
     fn send(&mut self, import: &mut Import) -> Result<(), Failure> {
         self.count += self.batch.len() as u64;
         let is_known = self.batch.first();
@@ -138,7 +145,7 @@ impl Replay {
                 let other = there.get(&event.id.get());
                 if other.is_some_and(|other| other.timestamp != event.timestamp) {
                     let id = event.id.get();
-                    let cause = format!("transfer {id} is there, and was made at another moment");
+                    let cause = format!("transfer {id} already exists with another timestamp");
                     let place = import.target.places();
                     return Err(Failure::new(&cluster::IMPORT_INTO_OTHERS, cause, place));
                 }
@@ -186,7 +193,7 @@ impl Replay {
     }
 }
 
-/// The transfer of a change, to be created with its timestamp.
+/// Returns the transfer of a change with the flag `imported` and without a timeout.
 fn imported(change: &ChangeEvent) -> Transfer {
     let flags = TransferFlags(change.transfer_flags.get()) | TransferFlags::IMPORTED;
     Transfer {
@@ -197,7 +204,7 @@ fn imported(change: &ChangeEvent) -> Transfer {
     }
 }
 
-/// The transfer of a change as it is.
+/// Returns the transfer of a change with all its fields unchanged.
 pub(super) fn plain(change: &ChangeEvent) -> Transfer {
     Transfer {
         id: change.transfer_id,
@@ -216,7 +223,7 @@ pub(super) fn plain(change: &ChangeEvent) -> Transfer {
     }
 }
 
-/// What ends an expired transfer at the moment when it expired.
+/// Returns the void that replaces an expiry, with the timestamp of that expiry.
 fn void_of(change: &ChangeEvent) -> Transfer {
     let flags = TransferFlags::VOID_PENDING_TRANSFER | TransferFlags::IMPORTED;
     Transfer {
@@ -229,7 +236,7 @@ fn void_of(change: &ChangeEvent) -> Transfer {
     }
 }
 
-/// Was this transfer made in place of an expiry?
+/// Returns whether this transfer is a void that replaces an expiry.
 pub(super) fn is_expiry(transfer: &Transfer) -> bool {
     transfer.id.get() == transfer.pending_id.get() ^ EXPIRY_BITS
 }

@@ -6,12 +6,13 @@ use std::path::Path;
 use wal::archive::Name;
 use wal::cipher::file::EncryptedFile;
 
-/// The name that a file has in an archive, if it has one.
+/// Parses the file name as that of an archive file, such as a chapter or a sealed segment.
 pub(super) fn name_of(path: &Path) -> Option<Name> {
     Name::parse(path.file_name()?.to_str()?)
 }
 
-/// Whether it is an encrypted sealed segment: by its name, and by its header or the data folder that it lies in.
+/// Returns whether a file is an encrypted sealed segment. It must have the name of one, and either
+/// an encryption header or a location in an encrypted data folder.
 pub(super) fn is_sealed(path: &Path) -> bool {
     let is_in_encrypted = || {
         path.ancestors()
@@ -25,7 +26,7 @@ pub(super) fn is_sealed(path: &Path) -> bool {
             || is_in_encrypted())
 }
 
-/// Where a file is damaged, and how.
+/// Returns the offset and a description of each damaged part of an encrypted file.
 pub(super) fn damage(path: &Path) -> Vec<(u64, String)> {
     match File::open(path).and_then(|file| EncryptedFile::open(file, name_of(path))) {
         Ok(file) => {

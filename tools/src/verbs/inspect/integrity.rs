@@ -1,8 +1,10 @@
-//! `quorate inspect integrity`: checks every byte of a stopped node's folder, or of all sealed segments below any folder.
+//! `quorate inspect integrity` verifies every byte of a stopped node's folder, or of all sealed
+//! segments below any folder.
 //!
-//! - A folder with a `quorate.toml` is a node's: its logs and the files in its manifests are checked, too.
-//! - Files of other kinds are counted and left alone; links are not followed.
-//! - Folders are visited in order of their names, so that two runs give the same output.
+//! - A folder with a `quorate.toml` belongs to a node, so its logs and the files in its manifests
+//!   are verified too.
+//! - Other files are only counted, and symbolic links are not followed.
+//! - Folders are visited in the order of their names, so that two runs give the same output.
 
 use std::fs::File;
 use std::io::{self, IsTerminal as _, Read, Seek, SeekFrom};
@@ -18,7 +20,7 @@ use super::log::{self, DamageLine};
 use super::manifest::{self, Line};
 use super::sealed_file::{Report as FileReport, look, unreadable};
 use crate::answer::{Answer, SCHEMA_VERSION, to_json};
-use crate::arguments::Output;
+use crate::choices::Output;
 use crate::failure::Failure;
 
 const EXAMPLES: &str = "\
@@ -26,11 +28,11 @@ Examples:
   quorate inspect integrity /var/lib/quorate
   quorate inspect integrity /mnt/cold --output json
 
-Finds sealed segments by their bytes, whatever their names. Exit code 0: every byte
-of all of them is as it was written; with the data folder of a stopped node its logs, manifests, snapshots and
-chapters are checked as well; 3: some are damaged or could not be read, and each is named.";
+Sealed segments are recognized by their content, whatever their names are. In the data folder of \
+a stopped node, the logs, manifests, snapshots and chapters are verified too. The exit code is 3 \
+if any file is damaged or unreadable, and each such file is listed.";
 
-/// Bytes at either end of a file that identify its kind.
+/// The number of bytes at each end of a file that are read to recognize a sealed segment.
 const ENDS: usize = 128;
 
 /// The file that identifies a node's folder.
@@ -40,28 +42,28 @@ const IDENTITY: &str = "quorate.toml";
 #[derive(Clone, Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Arguments {
-    /// The folder whose files are checked, including all folders below it
+    /// The folder to verify, including all folders below it
     #[arg(value_name = "DIR")]
     folder: PathBuf,
 }
 
-/// What was found below a folder.
+/// The result of verifying a folder.
 #[derive(Debug, Default, Serialize)]
 struct Report {
     schema_version: u32,
     folder: String,
     intact: bool,
-    /// Sealed segments, and their bytes.
+    /// The number of sealed segments. `bytes` is their total size.
     files: u64,
     bytes: u64,
-    /// Files of other kinds.
+    /// The number of files that are not sealed segments.
     others: u64,
     damaged: Vec<FileReport>,
     unreadable: Vec<String>,
-    /// Records of the logs, and what is damaged in them, when the folder is a node's.
+    /// The number of records in the logs, if the folder belongs to a node.
     records: u64,
     log_damage: Vec<DamageLine>,
-    /// What the groups' states are made of, and what of it is damaged, when the folder is a node's.
+    /// The manifests of the groups with any damage to their files, if the folder belongs to a node.
     manifests: Vec<Line>,
 }
 
@@ -127,7 +129,7 @@ impl Report {
     }
 }
 
-/// A bar on standard error, when a person looks at it.
+/// Returns a progress bar, which is hidden unless standard error is a terminal.
 fn progress(sealed: &[(PathBuf, u64)]) -> ProgressBar {
     if !io::stderr().is_terminal() {
         return ProgressBar::hidden();
@@ -140,7 +142,7 @@ fn progress(sealed: &[(PathBuf, u64)]) -> ProgressBar {
 /// Finds the sealed segments below a folder, with their sizes; the folder itself must be readable.
 fn find(folder: &Path, sealed: &mut Vec<(PathBuf, u64)>, report: &mut Report) -> io::Result<()> {
     let mut entries = folder.read_dir()?.collect::<Result<Vec<_>, _>>()?;
-    // Entries of the file system itself may be unreadable, and do not matter.
+    // Skip the file system's own entries, such as `lost+found`, which may be unreadable.
     entries.retain(|entry| !is_of_file_system(&entry.file_name()));
     entries.sort_by_key(std::fs::DirEntry::file_name);
     for entry in entries {
@@ -149,7 +151,7 @@ fn find(folder: &Path, sealed: &mut Vec<(PathBuf, u64)>, report: &mut Report) ->
             if kind.is_dir() {
                 return find(&path, sealed, report).map(|()| None);
             }
-            // What a kill left half written is no file of the node yet, and nothing needs it.
+            // A temporary file that a crash left incomplete is not in use, so it is not verified.
             let unfinished = path.extension().is_some_and(|end| end == UNFINISHED);
             if kind.is_file() && !unfinished {
                 is_sealed(&path)
@@ -170,7 +172,7 @@ fn find(folder: &Path, sealed: &mut Vec<(PathBuf, u64)>, report: &mut Report) ->
     Ok(())
 }
 
-/// The size of a file, if its ends are those of a sealed segment.
+/// Returns the size of a file if it is a sealed segment, judged by its first and last bytes.
 fn is_sealed(path: &Path) -> io::Result<Option<u64>> {
     let mut file = File::open(path)?;
     let bytes = file.metadata()?.len();

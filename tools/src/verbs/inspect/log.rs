@@ -1,4 +1,5 @@
-//! `quorate inspect wal`: the log of a stopped node, core by core: segments, groups, torn tail, and every damage with its place.
+//! `quorate inspect wal` describes the log of each core of a stopped node: its segments, its
+//! groups, a torn tail, and the location of any damage.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -10,19 +11,19 @@ use wal::inspect::{self, FileInfo, FileStatus, InspectError};
 use wal::{Damage, Identity, Kind};
 
 use crate::answer::{Answer, SCHEMA_VERSION, to_json};
-use crate::arguments::Output;
 use crate::catalogue::disk;
+use crate::choices::Output;
 use crate::failure::Failure;
 use crate::refusal;
 
 /// Flags of `quorate inspect wal` and `quorate inspect manifest`.
 #[derive(Clone, Debug, Args)]
 pub(super) struct Arguments {
-    /// The data folder of a node that does not run
+    /// The data folder of a stopped node
     #[arg(long, alias = "data", value_name = "DIR", env = "QUORATE_DATA_DIR")]
     pub(super) data_dir: PathBuf,
 
-    /// This core only, counted from 0
+    /// Examine only this core, counted from 0
     #[arg(long, value_name = "N")]
     pub(super) core: Option<u16>,
 }
@@ -41,7 +42,7 @@ pub(super) fn open(data_dir: &Path) -> Result<Folder, Failure> {
     Folder::open(data_dir, None).map_err(|error| refusal::of_engine(&error, &place))
 }
 
-/// The one place where the verb meets the log.
+/// Reads the logs of all cores, or of the core `only`, and formats the report.
 pub(super) fn look(data_dir: &Path, only: Option<u16>, output: Output) -> Result<Answer, Failure> {
     let folder = open(data_dir)?;
     let layout = folder.layout();
@@ -65,7 +66,7 @@ pub(super) fn look(data_dir: &Path, only: Option<u16>, output: Output) -> Result
     Ok(Answer::looked(text, report.intact))
 }
 
-/// What was found in one folder.
+/// The report on the logs in one data folder.
 #[derive(Debug, Serialize)]
 struct Report {
     schema_version: u32,
@@ -84,7 +85,7 @@ pub(super) struct CoreLog {
     files: Vec<FileLine>,
     pub(super) records: u64,
     bytes: u64,
-    /// A write that had not ended, as a crash leaves it.
+    /// A description of the incomplete last write, if a crash has left one.
     torn_tail: Option<String>,
     pub(super) damage: Vec<DamageLine>,
     groups: BTreeMap<u64, GroupLine>,
@@ -144,7 +145,8 @@ pub(super) fn look_at_core(folder: &Folder, core: u16) -> Result<CoreLog, Failur
     })
 }
 
-/// Files of another cluster, node or core are not damage: the whole log is refused, with the reason.
+/// Fails if a log file belongs to another cluster, node or core. That is a mix-up and not damage,
+/// so the whole log is refused.
 fn is_ours(folder: &Folder, core: u16, files: &[FileInfo]) -> Result<(), Failure> {
     let expected = folder.log_identity(core);
     for file in files {
@@ -159,7 +161,7 @@ fn is_ours(folder: &Folder, core: u16, files: &[FileInfo]) -> Result<(), Failure
                 )
             };
             let cause = format!(
-                "the segment at offset 0 is a log's of {}; this folder is {}",
+                "the segment at offset 0 belongs to the log of {}; this folder is {}",
                 told(identity),
                 told(expected)
             );
@@ -170,15 +172,15 @@ fn is_ours(folder: &Folder, core: u16, files: &[FileInfo]) -> Result<(), Failure
     Ok(())
 }
 
-/// A damaged place of the log.
+/// One damaged range of the log.
 #[derive(Debug, Serialize)]
 pub(super) struct DamageLine {
-    /// The segment's file, when one is known.
+    /// The file of the damaged segment, if it is known.
     file: Option<String>,
     offset: u64,
     bytes: u64,
     kind: String,
-    /// The group of the lost records; `None` if their heads are lost, too.
+    /// The group of the lost records, or `None` if their headers are lost too.
     group: Option<u64>,
     first_index: Option<u64>,
     last_index: Option<u64>,
@@ -226,7 +228,7 @@ fn describe(file: &FileInfo) -> FileLine {
         FileStatus::Sound {
             segment, first_lsn, ..
         } => format!("segment {segment}, from record {first_lsn}"),
-        FileStatus::Newer(version) => format!("format {version}, newer than this program"),
+        FileStatus::Newer(version) => format!("format {version}, newer than this version"),
         FileStatus::Damaged => "its header is damaged".to_owned(),
     };
     let name = file.path.file_name().unwrap_or_default();

@@ -1,4 +1,5 @@
-//! `quorate inspect manifest`: prints the files of a stopped node's group states, and whether each is there and whole.
+//! `quorate inspect manifest` lists the files that hold the state of a stopped node's groups, and
+//! verifies that each exists and is intact.
 
 use std::fs;
 use std::path::Path;
@@ -11,8 +12,8 @@ use wal::archive::{FileKind, Name};
 use super::encrypted;
 use super::log::{self, Arguments};
 use crate::answer::{Answer, SCHEMA_VERSION, to_json};
-use crate::arguments::Output;
 use crate::catalogue::disk;
+use crate::choices::Output;
 use crate::failure::Failure;
 
 #[derive(Debug, Serialize)]
@@ -23,33 +24,35 @@ struct Report {
     manifests: Vec<Line>,
 }
 
-/// A manifest, and the files that it names.
+/// The report on one manifest and the files that it lists.
 #[derive(Debug, Serialize)]
 pub(super) struct Line {
     file: String,
     core: u16,
     group: u64,
     index: u64,
-    /// Then term and digest are not known, and sizes are those of the files that are there.
+    /// True if the manifest is encrypted. The term and the digest are then unknown, and the sizes
+    /// are those of the files that exist.
     encrypted: bool,
     term: u64,
     digest: String,
     snapshot_bytes: u64,
-    /// The same by its former name.
+    /// A copy of `snapshot_bytes` under its former name, for existing scripts.
     image_bytes: u64,
     chapters: usize,
     chapter_bytes: u64,
     pub(super) damage: Vec<Damage>,
 }
 
-/// A file that is not what it should be.
+/// A missing or damaged file.
 #[derive(Debug, Serialize)]
 pub(super) struct Damage {
     file: String,
-    /// Where: of a clear file only the whole's hash is known, so from its beginning.
+    /// The offset of the damage. It is 0 for an unencrypted file, which has only one hash for its
+    /// whole content.
     offset: u64,
     group: u64,
-    /// The state that cannot be read without it: all entries up to here.
+    /// The log index of the snapshot that cannot be loaded without this file.
     index: u64,
     what: String,
     what_to_do: &'static str,
@@ -87,7 +90,7 @@ pub(super) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
     Ok(Answer::looked(text, report.intact))
 }
 
-/// The manifests of a core's groups, each with what is wrong with its files.
+/// Reads all manifests of a core's groups, and verifies the files that they list.
 pub(super) fn of_core(
     folder: &Folder,
     core: u16,
@@ -114,7 +117,8 @@ pub(super) fn of_core(
         .collect())
 }
 
-/// Checks the files that an encrypted manifest must name: its snapshot, and the group's chapters up to the last one that is there.
+/// Checks the files that an encrypted manifest must name: its snapshot, and the group's chapters up
+/// to the last one that is there.
 fn check_encrypted(archive: &Path, manifest: Name, all: &[Name], line: &mut Line) {
     let of = |kind, number| Name {
         kind,
@@ -152,7 +156,8 @@ fn check_encrypted(archive: &Path, manifest: Name, all: &[Name], line: &mut Line
     }
 }
 
-/// `encrypted` has all files of the archive, if they are encrypted.
+/// Reads one manifest and verifies its files. For an encrypted folder, `encrypted` lists all files
+/// of the archive.
 fn read(archive: &Path, core: u16, name: Name, encrypted: Option<&[Name]>) -> Line {
     let path = archive.join(name.to_string());
     let mut line = Line {

@@ -1,6 +1,7 @@
-//! `quorate inspect segment`: prints the contents of a sealed segment, and checks every byte of it.
+//! `quorate inspect segment` describes a sealed segment and verifies every byte of it.
 //!
-//! - All damage is reported, block by block; a file with damaged ends is reported as far as it can be identified.
+//! Every damaged block is reported. A file whose header or footer is damaged is described as far as
+//! it can be identified.
 
 use std::fmt::Write as _;
 use std::fs::File;
@@ -15,8 +16,8 @@ use wal::cipher::file::STORED_CHUNK_BYTES;
 
 use super::encrypted;
 use crate::answer::{Answer, SCHEMA_VERSION, to_json};
-use crate::arguments::Output;
 use crate::catalogue::disk;
+use crate::choices::Output;
 use crate::failure::Failure;
 
 const EXAMPLES: &str = "\
@@ -24,13 +25,14 @@ Examples:
   quorate inspect segment ./000001.segment
   quorate inspect segment ./000001.segment --output json
 
-Exit code 0: intact; 3: damaged. The output has the place, group and entries of each damage, and what to do.";
+The exit code is 3 if the segment is damaged. The output then shows the offset, group, entries \
+and remedy for each damaged part.";
 
 /// Flags of `quorate inspect segment`.
 #[derive(Clone, Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Arguments {
-    /// The sealed segment
+    /// The file of the sealed segment
     #[arg(value_name = "FILE")]
     file: PathBuf,
 }
@@ -53,13 +55,13 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
     Ok(Answer::looked(text, report.damage.is_empty()))
 }
 
-/// The error for a path that cannot be read.
+/// Returns the error for a path that cannot be read.
 pub(super) fn unreadable(error: &io::Error, path: &Path) -> Failure {
     let place = path.display().to_string();
     Failure::new(&disk::FILE_UNREADABLE, error.to_string(), place)
 }
 
-/// What was found in one sealed segment.
+/// The report on one sealed segment.
 #[derive(Debug, Serialize)]
 pub(super) struct Report {
     schema_version: u32,
@@ -88,7 +90,7 @@ struct SegmentContent {
     keys: Vec<String>,
 }
 
-/// One thing found wrong.
+/// One damaged part of a sealed segment.
 #[derive(Debug, Serialize)]
 pub(super) struct DamageLine {
     part: String,
@@ -115,7 +117,7 @@ impl DamageLine {
         }
     }
 
-    /// The line for people.
+    /// Formats the damage and its fix as text.
     pub(super) fn render(&self) -> String {
         let mut line = format!(
             "DAMAGE {} at byte {}, {} bytes: {}",
@@ -134,8 +136,8 @@ impl DamageLine {
 }
 
 impl Report {
-    /// The name of a node's sealed segment contains its group and first entry: a sound file with other contents belongs
-    /// elsewhere.
+    /// Reports damage if the segment's content does not match the cluster, or the group and first
+    /// index in its file name. Such a file is intact but misplaced.
     pub(super) fn expect_at_home(&mut self, path: &Path, cluster: u128) {
         let name = path.file_name().and_then(|name| name.to_str());
         let name = name.and_then(Name::parse);
@@ -152,7 +154,7 @@ impl Report {
             offset: 0,
             bytes: self.bytes,
             problem: format!(
-                "it holds group {} of cluster {} from entry {} on, which its name does not say",
+                "it holds group {} of cluster {} from entry {} on, which does not match its name",
                 it.group, it.cluster, it.first
             ),
             group: Some(name.group),
@@ -166,7 +168,7 @@ impl Report {
     }
 }
 
-/// Reads and checks a file; `None` if it is no sealed segment.
+/// Reads and verifies a file. Returns `None` if it is not a sealed segment.
 pub(super) fn look(path: &Path) -> io::Result<Option<Report>> {
     let mut bytes = Vec::new();
     File::open(path)?.read_to_end(&mut bytes)?;
@@ -211,7 +213,7 @@ fn look_at_encrypted(path: &Path, bytes: u64) -> Report {
     }
 }
 
-/// Checks all blocks; reports a damaged one and continues behind it.
+/// Verifies all blocks. It records each damaged block and continues with the next.
 fn check_blocks(
     blocks: u32,
     damage: &mut Vec<Damage>,

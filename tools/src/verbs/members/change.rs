@@ -1,6 +1,6 @@
-//! The flags that change members, and the target that follows from them.
+//! The flags of a membership change, and the target configuration that results from them.
 //!
-//! - A change that is applied twice gives the same target as once, so a command may be repeated.
+//! Applying a change is idempotent, so an interrupted command can be repeated.
 
 use clap::{Args, ValueEnum};
 use engine::NodeId;
@@ -9,40 +9,42 @@ use engine::members::{Progress, Sizes, Target, TargetError};
 
 use crate::verbs::format::parse_node;
 
-/// What is to change.
+/// The flags that describe a membership change.
 #[derive(Clone, Debug, Default, PartialEq, Args)]
 #[command(next_help_heading = "Changes")]
 pub(super) struct Change {
-    /// Add nodes; or give members other addresses
+    /// Add nodes, or change the addresses of members
     #[arg(long, value_name = "NEW", value_delimiter = ',', value_parser = parse_newcomer)]
     add: Vec<Newcomer>,
 
-    /// Remove nodes for good
+    /// Remove nodes permanently; their ids cannot be used again
     #[arg(long, value_name = "NODE", value_delimiter = ',')]
     remove: Vec<u32>,
 
-    /// Remove a node once another has caught up to take its place
+    /// Add a new node, and remove the old one once the new one has caught up
     #[arg(long, value_name = "NODE=NEW", value_delimiter = ',', value_parser = parse_replacement)]
     replace: Vec<(u32, Newcomer)>,
 
-    /// Let nodes follow and not lead: before maintenance
+    /// Drain leadership from these nodes, as before maintenance; they remain voters
     #[arg(long, value_name = "NODE", value_delimiter = ',')]
     rest: Vec<u32>,
 
-    /// Let resting nodes lead again
+    /// Let drained nodes lead again
     #[arg(long, value_name = "NODE", value_delimiter = ',')]
     resume: Vec<u32>,
 
-    /// Durable copies that commit a transfer [default: the fewest that fit --election]
+    /// Commit quorum: the number of durable copies that commit an entry [default: the smallest that
+    /// is safe with --election]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(2..=15))]
     commit: Option<u8>,
 
-    /// Votes that elect a leader [default: the fewest that fit --commit]
+    /// Election quorum: the number of votes that elect a leader [default: the smallest that is safe
+    /// with --commit]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(2..=15))]
     election: Option<u8>,
 
-    /// Sizes that follow the number of nodes; auto: from four nodes on, a commit needs one less than a majority while
-    /// all have kept up for a minute
+    /// Derive both quorums from the number of nodes. With auto and at least four nodes, a commit
+    /// needs one node less than a majority once all nodes have kept up for a minute
     #[arg(long, value_enum, conflicts_with_all = ["commit", "election"])]
     quorums: Option<Quorums>,
 }
@@ -55,7 +57,7 @@ enum Quorums {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Newcomer {
-    /// One that the cluster knows already.
+    /// A node that the cluster already knows, given by its id alone.
     Known(u32),
     At(Option<u32>, Place),
 }
@@ -82,11 +84,12 @@ fn parse_replacement(text: &str) -> Result<(u32, Newcomer), String> {
     ))
 }
 
-/// The number of the node that answers at an address, or why none does.
+/// A function that returns the id of the node at an address, or the reason why none answers.
 type NodeAt<'a> = &'a dyn Fn(&Place) -> Result<u32, String>;
 
 impl Change {
-    /// The target after this change, under the same number; or why there is none.
+    /// Returns the target configuration with this change applied and its number unchanged, or the
+    /// reason why the change is invalid.
     pub(super) fn applied(
         &self,
         present: &Target,
@@ -102,13 +105,13 @@ impl Change {
             let new = new.enter(&mut target, cluster, node_at)?;
             if coming.contains(&new) {
                 return Err(format!(
-                    "two newcomers are node {new}; format one of them again, with `--node` and a free number"
+                    "two new nodes have the id {new}; format one of them again, with `--node` and a free number"
                 ));
             }
             coming.push(new);
             if leaving.contains(&new.0) {
                 return Err(format!(
-                    "node {new} is to come and to go; a new disk under the same number needs only `quorate start --lost-disk`"
+                    "node {new} cannot be both added and removed; a new disk under the same number needs only `quorate start --lost-disk`"
                 ));
             }
             if !target.voters.contains(&new) {
@@ -122,7 +125,7 @@ impl Change {
             .iter()
             .find(|node| !is_listed(cluster, **node) && !cluster.removed.contains(node))
         {
-            return Err(format!("node {node} is no member"));
+            return Err(format!("node {node} is not a member"));
         }
         target.voters.retain(|node| !leaving.contains(&node.0));
         if let Some(node) = self
@@ -131,7 +134,7 @@ impl Change {
             .chain(&self.resume)
             .find(|node| !target.voters.contains(&NodeId(**node)))
         {
-            return Err(format!("node {node} is no member, or leaves"));
+            return Err(format!("node {node} is not a member, or is being removed"));
         }
         let rests = |node: &NodeId| {
             self.rest.contains(&node.0)
@@ -172,7 +175,7 @@ impl Change {
 }
 
 impl Newcomer {
-    /// Finds out its number, and writes its address into the target.
+    /// Determines the id of the joining node, and records its address in the target.
     fn enter(
         &self,
         target: &mut Target,

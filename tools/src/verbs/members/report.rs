@@ -1,4 +1,5 @@
-//! What `quorate members` tells: who is a member, who is to be one, and how many may fail.
+//! The report of `quorate members`, with the current and the intended role of each node and the
+//! failures that the cluster tolerates.
 
 use std::fmt;
 
@@ -19,9 +20,9 @@ pub(super) struct Report {
     groups: u64,
     nodes: Vec<Line>,
     removed: Vec<u32>,
-    /// What is left to do of the last order.
+    /// The steps of the latest membership change that are not complete yet.
     open: Vec<String>,
-    /// Of a change that was not made.
+    /// The failures that the cluster would tolerate with the change, for `--dry-run`.
     #[serde(skip_serializing_if = "Option::is_none")]
     cost: Option<String>,
 }
@@ -32,7 +33,7 @@ struct Line {
     address: String,
     is: &'static str,
     to_be: &'static str,
-    /// In so many groups.
+    /// The number of groups in which the node votes.
     votes: u64,
     leads: u64,
 }
@@ -127,7 +128,8 @@ impl fmt::Display for Report {
     }
 }
 
-/// How many nodes may fail on the way to a target, and there; an error if too few are left for either.
+/// Describes how many nodes may fail during and after the change. Fails if too few nodes answer for
+/// a quorum before or after it.
 pub(super) fn cost(survey: &Survey<'_>, target: &Target) -> Result<String, String> {
     let present = &survey.newest;
     let answers = |node: &&u32| survey.answers.contains_key(node);
@@ -135,7 +137,7 @@ pub(super) fn cost(survey: &Survey<'_>, target: &Target) -> Result<String, Strin
     let answering = present.voters.iter().filter(answers).count();
     if answering < needs {
         return Err(format!(
-            "{answering} of the voters answer, and it takes {needs} to decide anything"
+            "{answering} of the voters answer, and a quorum needs {needs}"
         ));
     }
     let whole = present

@@ -11,9 +11,9 @@ use ledger::capacity::TableRows;
 use ledger::ledger::ChunkSource;
 
 use super::Arguments;
-use crate::arguments::Io;
 use crate::catalogue::{cluster, environment};
 use crate::certificates;
+use crate::choices::Io;
 use crate::doctor;
 use crate::failure::Failure;
 use crate::keys;

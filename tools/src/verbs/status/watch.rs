@@ -1,4 +1,5 @@
-//! `quorate status --watch` and `--until`: asks again and again, also while nobody answers.
+//! `quorate status --watch` and `--until` poll the cluster repeatedly, and continue while no node
+//! answers.
 
 use std::io::{self, IsTerminal, Write};
 use std::thread;
@@ -9,17 +10,17 @@ use engine::clock::SystemClock;
 
 use super::{Arguments, look};
 use crate::answer::{Answer, Exit};
-use crate::arguments::Output;
+use crate::choices::Output;
 use crate::failure::Failure;
 
-/// Between two questions of `--until` alone.
+/// The polling interval of `--until` without `--watch`.
 const PAUSE: Duration = Duration::from_millis(500);
 
 pub(super) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
     loop {
         let answer = match (look(arguments, output), output) {
             (Ok(answer), _) => answer,
-            // Waiting does not help against another cluster or a wrong certificate.
+            // Waiting cannot fix a wrong cluster number or a refused certificate.
             (Err(failure), _) if failure.exit() != Exit::Unhealthy => return Err(failure),
             (Err(failure), Output::Text) => Answer::looked(failure.to_string(), false),
             (Err(failure), Output::Json) => Answer::looked(failure.to_json(), false),
@@ -38,7 +39,8 @@ pub(super) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
     }
 }
 
-/// A terminal gets a new screen, a file one report after the other, a program one document a line.
+/// Prints one report. A terminal is cleared first, a file gets the reports one after the other, and
+/// JSON takes one line per report.
 fn show(answer: &Answer, output: Output) -> io::Result<()> {
     let (mut out, time) = (io::stdout().lock(), timestamp(SystemClock.wall()));
     let (verdict, rest) = answer.text.split_once('\n').unwrap_or_default();
