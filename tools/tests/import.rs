@@ -262,8 +262,7 @@ fn a_cluster_moves_in_with_its_history_however_often_it_is_interrupted() {
     let addresses = addresses.join(",");
     let client = LedgerClient::new(layout).expect("a client");
 
-    // Account 2 has the one that expires, the one that stays open, and nothing else pending as a
-    // debit.
+    // Account 2 has two pending debits: one expires, and the other stays open.
     until("the short one has expired", || {
         let body = caller.request(140, &caller::batch(&2_u128.to_le_bytes(), 16));
         let (account, _) = <Account as zerocopy::FromBytes>::read_from_prefix(&body).expect("one");
