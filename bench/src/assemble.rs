@@ -197,7 +197,7 @@ fn status_name(status: u32) -> String {
     known.unwrap_or_else(|| status.to_string())
 }
 
-/// Returns the servers' durability mode, such as `fsync`, if all of them report the same one.
+/// Returns the servers' durability mode, such as `dsync`, if all of them report the same one.
 fn stated_mode(measured: &Measured) -> Option<String> {
     let mut modes = measured
         .loaded

@@ -117,7 +117,8 @@ pub struct Claim {
 /// The evidence that acknowledged transfers were durable.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Durability {
-    /// The way in which the servers make writes durable: `fsync`, `fua`, `none` or `unstated`.
+    /// The way in which the servers make writes durable, such as `dsync`. It is `none` if they do
+    /// not, and `unstated` if they do not report it.
     pub mode: String,
     /// The number of durable writes that all replicas together completed in the measured window.
     pub fsyncs: Option<u64>,

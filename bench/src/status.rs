@@ -14,7 +14,7 @@ pub struct Status {
     pub groups: BTreeMap<u32, GroupStatus>,
     /// The core's counters, by name.
     pub counters: BTreeMap<String, u64>,
-    /// The way in which the core makes writes durable: `fsync`, `fua` or `none`.
+    /// The way in which the core makes writes durable, such as `dsync`, or `none`.
     pub durability: Option<String>,
 }
 
