@@ -149,7 +149,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     }
 
     /// Accepts the loss, so that the group continues from the log of the node `survivor`. Returns
-    /// false if that has to wait, for example because the data to be discarded could not be copied.
+    /// false if the data to be discarded could not be copied first.
     fn accept_loss(
         &mut self,
         slot: u32,
@@ -158,16 +158,12 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         now: Time,
         wall: u64,
     ) -> bool {
-        let replica = &self.groups.replicas[slot as usize];
-        // The others have continued already, and the leader's snapshot is being installed here.
-        if replica.files.is_fetching && replica.raft.leader().is_some() {
-            return false;
-        }
         if self.stores_more_than_log(slot) && !self.set_aside(slot, now) {
             return false;
         }
         let replica = &mut self.groups.replicas[slot as usize];
         let last = replica.raft.last_id();
+        let is_installing = replica.files.is_fetching && replica.raft.leader().is_some();
         let highest = (all.values()).fold(floor.term, |term, one| term.max(one.term));
         // The first replica that accepts the loss begins a new era of terms, and the others join
         // that era.
@@ -181,8 +177,10 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         };
         replica.raft.accept_loss(term, floor, now);
         // Forget a base snapshot that lies beyond the log's end, or the next start would report it
-        // as lost.
-        replica.base.take_if(|base| base.last.index > last.index);
+        // as lost. The snapshot of a leader that the others have already elected is not forgotten.
+        replica
+            .base
+            .take_if(|base| base.last.index > last.index && !is_installing);
         if replica.raft.damage() == Damage::Entries {
             // The most up-to-date log may belong to a member that cannot lead, so fetch its
             // entries.
