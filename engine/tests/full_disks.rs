@@ -29,7 +29,6 @@ const PATIENCE_NS: u64 = 100_000_000_000;
 
 /// Runs the named test again in a new mount namespace with a disk of `mib` MiB. Returns the disk's
 /// path inside the namespace, and `None` in the outer process.
-#[expect(clippy::print_stdout, reason = "a skipped test says so")]
 pub(crate) fn small_disk(test: &str, mib: usize) -> Option<PathBuf> {
     if let Some(place) = std::env::var_os(PLACE) {
         return Some(place.into());
@@ -46,7 +45,7 @@ pub(crate) fn small_disk(test: &str, mib: usize) -> Option<PathBuf> {
     let output = match command.output() {
         Ok(output) => output,
         Err(error) => {
-            println!("SKIPPED: no full disk was tried: unshare: {error}");
+            crate::skipping::skip("namespaces", format!("unshare: {error}"));
             return None;
         }
     };
@@ -58,7 +57,7 @@ pub(crate) fn small_disk(test: &str, mib: usize) -> Option<PathBuf> {
     // The test never started, so this process lacks the right to create a namespace or to mount in
     // it.
     if !said.contains("running 1 test") {
-        println!("SKIPPED: no full disk was tried: {}", complaint.trim());
+        crate::skipping::skip("namespaces", complaint);
         return None;
     }
     panic!("inside the namespace: {said}\n{complaint}");
@@ -259,13 +258,12 @@ fn leading(io: Io, test: &str) {
 
 /// Mounts a file system that cannot preallocate, and returns its path. Like a copy-on-write file
 /// system, it runs out of space only when a page is written.
-#[expect(clippy::print_stdout, reason = "a skipped test says so")]
 fn unreserved(place: &Path) -> Option<PathBuf> {
     let made = "cd \"$0\" && truncate -s 48M disk && mkfs.ext4 -q -F -O ^extent,^64bit disk && mkdir accounts && mount -o loop disk accounts";
     let output = Command::new("sh").args(["-c", made]).arg(place).output();
     let output = output.expect("a shell");
     if !output.status.success() {
-        println!("SKIPPED: {}", String::from_utf8_lossy(&output.stderr));
+        crate::skipping::skip("loop devices", String::from_utf8_lossy(&output.stderr));
         return None;
     }
     Some(place.join("accounts"))

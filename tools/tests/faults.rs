@@ -13,7 +13,7 @@ fn nothing_acknowledged_is_lost_to_any_fault() {
         match fault.run(program, seed) {
             Ok(passed) => assert!(passed.transfers > 0, "{}: nothing was shown", fault.name),
             Err(failed) if matches!(failed.trouble, Trouble::Impossible(_)) => {
-                println!("SKIPPED {}: {}", fault.name, failed.trouble);
+                crate::skipping::skip("namespaces", format!("{}: {}", fault.name, failed.trouble));
             }
             Err(failed) => panic!("{failed}"),
         }

@@ -258,7 +258,7 @@ fn a_kill_while_nodes_seal_and_store_leaves_every_entry_within_reach() {
 #[test]
 fn a_kill_while_nodes_seal_and_store_in_a_bucket_leaves_every_entry_within_reach() {
     let Ok(servers) = std::env::var("QUORATE_S3") else {
-        println!("SKIPPED: QUORATE_S3 names no servers");
+        crate::skipping::skip("QUORATE_S3", "it names no servers");
         return;
     };
     for server in servers.split_whitespace() {

@@ -150,7 +150,10 @@ fn a_folder_of_the_first_release_opens_without_and_with_keys() {
 #[test]
 fn the_first_release_opens_its_folder_again_until_it_is_encrypted() {
     let Ok(older) = std::env::var("OLDER_QUORATE") else {
-        return eprintln!("skipped: OLDER_QUORATE does not name an older program");
+        return crate::skipping::skip(
+            "OLDER_QUORATE",
+            "set it to an older binary, which .ci/older builds",
+        );
     };
     let mut bank = Bank::new();
     bank.format_with(&older);

@@ -41,6 +41,7 @@ mod repairs;
 mod restarts;
 mod restored_regions;
 mod secrets;
+mod skipping;
 mod starved;
 mod stopped;
 mod surroundings;

@@ -375,6 +375,9 @@ fn all_nodes_are_replaced_under_load() {
 fn an_older_program_is_replaced_under_load() {
     match std::env::var("OLDER_QUORATE") {
         Ok(older) => roll(&["--from", &older], "the level is raised"),
-        Err(_) => eprintln!("skipped: OLDER_QUORATE does not name an older program"),
+        Err(_) => crate::skipping::skip(
+            "OLDER_QUORATE",
+            "set it to an older binary, which .ci/older builds",
+        ),
     }
 }

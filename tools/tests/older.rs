@@ -30,7 +30,10 @@ const BATCHES: u128 = 20;
 fn folders_of_earlier_programs_open_whole_and_are_upgraded() {
     let list = std::env::var_os("EARLIER_QUORATES").or(std::env::var_os("OLDER_QUORATE"));
     let Some(list) = list else {
-        return eprintln!("skipped: OLDER_QUORATE does not name an older program");
+        return crate::skipping::skip(
+            "OLDER_QUORATE",
+            "set it to an older binary, which .ci/older builds",
+        );
     };
     std::env::split_paths(&list).for_each(|older| upgrade_from(&older));
 }

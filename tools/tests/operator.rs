@@ -323,7 +323,7 @@ fn a_node_whose_name_gets_another_address_is_found_by_nodes_that_go_on_running()
     std::fs::write(base.path().join("hosts.only"), "hosts: files\n").expect("room for a file");
     let tried = with_hosts(&hosts).arg("--version").output();
     if !tried.is_ok_and(|tried| tried.status.success()) {
-        println!("SKIPPED: this process may mount nothing");
+        crate::skipping::skip("namespaces", "this process may mount nothing");
         return;
     }
     let ports: Vec<u16> = (0..3).map(|_| free_address(1).port()).collect();

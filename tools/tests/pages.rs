@@ -1,5 +1,5 @@
-//! Checks README, CONTRIBUTING and the pages in docs: their commands run as they are, and files, flags and programs in
-//! them exist.
+//! Tests README, CONTRIBUTING and the pages in `docs`: their commands must run as written, and the
+//! files, flags and example programs that they mention must exist.
 
 mod commands;
 
@@ -17,7 +17,7 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 
-/// All pages but the decisions, which have no commands.
+/// Reads all pages except those in `docs/decisions`, which contain no commands.
 fn pages() -> Vec<Page> {
     let mut names = vec!["README.md".to_owned(), "CONTRIBUTING.md".to_owned()];
     let docs = fs::read_dir(root().join("docs")).expect("there are pages");
@@ -36,7 +36,7 @@ fn pages() -> Vec<Page> {
 }
 
 impl Page {
-    /// The texts of its blocks in this language.
+    /// Returns the contents of the page's fenced code blocks that are marked with `language`.
     fn blocks(&self, language: &str) -> Vec<String> {
         let mut blocks = Vec::new();
         let mut lines = self.text.lines();
@@ -51,7 +51,8 @@ impl Page {
         blocks
     }
 
-    /// The text between backticks in its prose.
+    /// Returns the page's inline code spans, which are the texts between backticks outside code
+    /// blocks.
     fn code(&self) -> Vec<&str> {
         let mut is_prose = true;
         let prose = self.text.lines().filter(|line| {
@@ -90,12 +91,16 @@ fn commands_in_prose_stand_in_a_block_too() {
         let is_command = |code: &&str| code.contains("cargo ") && code.contains(" -");
         for command in page.code().into_iter().filter(is_command) {
             let is_run = blocks.iter().any(|block| block.contains(command));
-            assert!(is_run, "{}: `{command}` is in no block `sh`", page.name);
+            assert!(
+                is_run,
+                "{}: `{command}` is in no `sh` block, so no test runs it",
+                page.name
+            );
         }
     }
 }
 
-/// The flags of a command, as its help lists them.
+/// Returns all flags that appear in the help of a subcommand.
 fn flags(command: &[&str]) -> BTreeSet<String> {
     let output = quorate(&[command, &["--help"]].concat());
     check(&command.join(" "), &output);
@@ -126,7 +131,7 @@ fn commands_named_in_prose_exist_with_their_flags() {
     }
 }
 
-/// Those of the simulator and of cargo are other programs' flags.
+/// Two pages are exempt, because they describe the flags of the simulator and of cargo.
 #[test]
 fn flags_named_in_prose_exist() {
     let verbs = [
@@ -159,7 +164,8 @@ fn files_named_in_prose_exist() {
     assert!(gone.is_empty(), "{gone:#?}");
 }
 
-/// Programs are compiled and run as examples; how they are laid out on a page is its own matter.
+/// Every Rust block must be an excerpt of an example program, because the examples are compiled and
+/// run. The comparison ignores white space and commas, so a page may format the code differently.
 #[test]
 fn programs_are_parts_of_examples() {
     let plain = |text: &str| text.replace(|c: char| c.is_whitespace() || c == ',', "");
@@ -173,7 +179,11 @@ fn programs_are_parts_of_examples() {
             let is_part = examples
                 .iter()
                 .any(|example| example.contains(&plain(&block)));
-            assert!(is_part, "{}: in no example:\n{block}", page.name);
+            assert!(
+                is_part,
+                "{}: no example contains this block:\n{block}",
+                page.name
+            );
         }
     }
 }

@@ -290,7 +290,7 @@ fn a_folder_that_can_only_be_read_is_inspected() {
     if output.status.code() == Some(99)
         || output.stdout.is_empty() && output.stderr.starts_with(b"unshare")
     {
-        println!("SKIPPED: this process may mount nothing");
+        crate::skipping::skip("namespaces", "this process may mount nothing");
         return;
     }
     assert!(output.status.success(), "{output:?}");

@@ -1,8 +1,10 @@
-//! Rules for the repository itself: imports, captions, names, sizes, words and links.
+//! Checks the conventions of the repository: imports, opening comments, unsafe code, names,
+//! function lengths, leftovers and links.
 //!
-//! Each rule is a plain function from the tree to findings, in a file of its own under `tidy/`, with bad samples beside it
-//! that it must catch. Exceptions are listed by name, with a reason, in `tidy/exceptions.txt`; a row that is no longer
-//! needed is a finding, too.
+//! Each rule is a function that takes the repository's files and returns its violations, called
+//! findings. A rule has its own file under `tidy/`, with tests that give it bad samples to catch.
+//! `tidy/exceptions.txt` lists every exception with a reason, and an exception that is not needed
+//! is a finding too.
 
 mod captions;
 mod exceptions;

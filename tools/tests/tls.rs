@@ -353,7 +353,7 @@ fn a_node_that_others_reach_without_certificates_starts_and_says_so() {
         .current_dir(&base)
         .output();
     if !base.path().join("status").exists() {
-        return println!("SKIPPED: no network of its own: {output:?}");
+        return crate::skipping::skip("namespaces", format!("{output:?}"));
     }
     for file in ["log", "status"] {
         let said = std::fs::read_to_string(base.path().join(file)).expect("text");

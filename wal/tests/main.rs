@@ -13,6 +13,8 @@ mod moving;
 mod pressure;
 mod repairing;
 mod scrubbing;
+#[path = "../../tools/tests/skipping.rs"]
+mod skipping;
 mod support;
 mod torn_segment;
 mod waking;

@@ -70,15 +70,7 @@ impl UringDisk {
         let folder = TempDir::new().expect("a temporary folder");
         match UringDevice::open(&folder.path().join("probe"), SEGMENT_BYTES, None) {
             Err(error @ DeviceError::Barred(_)) => {
-                // Written directly, because the test runner captures the output of passed tests,
-                // and a skipped test must be visible.
-                let notice = format!(
-                    "SKIPPED: no test of the io_uring device ran: {error:?}
-"
-                );
-                std::io::stderr()
-                    .write_all(notice.as_bytes())
-                    .expect("stderr is open");
+                crate::skipping::skip("io_uring", format!("{error:?}"));
                 None
             }
             opened => {

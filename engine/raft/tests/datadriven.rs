@@ -127,9 +127,9 @@ pub(crate) fn folder() -> Option<PathBuf> {
     if folder.is_dir() {
         return Some(folder);
     }
-    println!(
-        "SKIPPED: no peers' data at {} (set QUORATE_TESTDATA)",
-        folder.display()
+    crate::skipping::skip(
+        "QUORATE_TESTDATA",
+        format!("there is no {}", folder.display()),
     );
     None
 }

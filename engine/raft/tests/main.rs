@@ -1,6 +1,7 @@
 //! The integration tests of the Raft crate: simulated groups, scripted scenarios, test data of
 //! other Raft libraries, and a model checker.
 
+#![allow(deprecated, reason = "deprecated features are tested too")]
 #![allow(
     clippy::print_stdout,
     reason = "what was run, and what does not apply, is part of the result"
@@ -24,6 +25,8 @@ mod quorums;
 mod scenario;
 mod scenarios;
 mod schedule;
+#[path = "../../../tools/tests/skipping.rs"]
+mod skipping;
 mod stranger;
 mod strangers;
 mod traces;

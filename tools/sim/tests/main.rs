@@ -11,4 +11,6 @@ mod regions;
 mod relays;
 mod seeds;
 mod shrinking;
+#[path = "../../../tools/tests/skipping.rs"]
+mod skipping;
 mod stack;

@@ -28,10 +28,7 @@ fn measured_maps_carry_a_run() {
     let beside = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared/data/rtt");
     let folder = named.unwrap_or(beside);
     if !folder.is_dir() {
-        println!(
-            "SKIPPED: no round trips at {} (set QUORATE_RTT)",
-            folder.display()
-        );
+        crate::skipping::skip("QUORATE_RTT", format!("there is no {}", folder.display()));
         return;
     }
     for name in ["bank20x5", "bank100"] {

@@ -71,15 +71,14 @@ impl Model for Text {
     }
 }
 
-#[expect(clippy::print_stdout, reason = "a skipped test says so")]
 fn data() -> Option<PathBuf> {
     let named = std::env::var_os("QUORATE_TESTDATA").map(PathBuf::from);
     let beside = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared/testdata");
     let folder = named.unwrap_or(beside).join("porcupine");
     if !folder.is_dir() {
-        println!(
-            "SKIPPED: no histories at {} (set QUORATE_TESTDATA)",
-            folder.display()
+        crate::skipping::skip(
+            "QUORATE_TESTDATA",
+            format!("there is no {}", folder.display()),
         );
         return None;
     }

@@ -128,7 +128,7 @@ fn a_full_disk_shows_on_the_other_nodes_too_and_goes_when_there_is_space() {
         .status()
         .is_ok_and(|status| status.success())
     {
-        return eprintln!("SKIPPED: no mount namespace for a small disk");
+        return crate::skipping::skip("namespaces", "a small disk cannot be mounted");
     }
     let base = tempfile::tempdir().expect("a temporary folder");
     let layout = cluster(base.path(), 3, 1, 1);
@@ -223,7 +223,7 @@ fn a_core_that_stands_still_is_named_and_starves_the_watchdog_of_systemd() {
             .expect("a number"),
     );
     if !(trace(libc::PTRACE_SEIZE, core.0) && trace(libc::PTRACE_INTERRUPT, core.0)) {
-        return eprintln!("SKIPPED: this system does not let a process stop a thread of its child");
+        return crate::skipping::skip("ptrace", "a thread of a child cannot be stopped");
     }
     let told = ["node 1: core 1 does not answer", "do: restart that node"];
     until_has(&told, || run(&mut status(&layout, &[])).1);

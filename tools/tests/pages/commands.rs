@@ -1,20 +1,26 @@
-//! Runs the commands of the pages, which stand in blocks marked `sh`.
+//! Runs the commands in the manual's `sh` code blocks.
 //!
-//! Those of a page run one after the other in one shell, in an empty folder and a network of their own, behind the script
-//! of its name in this folder, which sets up what the page assumes. `QUORATE_PAGES` chooses more:
+//! The commands of a page run in order in one shell, in an empty folder and, where possible, in
+//! their own network namespace. If this folder has a script with the page's name, that script runs
+//! first and sets up what the page assumes. The variable `QUORATE_PAGES` selects further commands:
 //!
-//! - `registry`: those that need TigerBeetle's Python client.
-//! - `all`: those of cargo and `.ci`, at the root of the checkout.
-//! - `measurements`: only the pages of measurements, there too, with `target/release/quorate`. They need `QUORATE_RTT`,
-//!   and `tigerbeetle` on the path.
-#![expect(clippy::print_stdout, reason = "what runs or is skipped is said")]
+//! - `registry` adds the commands that need TigerBeetle's Python client, and the pages that have a
+//!   setup script.
+//! - `all` adds the cargo and `.ci` commands, which run at the root of the checkout.
+//! - `measurements` runs only the pages with measurements, also at the root of the checkout, with
+//!   `target/release/quorate`. They need `QUORATE_RTT`, and `tigerbeetle` on the path.
+#![expect(
+    clippy::print_stdout,
+    reason = "the test prints the commands that it runs"
+)]
 
 use std::fs;
 use std::process::{Command, Output, Stdio};
 
 use super::{Page, check, pages, quorate, root};
 
-/// How a command begins, and the script that runs it.
+/// The commands that CI scripts run in place of this test: the start of each command, and its
+/// script.
 const ELSEWHERE: &[(&str, &str)] = &[
     ("cargo test --workspace", ".ci/run"),
     ("bench/official/run", ".ci/run"),
@@ -50,7 +56,7 @@ fn lines(page: &Page) -> Vec<String> {
 }
 
 fn is_for_the_checkout(line: &str) -> bool {
-    // Behind variables of the environment.
+    // The program is the first word after any assignments of environment variables.
     let program = line.split(' ').find(|word| !word.contains('='));
     program.is_some_and(|program| program == "cargo" || program.starts_with(".ci/"))
 }
@@ -78,7 +84,8 @@ fn run_in_a_folder(script: &str) -> Output {
 fn fails_in_the_checkout(line: &str) -> bool {
     println!("$ {line}");
     let mut shell = Command::new("bash");
-    // Build scripts watch what cargo has set for this test, and would run again.
+    // Removes the variables that cargo set for this test. Build scripts watch them, and would
+    // otherwise run again.
     for (name, _) in std::env::vars() {
         if name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_") {
             shell.env_remove(name);
@@ -98,10 +105,7 @@ fn check_in_a_folder(page: &Page, lines: &[String]) {
     let name = page.name.trim_start_matches("docs/").replace(".md", ".sh");
     let assumed = fs::read_to_string(root().join("tools/tests/pages").join(name));
     if assumed.is_ok() && !(is_asked("registry") && has_namespaces()) {
-        println!(
-            "SKIPPED {}: needs QUORATE_PAGES=registry and namespaces",
-            page.name
-        );
+        crate::skipping::skip("QUORATE_PAGES=registry", &page.name);
         return;
     }
     let script = [PRELUDE, &assumed.unwrap_or_default(), &lines.join("\n")].join("\n");
@@ -132,7 +136,7 @@ fn every_command_runs_as_it_stands() {
 #[test]
 fn every_command_for_tls_leads_to_a_first_transfer() {
     if !(is_asked("registry") && has_namespaces()) {
-        return println!("SKIPPED: needs QUORATE_PAGES=registry and namespaces");
+        return crate::skipping::skip("QUORATE_PAGES=registry", "it also needs namespaces");
     }
     let blocks: Vec<String> = pages().iter().flat_map(|page| page.blocks("sh")).collect();
     let with = |part| {

@@ -1,4 +1,4 @@
-//! Rule: the first line of every Rust file is its caption, a sentence.
+//! Checks that every Rust file opens with a caption: a `//!` sentence that says what the file is.
 
 use super::tree::{Finding, Tree};
 
@@ -15,7 +15,8 @@ pub(crate) fn check(tree: &Tree) -> Vec<Finding> {
         .collect()
 }
 
-/// A sentence: starts on the first line like one, and its paragraph ends with a full stop.
+/// Returns whether the first line is a `//!` comment that starts with a capital letter or a
+/// quotation mark, and whether its paragraph ends with a full stop.
 fn has_caption(text: &str) -> bool {
     let mut paragraph = text
         .lines()

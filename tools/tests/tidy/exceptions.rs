@@ -1,8 +1,8 @@
-//! The list of what the rules tolerate: one row each, with the reason for it.
+//! Parses the list of exceptions to the rules, which has one row with a reason for each exception.
 //!
 //! ```text
-//! function  <path> <name>: <reason>       longer than a function should be
-//! unsafe    <path>: <reason>              may hold unsafe code
+//! function  <path> <name>: <reason>       the function may exceed the maximum length
+//! unsafe    <path>: <reason>              the file may contain unsafe code
 //! ```
 
 use std::collections::BTreeMap;
@@ -11,14 +11,14 @@ use super::tree::Finding;
 
 pub(crate) const PATH: &str = "tools/tests/tidy/exceptions.txt";
 
-/// What a row is about.
+/// The item that a row exempts: a long function (path and name), or a file with unsafe code (path).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Subject {
     Function(String, String),
     Unsafe(String),
 }
 
-/// Rows by subject, each with its line in the list.
+/// The exempted items, each with the number of its line in the list.
 #[derive(Debug)]
 pub(crate) struct Exceptions {
     rows: BTreeMap<Subject, usize>,
@@ -35,7 +35,7 @@ impl Exceptions {
             let subject = parse_row(line)
                 .ok_or_else(|| format!("{PATH}:{line_number}: cannot read `{line}`"))?;
             if rows.insert(subject, line_number).is_some() {
-                return Err(format!("{PATH}:{line_number}: the row is there twice"));
+                return Err(format!("{PATH}:{line_number}: the row is a duplicate"));
             }
         }
         Ok(Self { rows })
@@ -45,7 +45,8 @@ impl Exceptions {
         self.rows.contains_key(subject)
     }
 
-    /// Rows chosen by `about` that are not among `needed`.
+    /// Returns a finding for each unnecessary row: one that the filter `about` selects and that is
+    /// not in `needed`.
     pub(crate) fn stale(
         &self,
         needed: &[Subject],
@@ -57,7 +58,11 @@ impl Exceptions {
             .filter(|(subject, _)| about(subject) && !needed.contains(subject));
         stale
             .map(|(subject, &line)| {
-                Finding::new(PATH, line, format!("nothing needs this row: {subject:?}"))
+                Finding::new(
+                    PATH,
+                    line,
+                    format!("this exception is not needed: {subject:?}"),
+                )
             })
             .collect()
     }

@@ -1,6 +1,7 @@
-//! Rule: a crate imports only from crates below its own, and only what the plan allows.
+//! Checks the layering of crates: a crate may import only lower crates, and only those that `PLAN`
+//! allows.
 //!
-//! The order of `members` in the root `Cargo.toml` is the order, from the lowest crate up.
+//! The `members` of the root `Cargo.toml` define the order, starting with the lowest crate.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +9,7 @@ use toml::{Table, Value};
 
 use super::tree::{Finding, Tree};
 
-/// Everything that the engine puts together.
+/// The crates that the `engine` crate may import.
 const BELOW_THE_ENGINE: [&str; 9] = [
     "wal",
     "wal/sealed",
@@ -21,7 +22,8 @@ const BELOW_THE_ENGINE: [&str; 9] = [
     "engine/shard",
 ];
 
-/// What each member may import (docs/architecture.md, "Crates").
+/// Each member of the workspace, with the crates that it may import (docs/architecture.md,
+/// "Crates").
 const PLAN: [(&str, &[&str]); 15] = [
     ("wal", &[]),
     ("wal/sealed", &[]),
@@ -146,7 +148,8 @@ fn check_plan_is_complete(workspace: &Workspace, plan: &[(&str, &[&str])]) -> Ve
         .collect()
 }
 
-/// Our crates in the order of the floor plan; imports are paths of members.
+/// The crates of the workspace, from the lowest to the highest. Crates and their imports are
+/// identified by their paths.
 struct Workspace {
     members: Vec<Member>,
 }
@@ -173,7 +176,7 @@ impl Workspace {
         if paths.is_empty() {
             return Err(Finding::new("Cargo.toml", 0, "lists no members"));
         }
-        // Name under which a crate is imported -> path of the member.
+        // Maps the name under which a crate is imported to the path of that crate.
         let declared = workspace
             .and_then(|workspace| workspace.get("dependencies"))
             .and_then(Value::as_table);
@@ -186,7 +189,7 @@ impl Workspace {
             let manifest = manifest(tree, &format!("{path}/Cargo.toml"))?;
             let imports = imports(&manifest, &["dependencies", "build-dependencies"], &ours);
             let mut imports_of_tests = imports_of(&manifest, "dev-dependencies", &ours);
-            // Itself, with the faults that its tests plant.
+            // A crate may import itself in its tests, to enable the feature that injects bugs.
             imports_of_tests.retain(|import| *import != path);
             Ok(Member {
                 path,
@@ -227,7 +230,7 @@ fn imports_of(manifest: &Table, section: &str, ours: &BTreeMap<&str, &str>) -> V
         .collect()
 }
 
-/// A circle among the imports of crates and of their tests, if there is one.
+/// Returns a cycle in the dependencies between crates, including dev-dependencies, if there is one.
 fn find_cycle(workspace: &Workspace) -> Option<Vec<String>> {
     let edges: BTreeMap<&str, Vec<&str>> = workspace
         .members
@@ -272,7 +275,8 @@ mod tests {
 
     const TEST_PLAN: [(&str, &[&str]); 3] = [("a", &[]), ("b", &["a"]), ("c", &["b"])];
 
-    /// Manifests of three members, `a` on the ground; each is given the lines after its package name.
+    /// Checks a workspace of three crates, of which `a` is the lowest, and returns the findings.
+    /// Each argument is the manifest of the crate with that name.
     fn findings(a: &str, b: &str, c: &str) -> Vec<String> {
         let root = "[workspace]\nmembers = ['a', 'b', 'c']\n[workspace.dependencies]\n\
                     a = { path = 'a' }\nb = { path = 'b' }\nc = { path = 'c' }\nlibc = '0.2'\n";

@@ -73,13 +73,13 @@ fn check_against(tree: &Tree, layers: &Layers) -> Vec<Finding> {
     findings
 }
 
-/// The folder that a file is in, or the file itself.
+/// Returns the top-level folder of `path`, or the file's name without `.rs` if it is in no folder.
 fn folder_of(path: &str) -> &str {
     let first = path.split('/').next().unwrap_or(path);
     first.strip_suffix(".rs").unwrap_or(first)
 }
 
-/// What follows `crate::`, in imports and elsewhere.
+/// A visitor that collects the names that follow `crate::`, in `use` items and in other paths.
 struct Imports {
     folders: BTreeSet<String>,
     skips_tests: bool,

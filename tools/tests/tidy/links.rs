@@ -1,4 +1,5 @@
-//! Rule: links within the documents have a target, and the list of folders in docs/architecture.md names every crate.
+//! Checks that every relative link in a Markdown file has a target, and that docs/architecture.md
+//! names every crate.
 
 use super::tree::{Finding, Tree};
 
@@ -32,7 +33,7 @@ fn check_links(tree: &Tree, path: &str, text: &str) -> Vec<Finding> {
             None => findings.push(Finding::new(
                 path,
                 line,
-                format!("`{target}` leads nowhere"),
+                format!("the link target `{target}` does not exist"),
             )),
             Some(file)
                 if !anchor.is_empty() && !has_heading(tree.get(&file).unwrap_or(""), anchor) =>
@@ -49,7 +50,7 @@ fn check_links(tree: &Tree, path: &str, text: &str) -> Vec<Finding> {
     findings
 }
 
-/// Targets of `[text](target)` with their lines, outside of code.
+/// Returns the line number and target of every Markdown link outside code blocks and code spans.
 fn links(text: &str) -> Vec<(usize, String)> {
     let mut links = Vec::new();
     let mut in_fence = false;
@@ -57,7 +58,7 @@ fn links(text: &str) -> Vec<(usize, String)> {
         if line.trim_start().starts_with("```") {
             in_fence = !in_fence;
         } else if !in_fence {
-            // Every second piece between backticks is code.
+            // After a split at backticks, every second piece is a code span, which is skipped.
             let prose: String = line.split('`').step_by(2).collect::<Vec<_>>().join("`");
             let targets = prose
                 .split("](")
@@ -69,7 +70,8 @@ fn links(text: &str) -> Vec<(usize, String)> {
     links
 }
 
-/// `target` as seen from the document at `path`; nothing when it leaves the repository.
+/// Resolves `target` relative to the document at `path`. Returns `None` if the target is outside
+/// the repository.
 fn resolve(path: &str, target: &str) -> Option<String> {
     let mut parts: Vec<&str> = path.split('/').collect();
     parts.pop();
@@ -83,7 +85,8 @@ fn resolve(path: &str, target: &str) -> Option<String> {
     Some(parts.join("/"))
 }
 
-/// Whether there is a heading with this anchor, as code hosts make them.
+/// Returns whether `text` has a heading with this anchor. Anchors are derived as on code hosting
+/// sites: in lower case, without punctuation, and with hyphens for spaces.
 fn has_heading(text: &str, anchor: &str) -> bool {
     let headings = text
         .lines()

@@ -1,4 +1,4 @@
-//! Rule: no file, folder or module has a meaningless name, such as `utils`.
+//! Checks that no file, folder or module has a meaningless name, such as `utils`.
 
 use std::collections::BTreeSet;
 
@@ -45,7 +45,7 @@ pub(crate) fn check(tree: &Tree) -> Vec<Finding> {
 }
 
 fn is_catch_all(name: &str) -> bool {
-    // `shared_log` says what is shared; `log_utils` says nothing.
+    // The last word of a name counts too: `log_utils` is rejected, but `shared_log` is accepted.
     let last = name.rsplit(['_', '-']).next().unwrap_or(name);
     let weak_at_the_end = !matches!(last, "base" | "shared" | "common");
     CATCH_ALLS.contains(&name) || (weak_at_the_end && CATCH_ALLS.contains(&last))

@@ -1,4 +1,4 @@
-//! Rule: functions have a maximum length; longer ones are listed with the reason.
+//! Checks that no function exceeds the maximum length, unless it is listed as an exception.
 
 use syn::visit::Visit;
 
@@ -48,8 +48,8 @@ struct Function {
     lines: usize,
 }
 
-/// Every function with a body: its name (`Type::name` for a method) and the lines from `fn` to the
-/// closing brace, both included.
+/// Returns every function that has a body, with its name (`Type::name` for a method) and its
+/// length. The length counts the lines from `fn` to the closing brace, both included.
 fn functions(text: &str) -> syn::Result<Vec<Function>> {
     let file = syn::parse_file(text)?;
     let mut measure = Measure::default();

@@ -1,4 +1,5 @@
-//! Rule: no unfinished code, and no library that writes to the terminal.
+//! Checks that no code calls `todo!`, `unimplemented!` or `dbg!`, and that no library prints to the
+//! terminal.
 
 use proc_macro2::{TokenStream, TokenTree};
 
@@ -20,7 +21,7 @@ pub(crate) fn check(tree: &Tree) -> Vec<Finding> {
                 findings.push(Finding::new(
                     &source.path,
                     line,
-                    format!("`{name}!` is left standing"),
+                    format!("`{name}!` must not be committed"),
                 ));
             }
             if PRINTING.contains(&name.as_str()) && is_library(&source.path) {
@@ -35,8 +36,8 @@ pub(crate) fn check(tree: &Tree) -> Vec<Finding> {
     findings
 }
 
-/// Binaries, tests, benches, examples and the programs beside the workspace talk to a person; everything else is a
-/// library.
+/// Returns whether the file belongs to a library. Tools, binaries, tests, benchmarks, examples and
+/// fuzz targets do not, so they may print.
 fn is_library(path: &str) -> bool {
     let is_for_people = |part: &str| {
         matches!(
@@ -47,7 +48,7 @@ fn is_library(path: &str) -> bool {
     !path.split('/').any(is_for_people)
 }
 
-/// Names and lines of `name!(..)` calls, also inside other macros.
+/// Collects the name and line of every macro call, including calls inside other macros.
 fn collect_calls(tokens: TokenStream, calls: &mut Vec<(String, usize)>) {
     let tokens: Vec<TokenTree> = tokens.into_iter().collect();
     for (position, token) in tokens.iter().enumerate() {

@@ -1,4 +1,4 @@
-//! The repository's text files with their paths, read once for all rules.
+//! Reads the repository's text files into memory, as the input of the rules.
 
 use std::fmt;
 use std::fs;
@@ -42,7 +42,8 @@ impl fmt::Display for Finding {
     }
 }
 
-/// A picture counts as an empty text, so that links find it.
+/// Returns the text of a file, or `None` if it cannot be read as UTF-8. A PNG image yields an empty
+/// text, so that links to it are valid.
 fn text_of(path: &Path) -> Option<String> {
     match path.extension().is_some_and(|ending| ending == "png") {
         true => Some(String::new()),
@@ -51,7 +52,7 @@ fn text_of(path: &Path) -> Option<String> {
 }
 
 impl Tree {
-    /// The repository that this test was built from.
+    /// Reads the repository from which this test was built.
     pub(crate) fn read() -> Self {
         let root = Path::new(env!("CARGO_MANIFEST_DIR"))
             .parent()
@@ -79,7 +80,7 @@ impl Tree {
         Self { sources }
     }
 
-    /// A tree made up for a test.
+    /// Builds a tree from pairs of path and text, for testing a rule.
     pub(crate) fn of(files: &[(&str, &str)]) -> Self {
         let source = |&(path, text): &(&str, &str)| Source {
             path: path.to_owned(),
@@ -103,7 +104,7 @@ impl Tree {
             .map(|source| source.text.as_str())
     }
 
-    /// Is there a file of this path, or a folder that holds one?
+    /// Returns whether `path` is a file, or a folder that contains a file.
     pub(crate) fn has(&self, path: &str) -> bool {
         let folder = format!("{}/", path.trim_end_matches('/'));
         self.sources
@@ -123,7 +124,7 @@ fn entries(folder: &Path) -> Vec<PathBuf> {
         .collect()
 }
 
-/// What git or cargo made, not we.
+/// Returns whether git, cargo or proptest generated this folder, in which case the rules skip it.
 fn is_left_alone(path: &Path) -> bool {
     let name = path.file_name().and_then(|name| name.to_str());
     matches!(name, Some(".git" | "target" | "proptest-regressions"))

@@ -1,11 +1,13 @@
-//! Rule: unsafe code is only in listed files, and a comment above each occurrence says why it is sound.
+//! Checks that unsafe code appears only in listed files, and that a comment above each use explains
+//! why it is safe.
 
 use proc_macro2::{TokenStream, TokenTree};
 
 use super::exceptions::{Exceptions, Subject};
 use super::tree::{Finding, Tree};
 
-/// How many lines of the same statement may stand between the sentence and the keyword.
+/// The maximum number of lines of the same statement between the safety comment and the keyword
+/// `unsafe`.
 const STATEMENT_LINES_MAX: usize = 4;
 
 pub(crate) fn check(tree: &Tree, exceptions: &Exceptions) -> Vec<Finding> {
@@ -38,7 +40,8 @@ pub(crate) fn check(tree: &Tree, exceptions: &Exceptions) -> Vec<Finding> {
     findings
 }
 
-/// Lines with the keyword `unsafe`, also inside macros; not in comments and strings.
+/// Returns the numbers of the lines that contain the keyword `unsafe`. The keyword counts inside
+/// macros, but not in comments or strings.
 fn unsafe_lines(text: &str) -> Vec<usize> {
     let mut lines = Vec::new();
     if let Ok(tokens) = text.parse::<TokenStream>() {
@@ -59,8 +62,9 @@ fn collect(tokens: TokenStream, lines: &mut Vec<usize>) {
     }
 }
 
-/// Walks up from the keyword: over the start of its statement, over attributes, to a comment block
-/// that holds the sentence. For `unsafe fn` and `unsafe trait` a `# Safety` section does as well.
+/// Returns whether the `unsafe` on this line has a safety comment. The search goes upward, skips
+/// the start of the statement and any attributes, and examines the first comment block. A
+/// `# Safety` section, as on an `unsafe fn` or `unsafe trait`, is accepted too.
 fn is_justified(text: &str, line: usize) -> bool {
     let above: Vec<&str> = text.lines().take(line - 1).map(str::trim).collect();
     let mut statement_lines = 0;

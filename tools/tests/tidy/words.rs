@@ -1,6 +1,7 @@
-//! Rule: no leftovers of a merge, and no paths of somebody's machine.
+//! Checks that no file contains merge conflict markers, reminders to fix something, or paths of a
+//! developer's machine.
 //!
-//! The texts are spelt in halves so that this file passes its own rule.
+//! Each forbidden text is written in two halves, so that this file passes its own check.
 
 use super::tree::{Finding, Tree};
 
@@ -27,7 +28,7 @@ pub(crate) fn check(tree: &Tree) -> Vec<Finding> {
     findings
 }
 
-/// `word` in `line`, not inside a longer word.
+/// Returns whether `line` contains `word` other than as part of a longer word.
 fn contains_word(line: &str, word: &str) -> bool {
     let is_letter = |c: Option<char>| c.is_some_and(char::is_alphanumeric);
     line.match_indices(word).any(|(start, _)| {

@@ -13,5 +13,7 @@ mod schedulers;
 mod served;
 mod server;
 mod sharing;
+#[path = "../../../tools/tests/skipping.rs"]
+mod skipping;
 mod sweeps;
 mod writers;

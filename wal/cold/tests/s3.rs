@@ -20,10 +20,9 @@ use cold::{
 use crate::driving::{GROUP, file};
 use crate::folder::{Real, nothing_is_behind_the_end};
 
-#[expect(clippy::print_stdout, reason = "a skip is told")]
 fn addresses(variable: &str) -> Vec<Location> {
     let Ok(text) = std::env::var(variable) else {
-        println!("SKIPPED: {variable} names no servers");
+        crate::skipping::skip("QUORATE_S3", format!("{variable} names no servers"));
         return Vec::new();
     };
     text.split_whitespace()
