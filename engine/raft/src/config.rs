@@ -29,8 +29,11 @@ pub struct Config {
     /// A deliberate bug, which mutation tests inject to show that the checks detect it.
     #[cfg(feature = "mutants")]
     pub mutant: Option<crate::mutants::Mutant>,
+    /// Deprecated: the product uses no leases.
+    ///
     /// Enables leader leases, and bounds how far two nodes' clocks may drift apart, in nanoseconds
     /// per election timeout. With `None`, a round of messages confirms every read.
+    #[deprecated(since = "0.1.0", note = "the product uses no leases")]
     pub lease_drift: Option<u64>,
     /// The maximum number of reads that may wait for confirmation.
     pub max_reads: usize,

@@ -1,3 +1,5 @@
+//! Deprecated. The shard holds replies until they are durable enough, without this module.
+//!
 //! Durability classes, which define how widely an entry must be replicated before its reply is
 //! sent.
 //!

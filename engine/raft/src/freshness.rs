@@ -1,3 +1,5 @@
+//! Deprecated. The shard serves reads of bounded staleness without this module.
+//!
 //! Bounded-staleness reads: a replica learns how old its state may be, without synchronised clocks.
 //!
 //! The technique is known as closed timestamps. The leader publishes a pair of a time and an index
@@ -74,12 +76,15 @@ impl Freshness {
 }
 
 impl Raft {
+    /// Deprecated: the product uses no leases.
+    ///
     /// Starts a read-index round although no read waits, to renew the lease and the result of
     /// `closed`.
     ///
     /// A leader whose followers serve bounded-staleness reads should call this as often as their
     /// freshness requires. The call does nothing on other replicas, or before an entry of the
     /// leader's own term is committed.
+    #[deprecated(since = "0.1.0", note = "the product uses no leases")]
     pub fn renew(&mut self, now: Time) {
         self.now = self.now.max(now);
         let commit = self.commit;
@@ -90,6 +95,8 @@ impl Raft {
         }
     }
 
+    /// Deprecated: the product uses no leases.
+    ///
     /// Returns the closed timestamp that a leader may send with its heartbeats, for followers to
     /// pass to `closed_at`.
     ///
@@ -97,6 +104,7 @@ impl Raft {
     /// confirmed round was sent. Returns `None` if this replica does not lead or has confirmed no
     /// round yet.
     #[must_use]
+    #[deprecated(since = "0.1.0", note = "the product uses no leases")]
     pub fn closed(&self, now: Time) -> Option<Closed> {
         let leader_state = self.leader_state.as_deref()?;
         let known = self.commit >= leader_state.first_own;
@@ -116,9 +124,12 @@ impl Raft {
         leader_state.reads.closed()
     }
 
+    /// Deprecated: the product uses no leases.
+    ///
     /// Records a closed timestamp that the leader's node `from` sent in its process `incarnation`.
     /// It is ignored if `Config::lease_drift` sets no bound on clock drift, or if `liveness` has no
     /// reading of that process's clock.
+    #[deprecated(since = "0.1.0", note = "the product uses no leases")]
     pub fn closed_at(
         &mut self,
         from: NodeId,
@@ -146,12 +157,15 @@ impl Raft {
         }
     }
 
+    /// Deprecated: the product uses no leases.
+    ///
     /// Returns the time, on this node's clock, as of which the applied state is known to be up to
     /// date, or `None` if no such time is known.
     ///
     /// The state includes every entry that was reported as committed before that time. This replica
     /// may serve a read that tolerates the resulting staleness.
     #[must_use]
+    #[deprecated(since = "0.1.0", note = "the product uses no leases")]
     pub fn reflects(&self, now: Time) -> Option<Time> {
         let own = self.closed(now);
         let own = own.filter(|closed| closed.index <= self.applied);

@@ -324,8 +324,11 @@ impl Raft {
         }
     }
 
+    /// Deprecated: the product ranks candidates with `set_rank`.
+    ///
     /// Sends the members the order in which they should campaign if this leader fails. Does nothing
     /// on other replicas.
+    #[deprecated(since = "0.1.0", note = "the product ranks candidates with `set_rank`")]
     pub fn publish_successors(&mut self, ranked: &[NodeId]) {
         let Some(leader_state) = self.leader_state.as_deref() else {
             return;

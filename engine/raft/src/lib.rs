@@ -25,10 +25,23 @@
 //! | [`liveness`] | failure detection, with one table for all groups |
 //! | [`raft`], `mail`, `alarm`, `prefetch` | the replica, its outbox and timers, and cache prefetching |
 
+#![allow(
+    deprecated,
+    reason = "the deprecated features keep working for the programs that use them"
+)]
+
 pub mod change;
 pub mod config;
+#[deprecated(
+    since = "0.1.0",
+    note = "unused; the shard holds replies until they are durable enough"
+)]
 pub mod durability;
 pub mod effects;
+#[deprecated(
+    since = "0.1.0",
+    note = "unused; the shard serves reads of bounded staleness itself"
+)]
 pub mod freshness;
 pub mod ids;
 pub mod invariants;

@@ -112,9 +112,12 @@ impl Liveness {
         self.find(node).ok().map(|at| self.nodes[at].at)
     }
 
+    /// Deprecated: nothing uses it.
+    ///
     /// Returns when, on this node's clock, the latest heartbeat that `node` has acknowledged was
     /// sent.
     #[must_use]
+    #[deprecated(since = "0.1.0", note = "nothing uses it")]
     pub fn last_acknowledged(&self, node: NodeId) -> Option<Time> {
         self.find(node)
             .ok()

@@ -24,7 +24,10 @@ pub const RETIRED_MAX: usize = 256;
 pub enum Kind {
     /// Votes, stores the log, and may lead.
     Voter,
+    /// Deprecated: the product has no witnesses.
+    ///
     /// Votes and stores the log, but never leads.
+    #[deprecated(since = "0.1.0", note = "the product has no witnesses")]
     Witness,
     /// Stores the log, but counts in no quorum.
     Learner,
