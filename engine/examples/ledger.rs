@@ -1,50 +1,25 @@
-//! Example of an embedded ledger: creates two accounts and a payment with the typed `LedgerClient`.
+//! Embeds a durable ledger, opens two accounts, and makes one payment.
 
-use std::error::Error;
+use engine::{Account, CreateTransferStatus, Layout, Server, Transfer};
 
-use engine::gateway::with_sessions;
-use engine::{FormatOptions, Layout, LedgerClient, Node, Options};
-use ledger::account::Account;
-use ledger::ledger::Ledger;
-use ledger::limits::Limits;
-use ledger::transfer::Transfer;
-
-const CREATED: u32 = u32::MAX;
-
-fn main() -> Result<(), Box<dyn Error>> {
+fn main() -> Result<(), Box<dyn std::error::Error>> {
     let temporary = tempfile::tempdir()?;
-    let folder = &temporary.path().join("ledger");
+    let folder = temporary.path();
 
-    let layout = Layout::parse(
-        "cluster = 8\ncores = 1\ngroups = 1\nnode = [{ id = 1, address = \"127.0.0.1:4008\" }]",
-    )?;
-    engine::format(folder, &FormatOptions::new(layout.clone(), 1))?;
-    let new_ledger =
-        |group, _| with_sessions(group, Ledger::new(Limits::default()).expect("valid limits"));
-    let node = Node::start(folder, &Options::default(), new_ledger)?;
+    let layout = Layout::single_node(8, "127.0.0.1:4008".parse()?, 1); // cluster 8, one group
+    let server = Server::builder(folder).format_if_new(layout, 1).start()?;
+    let client = server.client()?;
 
-    let client = LedgerClient::new(layout)?;
-    let accounts = [1_u128, 2].map(|id| Account {
-        id: id.into(),
-        ledger: 1.into(),
-        code: 1.into(),
-        ..Account::default()
-    });
-    let results = client.create_accounts(&accounts)?.wait()?; // or .await
-    assert!(results.iter().all(|result| result.status == CREATED));
+    let (dollars, code) = (840, 1);
+    let accounts = [1, 2].map(|id| Account::new(id, dollars, code));
+    client.create_accounts(&accounts)?.wait()?; // or .await
+    let payment = Transfer::new(1, dollars, code)
+        .between(1, 2)
+        .with_amount(10);
+    let status = client.create_transfers(&[payment])?.wait()?[0].transfer_status();
+    assert_eq!(status, Some(CreateTransferStatus::Created));
 
-    let payment = Transfer {
-        id: 1.into(),
-        debit_account_id: 1.into(),
-        credit_account_id: 2.into(),
-        amount: 10.into(),
-        ledger: 1.into(),
-        code: 1.into(),
-        ..Transfer::default()
-    };
-    client.create_transfers(&[payment])?.wait()?;
     let found = client.lookup_accounts(&[2])?.wait()?;
-    assert_eq!(found[0].credits_posted.get(), 10);
-    node.stop()?;
-    Ok(())
+    assert_eq!(found[0].credits_posted, 10);
+    Ok(server.stop()?)
 }

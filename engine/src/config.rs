@@ -132,9 +132,10 @@ pub struct Layout {
 #[serde(rename_all = "lowercase")]
 pub enum Io {
     /// Uses io_uring: glommio handles sockets and timers, and the log has a ring of its own.
-    #[default]
+    #[cfg_attr(feature = "glommio", default)]
     Glommio,
     /// Plain threads, epoll, positioned writes: for machines that do not allow io_uring.
+    #[cfg_attr(not(feature = "glommio"), default)]
     Threads,
 }
 
@@ -349,6 +350,12 @@ struct LayoutText {
 }
 
 impl Layout {
+    /// Returns the layout of a cluster with one node, whose id is 1, and one core.
+    #[must_use]
+    pub fn single_node(cluster: u64, address: SocketAddr, groups: u64) -> Self {
+        Self::new(cluster, vec![NodeAddress { id: 1, address }], 1, groups)
+    }
+
     /// Creates a layout with the default segment size and limits. Call `check` before using it.
     #[must_use]
     pub fn new(cluster: u64, nodes: Vec<NodeAddress>, cores: u16, groups: u64) -> Self {
@@ -511,10 +518,12 @@ impl Layout {
 }
 
 impl Options {
-    /// Reads a node's options.
+    /// Deprecated: parses options from TOML, with other keys than the settings file of `quorate
+    /// start`.
     ///
     /// # Errors
-    /// Bad TOML or an unknown key.
+    /// Returns a `ConfigError` for invalid TOML or an unknown key.
+    #[deprecated(since = "0.1.0", note = "set the fields of `Options` directly")]
     pub fn parse(text: &str) -> Result<Self, ConfigError> {
         keys::read(text, OPTIONS_KEYS)
     }
@@ -559,7 +568,12 @@ impl Options {
     }
 }
 
-fn within(what: &'static str, value: u64, min: u64, max: u64) -> Result<(), ConfigError> {
+pub(crate) fn within(
+    what: &'static str,
+    value: u64,
+    min: u64,
+    max: u64,
+) -> Result<(), ConfigError> {
     if (min..=max).contains(&value) {
         return Ok(());
     }

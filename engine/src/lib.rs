@@ -1,7 +1,14 @@
-//! The public interface for embedders: starts cores, one pinned thread each, and runs one shard on
-//! each of them.
+//! Embeds Quorate in a Rust program.
 //!
-//! All threads and all async code of the engine are in this crate.
+//! - [`Server`] runs the complete ledger server, and [`LedgerClient`] moves money in it.
+//! - [`Node`] replicates a [`StateMachine`] of your own, and [`Client`] sends requests to it.
+//!
+//! The types of accounts, transfers and statuses are re-exported here, and the rest of the ledger's
+//! types are in [`ledger`], so a program needs no other dependency.
+//!
+//! All threads and all async code of the engine are in this crate. Each of its folders imports only
+//! from those before it: `config`, `telemetry`, `network`, `runtime`, `storage`, `client`,
+//! `service`, `node`, `server`.
 
 pub mod client;
 pub mod config;
@@ -9,6 +16,7 @@ mod network;
 pub mod node;
 mod old_names;
 mod runtime;
+mod server;
 mod service;
 mod storage;
 mod telemetry;
@@ -18,10 +26,15 @@ pub use crate::config::{archive, clock, error, losses};
 pub use crate::network::{access, addresses, tls};
 pub use crate::node::{monitor, security};
 pub use crate::runtime::{core, driver};
-pub use crate::service::{gateway, ledger_client, prefault, region, resolver, spill};
+pub use crate::service::{changes, gateway, ledger_client, prefault, region, resolver, spill};
 pub use crate::storage::{folder, keys, log};
 pub use crate::telemetry::notices;
 
+pub use ledger;
+pub use ledger::account::{Account, AccountFlags};
+pub use ledger::change::{Change, ChangeKind};
+pub use ledger::status::{CreateAccountStatus, CreateResult, CreateTransferStatus};
+pub use ledger::transfer::{Transfer, TransferFlags};
 pub use net::demand::{Durability, Freshness};
 pub use raft::ids::{GroupId, NodeId};
 pub use shard::manifest;
@@ -37,7 +50,8 @@ pub use crate::error::EngineError;
 pub use crate::folder::FormatOptions;
 pub use crate::ledger_client::{LedgerClient, LedgerClientError, Pending};
 pub use crate::log::format;
-pub use crate::node::Node;
+pub use crate::node::{Node, NodeBuilder};
+pub use crate::server::{Server, ServerBuilder, ServerStopper};
 
 // Former names, for programs that use them.
 #[doc(hidden)]

@@ -3,19 +3,19 @@
 //! - A node holds its folder's lock from before its first core starts until after its last one has
 //!   ended.
 
+mod builder;
 mod host;
 pub mod monitor;
 pub mod security;
 
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use net::config::TransportConfig;
 use net::frame::Codec;
 use raft::ids::{GroupId, NodeId};
 use raft::state_machine::StateMachine;
-use wal::archive::folder::ArchiveThread;
 
 use crate::config::clock::SystemClock;
 use crate::config::error::EngineError;
@@ -23,18 +23,16 @@ use crate::config::losses::Losses;
 use crate::config::{Layout, Limits, Options};
 use crate::network::addresses::Addresses;
 use crate::network::addresses::lookup::Lookup;
-use crate::node::host::Host;
-use crate::node::monitor::Monitor;
+pub use crate::node::builder::NodeBuilder;
 use crate::node::security::{Report, Security};
 use crate::runtime::core::{Cores, Stopper};
 use crate::runtime::cpus::{self, claims::Claims};
 use crate::runtime::descriptors;
 use crate::runtime::driver::gateway_channel::GatewayChannel;
-use crate::runtime::driver::{Build, CoreConfig, slice};
+use crate::runtime::driver::{Build, CoreConfig};
 use crate::service::gateway::Gateway;
 use crate::service::gateway::counters::Counters;
 use crate::storage::folder::Folder;
-use crate::storage::offload_thread::OffloadThread;
 use crate::telemetry::notices::{NoticeWriter, Notices, Severity};
 
 /// A running node. Dropping it stops it; `stop` and `wait` also return how it ended.
@@ -51,6 +49,18 @@ pub struct Node {
 }
 
 impl Node {
+    /// Begins to describe how the node of the formatted folder `dir` is started.
+    pub fn builder(dir: impl Into<PathBuf>) -> NodeBuilder {
+        NodeBuilder {
+            dir: dir.into(),
+            options: Options::default(),
+            addresses: Addresses::default(),
+            losses: Losses::default(),
+            security: Security::default(),
+            monitor: None,
+        }
+    }
+
     /// Opens the folder at `dir` and starts its cores. `machine` creates a group's empty state
     /// machine, into which the snapshot and the log are then restored. Returns when all cores are
     /// running.
@@ -62,101 +72,7 @@ impl Node {
         options: &Options,
         machine: impl Fn(GroupId, Limits) -> M + Clone + Send + 'static,
     ) -> Result<Self, EngineError> {
-        Self::start_at(
-            dir,
-            options,
-            Addresses::default(),
-            Losses::default(),
-            machine,
-        )
-    }
-
-    /// Starts a node like `start`, with addresses that override those in the folder, and with
-    /// declared data losses.
-    ///
-    /// # Errors
-    /// Returns the errors of `start`, and `Addresses`.
-    pub fn start_at<M: StateMachine + 'static>(
-        dir: &Path,
-        options: &Options,
-        addresses: Addresses,
-        losses: Losses,
-        machine: impl Fn(GroupId, Limits) -> M + Clone + Send + 'static,
-    ) -> Result<Self, EngineError> {
-        let security = Security::default();
-        Self::start_secured(dir, options, (addresses, losses), security, machine)
-    }
-
-    /// Starts a node like `start_at`, with TLS, encryption at rest or a region as `security`
-    /// specifies.
-    ///
-    /// # Errors
-    /// Returns the errors of `start_at`, `TlsForgotten` and `CertificateOfAnother`.
-    pub fn start_secured<M: StateMachine + 'static>(
-        dir: &Path,
-        options: &Options,
-        known: (Addresses, Losses),
-        security: Security,
-        machine: impl Fn(GroupId, Limits) -> M + Clone + Send + 'static,
-    ) -> Result<Self, EngineError> {
-        Self::start_monitored(dir, options, known, security, None, machine)
-    }
-
-    /// Starts a node like `start_secured`, with the same errors. If a monitor is given, it must be
-    /// unused, and receives the node's reports and events.
-    pub fn start_monitored<M: StateMachine + 'static>(
-        dir: &Path,
-        options: &Options,
-        (addresses, losses): (Addresses, Losses),
-        security: Security,
-        monitor: Option<&Monitor>,
-        machine: impl Fn(GroupId, Limits) -> M + Clone + Send + 'static,
-    ) -> Result<Self, EngineError> {
-        let failed = |source| EngineError::Start { core: 0, source };
-        let writer = NoticeWriter::start_for(monitor.map(Monitor::on_event)).map_err(failed)?;
-        let notices = writer.notices();
-        let archive_thread = ArchiveThread::start(slice::ask).map_err(failed)?;
-        let cold = options.history.as_ref();
-        let cold = cold.and_then(|history| Some((history, history.cold.as_ref()?)));
-        let keys = security.keys().cloned();
-        let offload_thread = cold.map(|(history, cold)| {
-            OffloadThread::start(history, cold, keys.as_ref(), dir, notices.clone())
-        });
-        let offload_thread = offload_thread.transpose()?;
-        let counters = Arc::<Counters>::default();
-        let (reception, newest_time) = (security.reception(), Arc::default());
-        let start = Start {
-            dir,
-            options,
-            addresses,
-            security,
-            counters: Arc::clone(&counters),
-            writer,
-        };
-        let node = start.begin(|folder, (lookup, addresses, report), core| Host {
-            archive_thread: archive_thread.clone(),
-            offload_thread: offload_thread.clone(),
-            keys: keys.clone(),
-            node: folder.node(),
-            core,
-            layout: folder.layout().clone(),
-            founding: folder.founding(),
-            level: folder.level,
-            addresses: addresses.clone(),
-            options: options.clone(),
-            losses: losses.clone(),
-            path: folder.core_dir(core),
-            machine: machine.clone(),
-            reception: reception.clone(),
-            report: (core == 0).then(|| report.clone()),
-            reporter: monitor.map(|monitor| monitor.of_core(core, folder, addresses, report)),
-            notices: notices.clone(),
-            lookup: lookup.of_core(core),
-            newest_time: Arc::clone(&newest_time),
-            gateway: Arc::clone(&counters),
-        })?;
-        keys.inspect(|keys| keys.opened());
-        Ok(node)
+        Self::builder(dir).options(options.clone()).start(machine)
     }
 
     /// Opens the folder at `dir` and starts its cores with custom work: `build` returns the builder

@@ -6,6 +6,14 @@
 
 #![allow(deprecated, reason = "an alias may stand for another one")]
 
+use std::path::Path;
+
+use raft::ids::GroupId;
+use raft::state_machine::StateMachine;
+
+use crate::config::{Limits, Options, error::EngineError, losses::Losses};
+use crate::network::addresses::Addresses;
+use crate::node::{monitor::Monitor, security::Security};
 use crate::runtime::driver::gateway_channel::GatewayChannel;
 use crate::service::gateway::Gateway;
 use crate::service::gateway::coordinator::Coordinator;
@@ -113,6 +121,54 @@ pub mod teller {
 pub type Teller = LedgerClient;
 
 impl Node {
+    /// Starts a node with other addresses than those in its folder, and with declared losses.
+    #[deprecated(since = "0.1.0", note = "use `Node::builder`")]
+    pub fn start_at<M: StateMachine + 'static>(
+        dir: &Path,
+        options: &Options,
+        addresses: Addresses,
+        losses: Losses,
+        machine: impl Fn(GroupId, Limits) -> M + Clone + Send + 'static,
+    ) -> Result<Self, EngineError> {
+        Self::start_secured(
+            dir,
+            options,
+            (addresses, losses),
+            Security::default(),
+            machine,
+        )
+    }
+
+    /// Starts a node like `start_at`, with TLS, encryption at rest or a region.
+    #[deprecated(since = "0.1.0", note = "use `Node::builder`")]
+    pub fn start_secured<M: StateMachine + 'static>(
+        dir: &Path,
+        options: &Options,
+        known: (Addresses, Losses),
+        security: Security,
+        machine: impl Fn(GroupId, Limits) -> M + Clone + Send + 'static,
+    ) -> Result<Self, EngineError> {
+        Self::start_monitored(dir, options, known, security, None, machine)
+    }
+
+    /// Starts a node like `start_secured`, with a monitor for its reports and events.
+    #[deprecated(since = "0.1.0", note = "use `Node::builder`")]
+    pub fn start_monitored<M: StateMachine + 'static>(
+        dir: &Path,
+        options: &Options,
+        (addresses, losses): (Addresses, Losses),
+        security: Security,
+        monitor: Option<&Monitor>,
+        machine: impl Fn(GroupId, Limits) -> M + Clone + Send + 'static,
+    ) -> Result<Self, EngineError> {
+        let builder = Self::builder(dir).options(options.clone());
+        let builder = builder.addresses(addresses).losses(losses);
+        builder
+            .security(security)
+            .monitor(monitor.cloned())
+            .start(machine)
+    }
+
     /// Former name of [`Node::gateway`].
     #[deprecated(since = "0.1.0", note = "renamed to `gateway`")]
     #[doc(hidden)]

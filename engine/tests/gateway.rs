@@ -124,6 +124,7 @@ impl Bank {
 }
 
 #[test]
+#[expect(deprecated, reason = "the deprecated parser must keep working")]
 fn a_gateway_to_the_world_has_to_be_asked_for() {
     let address = SocketAddr::from(([0, 0, 0, 0], 3000));
     let gateway = |anywhere| GatewayOptions { address, anywhere };

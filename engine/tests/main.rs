@@ -21,3 +21,6 @@ mod one_time;
 mod ports;
 mod refusals;
 mod rest;
+mod server;
+#[path = "../../tools/tests/skipping.rs"]
+mod skipping;

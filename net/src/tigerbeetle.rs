@@ -1,6 +1,7 @@
-//! The codec of TigerBeetle's client protocol, from release 0.16.4 on.
+//! TigerBeetle's client protocol, from release 0.16.4 on: a codec and a blocking client.
 //!
 //! ```text
+//! client                     a blocking client over TCP, for tools and benchmarks
 //! reader                     splits a byte stream into messages, within size limits
 //! message                    the five messages that a client sends or receives
 //! header    checksum         the 256-byte header before each body, and the checksum function
@@ -9,7 +10,7 @@
 //! older                      translation for clients before release 0.17
 //! ```
 //!
-//! - The module performs no I/O and does not interpret operations.
+//! - Only `client` performs I/O. The other modules work on bytes and do not interpret operations.
 //! - Every length is compared with its limit before memory is allocated for it.
 //! - Decoding never panics, and every accepted message encodes to the same bytes again.
 //! - The protocol has no authentication and no encryption, so by default a node serves it only on

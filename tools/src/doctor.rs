@@ -48,12 +48,6 @@ pub(crate) struct Wishes {
     pub(crate) tls: Option<Tls>,
 }
 
-/// Returns whether the io_uring driver can run here: the kernel supports its operations, and enough
-/// memory may be locked.
-pub(crate) fn ring_works() -> bool {
-    ring::works() && limits::rings_may_be_locked()
-}
-
 /// Returns the catalogue's error for a failure of `io_uring_setup` with this error number.
 pub(crate) fn ring_refused(errno: i32) -> &'static Entry {
     ring::why_refused(errno, &ring::gather(Some(Io::Glommio))).1

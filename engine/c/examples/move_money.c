@@ -7,7 +7,6 @@
 #include "quorate.h"
 
 #define TIMEOUT_MS 120000
-#define CREATED 4294967295u
 
 static void check(const char *what, QuorateStatus status) {
     if (status != QUORATE_STATUS_OK) {
@@ -37,7 +36,7 @@ int main(int argc, char **argv) {
         accounts[at].code = 1;
     }
     check("accounts", quorate_create_accounts(client, accounts, 2, results, TIMEOUT_MS));
-    if (results[0].status != CREATED || results[1].status != CREATED) return 3;
+    if (results[0].status != QUORATE_ACCOUNT_CREATED || results[1].status != QUORATE_ACCOUNT_CREATED) return 3;
 
     QuorateTransfer transfer;
     memset(&transfer, 0, sizeof transfer);
@@ -48,7 +47,7 @@ int main(int argc, char **argv) {
     transfer.ledger = 1;
     transfer.code = 1;
     check("transfer", quorate_create_transfers(client, &transfer, 1, results, TIMEOUT_MS));
-    if (results[0].status != CREATED) return 4;
+    if (results[0].status != QUORATE_TRANSFER_CREATED) return 4;
     check("again", quorate_create_transfers(client, &transfer, 1, results, TIMEOUT_MS));
     if (results[0].status != 46) return 5; /* exists */
 

@@ -26,11 +26,52 @@ mod world {
 
 const HERE: &str = env!("CARGO_MANIFEST_DIR");
 
+/// Returns the header's constants for flags and statuses, with the ledger's own values.
+fn constants() -> String {
+    use ledger::account::AccountFlags;
+    use ledger::filter::{AccountFilter, QueryFilter};
+    use ledger::status::{CreateAccountStatus, CreateTransferStatus, CreditLimitStatus};
+    use ledger::transfer::TransferFlags;
+
+    let mut text = String::new();
+    macro_rules! flags {
+        ($of:literal $prefix:literal $type:ident $bits:expr; $($name:ident)*) => {
+            text += &format!("\n// The bits of `flags` in {}.\n", $of);
+            $(text += &format!("#define {}_{} {:#x}u\n", $prefix, stringify!($name), $bits($type::$name));)*
+        };
+    }
+    flags!("an account" "QUORATE_ACCOUNT_FLAG" AccountFlags |flag: AccountFlags| flag.0;
+        LINKED DEBITS_MUST_NOT_EXCEED_CREDITS CREDITS_MUST_NOT_EXCEED_DEBITS HISTORY IMPORTED CLOSED);
+    flags!("a transfer" "QUORATE_TRANSFER_FLAG" TransferFlags |flag: TransferFlags| flag.0;
+        LINKED PENDING POST_PENDING_TRANSFER VOID_PENDING_TRANSFER BALANCING_DEBIT BALANCING_CREDIT
+        CLOSING_DEBIT CLOSING_CREDIT IMPORTED);
+    flags!("a filter on an account's transfers" "QUORATE_ACCOUNT_FILTER_FLAG" AccountFilter u32::from;
+        DEBITS CREDITS REVERSED);
+    flags!("a query" "QUORATE_QUERY_FILTER_FLAG" QueryFilter u32::from; REVERSED);
+    macro_rules! statuses {
+        ($of:literal $prefix:literal $type:ident) => {
+            text += &format!(
+                "\n// The values of `status` in the result for {}; see docs/statuses.md.\n",
+                $of
+            );
+            for status in $type::ALL {
+                let name = status.name().to_uppercase();
+                text += &format!("#define {}_{name} {}u\n", $prefix, status.number());
+            }
+        };
+    }
+    statuses!("an account" "QUORATE_ACCOUNT" CreateAccountStatus);
+    statuses!("a transfer" "QUORATE_TRANSFER" CreateTransferStatus);
+    statuses!("a credit limit" "QUORATE_CREDIT_LIMIT" CreditLimitStatus);
+    text.trim_end().to_owned()
+}
+
 #[test]
 fn the_header_is_what_the_source_says() {
     let config = cbindgen::Config::from_file(Path::new(HERE).join("cbindgen.toml"));
     let bindings = cbindgen::Builder::new()
         .with_config(config.expect("its configuration"))
+        .with_after_include(constants())
         .with_src(Path::new(HERE).join("src/lib.rs"))
         .with_src(Path::new(HERE).join("src/records.rs"))
         .generate()
@@ -80,8 +121,8 @@ fn node(dir: &Path, security: &Security, groups: u64) -> (Node, SocketAddr) {
             };
             with_sessions(group, Ledger::new(limits).expect("small limits"))
         };
-        let places = Default::default();
-        let started = Node::start_secured(&dir, &options, places, security.clone(), machine);
+        let builder = Node::builder(&dir).options(options.clone());
+        let started = builder.security(security.clone()).start(machine);
         if let Ok(node) = started {
             return (node, address);
         }

@@ -9,6 +9,7 @@ fuzz_target!(|text: &str| {
         assert_eq!(engine::Layout::parse(&layout.to_toml()).ok(), Some(layout));
     }
     engine::folder::check_description(text);
+    #[expect(deprecated, reason = "programs may still call it")]
     let _ = engine::Options::parse(text);
     let _ = text.parse::<engine::addresses::place::Place>();
     let _ = text.parse::<engine::ByteSize>();

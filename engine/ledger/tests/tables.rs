@@ -137,3 +137,29 @@ fn a_row_decides_whether_an_operation_enters_the_log() {
         assert_eq!(found, expected, "operation {number}");
     }
 }
+
+#[test]
+fn the_page_of_statuses_explains_every_status() {
+    let page = include_str!("../../../docs/statuses.md");
+    let check = |heading: &str, statuses: Vec<(u32, &str)>| {
+        let (_, section) = page
+            .split_once(&format!("\n## {heading}\n"))
+            .expect("the section");
+        let section = section.split("\n## ").next().unwrap_or_default();
+        for (number, name) in statuses {
+            let row = format!("\n| `{name}` | {number} | ");
+            assert!(section.contains(&row), "{heading} lacks the row {row}");
+        }
+    };
+    macro_rules! all {
+        ($type:ident) => {
+            $type::ALL
+                .iter()
+                .map(|status| (status.number(), status.name()))
+                .collect()
+        };
+    }
+    check("Accounts", all!(CreateAccountStatus));
+    check("Transfers", all!(CreateTransferStatus));
+    check("Credit limits", all!(CreditLimitStatus));
+}

@@ -4,6 +4,7 @@ pub(crate) mod condition;
 pub mod counts;
 pub(crate) mod health;
 pub mod incident;
+pub mod kinds;
 pub mod notice;
 pub mod report;
 pub(crate) mod space_progress;

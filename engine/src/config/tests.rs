@@ -205,6 +205,7 @@ fn a_layout_that_cannot_run_is_refused() {
 }
 
 #[test]
+#[expect(deprecated, reason = "the deprecated parser must keep working")]
 fn options_are_read_and_checked_against_the_layout() {
     let options = Options::parse(
         "io = \"threads\"\ncpus = [0, 1]\nlog_max = \"1GiB\"\nimage_after = \"64MiB\"\n",

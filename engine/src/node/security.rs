@@ -16,6 +16,7 @@ use net::tls::name::Holder;
 use net::tls::stream::Reception;
 use raft::ids::NodeId;
 use serde_json::{Value, json};
+use shard::metrics::kinds;
 
 use crate::config::Layout;
 use crate::config::clock::SystemClock;
@@ -287,7 +288,7 @@ impl Report {
         let mut found = Vec::new();
         if !self.open.is_empty() {
             found.push(Trouble {
-                what: "open_port",
+                what: kinds::OPEN_PORT,
                 is_failure: false,
                 text: format!(
                     "whoever reaches {} can read the ledger and move money: the port accepts anybody, without certificates",
@@ -315,7 +316,7 @@ impl Report {
         let plain = tls.credentials().tally().plain();
         if self.security.takes_plain {
             found.push(Trouble {
-                what: "plain_taken",
+                what: kinds::PLAIN_TAKEN,
                 is_failure: false,
                 text: format!("connections without TLS are accepted, {plain} are open"),
                 what_to_do: "when every node has --tls and none is open, start each node again without --plain-too"
@@ -330,7 +331,7 @@ impl Report {
 fn of_certificate(tls: &Tls, whose: &str, found: &mut Vec<Trouble>) {
     if let Some(trouble) = tls.trouble() {
         found.push(Trouble {
-            what: "certificate_not_taken",
+            what: kinds::CERTIFICATE_NOT_TAKEN,
             is_failure: false,
             text: format!("new certificates are invalid, the old ones stay in force: {trouble}"),
             what_to_do: format!("put matching files into {}", tls.dir().display()),
@@ -342,7 +343,7 @@ fn of_certificate(tls: &Tls, whose: &str, found: &mut Vec<Trouble>) {
     if now + ENDS_SOON >= until {
         let ends = if now >= until { "ended" } else { "ends" };
         found.push(Trouble {
-            what: "certificate_ends",
+            what: kinds::CERTIFICATE_ENDS,
             is_failure: now + ENDS_NOW >= until,
             text: format!("{whose} {ends} on {}", Date(until)),
             what_to_do: format!(
@@ -358,7 +359,7 @@ fn of_certificate(tls: &Tls, whose: &str, found: &mut Vec<Trouble>) {
 fn clock_behind(since: u64, now: u64) -> Option<Trouble> {
     let is_behind = now < since;
     is_behind.then(|| Trouble {
-        what: "clock_behind",
+        what: kinds::CLOCK_BEHIND,
         is_failure: true,
         text: format!(
             "its clock says {}, and its certificate begins on {}: it refuses others as too early, and they may refuse it",

@@ -15,8 +15,10 @@ use std::time::Duration;
 
 use crate::config::Io;
 use crate::config::error::EngineError;
+#[cfg(feature = "glommio")]
+use crate::runtime::driver::glommio;
 use crate::runtime::driver::wake::Wake;
-use crate::runtime::driver::{Build, CoreConfig, glommio, listen, slice, threads};
+use crate::runtime::driver::{Build, CoreConfig, listen, slice, threads};
 
 /// A core's reports to the thread that started it.
 enum News {
@@ -164,7 +166,15 @@ impl Cores {
             };
             slice::ask();
             let run = || match io {
+                #[cfg(feature = "glommio")]
                 Io::Glommio => glommio::run(config, listener, build, &flag, started),
+                #[cfg(not(feature = "glommio"))]
+                Io::Glommio => Err(EngineError::Ring {
+                    core,
+                    source: io::Error::other(
+                        "the Cargo feature `glommio` is off; use `Io::Threads`",
+                    ),
+                }),
                 Io::Threads => threads::run(config, listener, build, &flag, started),
             };
             let panicked = |panic: Box<dyn Any + Send>| EngineError::Panicked {

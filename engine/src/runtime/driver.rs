@@ -10,8 +10,10 @@
 pub(crate) mod busy_poll;
 mod contention;
 pub mod gateway_channel;
+#[cfg(feature = "glommio")]
 pub mod glommio;
 mod old_names;
+pub mod ring;
 pub(crate) mod slice;
 mod sockets;
 pub mod threads;

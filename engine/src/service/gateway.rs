@@ -2,8 +2,15 @@
 //! requests to the cores.
 //!
 //! ```text
-//!   clients --> client_connections --> coordinator --> upstreams --> cores, of this node and of others
-//!                 serve runs them; route splits and joins; limits has all limits
+//! clients --> client_connections --> coordinator --> upstreams --> cores and remote regions
+//!
+//! serve      the event loop that drives the three stages above
+//! route      splits a request by group, and joins the groups' answers
+//! shapes     the body layouts of the operations that clients may call
+//! once       the exactly-once variants of the ledger's write operations
+//! origins    limits the rate at which clients register sessions
+//! counters   the counters and gauges for `quorate status`
+//! limits     all limits of the gateway
 //! ```
 //!
 //! - To the cores, the gateway is an ordinary client.

@@ -130,7 +130,7 @@ impl LedgerClient {
         Self::over(layout, None)
     }
 
-    fn over(layout: Layout, tls: Option<Tls>) -> Result<Self, LedgerClientError> {
+    pub(crate) fn over(layout: Layout, tls: Option<Tls>) -> Result<Self, LedgerClientError> {
         let cluster = Some(Arc::new((layout.clone(), tls.clone())));
         let worker = Worker::start(layout, tls, Route::Leaders);
         let worker = Arc::new(worker.map_err(LedgerClientError::Thread)?);

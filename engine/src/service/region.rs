@@ -1,7 +1,8 @@
 //! The region of a node: its entry in the map of regions, and its certificate for other regions.
 //!
 //! ```text
-//! abroad         other regions for a gateway: their ledgers and addresses
+//! abroad         a gateway's view of the remote regions: their ledgers and addresses
+//! host_name      resolves the host names of peering ports in the background
 //! peering_port   accepts requests of other regions, by the rules in `transaction::border`
 //! foreign        sends requests to other regions, one at a time, for the resolver
 //! watch          checks that other regions still have their payments, and reports troubles

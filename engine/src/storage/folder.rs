@@ -27,7 +27,7 @@ use shard::entry::LEVEL;
 
 use crate::config::error::EngineError;
 use crate::config::files::{replace_file, sync_dir};
-use crate::config::{ConfigError, Layout};
+use crate::config::{ConfigError, Layout, within};
 
 /// The format that `format` writes.
 pub const FORMAT_VERSION: u64 = 1;
@@ -99,6 +99,9 @@ pub(crate) fn format_with<E: From<EngineError>>(
 ) -> Result<(), E> {
     let layout = &options.layout;
     layout.check().map_err(EngineError::from)?;
+    let voters_max = raft::quorum::VOTERS_MAX as u64;
+    within("number of founding nodes", founders as u64, 1, voters_max)
+        .map_err(EngineError::from)?;
     let node = options.node;
     if layout.address_of(NodeId(node), 0).is_none() {
         return Err(EngineError::from(ConfigError::UnknownNode { id: node }).into());

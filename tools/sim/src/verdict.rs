@@ -33,7 +33,7 @@ pub enum Broken {
     },
     /// A replica's term or one of its indexes decreased, or its vote changed within a term, while
     /// its process was running.
-    #[error("no regress: {scope}: node {node} went back in its {what} from {before} to {after}")]
+    #[error("no regress: {scope}: the {what} of node {node} went back from {before} to {after}")]
     Regress {
         /// The group in which the violation occurred.
         scope: Scope,
@@ -47,7 +47,9 @@ pub enum Broken {
         after: u64,
     },
     /// A restarted replica lacks something that it knew to be durable.
-    #[error("durable: {scope}: node {node} lost its {what}: {before}, after its start {after}")]
+    #[error(
+        "durable: {scope}: node {node} lost its {what}, which was {before} before its restart and {after} after it"
+    )]
     Forgot {
         /// The group in which the violation occurred.
         scope: Scope,
@@ -61,7 +63,9 @@ pub enum Broken {
         after: u64,
     },
     /// A leader committed an entry of an earlier term by counting replicas.
-    #[error("own terms only: {scope}: node {node} committed {index}, of an earlier term")]
+    #[error(
+        "own terms only: {scope}: node {node} committed entry {index} of an earlier term by counting replicas"
+    )]
     CountedOldTerm {
         /// The group in which the violation occurred.
         scope: Scope,
@@ -71,7 +75,7 @@ pub enum Broken {
         index: u64,
     },
     /// The ledger differs from the reference model.
-    #[error("the books are right: {scope}: at {index} {what}")]
+    #[error("the books are right: {scope}: at index {index}: {what}")]
     WrongBooks {
         /// The group in which the violation occurred.
         scope: Scope,
@@ -81,7 +85,9 @@ pub enum Broken {
         what: String,
     },
     /// Two replicas applied different commands at one index.
-    #[error("one history: {scope}: node {node} applied another command at {index}")]
+    #[error(
+        "one history: {scope}: node {node} applied a different command at index {index} than another replica"
+    )]
     OtherCommand {
         /// The group in which the violation occurred.
         scope: Scope,
@@ -91,7 +97,9 @@ pub enum Broken {
         index: u64,
     },
     /// Two replicas have different state hashes after the same entry.
-    #[error("one state: {scope}: node {node} has another digest after {index}")]
+    #[error(
+        "one state: {scope}: node {node} has a different digest after index {index} than another replica"
+    )]
     OtherDigest {
         /// The group in which the violation occurred.
         scope: Scope,
@@ -101,7 +109,9 @@ pub enum Broken {
         index: u64,
     },
     /// Two replicas answer one command differently.
-    #[error("one answer: {scope}: node {node} answers otherwise at {index}")]
+    #[error(
+        "one answer: {scope}: node {node} gave a different reply at index {index} than another replica"
+    )]
     OtherReply {
         /// The group in which the violation occurred.
         scope: Scope,
@@ -111,7 +121,9 @@ pub enum Broken {
         index: u64,
     },
     /// An entry was applied twice or out of order.
-    #[error("applied once, in order: {scope}: node {node} applied {index} after {last}")]
+    #[error(
+        "applied once, in order: {scope}: node {node} applied entry {index} after entry {last}"
+    )]
     AppliedOutOfOrder {
         /// The group in which the violation occurred.
         scope: Scope,
@@ -124,7 +136,7 @@ pub enum Broken {
     },
     /// An acknowledged write is missing from the log, or differs from what was acknowledged.
     #[error(
-        "nothing acknowledged is lost: {scope}: request {request}, acknowledged at {index}: {how}"
+        "nothing acknowledged is lost: {scope}: request {request}, acknowledged at index {index}: {how}"
     )]
     Acknowledged {
         /// The group in which the violation occurred.
@@ -138,7 +150,7 @@ pub enum Broken {
     },
     /// A request that was definitely refused is in the log.
     #[error(
-        "nothing refused happens: {scope}: request {request} was refused and stands at {index}"
+        "nothing refused happens: {scope}: request {request} was refused, but is in the log at index {index}"
     )]
     Refused {
         /// The group in which the violation occurred.
@@ -149,7 +161,9 @@ pub enum Broken {
         index: u64,
     },
     /// A read returned something other than the state at its index.
-    #[error("reads tell the truth: {scope}: request {request} at {index}")]
+    #[error(
+        "reads tell the truth: {scope}: request {request} returned something other than the state at index {index}"
+    )]
     ReadWrong {
         /// The group in which the violation occurred.
         scope: Scope,
@@ -160,7 +174,7 @@ pub enum Broken {
     },
     /// An operation was ordered before one that had been acknowledged before it began.
     #[error(
-        "linearizable: {scope}: request {request} took effect at {index}, but {known} was acknowledged before it began"
+        "linearizable: {scope}: request {request} took effect at index {index}, but index {known} was acknowledged before it began"
     )]
     NotLinear {
         /// The group in which the violation occurred.
@@ -174,7 +188,7 @@ pub enum Broken {
     },
     /// A cross-group transaction took effect in only some of its groups.
     #[error(
-        "a chain is whole or absent: {scope} and others: {there} of {length} transfers of chain {chain:x} happened"
+        "a chain is whole or absent: {scope} and others: only {there} of the {length} transfers of chain {chain:x} took effect"
     )]
     HalfAChain {
         /// One of the transaction's groups.
@@ -188,7 +202,9 @@ pub enum Broken {
     },
     /// Two groups of a cluster assigned the same timestamp, so that paging by time would skip a
     /// change.
-    #[error("timestamps are unique in a cluster: {scope} and another group assigned {timestamp}")]
+    #[error(
+        "timestamps are unique in a cluster: {scope} and another group both assigned the timestamp {timestamp}"
+    )]
     TimestampTwice {
         /// One of the groups.
         scope: Scope,
@@ -204,7 +220,9 @@ pub enum Broken {
         node: usize,
     },
     /// Replaying the committed log from the beginning gives a different state or reply.
-    #[error("the state follows from the history: {scope}: another digest after {index}")]
+    #[error(
+        "the state follows from the history: {scope}: replaying the log gives a different result at index {index}"
+    )]
     NotReproduced {
         /// The group in which the violation occurred.
         scope: Scope,
@@ -213,7 +231,9 @@ pub enum Broken {
     },
     /// A replica has not converged with the others, although all faults have ended and the clients
     /// have stopped.
-    #[error("replicas become equal: {scope}: node {node} is at {applied} of {expected}")]
+    #[error(
+        "replicas become equal: {scope}: node {node} has not converged: its applied index is {applied}, and that of the first replica is {expected}"
+    )]
     NotEqual {
         /// The group in which the violation occurred.
         scope: Scope,
@@ -226,7 +246,7 @@ pub enum Broken {
     },
     /// A joining node became a voter before it had the log, so it counts in quorums but cannot help
     /// to form them.
-    #[error("it goes on: {scope}: node {id} was given a vote before it had the log")]
+    #[error("it goes on: {scope}: node {id} became a voter before it had the log")]
     VotesEarly {
         /// The group in which the violation occurred.
         scope: Scope,
@@ -234,9 +254,7 @@ pub enum Broken {
         id: u32,
     },
     /// A membership change did not complete, although all faults have ended.
-    #[error(
-        "it goes on: {scope}: its members are not those that were asked for after {waited_ms} ms"
-    )]
+    #[error("it goes on: {scope}: the membership change is not complete after {waited_ms} ms")]
     NotMoved {
         /// The group in which the violation occurred.
         scope: Scope,
@@ -276,7 +294,7 @@ pub enum Broken {
         error: String,
     },
     /// A process stopped itself without a fault of its disk.
-    #[error("it stops only for its disk: node {node}, core {core}")]
+    #[error("it stops only for its disk: node {node}, core {core} stopped without a disk fault")]
     Stopped {
         /// The number of the node.
         node: usize,
@@ -284,7 +302,9 @@ pub enum Broken {
         core: u16,
     },
     /// A process did not stop when its log had failed.
-    #[error("it stops when its disk fails: node {node}, core {core} goes on")]
+    #[error(
+        "it stops when its disk fails: node {node}, core {core} kept running after its log had failed"
+    )]
     WentOn {
         /// The number of the node.
         node: usize,
@@ -292,7 +312,9 @@ pub enum Broken {
         core: u16,
     },
     /// An election was won without the durable votes of a quorum.
-    #[error("votes are durable: {scope}: node {node} leads term {term} by votes that nobody keeps")]
+    #[error(
+        "votes are durable: {scope}: node {node} leads term {term} without the durable votes of a quorum"
+    )]
     VotesNotKept {
         /// The group in which the violation occurred.
         scope: Scope,
@@ -302,7 +324,9 @@ pub enum Broken {
         term: u64,
     },
     /// A queue grew beyond its bound.
-    #[error("queues are bounded: node {node}, core {core}: {what} {size} > {most}")]
+    #[error(
+        "queues are bounded: node {node}, core {core}: {what}: {size} exceeds the limit of {most}"
+    )]
     Unbounded {
         /// The number of the node.
         node: usize,
@@ -317,7 +341,7 @@ pub enum Broken {
     },
     /// A message could not be read by its receiver though no bit was flipped.
     #[error(
-        "peers understand each other: node {node}, core {core} got {count} frames it could not read"
+        "peers understand each other: node {node}, core {core} received {count} frames that it could not decode"
     )]
     Malformed {
         /// The number of the node.
@@ -328,7 +352,9 @@ pub enum Broken {
         count: u64,
     },
     /// An entry that was applied is in no log, no sealed segment and not in the object store.
-    #[error("the past is within reach: {scope}: entry {index} is nowhere")]
+    #[error(
+        "the past is within reach: {scope}: entry {index} is in no log, no sealed segment and no object store"
+    )]
     OutOfReach {
         /// The group in which the violation occurred.
         scope: Scope,
@@ -337,7 +363,7 @@ pub enum Broken {
     },
     /// A log reports damage although its disk was not damaged.
     #[error(
-        "no false alarms: node {node}, core {core} found its log damaged, and its disk is sound"
+        "no false alarms: node {node}, core {core} reported a damaged log, but its disk was not damaged"
     )]
     FalseAlarm {
         /// The number of the node.
@@ -363,7 +389,7 @@ pub enum Broken {
     },
     /// The time in an entry disagrees with the majority of the cluster's clocks.
     #[error(
-        "time is the majority's: {scope}: entry {index} has the time {time}, most clocks showed {right}"
+        "time is the majority's: {scope}: entry {index} has the time {time}, but most clocks showed {right}"
     )]
     WrongTime {
         /// The group in which the violation occurred.
@@ -377,7 +403,7 @@ pub enum Broken {
     },
     /// A replica keeps more applied and durable entries in memory than its window allows.
     #[error(
-        "memory is bounded: {scope}: node {node} keeps {bytes} bytes of entries that nobody waits for, at most {most}"
+        "memory is bounded: {scope}: node {node} keeps {bytes} bytes of applied and durable entries in memory, but the limit is {most}"
     )]
     Hoards {
         /// The group in which the violation occurred.
@@ -391,7 +417,7 @@ pub enum Broken {
     },
     /// A replica changed although its shard did not report it as touched.
     #[error(
-        "every change is noticed: {scope}: node {node} changed its replica's {what} and did not say so"
+        "every change is noticed: {scope}: node {node} changed its replica's {what} without reporting the change"
     )]
     Unnoticed {
         /// The group in which the violation occurred.
@@ -403,7 +429,7 @@ pub enum Broken {
     },
     /// A state machine uses more memory than its committed commands justify.
     #[error(
-        "memory follows what was agreed: {scope}: node {node}: the state holds {bytes} bytes, its budget is {most}"
+        "memory follows what was agreed: {scope}: node {node}: the state holds {bytes} bytes, but its budget is {most}"
     )]
     StateOverBudget {
         /// The group in which the violation occurred.
@@ -417,7 +443,7 @@ pub enum Broken {
     },
     /// A process exceeds its memory budget.
     #[error(
-        "memory is bounded: the process of node {node} holds {bytes} bytes, its budget is {most}"
+        "memory is bounded: the process of node {node} holds {bytes} bytes, but its budget is {most}"
     )]
     OverBudget {
         /// The node of the process.
@@ -429,7 +455,7 @@ pub enum Broken {
     },
     /// Two nodes sealed the same range of entries into different bytes.
     #[error(
-        "sealed files are the same everywhere: {scope}: nodes {node} and {other}: {first}..={last}"
+        "sealed files are the same everywhere: {scope}: nodes {node} and {other} sealed the entries {first}..={last} into different bytes"
     )]
     SealedApart {
         /// The group in which the violation occurred.
@@ -445,7 +471,7 @@ pub enum Broken {
     },
     /// The bytes of a sealed segment have changed.
     #[error(
-        "sealed is sealed: {scope}: node {node}: the file that begins with {first} has other bytes"
+        "sealed is sealed: {scope}: node {node}: the bytes of the segment that begins at index {first} have changed"
     )]
     SealedChanged {
         /// The group in which the violation occurred.
@@ -456,7 +482,9 @@ pub enum Broken {
         first: u64,
     },
     /// A sealed entry differs from the committed one.
-    #[error("sealed is what was agreed: {scope}: node {node}: entry {index} is another")]
+    #[error(
+        "sealed is what was agreed: {scope}: node {node}: the sealed entry {index} differs from the committed one"
+    )]
     SealedOtherwise {
         /// The group in which the violation occurred.
         scope: Scope,
@@ -466,7 +494,9 @@ pub enum Broken {
         index: u64,
     },
     /// The log says that an entry is in the object store, but it is not.
-    #[error("stored is stored: {scope}: node {node} says so of {index}, which no manifest names")]
+    #[error(
+        "stored is stored: {scope}: node {node} records entry {index} as uploaded, but no manifest lists it"
+    )]
     NotStored {
         /// The group in which the violation occurred.
         scope: Scope,
@@ -505,11 +535,11 @@ pub enum Broken {
     #[error("no assertion fails: {0}")]
     Panicked(String),
     /// Two runs of the same seed gave these different trace hashes.
-    #[error("one seed, one run: hashes {0:016x} and {1:016x}")]
+    #[error("one seed, one run: two runs gave the trace hashes {0:016x} and {1:016x}")]
     NotDeterministic(u64, u64),
     /// The network's delays differ from its map.
     #[error(
-        "the map holds: from {from} to {to} a round trip is {injected_us} us, observed {observed_us} us"
+        "the map holds: a round trip from {from} to {to} should take {injected_us} us, but took {observed_us} us"
     )]
     OffTheMap {
         /// The name of the first site.

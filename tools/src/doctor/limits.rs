@@ -32,12 +32,6 @@ pub(super) struct LockedMemory {
     wanted: Option<Io>,
 }
 
-/// Returns whether the limit on locked memory allows the rings of the io_uring driver.
-pub(super) fn rings_may_be_locked() -> bool {
-    let limit = gather_locked_memory(1, None).limit;
-    limit.is_none_or(|limit| limit >= RING_BYTES)
-}
-
 pub(super) fn gather_locked_memory(cores: u32, wanted: Option<Io>) -> LockedMemory {
     let status = kernel::read("/proc/self/status").unwrap_or_default();
     let capabilities =

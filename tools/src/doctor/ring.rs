@@ -3,10 +3,7 @@
 //!
 //! The test creates a ring; the kernel's version is reported but does not decide.
 
-use std::io;
 use std::path::Path;
-
-use io_uring::{IoUring, Probe, opcode};
 
 use super::check::{Check, Verdict};
 use super::kernel;
@@ -14,19 +11,6 @@ use crate::catalogue::{Entry, environment};
 use crate::choices::Io;
 
 const NAME: &str = "io_uring";
-
-/// Operations that the log and the runtime submit.
-const NEEDED: [(&str, u8); 9] = [
-    ("write_fixed", opcode::WriteFixed::CODE),
-    ("read", opcode::Read::CODE),
-    ("fsync", opcode::Fsync::CODE),
-    ("poll_add", opcode::PollAdd::CODE),
-    ("accept", opcode::Accept::CODE),
-    ("connect", opcode::Connect::CODE),
-    ("send", opcode::Send::CODE),
-    ("recv", opcode::Recv::CODE),
-    ("timeout", opcode::Timeout::CODE),
-];
 
 /// The outcome of creating an io_uring instance.
 #[derive(Debug)]
@@ -54,7 +38,12 @@ pub(super) fn gather(wanted: Option<Io>) -> Evidence {
     let status = kernel::read("/proc/self/status").unwrap_or_default();
     let is_there = |path: &str| Path::new(path).exists();
     Evidence {
-        setup: set_up(),
+        setup: match engine::driver::ring::missing_operations() {
+            Ok(missing) => Setup::Works { missing },
+            Err(error) => Setup::Refused {
+                errno: error.raw_os_error().unwrap_or(0),
+            },
+        },
         kernel: kernel::read("/proc/sys/kernel/osrelease")
             .unwrap_or_else(|| "of unknown version".to_owned()),
         disabled: kernel::read("/proc/sys/kernel/io_uring_disabled")
@@ -62,31 +51,6 @@ pub(super) fn gather(wanted: Option<Io>) -> Evidence {
         filtered: kernel::field(&status, "Seccomp") == Some("2"),
         container: is_there("/.dockerenv") || is_there("/run/.containerenv"),
         wanted,
-    }
-}
-
-/// Returns whether a ring can be created that supports all needed operations.
-pub(super) fn works() -> bool {
-    matches!(set_up(), Setup::Works { missing } if missing.is_empty())
-}
-
-fn set_up() -> Setup {
-    let refused = |error: io::Error| Setup::Refused {
-        errno: error.raw_os_error().unwrap_or(0),
-    };
-    let ring = match IoUring::new(8) {
-        Ok(ring) => ring,
-        Err(error) => return refused(error),
-    };
-    let mut probe = Probe::new();
-    // A kernel that cannot be probed (before 5.6) also lacks the needed operations.
-    let probed = ring.submitter().register_probe(&mut probe).is_ok();
-    let missing = NEEDED
-        .iter()
-        .filter(|(_, code)| !probed || !probe.is_supported(*code))
-        .map(|(name, _)| *name);
-    Setup::Works {
-        missing: missing.collect(),
     }
 }
 

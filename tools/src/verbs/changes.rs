@@ -8,13 +8,12 @@
 //! every request starts one change early and checks that this change is still the one that was
 //! printed.
 
-mod cursor;
-
 use std::io::{self, ErrorKind, Write};
 use std::thread;
 use std::time::Duration;
 
 use clap::Args;
+use engine::changes::Cursor;
 use engine::gateway::route::group_of;
 use engine::{Client, GroupId};
 use ledger::change::{Change, ChangeKind, ChangedAccount, ChangesFilter};
@@ -22,7 +21,6 @@ use ledger::instruction::operation;
 use serde_json::{Value, json};
 use zerocopy::{FromBytes, IntoBytes};
 
-use self::cursor::Cursor;
 use crate::answer::Answer;
 use crate::catalogue::{cluster, disk};
 use crate::failure::Failure;

@@ -108,6 +108,7 @@ quorate start --data-dir /var/lib/quorate --tigerbeetle 127.0.0.1:3000 --map ban
 quorate start --data-dir /var/lib/quorate --tigerbeetle 127.0.0.1:3000
 
 # Give the client the number of the cluster and the gateway addresses of the nodes.
+# Any order works, but the order of `quorate format --nodes` saves a network hop.
 #   Python    tb.ClientSync(cluster_id=7, replica_addresses=\"127.0.0.1:3000\")
 #   Node      createClient({ cluster_id: 7n, replica_addresses: [\"127.0.0.1:3000\"] })
 #   Rust      tb::Client::new(7, \"127.0.0.1:3000\")

@@ -14,7 +14,7 @@ use crate::answer::{Answer, SCHEMA_VERSION, to_json};
 use crate::catalogue::{cluster, environment, internal, usage};
 use crate::certificates;
 use crate::choices::Output;
-use crate::ending::Ending;
+use crate::ending;
 use crate::failure::Failure;
 use crate::relay::{Relay, Users};
 
@@ -30,7 +30,8 @@ until it receives SIGTERM or SIGINT.";
 #[derive(Clone, Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Arguments {
-    /// Addresses of the nodes' TigerBeetle gateways (`quorate start --tigerbeetle`)
+    /// Addresses of the nodes' TigerBeetle gateways (`quorate start --tigerbeetle`). Any order
+    /// works, but the order of `quorate format --nodes` saves a network hop
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', required = true)]
     pub(crate) to: Vec<Place>,
 
@@ -55,7 +56,7 @@ struct Listening {
 
 pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
     let place = format!("--listen {}", arguments.listen);
-    let ending = Ending::listen(String::new());
+    let ending = ending::listen(|| false, String::new());
     ending.map_err(|error| {
         Failure::new(&environment::OPEN_FILES, error.to_string(), place.as_str())
     })?;

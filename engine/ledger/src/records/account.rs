@@ -76,6 +76,32 @@ pub struct Account {
 const _: () = assert!(size_of::<Account>() == 128 && align_of::<Account>() == 1);
 
 impl Account {
+    /// Returns an account without flags. `ledger` usually stands for a currency, and `code` for the
+    /// kind of account. None of the three numbers may be zero.
+    ///
+    /// ```
+    /// use ledger::account::{Account, AccountFlags};
+    ///
+    /// let wallet = Account::new(1, 840, 10).with_flags(AccountFlags::DEBITS_MUST_NOT_EXCEED_CREDITS);
+    /// assert!(wallet.flags().has(AccountFlags::DEBITS_MUST_NOT_EXCEED_CREDITS));
+    /// ```
+    #[must_use]
+    pub fn new(id: u128, ledger: u32, code: u16) -> Self {
+        Self {
+            id: id.into(),
+            ledger: ledger.into(),
+            code: code.into(),
+            ..Self::default()
+        }
+    }
+
+    /// Returns the same account with these flags added.
+    #[must_use]
+    pub fn with_flags(mut self, flags: AccountFlags) -> Self {
+        self.flags = self.flags().with(flags).0.into();
+        self
+    }
+
     /// Returns the `flags` field as `AccountFlags`.
     #[must_use]
     pub fn flags(&self) -> AccountFlags {

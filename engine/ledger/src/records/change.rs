@@ -24,6 +24,7 @@ use zerocopy::little_endian::{U16, U32, U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use crate::records::filter::Period;
+use crate::records::transfer::TransferFlags;
 
 /// The kind of a change in the change stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -142,6 +143,20 @@ pub struct ChangeEvent {
     pub debit_account_timestamp: U64,
     /// The creation time of the credit account.
     pub credit_account_timestamp: U64,
+}
+
+impl ChangeEvent {
+    /// Returns the kind of the change, or `None` if it comes from a newer version.
+    #[must_use]
+    pub const fn kind(&self) -> Option<ChangeKind> {
+        ChangeKind::from_number(self.kind)
+    }
+
+    /// Returns the flags of the transfer.
+    #[must_use]
+    pub fn transfer_flags(&self) -> TransferFlags {
+        TransferFlags(self.transfer_flags.get())
+    }
 }
 
 const _: () = assert!(size_of::<ChangeEvent>() == 384);

@@ -47,6 +47,12 @@ macro_rules! statuses {
                 }
             }
         }
+
+        impl core::fmt::Display for $name {
+            fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+                f.pad(self.name())
+            }
+        }
     };
 }
 
@@ -337,6 +343,22 @@ pub struct CreateResult {
 const _: () = assert!(size_of::<CreateResult>() == 16);
 
 impl CreateResult {
+    /// Returns true if this request created the account, transfer or credit limit.
+    ///
+    /// A repeated request answers `exists` instead, which is a success too:
+    ///
+    /// ```
+    /// use ledger::status::{CreateResult, CreateTransferStatus::{Created, Exists}};
+    ///
+    /// let repeated = CreateResult::new(1, Exists.number());
+    /// assert!(!repeated.is_created());
+    /// assert!(matches!(repeated.transfer_status(), Some(Created | Exists)));
+    /// ```
+    #[must_use]
+    pub fn is_created(&self) -> bool {
+        self.transfer_status() == Some(CreateTransferStatus::Created)
+    }
+
     /// Creates a result from a timestamp and a status number.
     #[inline]
     #[must_use]

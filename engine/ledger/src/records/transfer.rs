@@ -80,6 +80,75 @@ const _: () = assert!(size_of::<Transfer>() == 128 && align_of::<Transfer>() == 
 pub const NANOS_PER_SECOND: u64 = 1_000_000_000;
 
 impl Transfer {
+    /// Returns a transfer that has no accounts and no amount yet. The id is its idempotency key,
+    /// `ledger` must be that of both accounts, and `code` says why the money moves.
+    ///
+    /// ```
+    /// use ledger::transfer::{Transfer, TransferFlags};
+    ///
+    /// // Reserve 100 for a minute, and then post 80 of it.
+    /// let payment = Transfer::new(7, 840, 1).between(1, 2);
+    /// let reservation = payment.with_amount(100).pending(60);
+    /// let capture = Transfer::new(8, 840, 1).posting(7).with_amount(80);
+    /// assert!(reservation.flags().has(TransferFlags::PENDING));
+    /// assert_eq!(capture.pending_id, reservation.id);
+    /// ```
+    #[must_use]
+    pub fn new(id: u128, ledger: u32, code: u16) -> Self {
+        Self {
+            id: id.into(),
+            ledger: ledger.into(),
+            code: code.into(),
+            ..Self::default()
+        }
+    }
+
+    /// Returns the same transfer, which debits the first account and credits the second.
+    #[must_use]
+    pub fn between(mut self, debit_account_id: u128, credit_account_id: u128) -> Self {
+        self.debit_account_id = debit_account_id.into();
+        self.credit_account_id = credit_account_id.into();
+        self
+    }
+
+    /// Returns the same transfer with this amount, in the ledger's smallest unit.
+    #[must_use]
+    pub fn with_amount(mut self, amount: u128) -> Self {
+        self.amount = amount.into();
+        self
+    }
+
+    /// Returns the same transfer with these flags added.
+    #[must_use]
+    pub fn with_flags(mut self, flags: TransferFlags) -> Self {
+        self.flags = self.flags().with(flags).0.into();
+        self
+    }
+
+    /// Returns the same transfer as a reservation that expires after so many seconds, or never if
+    /// that is 0.
+    #[must_use]
+    pub fn pending(mut self, timeout_seconds: u32) -> Self {
+        self.timeout = timeout_seconds.into();
+        self.with_flags(TransferFlags::PENDING)
+    }
+
+    /// Returns the same transfer as the one that posts a reservation. It posts the full amount
+    /// unless [`Self::with_amount`] is called afterwards.
+    #[must_use]
+    pub fn posting(mut self, pending_id: u128) -> Self {
+        self.pending_id = pending_id.into();
+        self.with_amount(u128::MAX)
+            .with_flags(TransferFlags::POST_PENDING_TRANSFER)
+    }
+
+    /// Returns the same transfer as the one that voids a reservation.
+    #[must_use]
+    pub fn voiding(mut self, pending_id: u128) -> Self {
+        self.pending_id = pending_id.into();
+        self.with_flags(TransferFlags::VOID_PENDING_TRANSFER)
+    }
+
     /// Returns the `flags` field as `TransferFlags`.
     #[inline]
     #[must_use]

@@ -32,7 +32,6 @@ use ::glommio::{
     ReactorErrorKind, spawn_local,
 };
 use raft::ids::Time;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::config::clock::SystemClock;
 use crate::config::error::EngineError;
@@ -42,12 +41,11 @@ use crate::runtime::driver::glommio::fd_poll::FdPoll;
 use crate::runtime::driver::glommio::notify::Notify;
 use crate::runtime::driver::glommio::timed_wait::TimedWait;
 use crate::runtime::driver::glommio::yield_guard::YieldGuard;
+use crate::runtime::driver::ring::ensure_locked_memory;
 use crate::runtime::driver::sockets::Sockets;
 use crate::runtime::driver::wake::Wake;
 use crate::runtime::driver::{Build, CoreConfig, CoreIo, Course, NextTurn, Turn, stopped};
 
-/// The bytes of lockable memory that glommio requires to create its rings.
-const LOCKED_BYTES_MIN: u64 = 512 << 10;
 /// The size of each of the executor's rings, which serve only the wake fd and timers. A full ring
 /// of completions would make the executor preempt its task, which triggers the bug described at
 /// `PREEMPT_AFTER`.
@@ -223,33 +221,5 @@ fn executor(config: &CoreConfig) -> Result<LocalExecutor, EngineError> {
             core,
             source: io::Error::from(other),
         },
-    })
-}
-
-/// Raises the soft limit of locked memory to the hard limit, so that the log can register its
-/// buffers. Also tries to raise the hard limit if it is too low for glommio's rings.
-fn ensure_locked_memory(core: u16) -> Result<(), EngineError> {
-    let limit = getrlimit(Resource::Memlock);
-    let enough = |limit: Option<u64>| limit.is_none_or(|bytes| bytes >= LOCKED_BYTES_MIN);
-    if enough(limit.current) && limit.current == limit.maximum {
-        return Ok(());
-    }
-    let maximum = if enough(limit.maximum) {
-        limit.maximum
-    } else {
-        Some(LOCKED_BYTES_MIN)
-    };
-    let raised = Rlimit {
-        current: maximum,
-        maximum,
-    };
-    if setrlimit(Resource::Memlock, raised).is_ok() || enough(limit.current) {
-        return Ok(());
-    }
-    let (limit, needed) = (limit.maximum.unwrap_or(u64::MAX), LOCKED_BYTES_MIN);
-    Err(EngineError::LockedMemory {
-        core,
-        limit,
-        needed,
     })
 }

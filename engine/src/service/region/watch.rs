@@ -13,6 +13,7 @@ use ledger::instruction::operation;
 use ledger::partners::PartnerPayment;
 use ledger::transaction::{OpenFilter, OpenTransaction};
 use raft::ids::{GroupId, NodeId};
+use shard::metrics::kinds;
 use transaction::address;
 use transaction::history_check::HistoryCheck;
 use zerocopy::{FromBytes, IntoBytes};
@@ -125,7 +126,7 @@ impl Watch {
     fn went_back(&self, cluster: u32) -> Trouble {
         let partner = name_of(self.region.map(), cluster);
         Trouble {
-            what: "region_went_back",
+            what: kinds::REGION_WENT_BACK,
             is_failure: true,
             text: format!(
                 "{partner} no longer has a payment that was posted here: it, or the cluster that \
@@ -141,7 +142,7 @@ impl Watch {
     fn stuck(&self, cluster: u32) -> Trouble {
         let decider = name_of(self.region.map(), cluster);
         Trouble {
-            what: "transaction_stuck",
+            what: kinds::TRANSACTION_STUCK,
             is_failure: false,
             text: format!(
                 "money stays reserved because {decider} does not report how a payment ended"

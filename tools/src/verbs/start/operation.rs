@@ -1,4 +1,5 @@
-//! What a node has for its operator: the file of settings, the form of log lines, the admin port.
+//! The flags of `quorate start` that concern operations: the settings file, the log format and the
+//! admin port.
 
 use std::ffi::OsString;
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4, TcpListener};
@@ -26,41 +27,45 @@ const USUAL_ADMIN: SocketAddr = SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::LOCAL
 const TOKEN_LETTERS_MIN: usize = 16;
 const LOCATION_LETTERS_MAX: usize = 64;
 
-/// The flags.
+/// The flags under the heading "Operation" in the help.
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Operation")]
 pub(crate) struct Operation {
-    /// File of settings, read again on SIGHUP. --log-max is log_max there, and QUORATE_LOG_MAX in the environment [default:
-    /// /etc/quorate/node.toml, unless a data folder is given]
+    /// Settings file, which is read again on SIGHUP. A flag such as --log-max is named log_max in
+    /// the file and QUORATE_LOG_MAX in the environment [default: /etc/quorate/node.toml, unless a
+    /// data folder is given]
     #[arg(long, value_name = "FILE", env = "QUORATE_CONFIG")]
     config: Option<PathBuf>,
 
-    /// Form of log lines: text, journal or json [default: journal under systemd, else text]
+    /// Format of log lines: text, journal or json [default: journal under systemd, otherwise text]
     #[arg(long, value_enum, value_name = "FORMAT", hide_possible_values = true)]
     log_format: Option<LogFormat>,
 
-    /// Serve the console, metrics and health checks here, or `none`; beyond the loopback only with a token [default:
-    /// 127.0.0.1:9640 if it is free]
+    /// Address of the admin port, which serves the console, metrics and health checks, or `none`.
+    /// An address other than the loopback requires --admin-token-file [default: 127.0.0.1:9640 if
+    /// it is free]
     #[arg(long, value_name = "HOST:PORT", value_parser = parse_admin)]
     admin: Option<AdminPort>,
 
-    /// File with a token that the admin port asks for, except at /live and /ready
+    /// File with the token that requests to the admin port must present, except those for /live and
+    /// /ready
     #[arg(long, value_name = "FILE")]
     admin_token_file: Option<PathBuf>,
 
-    /// Host names by which an admin port without a token may be asked, besides localhost
+    /// Host names, besides localhost, that requests may use to address an admin port that has no
+    /// token
     #[arg(long, value_name = "LIST", value_delimiter = ',')]
     admin_names: Vec<String>,
 
-    /// Where the node stands, as the console and metrics call it
+    /// Name of the node's location, which the console and the metrics show
     #[arg(long, value_name = "TEXT", value_parser = parse_location)]
     location: Option<String>,
 
-    /// Its place on the console's map, in degrees north and east, as in 50.1,8.7
+    /// Position of the node on the console's map, in degrees north and east, as in 50.1,8.7
     #[arg(long, value_name = "LAT,LON", value_parser = parse_coordinates, allow_hyphen_values = true)]
     coordinates: Option<(f64, f64)>,
 
-    /// All that `start` was given, with origins.
+    /// All settings that were given, each with its origin: a flag, a variable or the file.
     #[arg(skip)]
     pub(crate) settings: Settings,
 }
@@ -84,14 +89,14 @@ fn parse_admin(text: &str) -> Result<AdminPort, String> {
         _ => text
             .parse()
             .map(AdminPort::At)
-            .map_err(|error| format!("{error}; or none")),
+            .map_err(|error| format!("{error}; `none` turns the admin port off")),
     }
 }
 
 fn parse_location(text: &str) -> Result<String, String> {
     let fits = text.chars().count() <= LOCATION_LETTERS_MAX && !text.contains(char::is_control);
     fits.then(|| text.to_owned()).ok_or(format!(
-        "expected one line of at most {LOCATION_LETTERS_MAX} letters"
+        "expected one line of at most {LOCATION_LETTERS_MAX} characters"
     ))
 }
 
@@ -108,7 +113,8 @@ fn parse_coordinates(text: &str) -> Result<(f64, f64), &'static str> {
     both.ok_or("expected a latitude of -90 to 90 and a longitude of -180 to 180, as in 50.1,8.7")
 }
 
-/// Reads a line with `start`, and the environment and the file as they are now.
+/// Parses a `quorate start` command line together with the current environment and settings file.
+/// Returns the arguments and the log level.
 pub(crate) fn read(
     line: impl IntoIterator<Item = OsString>,
 ) -> Result<(Box<Arguments>, LevelFilter), Failure> {
@@ -125,12 +131,12 @@ pub(crate) fn read(
     };
     let level = cli.log.unwrap_or(cli.verb.usual_log());
     let Verb::Start(arguments) = cli.verb else {
-        unreachable!("the line has the verb start")
+        unreachable!("the subcommand is `start`")
     };
     Ok((arguments, level))
 }
 
-/// All checks of a start that need neither the folder's lock nor a port.
+/// Runs the startup checks that need neither the lock on the data folder nor a listening port.
 pub(crate) fn check(arguments: &Arguments) -> Result<(), Failure> {
     let check = || {
         arguments
@@ -145,7 +151,7 @@ pub(crate) fn check(arguments: &Arguments) -> Result<(), Failure> {
     check().map_err(|failure| arguments.operation.settings.blame(failure))
 }
 
-/// The engine's options, if they fit the data folder.
+/// Returns the engine's options after validating them against the layout in the data folder.
 pub(super) fn fitting_options(arguments: &Arguments) -> Result<Options, Failure> {
     let (options, place) = (
         options(arguments)?,
@@ -180,7 +186,8 @@ impl Operation {
         }
     }
 
-    /// A port that nobody asked for keeps no node from starting.
+    /// Binds the admin port. If the default port cannot be bound, the node starts without it. If
+    /// the operator chose the port, the failure is an error.
     pub(super) fn listen(&self, address: SocketAddr) -> Result<Option<TcpListener>, Failure> {
         match TcpListener::bind(address) {
             Ok(listener) => {
@@ -196,7 +203,7 @@ impl Operation {
                     Level::Warn,
                     "admin.off",
                     format!(
-                        "no console and no metrics: {address}: {error}; choose another port with --admin"
+                        "the console and metrics are off, because the node cannot listen on {address}: {error}; choose another port with --admin"
                     ),
                 );
                 Ok(None)
@@ -205,7 +212,8 @@ impl Operation {
         }
     }
 
-    /// For an admin port at this address.
+    /// Returns the configuration of an admin port at `address`. Fails if the token file is invalid,
+    /// or if the address is not on the loopback and there is no token.
     pub(super) fn profile(&self, address: Option<SocketAddr>) -> Result<Profile, Failure> {
         let token = self
             .admin_token_file
@@ -217,7 +225,7 @@ impl Operation {
         {
             return Err(Failure::new(
                 &usage::ADMIN_TOKEN,
-                "others can reach this address, and there is no token",
+                "other machines can reach this address, and there is no token",
                 format!("--admin {address}"),
             ));
         }
@@ -233,7 +241,7 @@ impl Operation {
 }
 
 fn cannot_listen(error: &std::io::Error, place: &Place) -> Failure {
-    let fix = "choose a free port of this machine, or --admin none".to_owned();
+    let fix = "choose a free port on this machine, or give --admin none".to_owned();
     Failure::new(
         &cluster::CANNOT_LISTEN,
         error.to_string(),
@@ -258,7 +266,7 @@ fn read_token(path: &Path) -> Result<String, Failure> {
         token.len() >= TOKEN_LETTERS_MIN && token.bytes().all(|byte| byte.is_ascii_graphic());
     is_good.then_some(token).ok_or_else(|| {
         refused(format!(
-            "a token is one word of at least {TOKEN_LETTERS_MIN} letters of ASCII"
+            "the token must be one word of at least {TOKEN_LETTERS_MIN} printable ASCII characters"
         ))
     })
 }

@@ -3,23 +3,19 @@
 use engine::addresses::Addresses;
 use engine::archive::{ArchiveOptions, ColdOptions};
 use engine::config::Options;
-use engine::folder::Folder;
 use engine::gateway::GatewayOptions;
 use engine::region::Region;
 use engine::security::Security;
-use ledger::capacity::TableRows;
-use ledger::ledger::ChunkSource;
 
 use super::Arguments;
-use crate::catalogue::{cluster, environment};
+use crate::catalogue::cluster;
 use crate::certificates;
 use crate::choices::Io;
-use crate::doctor;
 use crate::failure::Failure;
 use crate::keys;
 use crate::refusal;
 
-/// All options of the engine.
+/// Returns the engine's options, with the engine's default for every flag that is absent.
 pub(super) fn options(arguments: &Arguments) -> Result<Options, Failure> {
     let mut options = Options {
         io: driver(arguments.io),
@@ -47,7 +43,7 @@ pub(super) fn options(arguments: &Arguments) -> Result<Options, Failure> {
     Ok(options)
 }
 
-/// Where clients of TigerBeetle are served, if they are.
+/// Returns the options of the gateway for TigerBeetle clients, or `None` without `--tigerbeetle`.
 pub(super) fn gateway(arguments: &Arguments) -> Result<Option<GatewayOptions>, Failure> {
     let Some(place) = &arguments.tigerbeetle else {
         return Ok(None);
@@ -62,7 +58,8 @@ pub(super) fn gateway(arguments: &Arguments) -> Result<Option<GatewayOptions>, F
     }))
 }
 
-/// How connections are secured.
+/// Returns the security settings for connections, with the certificates and the map of regions
+/// loaded.
 pub(super) fn security(arguments: &Arguments) -> Result<Security, Failure> {
     let security = Security::default()
         .taking_plain(arguments.plain_too)
@@ -77,7 +74,7 @@ pub(super) fn security(arguments: &Arguments) -> Result<Security, Failure> {
     })
 }
 
-/// Adds the folder's keys, if there are any.
+/// Adds the keys for encryption at rest to `security`, if `--keys` is given.
 pub(super) fn with_keys(arguments: &Arguments, security: Security) -> Result<Security, Failure> {
     let Some(provider) = &arguments.keys else {
         return Ok(security);
@@ -89,7 +86,7 @@ pub(super) fn with_keys(arguments: &Arguments, security: Security) -> Result<Sec
     Ok(security.with_keys(keys))
 }
 
-/// The map of regions, if there is one.
+/// Loads the map of regions and the region's certificates, or returns `None` without `--map`.
 fn region(arguments: &Arguments) -> Result<Option<Region>, Failure> {
     let (Some(map), Some(dir)) = (&arguments.map, &arguments.region_tls) else {
         return Ok(None);
@@ -107,7 +104,7 @@ fn region(arguments: &Arguments) -> Result<Option<Region>, Failure> {
     Ok(Some(region.listening_on(address.transpose()?.flatten())))
 }
 
-/// Where nodes are found today.
+/// Returns the addresses from `--nodes` and `--listen`, which override those in the data folder.
 pub(super) fn addresses(arguments: &Arguments) -> Addresses {
     let nodes = arguments.nodes.iter();
     let addresses = nodes.fold(Addresses::default(), |addresses, node| {
@@ -119,54 +116,7 @@ pub(super) fn addresses(arguments: &Arguments) -> Addresses {
     }
 }
 
-/// Where accounts lie, if not in memory.
-pub(super) fn accounts(arguments: &Arguments) -> Result<Option<ChunkSource>, Failure> {
-    let Some(folder) = &arguments.accounts_dir else {
-        return Ok(None);
-    };
-    let source = engine::spill::source(folder).map_err(|error| {
-        let place = folder.display().to_string();
-        Failure::new(&environment::NO_UNNAMED_FILES, error.to_string(), place)
-    })?;
-    Ok(Some(source))
-}
-
-/// The memory to prefault while the node serves. Nothing depends on it; if the folder cannot be read, the node reports
-/// that.
-pub(super) fn prefault(arguments: &Arguments, waiting_max: usize) -> Option<ChunkSource> {
-    if arguments.reserve_transfers == Some(0) {
-        return None;
-    }
-    let folder = Folder::open(&arguments.data_dir, arguments.cluster).ok()?;
-    let limits = ledger_limits(folder.layout().limits, waiting_max);
-    let waiting_max = limits.transfers_max.min(limits.unshelved_max) as u64;
-    if let Some(transfers) = arguments.reserve_transfers {
-        return engine::prefault::reserve(folder.layout(), transfers.min(waiting_max)).ok();
-    }
-    engine::prefault::begin(folder.layout(), folder.node(), waiting_max).ok()
-}
-
-/// How many transfers of each group may wait in memory for their chapter. If the folder cannot be read, the node reports
-/// that.
-pub(super) fn waiting_max(arguments: &Arguments) -> usize {
-    let Ok(folder) = Folder::open(&arguments.data_dir, arguments.cluster) else {
-        return 0;
-    };
-    let rows = match arguments.transfer_memory {
-        Some(bytes) => engine::prefault::waiting_within(folder.layout(), bytes.0),
-        // Without snapshots no chapter is made, and all transfers stay in memory.
-        None if arguments.snapshot_after.is_some_and(|after| after.0 == 0) => {
-            engine::prefault::waiting_within(
-                folder.layout(),
-                engine::prefault::share(folder.layout(), folder.node()),
-            )
-        }
-        None => engine::prefault::waiting_max(folder.layout(), folder.node()),
-    };
-    usize::try_from(rows).unwrap_or(usize::MAX)
-}
-
-/// The history is kept if requested, or if there is an object store.
+/// Returns the options of the archive, or `None` unless `--keep-history` or `--cold` enables it.
 pub(super) fn history(arguments: &Arguments) -> Option<ArchiveOptions> {
     if arguments.keep_history.is_none() && arguments.cold.is_none() {
         return None;
@@ -186,64 +136,12 @@ pub(super) fn history(arguments: &Arguments) -> Option<ArchiveOptions> {
     })
 }
 
-/// The requested driver; by default the better one of those that work here.
+/// Returns the requested I/O driver, or by default the best driver that works on this machine.
 pub(crate) fn driver(asked: Option<Io>) -> engine::config::Io {
-    let io = asked.unwrap_or_else(|| {
-        if doctor::ring_works() {
-            Io::Glommio
-        } else {
-            Io::Threads
-        }
-    });
-    match io {
-        Io::Glommio => engine::config::Io::Glommio,
-        Io::Threads => engine::config::Io::Threads,
-    }
-}
-
-/// The limits of a group for which none were given: accounts may take a quarter of the memory, pending transfers a sixteenth.
-pub(super) fn growth(arguments: &Arguments) -> TableRows {
-    let Ok(folder) = Folder::open(&arguments.data_dir, arguments.cluster) else {
-        return TableRows::default();
-    };
-    let (layout, usual) = (folder.layout(), engine::config::Limits::default());
-    let eighth = engine::prefault::share(layout, folder.node()) / layout.groups;
-    let account_bytes = if arguments.accounts_dir.is_some() {
-        18
-    } else {
-        180
-    };
-    let unless_given = |is_usual: bool, rows: u64| if is_usual { rows } else { 0 }.into();
-    TableRows {
-        accounts: unless_given(
-            layout.limits.accounts_max == usual.accounts_max,
-            2 * eighth / account_bytes,
-        ),
-        pendings: unless_given(
-            layout.limits.transfers_max >= usual.transfers_max,
-            eighth / 2 / 190,
-        ),
-        transfers: 0.into(),
-    }
-}
-
-/// `waiting_max`: transfers that may wait in memory for their chapter; of each group two chapters may, however many groups there are.
-pub(super) fn ledger_limits(
-    limits: engine::config::Limits,
-    waiting_max: usize,
-) -> ledger::limits::Limits {
-    let usual = ledger::limits::Limits::default();
-    let rows = |limit: u64| {
-        usize::try_from(limit)
-            .unwrap_or(usize::MAX)
-            .min(ledger::limits::ROWS_MAX)
-    };
-    ledger::limits::Limits {
-        accounts_max: rows(limits.accounts_max),
-        transfers_max: rows(limits.transfers_max),
-        pendings_max: rows(limits.transfers_max).min(usual.pendings_max),
-        unshelved_max: waiting_max.max(2 * usual.chapter_rows),
-        ..usual
+    match asked {
+        None => engine::config::Io::detect(),
+        Some(Io::Glommio) => engine::config::Io::Glommio,
+        Some(Io::Threads) => engine::config::Io::Threads,
     }
 }
 
@@ -256,7 +154,7 @@ fn the_flags_of_the_first_release_give_the_options_that_they_gave() {
         --fetch-rate 1MiB --scrub-rate 0 --awake-us 77 --keep-history 1GiB --tigerbeetle 0.0.0.0:3000 --tigerbeetle-anywhere --cluster 7";
     let matches =
         Arguments::augment_args(Command::new("start")).get_matches_from(line.split_whitespace());
-    let arguments = Arguments::from_arg_matches(&matches).expect("they were taken then");
+    let arguments = Arguments::from_arg_matches(&matches).expect("the flags are valid");
     let expected = Options {
         io: engine::Io::Threads,
         cpus: Some(vec![0, 1]),

@@ -1,6 +1,7 @@
-//! Starts what runs beside a node for its operator, and reads the settings again on SIGHUP.
+//! Starts a node's admin service, and reloads the settings on SIGHUP.
 //!
-//! - A file with an error changes nothing. Settings that need a restart are named, and stay as they were.
+//! - If the new settings contain an error, the reload changes nothing.
+//! - A changed setting that needs a restart keeps its old value, and a warning names it.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -21,11 +22,11 @@ use crate::failure::Failure;
 use crate::settings::given::{Setting, Settings};
 use crate::settings::table;
 
-/// One per process that runs a node.
+/// The admin service of a node and the settings in effect. A process that runs a node has one.
 #[derive(Clone)]
 pub(super) struct Operated {
     pub(super) admin: Admin,
-    /// Of the admin port.
+    /// The address of the admin port, or `None` with `--admin none`.
     address: Option<SocketAddr>,
     in_force: Arc<Mutex<InForce>>,
 }
@@ -84,7 +85,8 @@ impl Operated {
         Ok(operated)
     }
 
-    /// For a start of the node, which keeps what was reloaded before.
+    /// Returns the monitor for one start of the node. The node also receives the current options,
+    /// so that a restart within the process keeps the effect of earlier reloads.
     pub(super) fn monitor(&self) -> Monitor {
         let (monitor, reloader) = self.admin.monitor();
         let mut in_force = self.in_force();
@@ -157,7 +159,8 @@ impl Operated {
         Ok(())
     }
 
-    /// The cause may quote any value, so others learn only the place; `quorate config check` has the rest.
+    /// Reports a refused reload in the log and the console. The report omits the cause, which could
+    /// quote a secret value; `quorate config check` shows the cause.
     fn refuse(&self, failure: &Failure) {
         let text = format!("the reload was refused: {}", failure.brief());
         self.admin
@@ -165,7 +168,7 @@ impl Operated {
         events::say(
             Level::Error,
             "config.refused",
-            text + "; `quorate config check` says why",
+            text + "; `quorate config check` shows why",
         );
     }
 

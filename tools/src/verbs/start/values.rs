@@ -1,4 +1,4 @@
-//! Values of `quorate start` that no other command has.
+//! Parsers for the flag values that only `quorate start` has.
 
 use std::time::Duration;
 
@@ -7,21 +7,22 @@ use engine::losses::Accepted;
 
 use crate::quantity::{parse_duration_in, parse_positive_duration};
 
-/// Microseconds, or a time with its unit.
+/// Parses a duration and returns it in microseconds. A number without a unit means microseconds.
 pub(super) fn parse_micros(text: &str) -> Result<u64, String> {
     let time = parse_duration_in(text, "us")?;
-    u64::try_from(time.as_micros()).map_err(|_| "expected less time".to_owned())
+    u64::try_from(time.as_micros()).map_err(|_| "the duration is too long".to_owned())
 }
 
-/// Numbers of groups with commas between them, or `all`.
+/// Parses the value of `--accept-loss`: group numbers separated by commas, or `all`.
 pub(super) fn parse_accepted(text: &str) -> Result<Accepted, String> {
     if text.trim() == "all" {
         return Ok(Accepted::Everything);
     }
     let group = |part: &str| {
         let number = part.trim().parse().map(engine::GroupId);
-        number
-            .map_err(|_| format!("`{part}` is not the number of a group; write 3, or 3,7, or all"))
+        number.map_err(|_| {
+            format!("`{part}` is not a group number; expected, for example, 3 or 3,7 or all")
+        })
     };
     let groups = text.split(',').map(group);
     groups.collect::<Result<_, _>>().map(Accepted::Groups)
@@ -34,24 +35,24 @@ pub(super) fn compression(text: &str) -> Result<Compression, String> {
         None if text == "zstd" => Ok(Compression::Usual),
         Some(("zstd", level)) => match level.parse() {
             Ok(level @ 1..=19) => Ok(Compression::Zstd(level)),
-            _ => Err("a level of zstd is 1 to 19".to_owned()),
+            _ => Err("expected a zstd level from 1 to 19".to_owned()),
         },
-        _ => Err("none, lz4, zstd, or zstd:LEVEL".to_owned()),
+        _ => Err("expected none, lz4, zstd, or zstd:LEVEL".to_owned()),
     }
 }
 
-/// In milliseconds.
+/// Parses an election timeout, checks its range, and returns it in milliseconds.
 pub(super) fn parse_election_timeout(text: &str) -> Result<u64, String> {
     use engine::config::{ELECTION_TIMEOUT_MS_MAX as MAX, ELECTION_TIMEOUT_MS_MIN as MIN};
     let millis = u64::try_from(crate::quantity::parse_duration(text)?.as_millis()).ok();
     millis
         .filter(|millis| (MIN..=MAX).contains(millis))
-        .ok_or_else(|| format!("expected {MIN}ms to {}s, like 500ms", MAX / 1_000))
+        .ok_or_else(|| format!("expected {MIN}ms to {}s, as in 500ms", MAX / 1_000))
 }
 
 pub(super) fn stay(text: &str) -> Result<Retention, String> {
     const DAY: u64 = 86_400;
-    // A bare number is one of days.
+    // A number without a unit means days.
     let days = |text: &str| match text.parse::<u64>() {
         Ok(days) => Ok(Duration::from_secs(days.saturating_mul(DAY))),
         Err(_) => parse_positive_duration(text),
@@ -60,6 +61,6 @@ pub(super) fn stay(text: &str) -> Result<Retention, String> {
         None if text == "keep" => Ok(Retention::Keep),
         Some(("expire", rest)) => Ok(Retention::Expire(days(rest)?)),
         Some(("lock", rest)) => Ok(Retention::Lock(days(rest)?)),
-        _ => Err("keep, expire:DAYS, or lock:DAYS".to_owned()),
+        _ => Err("expected keep, expire:DAYS, or lock:DAYS".to_owned()),
     }
 }

@@ -7,6 +7,7 @@ use wal::{Device, Shortage};
 use crate::group::replica::Replica;
 use crate::limits;
 use crate::metrics::condition::SpaceLeft;
+use crate::metrics::kinds;
 use crate::metrics::report::Trouble;
 use crate::shard::Shard;
 
@@ -31,13 +32,13 @@ impl<D: Device, T, M> Shard<D, T, M> {
     ) {
         let is_full = self.metrics.condition.room == SpaceLeft::Full;
         if let Some(shortage) = self.shortage().filter(|_| is_full)
-            && let Some(full) = found.iter_mut().find(|one| one.what == "log_full")
+            && let Some(full) = found.iter_mut().find(|one| one.what == kinds::LOG_FULL)
         {
             full.text = format!("the log is full and writes are refused, because {shortage}");
             full.what_to_do = remedy(shortage);
         }
         let files_fail = |file: String, shortage, is_failure, since_ns| Trouble {
-            what: "files_fail",
+            what: kinds::FILES_FAIL,
             is_failure,
             group: None,
             since_ns,
@@ -54,7 +55,7 @@ impl<D: Device, T, M> Shard<D, T, M> {
         let incomplete = replicas.iter().filter(|one| one.files.lacks_chapters());
         let room = limits::TROUBLES_MAX.saturating_sub(found.len());
         found.extend(incomplete.take(room).map(|replica| Trouble {
-            what: "replica_damaged",
+            what: kinds::REPLICA_DAMAGED,
             is_failure: true,
             group: Some(replica.group.0),
             since_ns: since(replica.damaged_since),

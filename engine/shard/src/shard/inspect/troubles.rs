@@ -11,6 +11,7 @@ use crate::group::replica::Replica;
 use crate::limits;
 use crate::metrics::condition::SpaceLeft;
 use crate::metrics::incident::Incident;
+use crate::metrics::kinds;
 use crate::metrics::notice::{Notice, Severity};
 use crate::metrics::report::Trouble;
 use crate::shard::Shard;
@@ -56,22 +57,32 @@ pub(crate) fn troubles<D: Device, T: Transport, M: StateMachine>(
     let room_since = since(condition.room_since);
     match condition.room {
         SpaceLeft::Enough => {}
-        SpaceLeft::Full => found.push(of("log_full", &Notice::LogFull, room_since, FREE_SPACE)),
+        SpaceLeft::Full => found.push(of(
+            kinds::LOG_FULL,
+            &Notice::LogFull,
+            room_since,
+            FREE_SPACE,
+        )),
         SpaceLeft::HeldUp => {
             let notice = Notice::StoreHoldsUp;
-            found.push(of("log_full", &notice, room_since, STORE_REMEDY));
+            found.push(of(kinds::LOG_FULL, &notice, room_since, STORE_REMEDY));
         }
     }
     if let Some(at) = condition.stalls_since {
         let notice = Notice::DiskStalls(now.since(at));
-        found.push(of("disk_slow", &notice, since(at), LOOK_AT_DISK));
+        found.push(of(kinds::DISK_SLOW, &notice, since(at), LOOK_AT_DISK));
     }
     if let Some((at, by)) = shard.cluster.time.away() {
         let notice = Notice::ClockWrong(by);
-        found.push(of("clock_wrong", &notice, since(at), SET_CLOCK));
+        found.push(of(kinds::CLOCK_WRONG, &notice, since(at), SET_CLOCK));
     }
     if let Some(at) = condition.store.fails_since {
-        let mut fails = of("store_fails", &Notice::StoreFails, since(at), STORE_REMEDY);
+        let mut fails = of(
+            kinds::STORE_FAILS,
+            &Notice::StoreFails,
+            since(at),
+            STORE_REMEDY,
+        );
         fails.is_failure = true;
         let last = shard
             .history
@@ -94,7 +105,7 @@ pub(crate) fn troubles<D: Device, T: Transport, M: StateMachine>(
             if found.len() < limits::TROUBLES_MAX {
                 found.push(Trouble {
                     group: Some(replica.group.0),
-                    is_failure: trouble.is_failure || trouble.what == TABLE_FULL,
+                    is_failure: trouble.is_failure || trouble.what == kinds::TABLE_FULL,
                     ..trouble
                 });
             }
@@ -131,13 +142,13 @@ fn of_repairs<D: Device, T: Transport, M: StateMachine>(
     if admission.was_refused.is_some() || own_address == OwnAddress::Taken {
         let text = format!("this process is refused, because another one runs as node {own}");
         let since_ns = admission.was_refused.and_then(|one| since(one.first_at));
-        found.push(failure("node_twice", text, since_ns, STOP_DUPLICATE));
+        found.push(failure(kinds::NODE_TWICE, text, since_ns, STOP_DUPLICATE));
     } else if own_address == OwnAddress::Unverified {
         let text = format!(
             "the data folder is a copy, and the address of node {own} does not lead to this process"
         );
         let since_ns = since(shard.metrics.condition.opened_at);
-        found.push(failure("copy_elsewhere", text, since_ns, NAME_ADDRESS));
+        found.push(failure(kinds::COPY_ELSEWHERE, text, since_ns, NAME_ADDRESS));
     }
     for (node, refusals) in &admission.refused {
         let from = refusals
@@ -147,14 +158,19 @@ fn of_repairs<D: Device, T: Transport, M: StateMachine>(
         let text = format!("a second process{from} runs as node {node}, and is refused");
         found.push(Trouble {
             is_failure: false,
-            ..failure("node_twice", text, since(refusals.first_at), STOP_DUPLICATE)
+            ..failure(
+                kinds::NODE_TWICE,
+                text,
+                since(refusals.first_at),
+                STOP_DUPLICATE,
+            )
         });
     }
     if let Some((_, reason)) = &shard.comparisons.failure {
         let text = format!(
             "an accepted loss waits, because the data that it discards cannot be set aside: {reason}"
         );
-        found.push(failure("loss_waits", text, None, MAKE_ROOM_ASIDE));
+        found.push(failure(kinds::LOSS_WAITS, text, None, MAKE_ROOM_ASIDE));
     }
     found
 }
@@ -171,7 +187,12 @@ fn of_progress<D: Device, T: Transport, M: StateMachine>(
     let slot = *shard.groups.slots.get(&group)?;
     if let Some(at) = shard.comparisons.diverged_at(slot) {
         let text = Incident::Diverged { group, commit }.to_string();
-        return Some(failure("replica_diverged", text, since(at), CHOOSE_HISTORY));
+        return Some(failure(
+            kinds::REPLICA_DIVERGED,
+            text,
+            since(at),
+            CHOOSE_HISTORY,
+        ));
     }
     let mut peers = shard.cluster.peers.iter();
     if shard.comparisons.is_accepting(slot)
@@ -181,17 +202,15 @@ fn of_progress<D: Device, T: Transport, M: StateMachine>(
             "group {group}: an accepted loss waits, because the version on node {} cannot compare logs",
             older.node
         );
-        return Some(failure("loss_waits", text, None, UPGRADE_PEER));
+        return Some(failure(kinds::LOSS_WAITS, text, None, UPGRADE_PEER));
     }
     // A full log also stalls writes, but is reported as a separate trouble.
     let has_room = shard.metrics.condition.room == SpaceLeft::Enough;
     (replica.raft.role() == Role::Leader && has_room).then(|| {
         let text = format!("group {group}: this node leads, but writes do not succeed");
-        failure("writes_stall", text, since(stalled_at), FIND_STALL)
+        failure(kinds::WRITES_STALL, text, since(stalled_at), FIND_STALL)
     })
 }
-
-const TABLE_FULL: &str = "table_full";
 
 type OfReplica = (&'static str, Notice, Option<u64>, &'static str);
 
@@ -204,7 +223,7 @@ fn of_replica<M: StateMachine>(
     let damaged = (lost != Damage::None).then(|| {
         let notice = Notice::of_damage(replica);
         (
-            "replica_damaged",
+            kinds::REPLICA_DAMAGED,
             notice,
             since(replica.damaged_since),
             KEEP_PEERS,
@@ -215,7 +234,11 @@ fn of_replica<M: StateMachine>(
     let crowded = refusing.or(replica.crowded).map(|(table, at)| {
         let notice = Notice::TableFills { group, table };
         let is_full = refusing.is_some() || notice.severity() >= Severity::Error;
-        let what = if is_full { TABLE_FULL } else { "table_fills" };
+        let what = if is_full {
+            kinds::TABLE_FULL
+        } else {
+            kinds::TABLE_FILLS
+        };
         (what, notice, since(at), LARGER_LIMITS)
     });
     [damaged, crowded]

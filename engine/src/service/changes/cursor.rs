@@ -18,14 +18,16 @@ use zerocopy::IntoBytes;
 
 /// The position immediately after one change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Cursor {
+pub struct Cursor {
     number: u64,
     distance: u64,
     hash: u64,
 }
 
 impl Cursor {
-    pub(super) fn of(change: &Change, anchor: &Change) -> Self {
+    /// Returns the cursor of a change. `anchor` is the latest change up to it that has a timestamp.
+    #[must_use]
+    pub fn of(change: &Change, anchor: &Change) -> Self {
         Self {
             number: change.number.get(),
             distance: change.number.get().saturating_sub(anchor.number.get()),
@@ -34,18 +36,20 @@ impl Cursor {
     }
 
     /// Returns the cursor of the next change, and moves the anchor to it if it has a timestamp.
-    pub(super) fn advance(anchor: &mut Option<Change>, change: &Change) -> Self {
+    pub fn advance(anchor: &mut Option<Change>, change: &Change) -> Self {
         let earlier = anchor.filter(|_| change.event.timestamp.get() == 0);
         Self::of(change, anchor.insert(earlier.unwrap_or(*change)))
     }
 
     /// Returns the number of the first change that the reader has not seen.
-    pub(super) const fn next(self) -> u64 {
+    #[must_use]
+    pub const fn next(self) -> u64 {
         self.number.saturating_add(1)
     }
 
     /// Returns the number of the anchor.
-    pub(super) const fn anchor(self) -> u64 {
+    #[must_use]
+    pub const fn anchor(self) -> u64 {
         self.number - self.distance
     }
 }

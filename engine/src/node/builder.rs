@@ -1,0 +1,126 @@
+//! The builder that starts a node with a state machine of the caller's choice.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use raft::ids::GroupId;
+use raft::state_machine::StateMachine;
+use wal::archive::folder::ArchiveThread;
+
+use crate::config::error::EngineError;
+use crate::config::losses::Losses;
+use crate::config::{Limits, Options};
+use crate::network::addresses::Addresses;
+use crate::node::host::Host;
+use crate::node::monitor::Monitor;
+use crate::node::security::Security;
+use crate::node::{Node, Start};
+use crate::runtime::driver::slice;
+use crate::service::gateway::counters::Counters;
+use crate::storage::offload_thread::OffloadThread;
+use crate::telemetry::notices::NoticeWriter;
+
+/// The settings with which a [`Node`] is started. [`Node::builder`] creates it.
+#[derive(Clone, Debug)]
+#[must_use]
+pub struct NodeBuilder {
+    pub(crate) dir: PathBuf,
+    pub(crate) options: Options,
+    pub(super) addresses: Addresses,
+    pub(crate) losses: Losses,
+    pub(crate) security: Security,
+    pub(super) monitor: Option<Monitor>,
+}
+
+impl NodeBuilder {
+    /// Replaces the default options.
+    pub fn options(self, options: Options) -> Self {
+        Self { options, ..self }
+    }
+
+    /// Overrides addresses that have changed since the folder was formatted.
+    pub fn addresses(self, addresses: Addresses) -> Self {
+        Self { addresses, ..self }
+    }
+
+    /// Declares that the disk is new, or accepts the loss of halted groups.
+    pub fn losses(self, losses: Losses) -> Self {
+        Self { losses, ..self }
+    }
+
+    /// Enables TLS, encryption at rest, or payments to other regions.
+    pub fn security(self, security: Security) -> Self {
+        Self { security, ..self }
+    }
+
+    /// Sends the node's reports and events to a monitor that no other node has used.
+    pub fn monitor(self, monitor: Option<Monitor>) -> Self {
+        Self { monitor, ..self }
+    }
+
+    /// Opens the folder and starts its cores. `machine` creates a group's empty state machine, into
+    /// which the snapshot and the log are then restored. Returns when all cores are running.
+    ///
+    /// # Errors
+    /// Returns the errors of [`Node::start`], `Addresses`, `TlsForgotten` and
+    /// `CertificateOfAnother`.
+    pub fn start<M: StateMachine + 'static>(
+        self,
+        machine: impl Fn(GroupId, Limits) -> M + Clone + Send + 'static,
+    ) -> Result<Node, EngineError> {
+        let Self {
+            dir,
+            options,
+            addresses,
+            losses,
+            security,
+            monitor,
+        } = self;
+        let (dir, options, monitor) = (&dir, &options, monitor.as_ref());
+        let failed = |source| EngineError::Start { core: 0, source };
+        let writer = NoticeWriter::start_for(monitor.map(Monitor::on_event)).map_err(failed)?;
+        let notices = writer.notices();
+        let archive_thread = ArchiveThread::start(slice::ask).map_err(failed)?;
+        let cold = options.history.as_ref();
+        let cold = cold.and_then(|history| Some((history, history.cold.as_ref()?)));
+        let keys = security.keys().cloned();
+        let offload_thread = cold.map(|(history, cold)| {
+            OffloadThread::start(history, cold, keys.as_ref(), dir, notices.clone())
+        });
+        let offload_thread = offload_thread.transpose()?;
+        let counters = Arc::<Counters>::default();
+        let (reception, newest_time) = (security.reception(), Arc::default());
+        let start = Start {
+            dir,
+            options,
+            addresses,
+            security,
+            counters: Arc::clone(&counters),
+            writer,
+        };
+        let node = start.begin(|folder, (lookup, addresses, report), core| Host {
+            archive_thread: archive_thread.clone(),
+            offload_thread: offload_thread.clone(),
+            keys: keys.clone(),
+            node: folder.node(),
+            core,
+            layout: folder.layout().clone(),
+            founding: folder.founding(),
+            level: folder.level,
+            addresses: addresses.clone(),
+            options: options.clone(),
+            losses: losses.clone(),
+            path: folder.core_dir(core),
+            machine: machine.clone(),
+            reception: reception.clone(),
+            report: (core == 0).then(|| report.clone()),
+            reporter: monitor.map(|monitor| monitor.of_core(core, folder, addresses, report)),
+            notices: notices.clone(),
+            lookup: lookup.of_core(core),
+            newest_time: Arc::clone(&newest_time),
+            gateway: Arc::clone(&counters),
+        })?;
+        keys.inspect(|keys| keys.opened());
+        Ok(node)
+    }
+}

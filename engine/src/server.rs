@@ -1,0 +1,152 @@
+//! The complete ledger server, as `quorate start` runs it.
+//!
+//! A server consists of a node whose groups are ledgers with client sessions, the gateway for
+//! TigerBeetle's clients, the port for other regions, and the resolver that ends abandoned
+//! cross-group transactions. It restarts its node after an error that a restart repairs, such as a
+//! damaged file that peers can replace.
+
+mod builder;
+mod ledgers;
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::thread::JoinHandle;
+
+use crate::client::Client;
+use crate::config::Layout;
+use crate::config::clock::SystemClock;
+use crate::config::error::EngineError;
+use crate::network::tls::Tls;
+use crate::runtime::core::Stopper;
+pub use crate::server::builder::ServerBuilder;
+use crate::service::ledger_client::{LedgerClient, LedgerClientError};
+
+/// A running ledger server. Dropping it stops it.
+///
+/// ```
+/// use engine::{Account, CreateTransferStatus, Layout, Server, Transfer};
+/// # let folder = tempfile::tempdir()?;
+/// # let address = std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?;
+///
+/// let layout = Layout::single_node(8, address, 1);
+/// let server = Server::builder(folder.path()).format_if_new(layout, 1).start()?;
+/// let client = server.client()?;
+///
+/// let (dollars, code) = (840, 1);
+/// client.create_accounts(&[1, 2].map(|id| Account::new(id, dollars, code)))?.wait()?;
+/// let payment = Transfer::new(1, dollars, code).between(1, 2).with_amount(10);
+/// let results = client.create_transfers(&[payment])?.wait()?;
+/// assert_eq!(results[0].transfer_status(), Some(CreateTransferStatus::Created));
+/// server.stop()?;
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Debug)]
+pub struct Server {
+    layout: Layout,
+    gateway: Option<SocketAddr>,
+    tls: Option<Tls>,
+    stopper: ServerStopper,
+    thread: Option<JoinHandle<Result<(), EngineError>>>,
+}
+
+impl Server {
+    /// Begins to describe the server that keeps its data in the folder `dir`.
+    pub fn builder(dir: impl Into<PathBuf>) -> ServerBuilder {
+        ServerBuilder::new(dir.into())
+    }
+
+    /// Returns the cluster's layout, with the addresses of this start.
+    #[must_use]
+    pub fn layout(&self) -> &Layout {
+        &self.layout
+    }
+
+    /// Returns the address at which TigerBeetle's clients are served, if the gateway is enabled.
+    #[must_use]
+    pub fn gateway_address(&self) -> Option<SocketAddr> {
+        self.gateway
+    }
+
+    /// Returns a new typed client of this server's cluster. With TLS it uses the node's certificate.
+    ///
+    /// # Errors
+    /// Returns `Thread` if the client's thread cannot be started.
+    pub fn client(&self) -> Result<LedgerClient, LedgerClientError> {
+        LedgerClient::over(self.layout.clone(), self.tls.clone())
+    }
+
+    /// Returns a new client that addresses single groups, for example to read their
+    /// [changes](Client::changes). With TLS it uses the node's certificate.
+    #[must_use]
+    pub fn group_client(&self) -> Client {
+        let identity = u128::from(SystemClock.wall()) << 64 | u128::from(std::process::id());
+        let client = Client::new(self.layout.clone(), identity);
+        self.tls.iter().cloned().fold(client, Client::with_tls)
+    }
+
+    /// Returns a handle that stops the server, for signal handlers and other threads.
+    pub fn stopper(&self) -> ServerStopper {
+        self.stopper.clone()
+    }
+
+    /// Waits until the server has been stopped by a [`ServerStopper`], or has failed.
+    ///
+    /// # Errors
+    /// Returns the error that ended the node, or that prevented its restart.
+    pub fn wait(mut self) -> Result<(), EngineError> {
+        self.thread.take().map_or(Ok(()), join)
+    }
+
+    /// Stops the server, after it has handed its leaderships to other nodes.
+    ///
+    /// # Errors
+    /// Returns the error that had ended the server before.
+    pub fn stop(self) -> Result<(), EngineError> {
+        self.stopper.stop();
+        self.wait()
+    }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        self.stopper.stop();
+        // The node has logged any error.
+        let _ = self.thread.take().map(JoinHandle::join);
+    }
+}
+
+fn join(thread: JoinHandle<Result<(), EngineError>>) -> Result<(), EngineError> {
+    (thread.join()).unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
+/// A handle that stops a [`Server`] from any thread. It stays valid across restarts of the node.
+#[derive(Clone, Debug, Default)]
+#[must_use]
+pub struct ServerStopper(Arc<Mutex<Stopping>>);
+
+#[derive(Debug, Default)]
+struct Stopping {
+    is_requested: bool,
+    node: Option<Stopper>,
+}
+
+impl ServerStopper {
+    /// Asks the server to stop, and returns whether its node was running. A node that is still
+    /// starting stops as soon as it has started.
+    pub fn stop(&self) -> bool {
+        let mut stopping = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        stopping.is_requested = true;
+        stopping.node.as_ref().inspect(|node| node.stop()).is_some()
+    }
+
+    /// Records which node is running, if any, and returns whether a stop was requested.
+    fn attach(&self, node: Option<Stopper>) -> bool {
+        let mut stopping = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(node) = node.as_ref().filter(|_| stopping.is_requested) {
+            node.stop();
+        }
+        stopping.node = node;
+        stopping.is_requested
+    }
+}

@@ -1,0 +1,225 @@
+//! The builder of a server, and the loop that restarts its node after a repairable error.
+
+use std::path::{Path, PathBuf};
+use std::sync::mpsc;
+use std::{fmt, io, thread};
+
+use crate::config::error::EngineError;
+use crate::config::losses::Losses;
+use crate::config::size::ByteSize;
+use crate::config::{Io, Layout, Options};
+use crate::network::addresses::Addresses;
+use crate::node::monitor::Monitor;
+use crate::node::security::Security;
+use crate::node::{Node, NodeBuilder};
+use crate::server::ledgers::Memory;
+use crate::server::{Server, ServerStopper};
+use crate::service::gateway::{Gateway, with_sessions};
+use crate::service::region::peering_port::PeeringPort;
+use crate::service::resolver::TransactionResolver;
+use crate::service::spill;
+use crate::storage::folder::{Folder, FormatOptions};
+
+/// The settings with which a [`Server`] is started. [`Server::builder`] creates it.
+///
+/// Every setting has the default that it has in `quorate start`.
+#[must_use]
+pub struct ServerBuilder {
+    node: NodeBuilder,
+    format: Option<FormatOptions>,
+    memory: Memory,
+    monitor: Box<dyn FnMut() -> Option<Monitor> + Send>,
+    stopper: ServerStopper,
+}
+
+impl ServerBuilder {
+    pub(super) fn new(dir: PathBuf) -> Self {
+        let options = Options {
+            io: Io::detect(),
+            ..Options::default()
+        };
+        Self {
+            node: Node::builder(dir).options(options),
+            format: None,
+            memory: Memory::default(),
+            monitor: Box::new(|| None),
+            stopper: ServerStopper::default(),
+        }
+    }
+
+    /// Formats the folder as this node of the layout, if the folder is missing or empty.
+    ///
+    /// A folder that is already formatted keeps its layout, but must belong to the same cluster.
+    pub fn format_if_new(mut self, layout: Layout, node: u32) -> Self {
+        self.format = Some(FormatOptions::new(layout, node));
+        self
+    }
+
+    /// Changes options of the node, such as the gateway's port or the object store.
+    pub fn configure(mut self, change: impl FnOnce(&mut Options)) -> Self {
+        change(&mut self.node.options);
+        self
+    }
+
+    /// Overrides addresses that have changed since the folder was formatted.
+    pub fn addresses(mut self, addresses: Addresses) -> Self {
+        self.node = self.node.addresses(addresses);
+        self
+    }
+
+    /// Declares that the disk is new, or accepts the loss of halted groups. The declaration holds
+    /// for the first start only, and not for files that are lost while the server runs.
+    pub fn losses(mut self, losses: Losses) -> Self {
+        self.node.losses = losses;
+        self
+    }
+
+    /// Enables TLS, encryption at rest, or payments to other regions.
+    pub fn security(mut self, security: Security) -> Self {
+        self.node.security = security;
+        self
+    }
+
+    /// Limits the memory for transfers that are not yet in a chapter on disk. `None` means 512 MiB
+    /// for each core, but at most an eighth of the machine's memory.
+    pub fn transfer_memory(mut self, bytes: impl Into<Option<ByteSize>>) -> Self {
+        self.memory.transfers = bytes.into();
+        self
+    }
+
+    /// Prefaults memory for this many transfers of each group at the start. `None` prefaults in the
+    /// background, a little ahead of the load, and 0 turns prefaulting off.
+    pub fn reserve_transfers(mut self, transfers: impl Into<Option<u64>>) -> Self {
+        self.memory.prefaulted_transfers = transfers.into();
+        self
+    }
+
+    /// Keeps accounts in unnamed files in this folder, so that unused ones can leave memory.
+    ///
+    /// # Errors
+    /// Returns the file system's error if such a file cannot be created there.
+    pub fn accounts_in(mut self, folder: &Path) -> io::Result<Self> {
+        self.memory.accounts = Some(spill::source(folder)?);
+        Ok(self)
+    }
+
+    /// Sends the node's reports and events to a monitor. The function is called before every start
+    /// of the node, because each start needs an unused monitor.
+    pub fn monitor(mut self, mut new: impl FnMut() -> Monitor + Send + 'static) -> Self {
+        self.monitor = Box::new(move || Some(new()));
+        self
+    }
+
+    /// Returns the handle that will stop the server, for signal handlers and other threads.
+    pub fn stopper(&self) -> ServerStopper {
+        self.stopper.clone()
+    }
+
+    /// Starts the server, and returns when it has recovered its state and accepts connections.
+    ///
+    /// # Errors
+    /// Returns the errors of [`format`](crate::format) and [`NodeBuilder::start`], and an error if
+    /// the peering port cannot be opened.
+    pub fn start(self) -> Result<Server, EngineError> {
+        let (stopper, tls) = (self.stopper(), self.node.security.tls().cloned());
+        let (started, first_start) = mpsc::channel();
+        let thread = thread::Builder::new()
+            .name("server".to_owned())
+            .spawn(move || {
+                self.run(|node| {
+                    let gateway = node.gateway().map(Gateway::address);
+                    // Nobody listens after the first start.
+                    let _ = started.send((node.layout().clone(), gateway));
+                })
+            });
+        let thread = thread.map_err(|source| EngineError::Start { core: 0, source })?;
+        let Ok((layout, gateway)) = first_start.recv() else {
+            return Err(super::join(thread).expect_err("it ends without a start only by an error"));
+        };
+        Ok(Server {
+            layout,
+            gateway,
+            tls,
+            stopper,
+            thread: Some(thread),
+        })
+    }
+
+    /// Runs the node and its services until they are stopped or fail permanently.
+    fn run(mut self, started: impl Fn(&Node)) -> Result<(), EngineError> {
+        let folder = self.open_folder()?;
+        let new_ledger = self.memory.ledgers(&folder, &self.node.options);
+        drop(folder);
+        loop {
+            let (builder, new_ledger) = (
+                self.node.clone().monitor((self.monitor)()),
+                new_ledger.clone(),
+            );
+            self.node.losses = Losses::default();
+            let node = builder.start(move |group, _| with_sessions(group, new_ledger()))?;
+            self.stopper.attach(Some(node.stopper()));
+            log::info!(
+                "node {} is running, data folder {}",
+                node.id(),
+                self.node.dir.display()
+            );
+            if let Some(gateway) = node.gateway() {
+                log::info!(
+                    "clients of TigerBeetle can connect to {}",
+                    gateway.address()
+                );
+            }
+            let services = start_services(&node, &self.node.security)?;
+            started(&node);
+            let result = node.wait();
+            drop(services);
+            let is_stopped = self.stopper.attach(None);
+            match result {
+                Err(error) if error.is_repaired_by_restart() && !is_stopped => log::error!(
+                    "{error}. The node restarts; `quorate status` names the file, and its peers replace it"
+                ),
+                result => return result,
+            }
+        }
+    }
+
+    fn open_folder(&self) -> Result<Folder, EngineError> {
+        let (dir, format) = (&self.node.dir, self.format.as_ref());
+        let cluster = (self.node.options.cluster).or(format.map(|format| format.layout.cluster));
+        match (Folder::open(dir, cluster), format) {
+            (
+                Err(EngineError::FolderNotFormatted {
+                    interrupted: false, ..
+                }),
+                Some(format),
+            ) => {
+                crate::storage::log::format(dir, format)?;
+                Folder::open(dir, cluster)
+            }
+            (opened, _) => opened,
+        }
+    }
+}
+
+impl fmt::Debug for ServerBuilder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        (f.debug_struct("ServerBuilder").field("node", &self.node)).finish_non_exhaustive()
+    }
+}
+
+/// Starts the resolver of abandoned transactions, and the port for other regions.
+fn start_services(
+    node: &Node,
+    security: &Security,
+) -> Result<(Option<TransactionResolver>, Option<PeeringPort>), EngineError> {
+    let (layout, id, tls) = (node.layout(), node.id(), security.tls().cloned());
+    let region = security.region();
+    let port = region.map(|region| PeeringPort::open(region, layout, id, tls.clone()));
+    let port = port.transpose()?;
+    if let Some(port) = &port {
+        log::info!("other regions are served on {}", port.address());
+    }
+    let resolver = TransactionResolver::start_in_region(layout, id, tls, region);
+    let resolver = resolver.map_err(|source| EngineError::Start { core: 0, source })?;
+    Ok((resolver, port))
+}

@@ -1,0 +1,97 @@
+//! Creates the ledgers of a server, with limits and memory that suit the machine.
+
+use std::sync::Arc;
+
+use ledger::capacity::TableRows;
+use ledger::ledger::{ChunkSource, Ledger};
+use ledger::limits::{Limits as LedgerLimits, ROWS_MAX};
+
+use crate::config::size::ByteSize;
+use crate::config::{Limits, Options};
+use crate::service::prefault;
+use crate::storage::folder::Folder;
+
+/// The bytes of memory that an account needs, and that remain if accounts are kept in files.
+const ACCOUNT_BYTES: u64 = 180;
+const SPILLED_ACCOUNT_BYTES: u64 = 18;
+/// The bytes of memory that a pending transfer needs.
+const PENDING_BYTES: u64 = 190;
+
+/// The settings for the ledgers' memory.
+#[derive(Clone, Default)]
+pub(super) struct Memory {
+    pub(super) transfers: Option<ByteSize>,
+    pub(super) prefaulted_transfers: Option<u64>,
+    pub(super) accounts: Option<ChunkSource>,
+}
+
+impl Memory {
+    /// Returns the function that creates a group's empty ledger, and begins to prefault its memory.
+    pub(super) fn ledgers(
+        self,
+        folder: &Folder,
+        options: &Options,
+    ) -> impl Fn() -> Ledger + Clone + Send + use<> {
+        let (layout, node) = (folder.layout(), folder.node());
+        let share = prefault::share(layout, node);
+        let unshelved = match self.transfers {
+            Some(bytes) => prefault::waiting_within(layout, bytes.0),
+            // Without snapshots no chapter is written, so all transfers stay in memory.
+            None if options.image_after_bytes.0 == 0 => prefault::waiting_within(layout, share),
+            None => prefault::waiting_max(layout, node),
+        };
+        let limits = limits(layout.limits, unshelved);
+        let growth = self.growth(layout.limits, share / layout.groups);
+        let in_memory = limits.transfers_max.min(limits.unshelved_max) as u64;
+        // Prefaulting only saves time, so a server runs without it if its thread cannot start.
+        let transfers = match self.prefaulted_transfers {
+            Some(0) => None,
+            Some(transfers) => prefault::reserve(layout, transfers.min(in_memory)).ok(),
+            None => prefault::begin(layout, node, in_memory).ok(),
+        };
+        move || {
+            let mut ledger = Ledger::new(limits).expect("the limits are within `ROWS_MAX`");
+            ledger.grow_to(growth);
+            if let Some(source) = &self.accounts {
+                ledger.draw_accounts_from(Arc::clone(source));
+            }
+            if let Some(source) = &transfers {
+                ledger.draw_transfers_from(Arc::clone(source));
+            }
+            ledger
+        }
+    }
+
+    /// Returns the sizes to which tables may grow if the layout has the default limits: a quarter
+    /// of the memory for accounts, and a sixteenth for pending transfers. `eighth` is a group's
+    /// share of an eighth of the memory.
+    fn growth(&self, limits: Limits, eighth: u64) -> TableRows {
+        let default = Limits::default();
+        let account_bytes =
+            (self.accounts.as_ref()).map_or(ACCOUNT_BYTES, |_| SPILLED_ACCOUNT_BYTES);
+        let accounts =
+            (limits.accounts_max == default.accounts_max).then(|| 2 * eighth / account_bytes);
+        let pendings =
+            (limits.transfers_max >= default.transfers_max).then_some(eighth / 2 / PENDING_BYTES);
+        TableRows {
+            accounts: accounts.unwrap_or(0).into(),
+            pendings: pendings.unwrap_or(0).into(),
+            transfers: 0.into(),
+        }
+    }
+}
+
+/// Returns a ledger's limits. `unshelved` transfers may wait in memory for their chapter, but never
+/// fewer than two chapters' worth, however many groups there are.
+fn limits(limits: Limits, unshelved: u64) -> LedgerLimits {
+    let default = LedgerLimits::default();
+    let count = |limit: u64| usize::try_from(limit).unwrap_or(usize::MAX);
+    let transfers_max = count(limits.transfers_max).min(ROWS_MAX);
+    LedgerLimits {
+        accounts_max: count(limits.accounts_max).min(ROWS_MAX),
+        transfers_max,
+        pendings_max: transfers_max.min(default.pendings_max),
+        unshelved_max: count(unshelved).max(2 * default.chapter_rows),
+        ..default
+    }
+}

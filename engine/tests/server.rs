@@ -1,0 +1,99 @@
+//! Tests the embedded server: its folder, its stop, and the typed changes of its ledger.
+
+use std::path::Path;
+
+use engine::changes::ChangesError;
+use engine::config::ConfigError;
+use engine::{Account, ChangeKind, EngineError, GroupId, Layout, NodeAddress, Server, Transfer};
+
+fn start(folder: &Path, layout: &Layout) -> Result<Server, EngineError> {
+    Server::builder(folder)
+        .format_if_new(layout.clone(), 1)
+        .start()
+}
+
+/// Starts a new server with the accounts 1 and 2, and lets it reserve and post this amount.
+fn paid(folder: &Path, amount: u128) -> Server {
+    let layout = Layout::single_node(8, crate::ports::free_address(1), 1);
+    let server = start(folder, &layout).expect("it starts");
+    let client = server.client().expect("a client");
+    let accounts = client.create_accounts(&[1, 2].map(|id| Account::new(id, 840, 1)));
+    accounts.expect("sent").wait().expect("answered");
+    let reservation = Transfer::new(1, 840, 1)
+        .between(1, 2)
+        .with_amount(amount)
+        .pending(0);
+    let results = client.create_transfers(&[reservation, Transfer::new(2, 840, 1).posting(1)]);
+    let results = results.expect("sent").wait().expect("answered");
+    assert!(results.iter().all(|result| result.is_created()));
+    server
+}
+
+#[test]
+fn a_server_keeps_its_folder_and_refuses_that_of_another_cluster() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let mut layout = paid(folder.path(), 10).layout().clone();
+    let server = start(folder.path(), &layout).expect("dropping has stopped the first one");
+    let found = server.client().expect("a client").lookup_accounts(&[2]);
+    assert_eq!(
+        found.expect("sent").wait().expect("answered")[0].credits_posted,
+        10
+    );
+    assert!(server.stopper().stop());
+    server.wait().expect("it ends without an error");
+    layout.cluster = 9;
+    let refused = start(folder.path(), &layout);
+    assert!(
+        matches!(refused, Err(EngineError::WrongCluster { found: 8, .. })),
+        "{refused:?}"
+    );
+}
+
+#[test]
+fn a_reader_of_changes_continues_at_its_cursor_and_notices_another_history() {
+    let folders = [(); 2].map(|()| tempfile::tempdir().expect("a folder"));
+    let server = paid(folders[0].path(), 10);
+    let mut reader = server.group_client();
+    let all = reader.changes(GroupId(0), None).expect("the changes");
+    let kinds: Vec<_> = all.iter().map(|(change, _)| change.event.kind()).collect();
+    assert_eq!(kinds, [Some(ChangeKind::Pending), Some(ChangeKind::Posted)]);
+    let mut after = |at: usize| {
+        reader
+            .changes(GroupId(0), Some(all[at].1))
+            .expect("the changes")
+    };
+    assert_eq!((after(0), after(1)), (vec![all[1]], vec![]));
+
+    let other = paid(folders[1].path(), 11);
+    let refused = other.group_client().changes(GroupId(0), Some(all[0].1));
+    assert!(
+        matches!(refused, Err(ChangesError::UnknownCursor(_))),
+        "{refused:?}"
+    );
+}
+
+#[test]
+fn more_founders_than_a_group_has_voters_are_refused_before_anything_is_written() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let node = |id: u32| NodeAddress {
+        id,
+        address: ([127, 0, 0, 1], 4000 + id as u16).into(),
+    };
+    let layout = Layout::new(8, (1..=16).map(node).collect(), 1, 1);
+    let refused = start(folder.path(), &layout);
+    let is_named = |error: &ConfigError| {
+        matches!(
+            error,
+            ConfigError::OutOfRange {
+                value: 16,
+                max: 15,
+                ..
+            }
+        )
+    };
+    assert!(
+        matches!(&refused, Err(EngineError::Config(error)) if is_named(error)),
+        "{refused:?}"
+    );
+    assert_eq!(folder.path().read_dir().expect("the folder").count(), 0);
+}
