@@ -30,7 +30,7 @@ use std::sync::{Arc, Mutex};
 use zerocopy::IntoBytes;
 
 pub(crate) const CLUSTER: u64 = 0xFA4E;
-/// The replica on which faults strike; it is not the first leader.
+/// The index of the replica that suffers the faults. It is not the initial leader.
 pub(crate) const VICTIM: usize = 2;
 
 /// A fault of the fake replicas, which affects one transfer in a thousand or one request in ten.
@@ -44,28 +44,29 @@ pub(crate) enum Fault {
     MoveTwice,
     /// A transfer is stored twice.
     StoreTwice,
-    /// A transfer is stored with another amount.
+    /// A transfer is stored with a wrong amount.
     Alter,
     /// A transfer debits, but does not credit.
     DebitOnly,
-    /// The digest differs.
+    /// The replica reports a different digest than the others.
     Digest,
-    /// The replica stays behind.
+    /// The replica reports an applied index that is one entry behind.
     Behind,
     /// A transfer is refused, but is applied.
     RefuseAndDo,
     /// A transfer is refused and not applied, which is correct behaviour.
     Refuse,
-    /// The table of transfers is full after a thousand.
+    /// The table of transfers is full after a thousand transfers.
     Full,
-    /// A request is carried out on all replicas and never answered; three times only.
+    /// A request is executed on all replicas and never answered. This happens only three times.
     Mute,
-    /// A request is carried out on all replicas but one and never answered; three times only.
+    /// A request is executed on all replicas but one, and never answered. This happens only three
+    /// times.
     MuteAndSplit,
     Busy,
     /// The connection breaks before the request is carried out.
     BreakBefore,
-    /// The connection breaks after that.
+    /// The connection breaks after the request is carried out, but before the reply.
     BreakAfter,
     /// The leader transfers leadership to the next replica and names it.
     HandOver,
@@ -73,7 +74,7 @@ pub(crate) enum Fault {
     HandOverInSilence,
     /// The reply holds too few results.
     Short,
-    /// The node answers another question.
+    /// The reply carries the id of a request that was never sent.
     Unasked,
     /// One transfer of a chain over two groups is acknowledged and not stored.
     HalfChain,
@@ -83,7 +84,7 @@ pub(crate) enum Fault {
 struct Group {
     accounts: BTreeMap<u128, (u128, u128)>,
     transfers: BTreeMap<u128, Vec<u8>>,
-    /// Its transfers of chains over two groups, by the chain's number.
+    /// The group's reserved transfers of cross-group chains, keyed by the chain's number.
     reserved: BTreeMap<u128, Transfer>,
     stored: u64,
     ids: u128,
@@ -96,12 +97,12 @@ struct State {
     leader: usize,
     requests: u64,
     transfers: u64,
-    /// Transfers of chains that were posted.
+    /// The number of requests to post a chain's transfer so far.
     chains: u64,
     replicas: Vec<Vec<Group>>,
 }
 
-/// What to do with a request.
+/// The reaction of a fake replica to a request.
 enum Answer {
     Reply(Status, Vec<u8>),
     Nothing,
@@ -113,7 +114,7 @@ pub(crate) struct Fake {
 }
 
 impl Fake {
-    /// Three replicas of this many groups, each on one core.
+    /// Starts three fake replicas, each with one core and the given number of groups.
     pub(crate) fn start(fault: Fault, groups: u32) -> Fake {
         let replica = || (0..groups).map(|_| Group::default()).collect();
         let replicas = (0..3).map(|_| replica()).collect();
@@ -140,7 +141,8 @@ impl Fake {
     }
 }
 
-/// The threads end with the process; a test's connections end with the test.
+/// Serves one fake replica on a free loopback port. The listening thread runs until the process
+/// exits, and a connection's thread until that connection closes.
 fn listen(node: usize, state: Arc<Mutex<State>>) -> Node {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
     let base = listener.local_addr().expect("bound");
@@ -259,7 +261,7 @@ fn status(node: usize, state: &State) -> Vec<u8> {
     serde_json::to_vec(&status).expect("a value")
 }
 
-/// Each request has taken each stage the same time.
+/// Encodes latency histograms in which each stage takes a fixed time for every request.
 fn histograms(requests: u64) -> Vec<u8> {
     let mut bytes = Vec::new();
     let parts = [

@@ -173,7 +173,7 @@ fn nobody_listens() {
     assert!(told.contains("node 2"), "{told}");
 }
 
-/// Stops the run in one phase.
+/// A progress observer that cancels the run when it reaches the phase `at`.
 struct Stop {
     at: Phase,
     reached: bool,

@@ -76,7 +76,7 @@ fn stages_are_those_of_the_window_and_are_added_up() {
             .is_some_and(|share| (29.0..31.0).contains(&share))
     );
     assert_eq!(report.latency.stages["wal.write"].share_pct, None);
-    // The three fake replicas report the same values each; warm-up is not among them.
+    // Each of the three fake replicas reports every request, and the warm-up is excluded.
     let requests = report.correctness.verified / 50;
     assert!(persist.summary.count > 0 && persist.summary.count <= 3 * requests);
     let unaccounted = report.closure.unaccounted_pct.expect("there are stages");
@@ -123,7 +123,7 @@ fn an_open_loop_keeps_its_schedule() {
         let report = check_passes(Fault::None, &options);
         assert!(report.generator.open_loop);
         assert_eq!(report.claim.offered_tx_per_s, Some(10_000.0));
-        // 200 requests per second, from 50 ms to 250 ms.
+        // The schedule has 200 requests per second, and is measured from 50 ms to 250 ms.
         let mut schedule = Schedule::new(options.seed, 0, 1, arrival, 200.0);
         let instants = std::iter::repeat_with(|| schedule.take());
         let before_close = instants.take_while(|instant| *instant < 250_000_000);

@@ -81,7 +81,7 @@ fn members<'a>(lines: impl Iterator<Item = &'a str>) -> Vec<Member> {
     members
 }
 
-/// A name as serde writes it.
+/// Converts a name to snake case, as serde does.
 fn snake(name: &str) -> String {
     let mut snake = String::new();
     for letter in name.chars() {
@@ -93,7 +93,8 @@ fn snake(name: &str) -> String {
     snake
 }
 
-/// A type as the page writes it; structs are put at the end of what is still to be described.
+/// Returns the page's notation for a Rust type. A struct or enum is also appended to `next`, the
+/// queue of types that still need a section.
 fn kind(rust: &str, next: &mut VecDeque<String>) -> String {
     let inner = |start: &str| rust.strip_prefix(start)?.strip_suffix('>');
     if let Some(inner) = inner("Option<") {
@@ -120,7 +121,7 @@ fn kind(rust: &str, next: &mut VecDeque<String>) -> String {
 
 fn fields(item: &Item, page: &mut String, next: &mut VecDeque<String>) {
     for member in &item.members {
-        // The only member that serde flattens.
+        // `summary` is the only member that serde flattens.
         if member.name == "summary" {
             fields(&self::item("Summary").expect("it is there"), page, next);
             continue;

@@ -76,7 +76,7 @@ fn replicas_are_told_where_all_of_them_are() {
             assert!(line.contains(part), "{part}: {line}");
         }
     }
-    // The run ends as soon as one has ended; the others may not have printed anything yet.
+    // The run ends when the first replica exits, so the others may not have printed anything.
     let mut starts = said
         .lines()
         .filter(|line| line.starts_with("start "))

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use crate::processes::{CLUSTER, Nodes, layout_of, quorate};
 
-/// 2026-06-01T00:00:00Z, and a day.
+/// The time 2026-06-01T00:00:00Z, in nanoseconds since the Unix epoch.
 const JUNE: u64 = 1_780_272_000_000_000_000;
 const DAY: u64 = 86_400_000_000_000;
 
@@ -32,8 +32,8 @@ fn json(addresses: &str, more: &[&str]) -> Value {
     serde_json::from_str(&text).unwrap_or_else(|error| panic!("{error}: {text}"))
 }
 
-/// Two accounts since the end of May, and a payment on each day of June: 1 on the first, 2 on the
-/// second.
+/// Imports the test's history. Accounts 1001 and 1002 date from the end of May, and account 7 from
+/// 11 June. On day `n` of June, account 1001 pays the amount `n` to account 1002.
 fn live(client: &LedgerClient) {
     let account = |id: u128, ledger: u32, timestamp: u64| Account {
         id: id.into(),
@@ -116,7 +116,7 @@ fn balances_are_told_at_any_date_and_sums_for_any_period() {
         ],
     );
     let weeks = &weeks["accounts"][0]["periods"];
-    // Wednesday to Sunday, Monday to Sunday.
+    // The first period runs from Wednesday to Sunday, and the second is a complete week.
     assert_eq!(
         (&weeks[0]["begin"], &weeks[0]["debits_posted"]),
         (&"2026-06-03T00:00:00Z".into(), &25.into()),

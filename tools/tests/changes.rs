@@ -65,7 +65,7 @@ fn changes_go_on_where_they_were_interrupted() {
     }
     assert_eq!(all[10]["type"], "two_phase_pending");
     assert_eq!(all[9]["type"], "single_phase");
-    // What a reader could round is text.
+    // Numbers that a JSON parser could round are written as strings.
     assert_eq!(all[11]["transfer"]["user_data_128"], u128::MAX.to_string());
     assert!(all[11]["timestamp"].is_string());
     assert!(ask(&addresses, &["--from", "6000"]).is_empty());

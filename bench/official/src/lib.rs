@@ -78,18 +78,18 @@ impl Plan {
 pub struct Cluster {
     plan: Plan,
     folder: TempDir,
-    /// Where core 0 of each node listens.
+    /// The port on which core 0 of each node listens.
     bases: Vec<u16>,
     gateways: Vec<u16>,
     nodes: Vec<Option<Child>>,
-    /// Without it the nodes speak no TLS.
+    /// The proxy in front of the nodes. If it is `None`, the nodes do not use TLS.
     proxy: Option<Proxy>,
 }
 
 /// The proxy of a cluster that speaks TLS.
 #[derive(Debug)]
 struct Proxy {
-    /// The first of its ports.
+    /// The first of the proxy's consecutive ports, of which there is one per node.
     port: u16,
     process: Option<Child>,
 }
@@ -107,7 +107,8 @@ impl Cluster {
         Self::start_with(plan, None)
     }
 
-    /// The same over TLS, with a certificate for each node; clients connect to a proxy.
+    /// Starts a cluster that uses TLS, with a certificate for each node, and a proxy to which
+    /// clients connect.
     ///
     /// # Panics
     /// If a node or the proxy does not start.
@@ -155,7 +156,8 @@ impl Cluster {
         cluster
     }
 
-    /// What a client is given.
+    /// Returns the comma-separated ports to which a client connects: the proxy's if there is a
+    /// proxy, and otherwise the gateways'.
     #[must_use]
     pub fn addresses(&self) -> String {
         let all: Vec<String> = match &self.proxy {
@@ -167,7 +169,7 @@ impl Cluster {
         all.join(",")
     }
 
-    /// Makes the certificates.
+    /// Creates the certificates of the cluster, including one for the client `payments`.
     fn certify(&self) {
         let (cluster, nodes) = (CLUSTER.to_string(), self.plan.replicas.to_string());
         let new = ["new", "--domain", "bank.example", "--cluster", &cluster];
@@ -184,7 +186,7 @@ impl Cluster {
         self.folder().join("tls").join(holder)
     }
 
-    /// The address of the gateway of the node at a place.
+    /// Returns the gateway address of the node with index `place`.
     #[must_use]
     pub fn gateway(&self, place: usize) -> std::net::SocketAddr {
         ([127, 0, 0, 1], self.gateways[place]).into()
@@ -221,10 +223,10 @@ impl Cluster {
         assert!(done.success(), "format failed");
     }
 
-    /// Starts a node that does not run.
+    /// Starts the stopped node with index `place`, and waits until its gateway accepts connections.
     ///
     /// # Panics
-    /// If it does not start.
+    /// If the node does not start.
     pub fn start_node(&mut self, place: usize) {
         let mut command = Command::new(&self.plan.quorate);
         command
@@ -249,20 +251,20 @@ impl Cluster {
         });
     }
 
-    /// Kills a node, as the power would.
+    /// Kills the node with index `place` by `SIGKILL`, so that it cannot shut down cleanly.
     ///
     /// # Panics
-    /// If it does not run.
+    /// If the node is not running.
     pub fn kill(&mut self, place: usize) {
         let mut node = self.nodes[place].take().expect("it runs");
         node.kill().expect("it can be killed");
         node.wait().expect("it is a child of ours");
     }
 
-    /// The place of the node that leads most groups.
+    /// Returns the index of the node that leads the most groups.
     ///
     /// # Panics
-    /// If no node leads for long.
+    /// If no node becomes a leader before the timeout.
     #[must_use]
     pub fn leader(&self) -> usize {
         let mut found = None;
@@ -279,13 +281,14 @@ impl Cluster {
         found.expect("it was found") - 1
     }
 
-    /// The output of `quorate status`.
+    /// Returns the JSON output of `quorate status`.
     #[must_use]
     pub fn status(&self) -> serde_json::Value {
         self.ask(&["status", "--timeout", "1s"])
     }
 
-    /// The output of an operator's command.
+    /// Runs a `quorate` command against the cluster, and returns its JSON output, or null if the
+    /// output is not JSON.
     pub fn ask(&self, words: &[&str]) -> serde_json::Value {
         let all: Vec<String> = self
             .bases
@@ -310,13 +313,13 @@ impl Cluster {
         serde_json::from_slice(&told.stdout).unwrap_or_default()
     }
 
-    /// Process ids of the nodes that run.
+    /// Returns the process ids of the running nodes.
     #[must_use]
     pub fn pids(&self) -> Vec<u32> {
         self.nodes.iter().flatten().map(Child::id).collect()
     }
 
-    /// The folder of all nodes' data.
+    /// Returns the folder that contains the data folders of all nodes.
     #[must_use]
     pub fn folder(&self) -> &Path {
         self.folder.path()
@@ -328,14 +331,15 @@ impl Drop for Cluster {
         let proxy = self.proxy.as_mut();
         let proxy = proxy.and_then(|proxy| proxy.process.as_mut());
         for node in self.nodes.iter_mut().flatten().chain(proxy) {
-            // One that is gone already cannot be killed, which is what is wanted.
+            // An error means that the process has already ended.
             let _ = node.kill();
             let _ = node.wait();
         }
     }
 }
 
-/// A folder for data; in the system's place for such things, if `data_dir` is empty.
+/// Creates a temporary folder in `data_dir`, or in the system's temporary folder if `data_dir` is
+/// empty.
 fn new_folder(data_dir: &Path) -> TempDir {
     let folder = if data_dir.as_os_str().is_empty() {
         TempDir::new()
@@ -345,10 +349,10 @@ fn new_folder(data_dir: &Path) -> TempDir {
     folder.expect("a temporary folder")
 }
 
-/// Waits until it is so.
+/// Polls the condition `is_so` until it is true.
 ///
 /// # Panics
-/// If it is not so for long.
+/// If the condition is still false after 100 seconds. The message names `what`.
 pub fn wait_for(what: &str, mut is_so: impl FnMut() -> bool) {
     let began = Instant::now();
     while !is_so() {
@@ -357,8 +361,8 @@ pub fn wait_for(what: &str, mut is_so: impl FnMut() -> bool) {
     }
 }
 
-/// The first of `count` consecutive free ports, none of them among the last given: those are free
-/// until their nodes start.
+/// Returns the first of `count` consecutive free ports. It avoids the ports that it returned
+/// recently, because those appear free until their nodes start.
 fn free_ports(count: u16) -> u16 {
     static GIVEN: Mutex<Vec<u16>> = Mutex::new(Vec::new());
     let mut given = GIVEN.lock().expect("choosing does not panic");

@@ -68,10 +68,11 @@ impl Load {
         times
     }
 
-    /// Looks as many accounts up, one in a request; how long each took, in nanoseconds.
+    /// Looks up `per_client` random accounts, one per request, and returns the latencies in
+    /// nanoseconds.
     ///
     /// # Panics
-    /// If no answer comes, or another one than the account.
+    /// If no answer comes, or the answer is not the requested account.
     #[must_use]
     pub fn look(&self, client: u64, connection: &tb::Client) -> Histogram<u64> {
         let mut times = Histogram::new(3).expect("three digits");
@@ -103,7 +104,8 @@ impl Load {
         } else {
             u128::from(number) << 32 | u128::from(client + 1)
         };
-        // All three, so that every index has something to do, as in the peer's benchmark.
+        // All three user data fields are set so that every index is written, as in TigerBeetle's
+        // benchmark.
         let transfer = tb::Transfer {
             id,
             code: 1,
@@ -159,7 +161,7 @@ impl Load {
     }
 }
 
-/// A client with an open session.
+/// Returns a client that has already opened its session.
 ///
 /// # Panics
 /// If no answer comes.
@@ -170,10 +172,10 @@ pub fn connect(addresses: &str) -> tb::Client {
     client
 }
 
-/// Opens the accounts of a run.
+/// Creates the accounts with the ids 1 to `count`.
 ///
 /// # Panics
-/// If one is refused.
+/// If an account is refused.
 pub fn create_accounts(client: &tb::Client, count: u64, flags: tb::AccountFlags) {
     let ids: Vec<u128> = (1..=u128::from(count)).collect();
     for ids in ids.chunks(BATCH_MAX as usize) {
@@ -195,11 +197,11 @@ pub fn create_accounts(client: &tb::Client, count: u64, flags: tb::AccountFlags)
     }
 }
 
-/// Looks every account up: what was debited is what was credited; without two-phase transfers, each
-/// moved 1.
+/// Looks up every account, and checks that total debits equal total credits. If the load has no
+/// two-phase transfers, the total must also equal `moved`, because each transfer has the amount 1.
 ///
 /// # Panics
-/// If it is not so.
+/// If a check fails.
 pub fn prove(client: &tb::Client, moved: u64, load: &Load) {
     let ids: Vec<u128> = (1..=u128::from(load.accounts)).collect();
     let (mut debits, mut credits, mut pending) = (0, 0, [0, 0]);
@@ -223,18 +225,18 @@ pub fn prove(client: &tb::Client, moved: u64, load: &Load) {
     }
 }
 
-/// Numbers that look random and are the same in every run (splitmix64).
+/// A pseudorandom number generator (splitmix64) that yields the same numbers in every run.
 #[derive(Clone, Debug)]
 pub struct Dice(u64);
 
 impl Dice {
-    /// The numbers of a client.
+    /// Returns the generator that is seeded with a client's number.
     #[must_use]
     pub fn of(client: u64) -> Self {
         Self(0x9e37_79b9_7f4a_7c15 ^ client.wrapping_mul(0xd134_2543_de82_ef95))
     }
 
-    /// The next 64 bits.
+    /// Returns the next 64 random bits.
     pub fn draw(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;
@@ -243,18 +245,18 @@ impl Dice {
         mixed ^ mixed >> 31
     }
 
-    /// A number below `most`.
+    /// Returns a random number below `most`.
     pub fn below(&mut self, most: u64) -> u64 {
         ((u128::from(self.draw()) * u128::from(most)) >> 64) as u64
     }
 }
 
-/// Accounts by popularity, through the table of their summed shares.
+/// A Zipf distribution over the accounts, stored as a table of cumulative weights.
 #[derive(Clone, Debug)]
 pub struct Zipf(Vec<f64>);
 
 impl Zipf {
-    /// So many accounts; the share of the one of rank r is 1 / r^exponent.
+    /// Builds the distribution in which the account of rank `r` has the weight `1 / r^exponent`.
     #[must_use]
     pub fn new(accounts: u64, exponent: f64) -> Self {
         let mut sum = 0.0;
@@ -272,7 +274,7 @@ impl Zipf {
             .0
             .partition_point(|sum| *sum < drawn)
             .min(self.0.len() - 1);
-        // Popular accounts lie apart, as they do in life.
+        // The rank is scrambled so that popular accounts do not have adjacent ids, as in real use.
         (rank as u64).wrapping_mul(0x9e37_79b1) % self.0.len() as u64
     }
 }

@@ -25,10 +25,10 @@ pub struct Peer {
 }
 
 impl Peer {
-    /// Formats and starts all replicas; returns when each takes connections.
+    /// Formats and starts all replicas, and returns when all of them accept connections.
     ///
     /// # Panics
-    /// If one does not start.
+    /// If a replica does not start.
     #[must_use]
     pub fn start(binary: &Path, replicas: usize, data_dir: &Path) -> Self {
         let folder = new_folder(data_dir);
@@ -81,14 +81,14 @@ impl Peer {
         std::thread::sleep(REST);
     }
 
-    /// What a client is given.
+    /// Returns the comma-separated ports to which a client connects.
     #[must_use]
     pub fn addresses(&self) -> String {
         let all: Vec<String> = self.ports.iter().map(ToString::to_string).collect();
         all.join(",")
     }
 
-    /// Process ids of the replicas.
+    /// Returns the process ids of the replicas.
     #[must_use]
     pub fn pids(&self) -> Vec<u32> {
         self.replicas.iter().map(Child::id).collect()

@@ -8,13 +8,13 @@ const SETTLES_MAX: usize = 60;
 /// The bytes that an idle node may still write in two seconds, for its clock and its counters.
 const QUIET_BYTES: f64 = 65_536.0;
 
-/// Memory that an idle node may still allocate in a second.
+/// The bytes of memory that an idle node may still allocate in a second.
 const SETTLED_BYTES: f64 = 1_048_576.0;
 
 /// Kernel ticks of processor time in a second.
 const TICKS: f64 = 100.0;
 
-/// Processor time and bytes of one process, or the mean of several.
+/// The processor time, disk writes and memory of one process, or the mean of several processes.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Usage {
     /// Seconds in user mode and in the kernel.
@@ -25,10 +25,10 @@ pub struct Usage {
     pub resident_bytes: f64,
 }
 
-/// Waits until the processes have allocated no more memory for a second.
+/// Waits until the processes have allocated almost no memory for a second.
 ///
 /// # Panics
-/// If one does not run, or never stops allocating.
+/// If a process is not running, or never stops allocating.
 pub fn await_memory(pids: &[u32]) {
     let mut before = Usage::mean(pids);
     for _ in 0..SETTLES_MAX {
@@ -43,10 +43,10 @@ pub fn await_memory(pids: &[u32]) {
 }
 
 impl Usage {
-    /// The mean of some processes.
+    /// Returns the mean usage of the processes.
     ///
     /// # Panics
-    /// If one does not run.
+    /// If a process is not running.
     #[must_use]
     pub fn mean(pids: &[u32]) -> Self {
         let count = pids.len().max(1) as f64;
@@ -60,10 +60,11 @@ impl Usage {
         })
     }
 
-    /// The mean of some processes, once they have written nothing for two seconds.
+    /// Waits until the processes have written almost nothing for two seconds, and returns their
+    /// mean usage.
     ///
     /// # Panics
-    /// If one does not run, or writes for minutes.
+    /// If a process is not running, or keeps writing for two minutes.
     #[must_use]
     pub fn settled(pids: &[u32]) -> Self {
         let mut before = Self::mean(pids);
@@ -99,7 +100,7 @@ impl Usage {
     }
 }
 
-/// The number of processors, and their name.
+/// Returns a description of this machine: the number of processors and their model name.
 #[must_use]
 pub fn machine() -> String {
     let text = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
@@ -113,7 +114,8 @@ pub fn machine() -> String {
     )
 }
 
-/// Seconds of processor time that the host has given to others since this machine started.
+/// Returns the steal time since boot: the seconds of processor time that the hypervisor gave to
+/// other virtual machines.
 #[must_use]
 pub fn stolen_seconds() -> f64 {
     let text = std::fs::read_to_string("/proc/stat").unwrap_or_default();

@@ -84,7 +84,8 @@ fn chains_over_groups_are_whole_while_leaders_are_killed() {
     check(&setup, &sent);
 }
 
-/// Every chain is complete or absent, as reported, and the balances match.
+/// Checks that every chain is complete or absent, as its reply reported, and that the balances
+/// match.
 fn check(setup: &tb::Client, sent: &[Vec<bool>]) {
     let mut moved = vec![0; 1 + LEDGERS as usize];
     for (thread, happened) in (0..).zip(sent) {

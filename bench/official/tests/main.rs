@@ -63,7 +63,7 @@ fn resolve(id: u128, pending_id: u128, flags: tb::TransferFlags, amount: u128) -
     }
 }
 
-/// All of an account's transfers.
+/// Returns a filter that selects both the debits and the credits of an account, up to 100 rows.
 fn all_of(account_id: u128) -> tb::AccountFilter {
     tb::AccountFilter {
         account_id,
@@ -92,7 +92,7 @@ fn create_accounts(client: &tb::Client, accounts: &[tb::Account]) -> Vec<tb::Cre
 use tb::CreateAccountStatus as A;
 use tb::CreateTransferStatus as T;
 
-/// Everything once, on a cluster with this many groups.
+/// Exercises every kind of request once, on a cluster with the given number of groups.
 fn everything(groups: u64) {
     let cluster = Cluster::start(Plan {
         groups,
@@ -140,7 +140,7 @@ fn everything(groups: u64) {
         [T::IdAlreadyFailed]
     );
 
-    // Linked: as a whole or not at all.
+    // Linked transfers succeed or fail together.
     let linked = |transfer| with(tb::TransferFlags::Linked, transfer);
     let chain = [linked(transfer(10, 1, 1, 2, 1)), transfer(11, 1, 2, 77, 1)];
     assert_eq!(
@@ -265,7 +265,8 @@ fn full_batches_and_many_threads() {
     let too_many: Vec<_> = (1..=8190).map(|id| account(id, 1)).collect();
     let refused = block_on(client.create_accounts(&too_many));
     assert_eq!(refused.err(), Some(tb::Error::TooMuchData));
-    // One client, many threads: it puts their requests into one message, batch by batch.
+    // When threads share a client, it combines their requests into one message with several
+    // batches.
     std::thread::scope(|scope| {
         for thread in 0..8_u128 {
             let client = &client;
@@ -317,8 +318,8 @@ fn a_leader_that_is_killed_loses_and_doubles_nothing() {
                             &client,
                             &[transfer(id, 1, 1, 2, 1), transfer(other, 2, 3, 4, 1)],
                         );
-                        // Not even "exists": a request that is sent again is answered as the first
-                        // time.
+                        // The status is never `Exists`, because a retried request gets its original
+                        // reply.
                         assert_eq!(told, [T::Created; 2], "thread {thread}, transfer {count}");
                         count += 1;
                         done.fetch_add(1, Ordering::Relaxed);
@@ -367,7 +368,7 @@ fn a_quiet_client_outlives_many_short_lived_ones() {
         release: Release::MAX,
         replica: 0,
     };
-    // As many other sessions as a group remembers, over as many connections as it takes.
+    // Other clients register 320 sessions, which exceeds the 256 that a group keeps.
     let mut replies = 0;
     for connection in 0..8_u128 {
         let mut stream = TcpStream::connect(cluster.gateway(0)).expect("the gateway is open");
@@ -395,7 +396,7 @@ fn a_quiet_client_outlives_many_short_lived_ones() {
         replies += 40;
     }
     assert!(replies > 256);
-    // It stayed connected, and keeps its session.
+    // The first client stayed connected, so its session was not evicted.
     let found = block_on(client.lookup_accounts(&[1])).expect("it is served as before");
     assert_eq!(found.len(), 1);
 }

@@ -102,8 +102,8 @@ fn limits_hold_and_balancing_moves_what_there_is(cluster: &Cluster) {
     ];
     assert_eq!(told, expected);
 
-    // 40 are left in account 2: a balancing debit of more moves those, and the next one moves
-    // nothing.
+    // Account 2 has a balance of 40. A larger balancing debit moves only these 40, and the next one
+    // moves nothing.
     let balancing = |id| {
         with(
             tb::TransferFlags::BalancingDebit,
@@ -116,7 +116,8 @@ fn limits_hold_and_balancing_moves_what_there_is(cluster: &Cluster) {
     );
     assert_eq!((amount_of(&client, 10), amount_of(&client, 11)), (40, 0));
     assert_eq!(create(&client, &[balancing(10)]), [T::Exists]);
-    // Account 3 has as many credits as debits; 7 more debits are what a balancing credit fills up.
+    // Account 3 has equal credits and debits. After a debit of 7, a balancing credit moves
+    // exactly 7.
     assert_eq!(create(&client, &[transfer(12, 1, 3, 1, 7)]), [T::Created]);
     let filling = with(
         tb::TransferFlags::BalancingCredit,
@@ -166,7 +167,7 @@ fn an_account_is_closed_and_reopened(cluster: &Cluster) {
         [T::Created; 2]
     );
     assert!(!is_closed(1));
-    // What failed while the account was closed has failed for good.
+    // A transfer that failed while the account was closed has spent its id permanently.
     assert_eq!(
         create(&client, &[transfer(3, 1, 1, 2, 5)]),
         [T::IdAlreadyFailed]
@@ -255,7 +256,7 @@ fn a_reservation_expires_by_itself_and_its_history_stays(cluster: &Cluster) {
     );
     let one = found(&client, 1);
     assert_eq!(one.debits_posted, 4);
-    // On a machine that took a second for that much, it may have expired.
+    // On a slow machine, the first pending transfer may already have expired.
     assert!(one.debits_pending == 60 || began.elapsed() >= Duration::from_secs(1));
     // Without any writes the cluster advances its time by itself.
     wait_for("the reservation to expire", || {
@@ -282,6 +283,6 @@ fn a_reservation_expires_by_itself_and_its_history_stays(cluster: &Cluster) {
         .iter()
         .map(|balance| (balance.debits_pending, balance.debits_posted))
         .collect();
-    // One for each transfer, none for the expiry, as theirs.
+    // As in TigerBeetle, the history has a row for each transfer and none for the expiry.
     assert_eq!(balances, [(30, 0), (60, 0), (60, 4), (0, 34)]);
 }

@@ -76,7 +76,7 @@ fn contestant(name: &'static str, groups: usize) -> Contestant {
     }
 }
 
-/// CPU time of this thread in nanoseconds: other work on the machine does not count.
+/// Returns the CPU time of this thread in nanoseconds, which excludes other work on the machine.
 fn cpu_nanos() -> u64 {
     let time = clock_gettime(ClockId::ThreadCPUTime);
     time.tv_sec as u64 * 1_000_000_000 + time.tv_nsec as u64
@@ -107,7 +107,8 @@ impl Contestant {
     }
 }
 
-/// One cell: the median cost of an entry in nanoseconds on each side.
+/// Measures one cell of the table, and returns each implementation's median cost per entry in
+/// nanoseconds.
 fn cell(contestants: &mut [Contestant], groups: usize, batch: u32) -> Vec<f64> {
     let before: Vec<Vec<u64>> = contestants
         .iter()

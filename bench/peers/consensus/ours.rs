@@ -25,7 +25,7 @@ pub(crate) struct Groups {
     groups: Vec<[Raft; MEMBERS]>,
     propose: Propose,
     liveness: Liveness,
-    /// Each member's effects in this round, and the messages that it sent in the last one.
+    /// Each member's effects in this round. `taken` holds the messages of the previous round.
     asked: [Effects; MEMBERS],
     taken: [Effects; MEMBERS],
 }
@@ -60,8 +60,8 @@ impl Groups {
         world
     }
 
-    /// Everything that follows, in turns, from the leader's on. What a member sent in one round is
-    /// taken by the others in the next.
+    /// Carries out the leader's effects, and then runs rounds until no message is left. A message
+    /// that is sent in one round is delivered in the next.
     fn run(&mut self, group: usize) {
         let members = &mut self.groups[group];
         let (mut asked, mut taken) = (&mut self.asked, &mut self.taken);

@@ -87,7 +87,7 @@ impl Groups {
         }
     }
 
-    /// Carries out a member's ready state until it has none.
+    /// Processes a member's `Ready` values until the member has no more.
     fn carry_out(&mut self, group: usize, at: usize) {
         loop {
             let member = &mut self.groups[group][at];

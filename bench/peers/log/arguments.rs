@@ -27,7 +27,7 @@ fn list<T: std::str::FromStr>(text: &str) -> Vec<T> {
 }
 
 impl Arguments {
-    /// Parses the command line; after an error prints it and exits.
+    /// Parses the command line, and panics if an argument is invalid.
     pub(crate) fn read() -> Self {
         let mut arguments = Self {
             bytes: vec![128, 1024, 16384],

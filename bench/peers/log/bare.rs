@@ -22,7 +22,7 @@ use crate::cell::{Mode, Reading, System, Watch, Work};
 
 const FILE_BYTES: u64 = 256 << 20;
 const WRITE_BYTES_MAX: usize = (1 << 20) + (128 << 10);
-/// The number of blocks that `bare-copied` fills in turn, which equals the log's.
+/// The number of blocks that `bare-copied` fills in turn. Quorate's log uses the same number.
 const BLOCKS: usize = 10;
 
 pub(crate) struct Bare {
@@ -78,7 +78,8 @@ impl Bare {
         }
     }
 
-    /// The next block, filled if that is the task; one for all without copies.
+    /// Copies `share` entries into a free block, and returns the block's index. If copying is off,
+    /// it returns block 0, which then serves all writes.
     fn fill(&mut self, share: usize) -> usize {
         let record = self.record_bytes();
         let Some(payload) = &self.payload else {
@@ -92,12 +93,13 @@ impl Bare {
         block
     }
 
-    /// What one entry takes in the log: its header, a head of 16 bytes, the payload.
+    /// Returns the bytes that one entry takes in the log: a record header, a head of 16 bytes, and
+    /// the padded payload.
     fn record_bytes(&self) -> usize {
         40 + 16 + self.work.bytes.next_multiple_of(8)
     }
 
-    /// Entries of one write, when this many are in flight.
+    /// Returns the number of entries per write when `depth` writes are in flight.
     fn share(&self, depth: usize) -> usize {
         let fitting = ((WRITE_BYTES_MAX - 96) / self.record_bytes()).max(1);
         let share = match self.work.mode {

@@ -77,7 +77,7 @@ impl Watch {
     }
 }
 
-/// CPU of all threads of this process, in nanoseconds.
+/// Returns the CPU time of all threads of this process, in nanoseconds.
 fn cpu_ns() -> u64 {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
     time.tv_sec as u64 * 1_000_000_000 + time.tv_nsec as u64
@@ -86,7 +86,7 @@ fn cpu_ns() -> u64 {
 pub(crate) const HEADING: &str = "| bytes | mode | groups | system | entries/s | MB/s | p50 us | p99 us | CPU ns/entry |\n\
                                   |---:|---|---:|---|---:|---:|---:|---:|---:|";
 
-/// The figures of a cell.
+/// The throughput, latencies and CPU time per entry of one system in one cell.
 pub(crate) struct Figures {
     pub(crate) rate: f64,
     p50_us: f64,
@@ -94,7 +94,7 @@ pub(crate) struct Figures {
     cpu_ns: f64,
 }
 
-/// Figure by figure, the median over the windows.
+/// Returns the median of each figure over the measuring windows.
 pub(crate) fn median(readings: Vec<Reading>) -> Figures {
     let mut figures: [Vec<f64>; 4] = Default::default();
     for mut reading in readings {

@@ -74,7 +74,8 @@ impl Ours {
         }
     }
 
-    /// Appends for every group that may; true when something was appended.
+    /// Appends one entry for every group that the mode allows to append. Returns whether any entry
+    /// was appended.
     fn append(&mut self, durable: Lsn, now: u64, latencies: &mut Vec<u64>) -> bool {
         let mut appended = false;
         let has_slot = self.wal.stats().writes_in_flight < IN_FLIGHT;
@@ -146,7 +147,8 @@ impl System for Ours {
         let mut seen = Lsn(before);
         let watch = Watch::start();
         loop {
-            // From one on: zero means that nothing is in flight.
+            // Times start at 1, because a start time of 0 means that a group has no append in
+            // flight.
             let now = watch.elapsed_ns() + 1;
             let durable = self.wal.poll(now).durable;
             if now >= window.as_nanos() as u64 {

@@ -99,7 +99,7 @@ impl<P: Peer> System for Driven<P> {
     }
 }
 
-/// Opens the peer of this name, if it was built.
+/// Opens the log with this name. Returns `None` if the name is unknown or the log was not built.
 pub(crate) fn open(name: &str, folder: &Path, work: &Work) -> Option<Box<dyn System>> {
     match name {
         "raft-engine" => Driven::boxed("raft-engine", RaftEngine::open(folder), work),
@@ -111,7 +111,8 @@ pub(crate) fn open(name: &str, folder: &Path, work: &Work) -> Option<Box<dyn Sys
     }
 }
 
-/// Entries are messages; the index is in the first eight bytes.
+/// Describes the entry type to raft-engine: a protobuf byte string whose first eight bytes are the
+/// entry's index.
 #[derive(Clone)]
 struct Messages;
 

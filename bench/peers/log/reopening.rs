@@ -11,7 +11,7 @@ use crate::ours::{SEGMENT_BYTES, identity};
 const LOG_BYTES: u64 = 1 << 30;
 const GROUPS: u64 = 256;
 
-/// Writes a log for each size of entry, then opens it again and again.
+/// Writes a log for each entry size, reopens it several times, and prints the read rates.
 pub(crate) fn measure(arguments: &Arguments) {
     println!("| bytes | records | MB read | MB/s, median | worst |\n|---:|---:|---:|---:|---:|");
     for &bytes in &arguments.bytes {

@@ -72,7 +72,7 @@ impl State {
 }
 
 impl Group {
-    /// Stores a row that moves nothing.
+    /// Stores a transfer without changing any balance.
     fn store(&mut self, row: Vec<u8>) {
         let id = u128::from_le_bytes(*row.first_chunk().expect("a row"));
         self.stored += 1;

@@ -56,7 +56,7 @@ fn logged(case: &Case, transfers: u64) -> u64 {
     transfers * 160.max(4096 / case.batch)
 }
 
-/// A row of the table.
+/// One benchmark case, which is a row of the printed table.
 #[derive(Clone, Copy)]
 struct Case {
     name: &'static str,
@@ -66,8 +66,8 @@ struct Case {
     accounts: u64,
     transfers: u64,
     kind: Kind,
-    /// Thousands of transfers a second, and bytes written for each, of the peer; 0 where it has
-    /// none.
+    /// TigerBeetle's recorded results: thousands of transfers per second, and bytes written per
+    /// transfer. They are 0 if the case was not measured.
     theirs: (f64, f64),
 }
 
@@ -80,16 +80,17 @@ impl Case {
 
 #[derive(Clone, Copy, PartialEq)]
 enum Kind {
-    /// Accounts with history, uniform, ids that rise.
+    /// Transfers have increasing ids, and their accounts are chosen uniformly and keep a balance
+    /// history.
     Plain,
-    /// Without history.
+    /// Like `Plain`, but the accounts keep no balance history.
     Bare,
     RandomIds,
-    /// 30 % are two-phase.
+    /// 30 % of the transfers are pending or post a pending transfer.
     TwoPhase,
-    /// Zipf 0.99.
+    /// Accounts are chosen from a Zipf distribution with the exponent 0.99.
     Zipf,
-    /// Accounts are looked up: a request's whole way, but no durable write.
+    /// Clients only look up accounts, which measures the path of a request without a durable write.
     Looks,
 }
 
@@ -153,10 +154,10 @@ struct Options {
 
 #[derive(Clone, Copy, PartialEq)]
 enum Reserve {
-    /// What may wait in the case.
+    /// Nodes prefault memory for the case's number of transfers, up to `RESERVED_MAX`.
     Case,
     Transfers(u64),
-    /// The nodes' default.
+    /// Nodes prefault their default amount of memory.
     Auto,
 }
 
@@ -223,7 +224,7 @@ fn main() {
     }
 }
 
-/// What a run did.
+/// The measurements of one run of a case.
 struct Run {
     moved: u64,
     seconds: f64,
@@ -256,7 +257,7 @@ fn measure(case: &Case, options: &Options) {
         accounts_max: case.accounts + 1,
         transfers_max: transfers + transfers / 10 + 10_000,
         reserve_transfers: match options.reserve {
-            // As the peer does with all of its memory.
+            // TigerBeetle also allocates all of its memory before the load.
             Reserve::Case => Some(transfers.min(RESERVED_MAX)),
             Reserve::Transfers(transfers) => Some(transfers),
             Reserve::Auto => None,
@@ -285,7 +286,7 @@ fn measure(case: &Case, options: &Options) {
     print(case.name, ours, theirs);
 }
 
-/// Loads the servers behind these addresses, and proves that everything is there.
+/// Runs the load against the servers at `addresses`, and then verifies the balances.
 fn run(case: &Case, load: &Load, addresses: &str, pids: &[u32], awaits_memory: bool) -> Run {
     let setup = load::connect(addresses);
     let flags = if case.kind == Kind::Bare {
@@ -294,14 +295,14 @@ fn run(case: &Case, load: &Load, addresses: &str, pids: &[u32], awaits_memory: b
         tb::AccountFlags::History
     };
     load::create_accounts(&setup, case.accounts, flags);
-    // The peer serves 32 connections at once.
+    // TigerBeetle serves at most 32 connections, and the load may need all of them.
     drop(setup);
     if awaits_memory {
         usage::await_memory(pids);
     }
     let before = Usage::mean(pids);
     let all = Mutex::new(Histogram::<u64>::new(3).expect("three digits"));
-    // Sessions are opened before the clock runs.
+    // All clients open their sessions before the measurement starts.
     let start = Barrier::new(case.clients as usize + 1);
     let began = std::thread::scope(|scope| {
         for client in 0..case.clients {
@@ -338,8 +339,8 @@ fn run(case: &Case, load: &Load, addresses: &str, pids: &[u32], awaits_memory: b
     }
 }
 
-/// The row of the median run. `theirs`, and what it returns: thousands of transfers a second, and
-/// bytes written for each.
+/// Prints the table row of the median run, and returns its thousands of transfers per second and
+/// its bytes written per transfer. The last argument holds the same two figures for TigerBeetle.
 fn print(name: &str, mut runs: Vec<Run>, (theirs, theirs_bytes): (f64, f64)) -> (f64, f64) {
     runs.sort_by(|one, other| other.seconds.total_cmp(&one.seconds));
     let (run, worst) = (&runs[(runs.len() - 1) / 2], runs[0].thousands());

@@ -76,7 +76,8 @@ pub(crate) fn open<B: AsRef<[u8]>>(bytes: B) -> Result<SegmentReader<B>, Damage>
     })
 }
 
-/// Validates the envelope, and returns it with the offset of the footer.
+/// Validates the envelope, which is the fixed-size trailer of a segment that locates and checksums
+/// the footer. Returns the envelope and the offset of the footer.
 fn check_envelope(file: &[u8], seed: Seed, known: Known) -> Result<(Envelope, usize), Damage> {
     let found = file.len() as u64;
     let least = SEGMENT_HEADER_BYTES + BLOCK_HEADER_BYTES + SEGMENT_ENVELOPE_BYTES;
