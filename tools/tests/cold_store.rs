@@ -12,10 +12,11 @@ use cold::store::remote::Remote;
 use cold::tier::{Finished, JobId, Tier, stored};
 use serde_json::Value;
 
-/// A second long after any test.
+/// A Unix time in seconds that lies far in the future.
 const FAR: u64 = 4_000_000_000;
 
-/// Stores a few segments of two groups, those of the second locked; returns their files.
+/// Stores two segments of group 2 and one locked segment of group 40, and returns each segment with
+/// its bytes.
 fn fill(folder: &Path) -> Vec<(Segment, Vec<u8>)> {
     let store = Remote::open(&Location::Folder(folder.into()), None, Arc::new(|| {}));
     let mut tier = Tier::new(store.expect("the folder is there"), false, 64 << 20);
@@ -136,7 +137,7 @@ fn a_damaged_and_a_missing_object_are_named() {
     assert!(told.contains("E6003"), "{told}");
 }
 
-/// One damaged object: the report about it, and the result of fetching it.
+/// Damages one object at a time, and checks the results of verifying, listing and fetching it.
 #[test]
 fn every_damage_to_a_store_is_told_with_its_object_and_what_to_do() {
     type Harm<'a> = &'a dyn Fn(&Path, &[(Segment, Vec<u8>)]);
@@ -146,7 +147,7 @@ fn every_damage_to_a_store_is_told_with_its_object_and_what_to_do() {
         change(&mut bytes);
         std::fs::write(path, bytes).expect("written");
     };
-    // The reported segment, and the text.
+    // Each case has a name, a way to damage the first segment, and a part of the expected message.
     let segments: [(&str, Harm<'_>, &str); 7] = [
         (
             "header",
@@ -220,7 +221,7 @@ fn every_damage_to_a_store_is_told_with_its_object_and_what_to_do() {
             text.contains(&format!("DAMAGE {}: ", files[0].0.object())),
             "{case}: {text}"
         );
-        // It is listed all the same: the manifest names it. It is not handed over.
+        // The segment is still listed, because the manifest names it, but fetching it fails.
         assert_eq!(
             quorate(&format!("cold ls {cold}")).status.code(),
             Some(0),
@@ -364,7 +365,7 @@ fn a_place_where_nothing_is_found_is_never_called_intact() {
         let is_said = told.contains("nothing is stored here") && told.contains("quorate status");
         assert!(is_said && !told.contains("intact"), "{told}");
     }
-    // Nothing of one group beside others.
+    // Verifying a group without segments also fails when other groups have segments.
     fill(folder.path());
     let group = quorate(&format!("cold verify {cold} --group 3"));
     assert_eq!(group.status.code(), Some(3));
@@ -386,7 +387,7 @@ fn addresses_that_name_no_place_are_refused() {
         ("file:///no/such/folder", "there is no folder"),
         ("s3://key:sesame@bucket/x", "credentials do not belong"),
     ] {
-        // A node makes a folder that is missing.
+        // `start` skips the `file` case, because a node creates a missing folder.
         let start = (!address.starts_with("file")).then(|| format!("start --admin none {node}"));
         for command in start.into_iter().chain(["cold ls".to_owned()]) {
             let run = quorate(&format!("{command} --cold {address}"));

@@ -80,7 +80,7 @@ fn help_shows_the_defaults_that_the_engine_uses() {
 
 #[test]
 fn every_example_can_be_pasted_into_a_shell_from_a_narrow_terminal() {
-    // With `--help` at its end a command checks its flags and does nothing else.
+    // The shell function appends `--help`, so that each command only checks its flags.
     let mut script = format!(
         "quorate() {{ '{}' \"$@\" --help > /dev/null; }}\n{}",
         env!("CARGO_BIN_EXE_quorate"),

@@ -15,12 +15,12 @@ use crate::processes::{
     Nodes, PATIENCE, client, create_accounts, layout, status, transfers, try_status, until,
 };
 
-/// Transfers in a request: a mebibyte of them.
+/// The number of transfers in a request, which take about a mebibyte.
 const BATCH: u128 = 8_000;
-/// More than a node keeps in memory for followers that lag.
+/// The number of requests. Together they exceed what a node keeps in memory for lagging followers.
 const BATCHES: u128 = 48;
 
-/// The log is scrubbed several times a second, and never truncated.
+/// Node flags with which the log is scrubbed several times a second, and never truncated.
 const FLAGS: [[&str; 2]; 4] = [
     ["--snapshot-after", "16MiB"],
     ["--log-keep", "256MiB"],
@@ -34,7 +34,7 @@ fn send(admin: &mut Client, nth: u128) {
     sent.expect("acknowledged in the end");
 }
 
-/// Flips a bit on the disk, under the running node; returns the byte as it was.
+/// Flips one bit of a file, even while a node uses the file, and returns the original byte.
 pub(crate) fn flip(path: &Path, offset: u64) -> u8 {
     let file = OpenOptions::new().read(true).write(true).open(path);
     let file = file.expect("a file of the node");
@@ -51,7 +51,8 @@ fn byte_at(path: &Path, offset: u64) -> u8 {
     bytes[usize::try_from(offset).expect("a small file")]
 }
 
-/// Files below the folder whose names contain this, in order.
+/// Returns the sorted paths of the finished files in the subfolders of core 0 whose paths contain
+/// `part`.
 fn files(dir: &str, part: &str) -> Vec<PathBuf> {
     let core = Path::new(dir).join("core-000");
     let folders = fs::read_dir(core).expect("a core").flatten();
@@ -64,7 +65,8 @@ fn files(dir: &str, part: &str) -> Vec<PathBuf> {
     found
 }
 
-/// Where this transfer is in the node's log: the last of a batch, which is never packed.
+/// Returns the log file and the offset at which a transfer is stored. The transfer must be the last
+/// of its batch, because that one is never packed.
 pub(crate) fn place_of(dir: &str, id: u128) -> (PathBuf, u64) {
     let wanted = transfers(id, 1);
     let wanted = wanted.as_bytes();
@@ -109,11 +111,11 @@ fn what_is_corrupted_in_logs_and_chapters_is_put_right_by_the_peers() {
     };
     let counts = |said: &Value, name: &str| said["counters"][name].as_u64().expect("a counter");
 
-    // An old entry is corrupted in every log, another one in each: on leaders and followers.
+    // A different old entry is corrupted in each node's log, which covers leader and followers.
     for (node, folder) in folders.iter().enumerate() {
         let (path, at) = place_of(folder, (3 + node as u128) * BATCH);
         let was = flip(&path, at + 33);
-        // From a peer, or from what the node still has in memory.
+        // The node repairs the entry from a peer, or from its own copy in memory.
         let said = wait_for(node, "the log's repair", &|said| {
             counts(said, "entries_repaired") > 0
         });
@@ -121,7 +123,7 @@ fn what_is_corrupted_in_logs_and_chapters_is_put_right_by_the_peers() {
         assert_eq!(byte_at(&path, at + 33), was);
     }
 
-    // A chapter of every node, one after the other.
+    // A chapter is corrupted on each node in turn.
     let mut corrupted = Vec::new();
     for (node, folder) in folders.iter().enumerate() {
         wait_for(node, "two chapters", &|_| {
@@ -156,8 +158,8 @@ fn what_is_corrupted_in_logs_and_chapters_is_put_right_by_the_peers() {
     assert_eq!(found.expect("a read").len(), (BATCHES as usize + 2) * 128);
 }
 
-/// Makes the chapter of group 0 look as if it had not been written to, so that only the disk can
-/// have changed it.
+/// Updates the archive's record of a chapter's change time to match the file. The node then cannot
+/// see that the file was written to, as if the disk had corrupted it silently.
 fn hide_the_change(folder: &str, number: u64, chapter: &Path) {
     const RECORD: usize = 48;
     let notes = Path::new(folder).join("core-000/archive/unchanged");
@@ -186,7 +188,7 @@ fn what_rotted_unseen_before_a_start_is_found_and_put_right_while_the_node_serve
         |node: usize, name: &str| status(layout.nodes[node].address)["groups"][0][name].as_u64();
     let all_have = |name, least| (0..folders.len()).all(|node| of_node(node, name) > least);
     until("every node has chapters", || all_have("chapters", Some(1)));
-    // Only a snapshot that begins from here on is sure to name them.
+    // Only a snapshot that begins after this point is certain to refer to these chapters.
     let applied = (0..folders.len()).map(|node| of_node(node, "applied"));
     let (applied, mut sent) = (applied.max().flatten(), BATCHES);
     until("every node has a state with chapters", || {

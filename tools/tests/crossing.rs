@@ -18,16 +18,16 @@ use crate::processes::{Nodes, PATIENCE, layout_of, until};
 const GROUPS: u64 = 4;
 const CLIENTS: u128 = 4;
 const KILLS: usize = 6;
-/// Chains that each client is to have answered between two kills.
+/// The number of chains per client that must be answered between two kills.
 const BETWEEN: u64 = 20;
 const CREATED: u32 = CreateTransferStatus::Created.number();
 
-/// Two accounts of each ledger; ledger `n` is in group `n % GROUPS`.
+/// Returns the id of account `side` (1 or 2) of a ledger. Ledger `n` is in group `n % GROUPS`.
 fn account(ledger: u32, side: u128) -> u128 {
     u128::from(ledger) * 10 + side
 }
 
-/// One chain: a payment in each of two or three ledgers.
+/// Builds a chain with one payment in each of two or three ledgers.
 fn chain(client: u128, number: u64) -> Vec<Transfer> {
     let ledgers = 2 + number % 2;
     (0..ledgers)
@@ -67,8 +67,8 @@ where
         .map(|results| results.to_vec())
 }
 
-/// Sends chains until there were enough kills; returns their number, and which were reported as
-/// done.
+/// Sends chains until `KILLS` nodes have been killed. Returns the number of chains sent, and the
+/// numbers of the chains that were reported as created.
 fn pay(
     client: u128,
     connect: &dyn Fn() -> LedgerClient,
@@ -81,7 +81,7 @@ fn pay(
         number += 1;
         let events = chain(client, number);
         if number % 9 == 0 {
-            // The client disappears with its request: the remaining nodes end the chain.
+            // The client disconnects in mid-request, so the nodes' resolvers must finish the chain.
             let question = ledger.create_transfers(&events);
             drop((question, ledger));
             ledger = connect();
@@ -177,7 +177,7 @@ fn a_reservation_that_its_gateway_has_left_is_given_back() {
     let _nodes = Nodes::start(&folders, "threads", &[]);
     let admin = LedgerClient::new(layout.clone()).expect("a client");
     create_accounts(&admin);
-    // The last transfer of a chain; the group that would decide never hears of it.
+    // Only the chain's last transfer is reserved. The deciding group never hears of the chain.
     let event = chain(1, 2)[1];
     let group = u64::from(event.ledger.get()) % GROUPS;
     let head = Reserve {
@@ -199,8 +199,8 @@ fn a_reservation_that_its_gateway_has_left_is_given_back() {
     assert!(sums(&admin).iter().all(|one| one.debits_posted == 0));
 }
 
-/// What was left alone ends by itself; then every chain is whole or absent, and the balances are
-/// what happened.
+/// Waits until all abandoned chains have been resolved. Then checks that every chain is complete or
+/// absent, and that the balances match the complete chains.
 fn check(admin: &LedgerClient, sent: &[(u64, Vec<u64>)]) {
     let deadline = SystemClock.now().plus(PATIENCE.as_nanos() as u64);
     let accounts = loop {

@@ -24,7 +24,7 @@ use crate::processes::{Nodes, PATIENCE, client, quorate, transfers, until};
 
 const CLUSTER: u64 = 5;
 
-/// Formats the folder of a node that is alone, with two cores and two groups.
+/// Formats the folder of a single-node cluster with two cores and two groups.
 fn format(dir: &Path, cluster: u64) -> (Layout, String) {
     let address = free_address(2);
     let dir = dir.display().to_string();
@@ -40,12 +40,12 @@ fn format(dir: &Path, cluster: u64) -> (Layout, String) {
     (Layout::new(cluster, nodes, 2, 2), dir)
 }
 
-/// Moves money in a group: so many transfers in one request.
+/// Sends `count` transfers to a group in one request, with ids from `first`.
 fn write(client: &mut Client, group: u64, first: u128, count: u128) {
     let mut body = transfers(first, count);
     for transfer in &mut body {
         transfer.ledger = ((group + 1) as u32).into();
-        // Without it they would take next to nothing in the log.
+        // The user data is scrambled, because similar transfers are packed into very few log bytes.
         let noise = transfer
             .id
             .get()
@@ -70,7 +70,7 @@ fn accounts(client: &mut Client, group: u64) {
     told.expect("acknowledged in the end");
 }
 
-/// The files of an archive of one kind, by name.
+/// Returns the sorted names of the files of one kind in the archive of core 0.
 fn archived(dir: &Path, kind: FileKind) -> Vec<Name> {
     let entries = fs::read_dir(dir.join("core-000").join("archive"));
     let entries = entries.into_iter().flatten().flatten();
@@ -80,7 +80,7 @@ fn archived(dir: &Path, kind: FileKind) -> Vec<Name> {
     names
 }
 
-/// Runs a node until its folder holds everything that there is, and kills it.
+/// Runs a node until its folder has files of every kind, kills the node, and returns the folder.
 fn written(base: &Path) -> PathBuf {
     let dir = base.join("written");
     let (layout, folder) = format(&dir, CLUSTER);
@@ -95,7 +95,7 @@ fn written(base: &Path) -> PathBuf {
     (0..2).for_each(|group| accounts(&mut client, group));
     let deadline = SystemClock.now().plus(PATIENCE.as_nanos() as u64);
     let mut next = 1;
-    // Two sealed segments, one snapshot at least, and a log that has gone on beyond them.
+    // The test needs at least two sealed segments and a snapshot, and later entries in the log.
     while archived(&dir, FileKind::Sealed).len() < 2
         || archived(&dir, FileKind::Manifest).is_empty()
     {
@@ -116,7 +116,8 @@ fn written(base: &Path) -> PathBuf {
     dir
 }
 
-/// A copy of hard links: a file is replaced before it is changed.
+/// Copies a folder by hard links. A file of the copy must therefore be replaced, and never modified
+/// in place.
 fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).expect("a writable folder");
     for entry in fs::read_dir(from).expect("a folder") {
@@ -165,8 +166,8 @@ fn json(arguments: &[&str]) -> (Option<i32>, Value) {
     (exit, value)
 }
 
-/// The entries of a core's log that are whole: file, offset of the record, group, index, bytes of
-/// the payload.
+/// The location of a valid entry in the log of core 0. `slot` is the number of the file, and
+/// `offset` and `payload` are the offsets of the record and of its payload in that file.
 #[derive(Clone, Copy, Debug)]
 struct Place {
     slot: u32,
@@ -178,7 +179,7 @@ struct Place {
 struct Made {
     dir: PathBuf,
     entries: Vec<Place>,
-    /// Files in use, in the order of their segments.
+    /// The log files that are in use, in the order of their segment numbers.
     used: Vec<PathBuf>,
 }
 
@@ -209,8 +210,9 @@ impl Made {
         Self { dir, entries, used }
     }
 
-    /// Whether the log still needs the last three files in use. Needed for logs without a valid
-    /// header, where every block says what is needed.
+    /// Returns whether the log still needs the last three files in use. It finds out by damaging
+    /// all headers in a copy, because `inspect` reports a damaged header only if the file is
+    /// needed.
     fn is_needed(&self, base: &Path) -> bool {
         let Some(last_three) = self.used.len().checked_sub(3) else {
             return false;
@@ -229,7 +231,8 @@ impl Made {
         is_needed
     }
 
-    /// An entry that others of its file follow, in the file with this place among those in use.
+    /// Returns the middle entry of the file `self.used[used]`, so that other entries follow it in
+    /// that file.
     fn entry_in(&self, used: usize) -> Place {
         let name = self.used[used].file_name().expect("a name");
         let name = name.to_string_lossy().into_owned();
@@ -238,7 +241,8 @@ impl Made {
         *all[all.len() / 2]
     }
 
-    /// The block that holds a record: its header is the nearest before it.
+    /// Returns the offset of the block that holds a record, by searching backwards for a block
+    /// header.
     fn block_of(&self, place: Place) -> u64 {
         let bytes = fs::read(self.log(place.slot)).expect("a file");
         let mut offset = place.offset & !4095;
@@ -263,7 +267,7 @@ struct Told {
     file: PathBuf,
     offset: u64,
     group: Option<u64>,
-    /// First and last entry.
+    /// The indexes of the first and the last lost entry.
     entries: Option<(u64, u64)>,
 }
 
@@ -276,7 +280,7 @@ fn check_wal(case: &str, dir: &Path, expected: &Told) {
         "{case}: {report}"
     );
     let damage = report["cores"][0]["damage"].as_array().expect("a list");
-    // A segment that is in no file.
+    // An empty path stands for a missing segment that the report cannot attribute to a file.
     let is_nowhere = expected.file.as_os_str().is_empty();
     let file = match is_nowhere {
         true => "no file".to_owned(),
@@ -295,7 +299,7 @@ fn check_wal(case: &str, dir: &Path, expected: &Told) {
     let line = line.unwrap_or_else(|| panic!("{case}: {file} at {}: {damage:#?}", expected.offset));
     let remedy = line["what_to_do"].as_str().expect("words");
     assert!(remedy.contains("start the node"), "{case}: {remedy}");
-    // The same for people, and as part of the whole.
+    // The text output and `inspect integrity` report the same damage.
     let (exit, text) = told(&["inspect", "wal", "--data-dir", &dir]);
     assert_eq!(exit, Some(3), "{case}");
     let said = format!("DAMAGE {file}, offset {}, ", expected.offset);
@@ -307,7 +311,7 @@ fn check_wal(case: &str, dir: &Path, expected: &Told) {
     assert!(exit == Some(3) && text.contains(&said), "{case}: {text}");
 }
 
-/// Damages a copy, and gives its folder to the check.
+/// Calls `run` with a copy of the folder that it may damage, and removes the copy afterwards.
 fn with_copy(base: &Path, made: &Made, run: impl FnOnce(&Made)) {
     let dir = base.join("copy");
     copy(&made.dir, &dir);
@@ -338,7 +342,7 @@ fn damaged_logs(base: &Path, made: &Made) {
         group,
         entries,
     };
-    // The last file but one: others follow it, and none of its entries was released.
+    // The cases damage the second-to-last file, because none of its entries has been released.
     let nth = made.used.len() - 2;
     with("a segment's header", &|made| {
         flip(&made.used[nth], 100);
@@ -392,7 +396,8 @@ fn damaged_logs(base: &Path, made: &Made) {
     });
 }
 
-/// What is no damage, and what cannot be read as this node's log at all.
+/// Checks that a torn tail does not count as damage, and that log files of another core, cluster or
+/// format are refused.
 fn torn_and_foreign_logs(base: &Path, made: &Made) {
     with_copy(base, made, |made| {
         let last = *made.entries.last().expect("entries");
@@ -476,7 +481,7 @@ fn torn_and_foreign_logs(base: &Path, made: &Made) {
     });
 }
 
-/// The damage of an archive's file in a report.
+/// Returns the damage that a report lists for one file of the archive.
 fn archive_damage(report: &Value, file: &Path) -> Value {
     let file = file.display().to_string();
     let lines = report["manifests"].as_array().expect("a list").iter();
@@ -603,7 +608,7 @@ fn damaged_sealed_files(base: &Path, made: &Made) {
     let block = (block.as_ptr() as usize - whole.as_ptr() as usize) as u64;
     let end = whole.len() as u64;
     type Harm<'a> = &'a dyn Fn(&Path);
-    // The expected report: the part, its place, the first entry if known.
+    // Each case has a name, the damage to apply, and the expected part and offset in the report.
     let cases: [(&str, Harm<'_>, &str, Option<u64>); 7] = [
         ("header", &|path| flip(path, 20), "the header", Some(0)),
         (
@@ -693,7 +698,7 @@ fn damaged_sealed_files(base: &Path, made: &Made) {
     });
 }
 
-/// A sound sealed segment of another cluster.
+/// Builds a valid sealed segment with one entry for the cluster and group in `spec`.
 fn foreign(spec: sealed::SegmentSpec) -> Vec<u8> {
     let mut writer = sealed::SegmentWriter::new(spec, 1).expect("sound settings");
     let mut file = Vec::new();

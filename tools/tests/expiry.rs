@@ -12,7 +12,7 @@ use crate::processes::{
     CLUSTER, Nodes, PATIENCE, client, create_accounts, large_transfers, layout, quorate, status,
 };
 
-/// Transfers in a request: most of a mebibyte of them.
+/// The number of transfers in a request, which take almost a mebibyte.
 const BATCH: u128 = 7_000;
 
 #[test]
@@ -36,8 +36,7 @@ fn what_is_over_expires_from_the_store_and_its_objects_go() {
     let deadline = SystemClock.now().plus(2 * PATIENCE.as_nanos() as u64);
     let mut sent = 0_u128;
     let mut send = |admin: &mut engine::Client| {
-        // A log that is full until the store accepts more refuses writes for a while; writers
-        // repeat them.
+        // A full log refuses writes until the store has accepted more, so the request is retried.
         loop {
             let body = large_transfers(1 + sent * BATCH, BATCH).as_bytes().to_vec();
             match admin.request(GroupId(0), operation::CREATE_TRANSFERS, body) {
@@ -50,7 +49,7 @@ fn what_is_over_expires_from_the_store_and_its_objects_go() {
         sent += 1;
         sent
     };
-    // Something is stored, from the first entry on.
+    // The test writes until the oldest segment has reached the store.
     let is_there = || base.path().join("cold").join("v1").is_dir();
     let oldest = loop {
         send(&mut admin);
@@ -62,7 +61,7 @@ fn what_is_over_expires_from_the_store_and_its_objects_go() {
         }
         assert!(SystemClock.now() < deadline, "nothing is stored");
     };
-    // The leader reports that segments expire and are swept, while newer ones are stored.
+    // The leader counts the segments that expire and are deleted while newer ones are stored.
     let counters = |name: &str| -> u64 {
         let nodes = layout.nodes.iter().map(|node| status(node.address));
         nodes
@@ -92,8 +91,7 @@ fn what_is_over_expires_from_the_store_and_its_objects_go() {
         );
         send(&mut admin);
     }
-    // No node has the first entry any more: the reader gets a gap, and the place to continue. The
-    // rest is read.
+    // Once no node has the first entry, a reader gets a gap and the index at which to continue.
     let told = loop {
         let told = admin.history(GroupId(0), 1).expect("it is answered");
         if told.entries.is_empty() {
@@ -109,7 +107,7 @@ fn what_is_over_expires_from_the_store_and_its_objects_go() {
         told.next > oldest.1 && told.next <= told.applied,
         "{told:?}"
     );
-    // What is kept of it is whole to the end, unless more of it expires meanwhile.
+    // The remaining history can be read to the end, although more of it may expire meanwhile.
     let (mut next, mut read) = (told.next, 0);
     while next <= told.applied {
         let told = admin.history(GroupId(0), next).expect("it is answered");
@@ -117,12 +115,12 @@ fn what_is_over_expires_from_the_store_and_its_objects_go() {
             told.entries.iter().all(|entry| entry.index >= next),
             "{told:?}"
         );
-        // Another node may lead meanwhile, which has not applied that much yet.
+        // A new leader may not have applied this far yet, so a read may make no progress.
         assert!(told.next > next || SystemClock.now() < deadline, "{told:?}");
         (next, read) = (told.next, read + told.entries.len());
     }
     assert!(read > 0, "the newest entries are in the log at least");
-    // Money does not expire.
+    // Only log entries expire. The transfers themselves can still be looked up.
     let count = send(&mut admin);
     let ids: Vec<u8> = (0..count)
         .flat_map(|nth| (1 + nth * BATCH).to_le_bytes())
@@ -133,7 +131,8 @@ fn what_is_over_expires_from_the_store_and_its_objects_go() {
     nodes.kill();
 }
 
-/// `quorate status` shows the stored ranges as text and JSON; `quorate history` shows the gap.
+/// Checks that `quorate status` shows the store's counters as text and JSON, and that
+/// `quorate history` shows the gap.
 fn told_by_the_tool(layout: &engine::Layout) {
     let addresses: Vec<String> = layout
         .nodes

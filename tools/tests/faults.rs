@@ -8,7 +8,7 @@ use bench::faults::{FAULTS, Fault, Trouble};
 #[test]
 fn nothing_acknowledged_is_lost_to_any_fault() {
     let program = Path::new(env!("CARGO_BIN_EXE_quorate"));
-    // Seeds that follow each other take turns with the drivers.
+    // Consecutive seeds alternate between the I/O drivers.
     for (seed, fault) in (0..).zip(FAULTS) {
         match fault.run(program, seed) {
             Ok(passed) => assert!(passed.transfers > 0, "{}: nothing was shown", fault.name),

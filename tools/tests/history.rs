@@ -14,7 +14,7 @@ use crate::processes::{
     CLUSTER, Nodes, PATIENCE, client, create_accounts, large_transfers, layout, quorate, status,
 };
 
-/// Transfers in a request: a mebibyte of them.
+/// The number of transfers in a request, which take about a mebibyte.
 const BATCH: u128 = 8_000;
 const ROUNDS: usize = 3;
 
@@ -28,7 +28,7 @@ pub(crate) fn json(arguments: &[&str]) -> Value {
         .unwrap_or_else(|error| panic!("{arguments:?}: {error}: {output:?}"))
 }
 
-/// First and last entries of what the store's manifest names.
+/// Returns the first and last index of each segment in the object store's manifest.
 pub(crate) fn stored(cold: &str) -> Vec<(u64, u64)> {
     let report = json(&["cold", "ls", "--cold", cold]);
     let segments = report["segments"].as_array().expect("a list").iter();
@@ -38,7 +38,7 @@ pub(crate) fn stored(cold: &str) -> Vec<(u64, u64)> {
         .collect()
 }
 
-/// The sealed segments that a node still has, by first entry.
+/// Returns the first and last index of each sealed segment on a node's disk.
 fn sealed(dir: &str) -> BTreeMap<u64, u64> {
     let archive = Path::new(dir).join("core-000").join("archive");
     let files = std::fs::read_dir(archive).expect("an archive");
@@ -53,7 +53,7 @@ fn sealed(dir: &str) -> BTreeMap<u64, u64> {
     whole.map(open).collect()
 }
 
-/// How the nodes of a run keep their history, and what is checked with the same words.
+/// The cluster of one test run, with the address of its object store and the path of its key file.
 struct Run<'a> {
     layout: &'a Layout,
     folders: &'a [String],
@@ -75,8 +75,8 @@ impl Run<'_> {
         Nodes::start(self.folders, "threads", &flags.concat())
     }
 
-    /// Writes, kills all nodes with SIGKILL as soon as something more is stored, checks, and starts
-    /// them again; then reads the whole history back.
+    /// Runs several rounds that write until another segment is stored, kill all nodes with SIGKILL,
+    /// check their files and restart them. Then reads the entire history back.
     fn go(&self, is_there: &dyn Fn() -> bool) {
         let mut nodes = self.start();
         let mut admin = client(self.layout, 1);
@@ -91,7 +91,7 @@ impl Run<'_> {
                 }
             };
             let mut seen = count();
-            // Killed as soon as something more is stored: between any two steps of what follows.
+            // The kill comes right after a segment is stored, so it may interrupt any later step.
             let mut requests = 0;
             loop {
                 let body = large_transfers(1 + sent * BATCH, BATCH).as_bytes().to_vec();
@@ -103,10 +103,10 @@ impl Run<'_> {
                 if requests >= 10 && now > seen {
                     break;
                 }
-                // What was joined meanwhile makes them fewer.
+                // Merging reduces the number of stored segments.
                 seen = seen.min(now);
                 if requests >= 400 {
-                    // There is more than enough to store: a slow store is waited for.
+                    // Enough has been written, so the test only waits for a slow store.
                     await_more(&count, seen, round);
                     break;
                 }
@@ -125,8 +125,8 @@ impl Run<'_> {
         check(self.cold, self.keys, self.folders);
     }
 
-    /// The log's own entries, from the first one on, hold every batch that was acknowledged, and no
-    /// gap.
+    /// Reads the log from its first entry, and checks that it has no gap and contains every
+    /// acknowledged batch.
     fn read_back(&self, admin: &mut Client, ids: &[u128]) {
         let (mut next, mut found) = (1, BTreeSet::new());
         loop {
@@ -168,7 +168,7 @@ impl Run<'_> {
             counters.iter().any(|one| brought(one) > Some(0)),
             "{counters:?}"
         );
-        // The same by the tool.
+        // `quorate history` also reads the log from its first entry.
         let addresses = self
             .layout
             .nodes
@@ -194,8 +194,8 @@ impl Run<'_> {
         assert_eq!(report["next"], 6, "{report}");
     }
 
-    /// What is stored leaves the nodes, once they have applied that it is: waited for, whatever it
-    /// takes.
+    /// Waits until the nodes have deleted their local copies of all stored segments. It keeps
+    /// writing, because a node deletes a copy only after it has applied the receipt for it.
     fn copies_go(&self, admin: &mut Client, mut sent: u128) {
         let deadline = SystemClock.now().plus(PATIENCE.as_nanos() as u64);
         loop {
@@ -216,7 +216,8 @@ impl Run<'_> {
     }
 }
 
-/// Waits until more than `seen` is stored.
+/// Waits until the number of stored segments rises above `seen`, or above a lower number left by a
+/// merge.
 fn await_more(count: &impl Fn() -> usize, mut seen: usize, round: usize) {
     let deadline = SystemClock.now().plus(PATIENCE.as_nanos() as u64);
     loop {
@@ -233,7 +234,7 @@ fn await_more(count: &impl Fn() -> usize, mut seen: usize, round: usize) {
     }
 }
 
-/// A folder with a file of keys.
+/// Writes a key file into `base`, and returns its path.
 fn keys(base: &Path) -> String {
     let keys = base.join("keys").display().to_string();
     std::fs::write(&keys, format!("first {}\n", "3c".repeat(32))).expect("a file");
@@ -254,7 +255,8 @@ fn a_kill_while_nodes_seal_and_store_leaves_every_entry_within_reach() {
     run.go(&|| base.path().join("cold").is_dir());
 }
 
-/// The same against every server that `QUORATE_S3` names, with the credentials of the environment.
+/// Runs the kill test against every S3 server in `QUORATE_S3`, with the credentials from the
+/// environment.
 #[test]
 fn a_kill_while_nodes_seal_and_store_in_a_bucket_leaves_every_entry_within_reach() {
     let Ok(servers) = std::env::var("QUORATE_S3") else {
@@ -277,8 +279,8 @@ fn a_kill_while_nodes_seal_and_store_in_a_bucket_leaves_every_entry_within_reach
     }
 }
 
-/// What is named is there and whole, follows without a gap, and meets what each node still has in
-/// files or in its log.
+/// Checks that the stored segments are intact and contiguous from index 1, and that each node's
+/// sealed segments and log continue them without a gap.
 fn check(cold: &str, keys: &str, folders: &[String]) {
     let report = json(&["cold", "verify", "--cold", cold, "--cold-keys", keys]);
     assert_eq!(report["intact"], true, "{report}");

@@ -20,11 +20,12 @@ use crate::caller::{self, Caller, account, transfer};
 use crate::ports::free_address;
 use crate::processes::{CLUSTER, Nodes, layout_of, quorate, until};
 
-/// More than fits into two requests.
+/// The number of plain payments, which is more than fits into two requests.
 const PAYMENTS: u128 = 20_000;
 const BATCH: usize = 8_000;
 
-/// A cluster of one replica that speaks the protocol, and ends with its owner.
+/// The source of an import: a single replica that speaks TigerBeetle's protocol, and is killed when
+/// this value is dropped.
 struct Source {
     replica: Child,
     address: SocketAddr,
@@ -32,7 +33,7 @@ struct Source {
 
 impl Drop for Source {
     fn drop(&mut self) {
-        // One that has ended already needs no killing.
+        // An error means that the process has already ended.
         let _ = self.replica.kill();
         let _ = self.replica.wait();
     }
@@ -113,7 +114,7 @@ fn flagged(mut transfer: Transfer, flags: Flags) -> Transfer {
     transfer
 }
 
-/// A post or a void of everything.
+/// Builds a transfer that posts or voids the full amount of a pending transfer.
 fn resolving(id: u128, pending: u128, flags: Flags) -> Transfer {
     let amount = if flags == Flags::POST_PENDING_TRANSFER {
         u128::MAX
@@ -135,8 +136,8 @@ fn create(caller: &mut Caller, transfers: &[Transfer]) {
     }
 }
 
-/// A history with everything that there is: all kinds of transfers, flags, timeouts, chains, closed
-/// accounts. Returns the accounts, and the transfers without the plain payments, as they were sent.
+/// Creates a history with all kinds of transfers, flags, timeouts, chains and closed accounts.
+/// Returns the accounts and the transfers as they were sent, except for the plain payments.
 fn live(caller: &mut Caller) -> (Vec<Account>, Vec<Transfer>) {
     let mut accounts: Vec<Account> = (1..=8).map(|id| account(id, 1)).collect();
     accounts.extend((11..=12).map(|id| account(id, 2)));
@@ -200,7 +201,7 @@ fn live(caller: &mut Caller) -> (Vec<Account>, Vec<Transfer>) {
     (accounts, sent)
 }
 
-/// Runs `quorate import`, from the source into the cluster at these addresses.
+/// Builds the `quorate import` command that imports from `source` into the cluster at `addresses`.
 fn import(source: &Source, addresses: &str, more: &[&str]) -> Command {
     import_from(caller::CLUSTER, source, addresses, more)
 }
@@ -280,7 +281,7 @@ fn a_cluster_moves_in_with_its_history_however_often_it_is_interrupted() {
     );
     assert!(newest(&client, 1).is_empty(), "nothing was done yet");
 
-    // Killed as soon as there is something.
+    // The first import is killed as soon as it has copied a transfer.
     let mut first = import(&source, &addresses, &["--ahead"])
         .spawn()
         .expect("it runs");
@@ -307,8 +308,8 @@ fn a_cluster_moves_in_with_its_history_however_often_it_is_interrupted() {
     check(&client, &mut caller);
     repeat(&client, &mut caller, &sent);
 
-    // Money that moves only here ends the import; if the source has its id in another ledger, only
-    // the proof notices.
+    // A transfer that exists only in the target makes the import fail. If the source has the same
+    // id in another ledger, only the final comparison of balances detects it.
     for (id, code, cause) in [(21, "E4015", "1: debits_posted differs"), (51, "E4013", "")] {
         let paid = client.create_transfers(&[transfer(id, 1, 1, 2)]);
         paid.expect("room").wait().expect("an answer");
@@ -332,7 +333,7 @@ fn repeat(client: &LedgerClient, source: &mut Caller, sent: &(Vec<Account>, Vec<
     let results = client.create_transfers(transfers).expect("room").wait();
     let expected = source.create_transfers(transfers);
     assert_eq!(statuses(results.expect("an answer")), expected);
-    // The first event of a chain exists, and that fails the others.
+    // The first event of a repeated chain already exists, which fails the chain's other events.
     let repeated = [
         CreateTransferStatus::Exists,
         CreateTransferStatus::LinkedEventFailed,
@@ -344,7 +345,8 @@ fn repeat(client: &LedgerClient, source: &mut Caller, sent: &(Vec<Account>, Vec<
     );
 }
 
-/// What became of the transfers that are not taken over as they were, and of one that is.
+/// Checks the transfers that the import has to alter, such as cross-group chains and open pending
+/// transfers, and one plain transfer, which must keep its timestamp.
 fn check(client: &LedgerClient, caller: &mut Caller) {
     let found = find(client, &[20, 22, 23, 24, 25, 35, 50, 1_005]);
     let flags: Vec<Flags> = found.iter().map(Transfer::flags).collect();

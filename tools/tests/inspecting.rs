@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use sealed::{Entry, SegmentReader, SegmentSpec, SegmentWriter, Taken};
 use serde_json::Value;
 
-/// Runs `quorate inspect`; answers its exit code and what it printed.
+/// Runs `quorate inspect`, and returns its exit code and its output.
 fn inspect(arguments: &[&str]) -> (Option<i32>, String) {
     let output = Command::new(env!("CARGO_BIN_EXE_quorate"))
         .arg("inspect")
@@ -26,7 +26,7 @@ fn json(arguments: &[&str]) -> Value {
     serde_json::from_str(&text).expect("one JSON document")
 }
 
-/// Entries 100 to 399 of group 7, in more than one block.
+/// Builds a sealed segment of several blocks with the entries 100 to 399 of group 7.
 fn segment() -> Vec<u8> {
     let mut writer = SegmentWriter::new(SegmentSpec::new(0xC1, 7), 100).expect("sound settings");
     let mut file = Vec::new();
@@ -138,7 +138,7 @@ fn the_sealed_files_below_a_folder_are_found_and_checked() {
     write(&deep, "a", &segment());
     write(folder.path(), "b", &segment());
     write(folder.path(), "notes", b"something else");
-    // A node that was killed while it sealed leaves what it had written.
+    // A node that is killed while it seals a segment leaves a partial file, which is not damage.
     let whole = segment();
     write(&deep, "d.partial", &whole[..whole.len() - 1]);
     let (exit, told) = inspect(&["integrity", text(folder.path())]);

@@ -8,7 +8,7 @@ use engine::clock::SystemClock;
 use crate::processes::{self, PATIENCE, quorate};
 use crate::world::distances;
 
-/// Processes with the folder in their command line.
+/// Returns the command lines of all processes that mention the folder.
 fn processes_of(folder: &str) -> Vec<String> {
     let all = Path::new("/proc").read_dir().expect("proc is mounted");
     let lines = all

@@ -20,7 +20,8 @@ const KINDS: [&str; 5] = [
     "/segments/",
 ];
 
-/// The kinds of files that hold the known value; a file of no known kind stands for itself.
+/// Returns the kinds of the files that contain `MARK` in plaintext. A file of an unknown kind is
+/// listed by its path.
 fn leaks(base: &Path) -> Vec<String> {
     let mark = MARK.to_le_bytes();
     let mut found = Vec::new();
@@ -101,7 +102,7 @@ fn without_keys_they_are_in_all_files_until_the_node_gets_keys() {
     bank.fill();
     drop(node);
     let found = leaks(bank.path());
-    // Sealed segments leave the node when they are stored.
+    // Sealed segments may be absent, because a node deletes them once they are in the object store.
     assert!(
         KINDS
             .iter()
@@ -140,7 +141,7 @@ fn a_folder_of_the_first_release_opens_without_and_with_keys() {
     bank.run(&format!("inspect segment {sealed}"));
     bank.write(sealed, &bank.read(sealed)[1..]);
     bank.fails("inspect integrity n", &[sealed, "its header or length"]);
-    // That release refuses every format but 1 before it reads anything else.
+    // The first release refuses every folder format except 1 before it reads anything else.
     assert!(
         bank.read("n/quorate.toml")
             .starts_with(b"# quorate data folder, format 2\n")
@@ -182,7 +183,7 @@ fn the_first_release_opens_its_folder_again_until_it_is_encrypted() {
 #[test]
 fn a_folder_and_a_store_of_the_first_encrypted_format_open() {
     let bank = Bank::new();
-    // Both were rotated, and only the newer key is left.
+    // The keys of the folder and of the store were rotated, and only the newer key is left.
     bank.unpack("folder-encrypted");
     bank.run(&format!("cold verify --keys file:k {}", bank.cold()));
     let digest = String::from_utf8(bank.read("digest")).expect("text");
@@ -193,7 +194,8 @@ fn a_folder_and_a_store_of_the_first_encrypted_format_open() {
     });
 }
 
-/// A key service that is careless with what it prints, and notes the keys that it wraps.
+/// A mock key service as a shell script. It leaks its input to standard error, records the keys
+/// that it wraps, and fails while the file `away` exists.
 const SERVICE: &str = r#"read -r line; echo "$line" >&2
 [ -e away ] && { echo "$line"; echo >> away; exit 1; }
 [ "$1" = wrap ] && echo "$line" >> wrapped
@@ -206,7 +208,7 @@ fn a_start_waits_for_the_key_service_a_running_node_does_without_and_no_key_show
     bank.write("away", b"");
     let node = bank.start(Some("command:./kms"));
     until("it has asked twice", || bank.read("away").len() >= 2);
-    // Minutes, to see it last.
+    // `QUORATE_KEYS_AWAY` prolongs the outage by this many seconds, for manual tests of long ones.
     let seconds = std::env::var("QUORATE_KEYS_AWAY").map_or(0, |it| it.parse().expect("seconds"));
     std::thread::park_timeout(std::time::Duration::from_secs(seconds));
     bank.shell("rm away");

@@ -30,7 +30,7 @@ fn load(mut client: Client, acknowledged: &AtomicU64, enough: &AtomicBool) {
 fn survives_kills(io: &str) {
     let base = tempfile::tempdir().expect("a temporary folder");
     let (layout, folders) = layout(base.path());
-    // Where accounts lie shows nowhere.
+    // One of the two drivers runs with `--accounts-dir`, which must not change any result.
     let elsewhere = base.path().display().to_string();
     let flags = ["--accounts-dir", elsewhere.as_str()];
     let flags = if io == "threads" { &flags[..] } else { &[] };
@@ -43,7 +43,7 @@ fn survives_kills(io: &str) {
         scope.spawn(|| load(loader, &acknowledged, &enough));
         for round in 1..=ROUNDS {
             let before = acknowledged.load(Ordering::Acquire);
-            // Killed in the middle of a request: the next one follows an answer at once.
+            // The kill interrupts a request, because the client sends the next one without a pause.
             while acknowledged.load(Ordering::Acquire) < before + 10 + 3 * round {
                 std::thread::yield_now();
             }

@@ -15,7 +15,8 @@ use crate::processes::{
     CLUSTER, Nodes, client, create_accounts, layout, quorate, transfers, try_status, until,
 };
 
-/// Runs a verb against the cluster, and returns whether it succeeded and its answer.
+/// Runs a `quorate` command against the cluster, and returns whether it succeeded and its JSON
+/// output.
 fn run(layout: &Layout, words: &[&str]) -> (bool, Value) {
     let addresses: Vec<String> = layout
         .nodes
@@ -54,7 +55,7 @@ fn a_new_cluster_whose_third_node_is_late_offers_all_operations_without_a_write(
     assert!(is_done, "{answer}");
 }
 
-/// Rewrites a folder's description as the program of this level would have written it.
+/// Rewrites a folder's `quorate.toml` as if a version with this level had formatted the folder.
 fn describe_as_level(folder: &str, level: u8) {
     let path = format!("{folder}/quorate.toml");
     let text = fs::read_to_string(&path).expect("it is formatted");

@@ -64,7 +64,7 @@ fn without_a_limit_accounts_go_beyond_a_million() {
     const FIRST: u64 = 1 << 20;
     let (dir, address) = (tempfile::tempdir().expect("a folder"), free_address(1));
     format(dir.path(), "1", &format!("1={address}"), &[]);
-    // With it, any machine has the memory.
+    // With `--accounts-dir`, the accounts spill to disk, so the test needs little memory.
     let elsewhere = ["--accounts-dir", dir.path().to_str().expect("text")];
     let node = Node::start(dir.path(), &elsewhere);
     let mut client = client(&lone(address), 1);

@@ -24,7 +24,7 @@ use crate::processes::{
 
 #[test]
 fn damage_is_told_when_it_is_found_and_when_it_is_mended() {
-    /// Transfers in a request, and requests.
+    /// The number of transfers in a request.
     const BATCH: u128 = 8;
     const BATCHES: u128 = 30;
     let base = tempfile::tempdir().expect("a temporary folder");
@@ -60,7 +60,7 @@ fn a_store_that_takes_nothing_is_told_by_status_and_log() {
     let base = tempfile::tempdir().expect("a temporary folder");
     let (dir, store) = (base.path().join("node"), base.path().join("store"));
     std::fs::create_dir(&store).expect("room for a folder");
-    // A file in place of the store's folder.
+    // A regular file where the store needs a folder makes every upload fail.
     std::fs::write(store.join("v1"), "not a folder").expect("room for a file");
     let address = free_address(1);
     format(&dir, "1", &format!("1={address}"), &[]);
@@ -141,7 +141,7 @@ fn chains_over_groups_that_are_wrong_are_told_with_the_reason() {
         (1, pending, 2, Status::FlagsAreMutuallyExclusive),
         (2, TransferFlags::LINKED, 8, Status::DebitAccountNotFound),
     ] {
-        // A node of its own for each, because lines of one kind are limited together.
+        // The node is restarted for each case, because log lines of one kind share a rate limit.
         let mut node = Node::start(base.path(), &["--tigerbeetle", &gateway.to_string()]);
         until("the gateway is open", || {
             std::net::TcpStream::connect(gateway).is_ok()

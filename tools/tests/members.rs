@@ -14,15 +14,16 @@ use crate::caller::{CLUSTER, Caller, account, transfer};
 use crate::ports::free_address;
 use crate::processes::{Nodes, client, create_accounts, quorate, until};
 
-/// Two cores and three groups; the founders are formatted, and nothing runs yet.
+/// A test cluster with two cores and three groups. At first its founding nodes are formatted, but
+/// not running.
 struct Site {
     running: BTreeMap<usize, Nodes>,
-    /// Of the cores and of the gateway, by node.
+    /// The addresses of core 0 and of the gateway, indexed by node id.
     places: Vec<[SocketAddr; 2]>,
     base: TempDir,
 }
 
-/// The document that a command prints, and whether it succeeded.
+/// Runs a `quorate` command, and returns whether it succeeded and the JSON that it printed.
 fn run(line: &str, more: &[&str]) -> (bool, Value) {
     let words: Vec<&str> = line.split_whitespace().collect();
     let output = quorate(&words)
@@ -159,7 +160,8 @@ impl Site {
         });
     }
 
-    /// Moves 1 in each group through the node's gateway; this is the `count`th time.
+    /// Transfers the amount 1 in each group through the node's gateway, and checks that the
+    /// credited balance is then `count`.
     fn pay(&self, node: usize, count: u128) {
         let mut caller = Caller::registered(self.places[node][1], count);
         for ledger in 1..=3 {
@@ -206,7 +208,7 @@ fn a_cluster_grows_from_one_node_and_outlives_its_founder() {
     );
     site.pay(1, 2);
 
-    // Node 2 sleeps through the change, and returns to a node that it has never heard of.
+    // Node 2 is down during the change, and returns to find only node 4, which it does not know.
     site.running.remove(&2);
     done(site.join(4, ""));
     site.start(4, &[]);
@@ -248,7 +250,7 @@ fn a_disk_is_lost_and_a_node_moves(mut site: Site) {
     site.start(4, &["--nodes", &site.named(4)]);
     done(site.order("members --rest 2,3"));
     site.pay(3, 5);
-    // One client lacks the leader, one has its old address.
+    // One client does not know the leader at all, and the other knows only its old address.
     for count in [1, 2] {
         create_accounts(&mut client(
             &Layout::new(CLUSTER, known[..count].to_vec(), 2, 3),

@@ -29,7 +29,7 @@ struct Node {
     dir: PathBuf,
 }
 
-/// Formats `node-1` and so on below `base`.
+/// Formats the folders `node-1`, `node-2` and so on below `base`, and returns the cluster's layout.
 fn cluster(base: &Path, nodes: u32, cores: u16, groups: u64) -> Layout {
     let nodes = (1..=nodes).map(|id| NodeAddress {
         id,
@@ -95,7 +95,7 @@ impl Node {
         Self { child, admin, dir }
     }
 
-    /// Replaces a part of its file, and has it read again.
+    /// Replaces `from` by `to` in the node's settings file, and sends SIGHUP to reload the file.
     fn reload(&self, from: &str, to: &str) {
         let file = self.dir.with_extension("toml");
         fs::write(
@@ -106,7 +106,8 @@ impl Node {
         processes::signal(self.child.id(), "-HUP");
     }
 
-    /// The whole answer; empty if there is none.
+    /// Sends a raw HTTP request to the admin port. Returns the complete response, or an empty
+    /// string if there is none.
     fn send(&self, request: &str) -> String {
         let mut answer = String::new();
         let _ = TcpStream::connect(self.admin).and_then(|mut stream| {
@@ -117,7 +118,7 @@ impl Node {
         answer
     }
 
-    /// Waits for an answer with all these parts, and returns its body.
+    /// Requests `path` until the response contains all of `parts`, and returns its body.
     fn shows(&self, path: &str, parts: &[&str]) -> String {
         let answer = until_has(parts, || {
             self.send(&format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n"))
@@ -138,7 +139,7 @@ impl Node {
         log
     }
 
-    /// Waits for an event of this name, and returns the last one.
+    /// Waits until the node has logged an event with this name, and returns the latest such event.
     fn logs(&self, event: &str) -> Value {
         let log = until_has(&[&format!("\"event\":\"{event}\"")], || self.log());
         let lines: Vec<Value> = log
@@ -154,14 +155,14 @@ impl Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        // One that has ended already needs no killing.
+        // An error means that the process has already ended.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
-/// Reads again and again, at a pace that leaves the processor to the nodes, until the text has all
-/// parts.
+/// Calls `read` until its text contains all of `parts`, and returns that text. It pauses between
+/// calls to leave the processor to the nodes.
 fn until_has(parts: &[&str], mut read: impl FnMut() -> String) -> String {
     let deadline = engine::clock::SystemClock
         .now()
@@ -179,7 +180,7 @@ fn until_has(parts: &[&str], mut read: impl FnMut() -> String) -> String {
     }
 }
 
-/// The exit code and all output.
+/// Runs a command, and returns its exit code and all its output.
 fn run(command: &mut Command) -> (Option<i32>, String) {
     let output = command
         .stdout(Stdio::piped())
@@ -191,7 +192,7 @@ fn run(command: &mut Command) -> (Option<i32>, String) {
     )
 }
 
-/// The nth thousand of transfers.
+/// Sends batch number `nth`, which has 1,000 transfers.
 fn pay(client: &mut Client, nth: u128) {
     let body = large_transfers(1 + nth * 1_000, 1_000).as_bytes().to_vec();
     client

@@ -18,7 +18,8 @@ use crate::ports::free_address;
 use crate::processes::{CLUSTER, client, large_transfers, quorate, status, until};
 use crate::tls::Ends;
 
-/// A value that all accounts and transfers carry.
+/// A recognizable value in the user data of accounts and transfers, by which tests find plaintext
+/// in files.
 pub(super) const MARK: u128 = u128::from_le_bytes(*b"a secret of ours");
 pub(super) const AMOUNT: u128 = 765_432_198_713;
 pub(super) const BATCH: u128 = 8_000;
@@ -29,13 +30,14 @@ pub(super) struct Bank {
     transfers: u128,
 }
 
-/// A node that is killed when this is dropped, and the lock of its log.
+/// A running node and the path of its log's lock file. Dropping it kills the node and waits for the
+/// lock.
 pub(super) struct Running(Option<Ends>, PathBuf);
 
 impl Drop for Running {
     fn drop(&mut self) {
         drop(self.0.take());
-        // The ring of a killed process outlives it, with its writes and the lock.
+        // A killed process's io_uring outlives it briefly, and keeps its writes and the lock.
         let _ = File::open(&self.1).and_then(|lock| lock.lock().and_then(|()| lock.unlock()));
     }
 }
@@ -52,7 +54,7 @@ fn paths(folder: &Path) -> Vec<PathBuf> {
     entries.map(|entry| entry.path()).flat_map(below).collect()
 }
 
-/// All files below a folder, but locks.
+/// Reads all files below a folder, except those named `LOCK`.
 pub(super) fn files(folder: &Path) -> BTreeMap<String, Vec<u8>> {
     let read = |path: PathBuf| {
         (
@@ -67,7 +69,7 @@ pub(super) fn files(folder: &Path) -> BTreeMap<String, Vec<u8>> {
         .collect()
 }
 
-/// Whether a text has a key in one of the ways in which programs print bytes.
+/// Returns whether `text` contains `key` in hexadecimal, as a list of numbers, or as raw bytes.
 pub(super) fn shows(text: &str, key: &[u8]) -> bool {
     let hex: String = key[..8].iter().map(|byte| format!("{byte:02x}")).collect();
     text.to_lowercase().contains(&hex)
@@ -75,10 +77,10 @@ pub(super) fn shows(text: &str, key: &[u8]) -> bool {
         || text.contains(&*String::from_utf8_lossy(key))
 }
 
-/// Creates the transfers behind this id.
+/// Creates `count` transfers whose ids follow `after`.
 pub(super) fn pay(client: &mut Client, after: u128, count: u128) {
     let mut transfers = large_transfers(after + 1, count);
-    // Among values that differ in every byte it is stored whole.
+    // Only every second transfer is marked, so that packing cannot split `MARK` into shared bytes.
     transfers
         .iter_mut()
         .step_by(2)
@@ -122,8 +124,8 @@ impl Bank {
         fs::set_permissions(path, PermissionsExt::from_mode(0o600)).expect("it is ours");
     }
 
-    /// Made by another process: a file that a sibling thread's child has open for writing cannot be
-    /// run.
+    /// Creates an executable shell script. Another process writes it, because a child forked by
+    /// another test could inherit the open file, which would make running it fail (`ETXTBSY`).
     pub(super) fn program(&self, name: &str, script: &str) {
         self.shell(&format!(
             "cat > {name} <<'END'\n#!/bin/sh\n{script}\nEND\nchmod +x {name}"
@@ -138,8 +140,8 @@ impl Bank {
         assert!(ended.expect("a shell").success(), "{script}");
     }
 
-    /// Replaces the data folder by one that an earlier program wrote; `digest` has the state that
-    /// it held.
+    /// Replaces the data folder by one that an earlier version wrote. The unpacked file `digest`
+    /// contains the digest of that folder's state.
     pub(super) fn unpack(&self, name: &str) {
         let packed = format!("{}/tests/keys/{name}.tar.gz", env!("CARGO_MANIFEST_DIR"));
         self.shell(&format!("rm -r n && tar -xzf '{packed}' --no-same-owner"));
@@ -162,12 +164,12 @@ impl Bank {
         said
     }
 
-    /// Runs a command that must succeed; returns all its output.
+    /// Runs a command that must succeed, and returns all its output.
     pub(super) fn run(&self, line: &str) -> String {
         self.said(line, true)
     }
 
-    /// Runs a command that must fail with these words.
+    /// Runs a command that must fail and print all of `parts`, and returns its output.
     pub(super) fn fails(&self, line: &str, parts: &[&str]) -> String {
         let said = self.said(line, false);
         let words = said.split_whitespace().collect::<Vec<_>>().join(" ");
@@ -211,7 +213,7 @@ impl Bank {
         Running(Some(process), self.path().join("n/core-000/lock"))
     }
 
-    /// Replaces the data folder by an empty one of an older program.
+    /// Replaces the data folder by an empty one that the binary `older` formats.
     pub(super) fn format_with(&self, older: &str) {
         let address = self.layout.nodes[0].address;
         self.shell(&format!(
@@ -239,7 +241,7 @@ impl Bank {
         status(self.layout.nodes[0].address)
     }
 
-    /// Whether a finished file has this in its path.
+    /// Returns whether the path of any finished file contains `part`.
     pub(super) fn has(&self, part: &str) -> bool {
         let is_it =
             |path: &PathBuf| path.extension().is_none() && path.to_string_lossy().contains(part);
@@ -265,7 +267,7 @@ impl Bank {
         self.transfers += BATCH;
     }
 
-    /// Single transfers, for at least so long.
+    /// Sends one transfer every 100 ms for at least `seconds`.
     #[expect(clippy::disallowed_methods, reason = "it paces a load")]
     pub(super) fn pay_for(&mut self, seconds: u64) {
         for _ in 0..=seconds * 10 {
@@ -289,7 +291,7 @@ impl Bank {
         });
     }
 
-    /// Transfers of all ages are found, and the history has no gap.
+    /// Checks that transfers of all ages can be looked up, and that the history has no gap.
     pub(super) fn check(&self) {
         let (mut client, ids): (_, Vec<u128>) =
             (self.client(), (1..=self.transfers).step_by(997).collect());

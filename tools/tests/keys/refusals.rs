@@ -4,7 +4,7 @@ use engine::keys::{FolderKeys, Provider};
 
 use super::bank::{Bank, files, shows};
 
-/// A node that has accounts under the key file `k`, and is stopped.
+/// Returns a stopped node whose accounts are encrypted with the key file `k`.
 fn encrypted() -> Bank {
     let bank = Bank::new();
     let _node = bank.start(Some("file:k"));
@@ -98,7 +98,7 @@ fn an_encrypted_folder_starts_only_with_its_own_keys_and_keyring() {
 fn a_rotation_that_is_killed_at_any_step_is_repeated() {
     let mut bank = encrypted();
     let old = bank.read("n/keyring");
-    // As PowerShell saves it.
+    // The key file is saved as PowerShell saves it, in UTF-16 with a byte order mark.
     let text = format!(
         "\u{feff}{}",
         String::from_utf8_lossy(&bank.read("k")).trim()
@@ -109,7 +109,7 @@ fn a_rotation_that_is_killed_at_any_step_is_repeated() {
     bank.write("new", &[&wide[..2], &bank.read("k")[wide.len()..]].concat());
     bank.run("keys rotate --keys file:k --data-dir n");
     let new = bank.read("n/keyring");
-    // All that two writes and two renames can leave.
+    // These are all states in which a kill can leave the two writes and two renames of a rotation.
     for first in [&old, &new] {
         for aside in [&new[..0], &new[..50], &new] {
             bank.write("n/keyring", first);

@@ -78,7 +78,7 @@ fn killed_nodes_are_named_and_the_last_one_is_live_but_not_ready() {
         || first.log(),
     );
 
-    // A watch goes on without any node, and ends with its reader.
+    // `status --watch` keeps running when no node is left, and exits when its output is closed.
     drop(first);
     let mut watch = status(&layout, &["--watch=10ms", "--output=json"])
         .stdout(Stdio::piped())
@@ -182,7 +182,8 @@ fn trace(request: libc::c_uint, thread: i32) -> bool {
     unsafe { libc::ptrace(request, thread, 0_usize, 0_usize) == 0 }
 }
 
-/// A stopped thread. Its process cannot be waited for before it is let go.
+/// A thread that was stopped by ptrace. Dropping this value detaches from the thread, which must
+/// happen before its process can be waited for.
 struct Stopped(i32);
 
 impl Drop for Stopped {
@@ -276,7 +277,8 @@ fn ten_thousand_groups_make_few_series_and_a_lost_peer_few_lines() {
             .collect::<Vec<_>>()
             .join("\n")
     });
-    // A busy machine adds lines about its disk and the other peer.
+    // Only lines about the lost peer count, because a busy machine also logs about its disk and the
+    // other peer.
     let is_about_it = |line: &&str| {
         ["\"group.", "lines.dropped", "\"peer\":3"]
             .iter()

@@ -11,7 +11,8 @@ fn config(base: &Path, action: &str, file: impl AsRef<[u8]>) -> Command {
     command
 }
 
-/// What follows `data_dir` in a file, and a part of its error, which also names the last line.
+/// Invalid settings that follow `data_dir` in a file, each with a part of the expected error. The
+/// error must also name the file's last line.
 #[rustfmt::skip]
 const BAD: [(&str, &str); 42] = [
     ("log_mxa = '1GiB'", "write log_max"),
@@ -108,7 +109,7 @@ fn a_flag_counts_before_the_environment_and_that_before_the_file() {
     for (variable, flags, expected) in [("", &[][..], 1), ("2", &[], 2), ("2", &["--log-max=3"], 3)]
     {
         let mut command = quorate(&["--log", "off", "start", "--config", "node.toml"]);
-        // That variable belongs to other commands, as it always did.
+        // `start` must ignore `QUORATE_CLUSTER`, which is meant for other commands.
         command
             .env("QUORATE_CLUSTER", "99")
             .env("QUORATE_LOG_MAX", variable);
