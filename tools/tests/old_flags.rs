@@ -83,7 +83,7 @@ fn quorate(line: &str) -> Command {
     command
 }
 
-/// Help is the answer only when everything before it was understood.
+/// Appends `--help` to each command, which succeeds only if all flags before it are valid.
 #[test]
 fn old_flags_are_taken() {
     for line in COMMANDS {

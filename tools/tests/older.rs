@@ -23,7 +23,7 @@ use crate::processes::{
 };
 
 const BATCH: u128 = 8_000;
-/// Two chapters, and some rows that are in none.
+/// The number of batches, which fills two chapters and leaves some transfers outside of them.
 const BATCHES: u128 = 20;
 
 #[test]
@@ -47,7 +47,8 @@ fn pay(client: &mut Client, batch: u128) {
         .expect("an answer");
 }
 
-/// What so many batches have left: balances, transfers by id, and the oldest of an account.
+/// Checks the state after `batches` batches: the payee's balance, every transfer by its id, and the
+/// payee's ten oldest transfers.
 fn check(client: &mut Client, batches: u128) {
     let mut read = |operation, body: &[u8]| {
         client
@@ -77,7 +78,7 @@ fn check(client: &mut Client, batches: u128) {
         );
     }
     let mut filter = AccountFilter::new_zeroed();
-    // Debits and credits.
+    // The flags value 3 selects both debits and credits.
     (filter.account_id, filter.limit, filter.flags) = (2.into(), 10.into(), 3.into());
     let oldest = read(operation::GET_ACCOUNT_TRANSFERS, filter.as_bytes());
     assert_eq!(as_sent(&oldest), large_transfers(1, 10));

@@ -17,7 +17,7 @@ use zerocopy::IntoBytes;
 use crate::ports::free_address;
 use crate::processes::{CLUSTER, client, create_accounts, quorate, signal, transfers, until};
 
-/// A node whose log is read.
+/// A node's process, whose log lines the test reads from standard error.
 pub(crate) struct Node {
     pub(crate) child: Child,
     log: Lines<BufReader<ChildStderr>>,
@@ -28,7 +28,8 @@ impl Node {
         Self::start_as(quorate(&[]), dir, flags)
     }
 
-    /// The command is our program, in whatever surroundings.
+    /// Starts a node through `command`, which must run the `quorate` binary, directly or through a
+    /// wrapper.
     pub(crate) fn start_as(mut command: Command, dir: &Path, flags: &[&str]) -> Self {
         command.args(["start", "--io", "threads", "--reserve-transfers", "0"]);
         command.arg("--data-dir").arg(dir).args(flags);
@@ -43,12 +44,12 @@ impl Node {
         }
     }
 
-    /// Reads on to the line that says this.
+    /// Reads the log up to the next line that contains `part`, and returns that line.
     pub(crate) fn says(&mut self, part: &str) -> String {
         self.says_one_of(&[part])
     }
 
-    /// Reads on to the first line that says one of these.
+    /// Reads the log up to the next line that contains any of `parts`, and returns that line.
     pub(crate) fn says_one_of(&mut self, parts: &[&str]) -> String {
         let mut before = Vec::new();
         for line in &mut self.log {
@@ -64,13 +65,13 @@ impl Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        // One that has ended already needs no killing.
+        // An error means that the process has already ended.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
-/// Formats a node as the command line says it.
+/// Formats a node's folder by running `quorate format`.
 pub(crate) fn format(dir: &Path, node: &str, nodes: &str, more: &[&str]) {
     format_as(quorate(&[]), dir, node, nodes, more);
 }
@@ -113,7 +114,7 @@ fn the_log_says_who_and_why_from_the_start_to_the_end() {
     node.says("node 1: has stopped");
 }
 
-/// What a verb says of the node that listens there.
+/// Runs the command `verb` against the node at `address`, and returns its output.
 pub(crate) fn ask(verb: &str, cluster: u64, address: SocketAddr, output: &str) -> Output {
     let mut command = quorate(&[verb, "--output", output]);
     let (cluster, place) = (cluster.to_string(), format!("localhost:{}", address.port()));
@@ -159,7 +160,7 @@ fn status_and_the_log_say_that_the_log_is_full() {
     let dir = tempfile::tempdir().expect("a temporary folder");
     let address = free_address(1);
     format(dir.path(), "1", &format!("1={address}"), &[]);
-    // A log that is kept whole, in four files.
+    // Without snapshots the log is never truncated, so it fills its four files.
     let flags = ["--snapshot-after", "0", "--log-max", "16MiB"];
     let mut node = Node::start(dir.path(), &flags);
     let mut writer = client(&lone(address), 1);
@@ -225,7 +226,7 @@ fn status_says_what_is_wrong_since_when_and_what_to_do() {
         (&false.into(), &"table_full".into())
     );
     let since = trouble["since_ns"].as_u64().expect("since when");
-    // Times have more digits than JavaScript keeps: their text has all of them.
+    // The time is also given as a string, because it has more digits than JavaScript keeps.
     assert_eq!(trouble["since_ns_text"], since.to_string());
     let third = Account {
         id: 3.into(),
@@ -266,7 +267,7 @@ fn nodes_are_found_by_name_and_at_changed_addresses() {
     let old: Vec<SocketAddr> = (0..3).map(|_| free_address(1)).collect();
     let moved = free_address(1);
     let dirs: Vec<_> = (1..=3).map(|id| base.path().join(id.to_string())).collect();
-    // The first by name, with the blanks that people type; the second one moves later.
+    // The list names node 1 by host name, and has spaces as people type them. Node 2 moves later.
     let nodes = format!("1=localhost:{}, 2={}, 3={}", old[0].port(), old[1], old[2]);
     for (dir, id) in dirs.iter().zip(["1", "2", "3"]) {
         format(dir, id, &nodes, &[]);
@@ -286,7 +287,7 @@ fn nodes_are_found_by_name_and_at_changed_addresses() {
     let places = format!("localhost:{}, {moved} ,{}", old[0].port(), old[2]);
     until("all are there", || {
         let mut command = quorate(&["status"]);
-        // As an environment file with quotes and the line ends of Windows leaves them.
+        // The values keep the quotes and carriage returns of a Windows environment file.
         command.env("QUORATE_CLUSTER", format!("\"{CLUSTER}\"\r"));
         command.env("QUORATE_ADDRESSES", format!("'{places}'\r"));
         command.env("QUORATE_OUTPUT", "");
@@ -298,8 +299,8 @@ fn nodes_are_found_by_name_and_at_changed_addresses() {
     });
 }
 
-/// Our program where names are what this file says, which is looked at anew for every lookup. No
-/// name server is asked.
+/// Returns a command that runs `quorate` in a mount namespace in which `hosts` replaces
+/// `/etc/hosts`. Every name lookup reads that file again, and none uses DNS.
 fn with_hosts(hosts: &Path) -> Command {
     let script = "mount --bind \"$1\" /etc/hosts || exit 99
         mount --bind \"$1.only\" /etc/nsswitch.conf || exit 99
@@ -340,7 +341,7 @@ fn a_node_whose_name_gets_another_address_is_found_by_nodes_that_go_on_running()
     let mut running: Vec<Node> = dirs.iter().map(|dir| start(dir)).collect();
     running[0].says("node 2 is connected");
     running[2].says("node 2 is connected");
-    // As a container that comes back elsewhere.
+    // Node 2 restarts at another IP address, as a rescheduled container does.
     drop(running.remove(1));
     name("127.0.0.3");
     let (clock, mut moved) = (bench::clock::Clock::start(), start(&dirs[1]));

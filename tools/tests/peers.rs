@@ -26,7 +26,7 @@ fn running_nodes_are_told_with_version_clock_round_trip_and_segments() {
     let (layout, folders) = layout(base.path());
     let _nodes = Nodes::start(&folders, "threads", &[]);
     create_accounts(&mut client(&layout, 1));
-    // The node that led took part; which one that is does not matter here.
+    // All three nodes are checked, but only a quorum is known to have started by this point.
     let addresses: Vec<String> = (1..=3)
         .filter_map(|node| layout.address_of(NodeId(node), 0))
         .map(|address| address.to_string())

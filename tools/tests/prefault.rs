@@ -13,14 +13,14 @@ use crate::processes::{Nodes, client, create_accounts, layout, signal, transfers
 
 const NODES: [u32; 3] = [1, 2, 3];
 
-/// The goal for an empty node.
+/// The most anonymous memory that an empty, idle node may use, in bytes.
 const IDLE_BYTES: u64 = 100_000_000;
 
-/// Transfers for which a node prefaults memory, and their bytes.
+/// The number of transfers for which a node is asked to prefault memory, at 192 bytes each.
 const TOLD: u64 = 1 << 20;
 const TOLD_BYTES: u64 = TOLD * 192;
 
-/// Memory of a process that is no file's.
+/// Returns the bytes of a process's resident memory that are not backed by a file.
 fn anonymous_bytes(pid: u32) -> u64 {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).expect("it runs");
     let line = status
@@ -54,7 +54,7 @@ fn an_idle_node_takes_little_and_one_that_is_told_to_touches_more_while_it_serve
     let body = transfers(1, 8_000).as_bytes().to_vec();
     let created = admin.request(GroupId(0), operation::CREATE_TRANSFERS, body);
     created.expect("a quorum is there");
-    // Neither prefaulting nor waiting for a load delays their end.
+    // Neither prefaulting nor waiting for load may delay the nodes' shutdown.
     for node in NODES {
         signal(nodes.pid(node), "-TERM");
     }

@@ -23,7 +23,7 @@ pub(crate) fn quorate(arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
     command
         .args(arguments)
-        // Here it may name TigerBeetle's own program, for the test of imports.
+        // A value inherited from the test's environment would give all nodes one gateway address.
         .env_remove("QUORATE_TIGERBEETLE")
         .env("QUORATE_ADMIN", "none")
         .stdin(Stdio::null())
@@ -31,14 +31,14 @@ pub(crate) fn quorate(arguments: &[&str]) -> Command {
     command
 }
 
-/// Processes that end with their owner.
+/// The processes of some nodes, which are killed when this value is dropped.
 pub(crate) struct Nodes {
     children: Vec<Child>,
 }
 
 impl Nodes {
-    /// Starts a process per folder, with `more` flags. Many nodes run at once here: none takes
-    /// memory before it needs it.
+    /// Starts a process per folder, with the additional flags `more`. Prefaulting is off, because
+    /// the tests run many nodes at once.
     pub(crate) fn start(folders: &[String], io: &str, more: &[&str]) -> Self {
         Self::spawn(folders, io, &[&["--reserve-transfers", "0"], more].concat())
     }
@@ -48,16 +48,17 @@ impl Nodes {
         Self::spawn(folders, io, &[])
     }
 
-    /// Starts a process per folder that has memory for so many transfers at hand.
+    /// Starts a process per folder that prefaults memory for the given number of transfers.
     pub(crate) fn start_told(folders: &[String], io: &str, transfers: &str) -> Self {
         Self::spawn(folders, io, &["--reserve-transfers", transfers])
     }
 
-    /// Starts a process per folder with these flags alone.
+    /// Starts a process per folder with the flags `more`, and adds no memory settings.
     pub(crate) fn spawn(folders: &[String], io: &str, more: &[&str]) -> Self {
         let start = |dir: &String| {
             let mut command = quorate(&["start", "--data-dir", dir, "--io", io]);
-            // The lines of many nodes would hide the test's own.
+            // Only warnings and errors are logged, so that the nodes do not drown the test's
+            // output.
             command.args(more).env("QUORATE_LOG", "warn").spawn()
         };
         let children = folders
@@ -67,19 +68,20 @@ impl Nodes {
         Self { children }
     }
 
-    /// The process of the node with this number, from 1.
+    /// Returns the process id of a node. Nodes are numbered from 1.
     pub(crate) fn pid(&self, node: u32) -> u32 {
         self.children[node as usize - 1].id()
     }
 
-    /// Waits for their ends, after the test has stopped them.
+    /// Waits for the processes to exit after the test has signalled them, and yields their exit
+    /// statuses.
     pub(crate) fn end(&mut self) -> impl Iterator<Item = ExitStatus> {
         self.children
             .iter_mut()
             .map(|child| child.wait().expect("it is ours"))
     }
 
-    /// Kills the node with this number, from 1, and starts it again.
+    /// Kills a node and starts it again. Nodes are numbered from 1.
     pub(crate) fn kill_one(&mut self, node: usize, folder: &String, io: &str) {
         let child = &mut self.children[node - 1];
         child.kill().expect("it is ours");
@@ -101,19 +103,21 @@ impl Nodes {
 impl Drop for Nodes {
     fn drop(&mut self) {
         for child in &mut self.children {
-            // A child that has ended already needs no killing.
+            // An error means that the process has already ended.
             let _ = child.kill();
             let _ = child.wait();
         }
     }
 }
 
-/// Formats three folders below `base`: one core, one group.
+/// Formats three nodes with one core and one group below `base`, and returns the layout and the
+/// folders.
 pub(crate) fn layout(base: &Path) -> (Layout, Vec<String>) {
     layout_of(base, 1)
 }
 
-/// The same with more groups.
+/// Formats three nodes with one core and `groups` groups below `base`, and returns the layout and
+/// the folders.
 pub(crate) fn layout_of(base: &Path, groups: u64) -> (Layout, Vec<String>) {
     let nodes: Vec<NodeAddress> = (1..=3)
         .map(|id| NodeAddress {
@@ -156,10 +160,10 @@ pub(crate) fn client(layout: &Layout, identity: u128) -> Client {
     client
 }
 
-/// How long anything may take on a machine that has other things to do.
+/// The timeout of waits in tests, which is generous enough for a busy machine.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
 
-/// The status of the core at this address, once it has started.
+/// Waits until the core at `address` has opened its storage, and returns its status.
 pub(crate) fn status(address: SocketAddr) -> Value {
     loop {
         let said = try_status(address).expect("it answers");
@@ -170,7 +174,8 @@ pub(crate) fn status(address: SocketAddr) -> Value {
     }
 }
 
-/// The same of a core that may be about to start again.
+/// Returns the status of the core at `address`, or `None` if it does not answer, as during a
+/// restart.
 pub(crate) fn try_status(address: SocketAddr) -> Option<Value> {
     let mut connection = ClientConnection::connect(address, CLUSTER, PATIENCE).ok()?;
     let head = InspectHead {
@@ -183,7 +188,7 @@ pub(crate) fn try_status(address: SocketAddr) -> Option<Value> {
     Some(serde_json::from_slice(&report.bulk).expect("a status"))
 }
 
-/// Sends a process a signal, as in `-TERM`.
+/// Sends a signal to a process. The signal is written as an option of `kill`, such as `-TERM`.
 pub(crate) fn signal(pid: u32, signal: &str) {
     let sent = Command::new("kill")
         .args([signal, &pid.to_string()])
@@ -206,7 +211,8 @@ pub(crate) fn create_accounts(client: &mut Client) {
     assert_eq!(created.expect("two accounts").len(), 2 * 16);
 }
 
-/// `count` transfers of 1 from account 1 to account 2, their ids from `first` on.
+/// Builds `count` transfers of the amount 1 from account 1 to account 2, with consecutive ids from
+/// `first`.
 pub(crate) fn transfers(first: u128, count: u128) -> Vec<Transfer> {
     let transfer = |id: u128| Transfer {
         id: id.into(),
@@ -220,8 +226,8 @@ pub(crate) fn transfers(first: u128, count: u128) -> Vec<Transfer> {
     (first..first + count).map(transfer).collect()
 }
 
-/// The same with other users' data in each, which the log cannot store in a few bytes: it soon has
-/// something to seal.
+/// Builds the same transfers as `transfers`, but with different user data in each. They cannot be
+/// packed well, so the log grows quickly and soon has entries to seal.
 pub(crate) fn large_transfers(first: u128, count: u128) -> Vec<Transfer> {
     let mut transfers = transfers(first, count);
     for transfer in &mut transfers {

@@ -29,7 +29,8 @@ use crate::regions::bank::{Bank, CREATED, PAYEE, PAYER, look_up};
 
 const LINKED_FAILED: u32 = Status::LinkedEventFailed.number();
 
-/// Whether a payment succeeds in the end; a region that has just started needs a moment.
+/// Sends payments from one region to another until one succeeds, and returns all that were sent.
+/// The first ones may fail while a region is still starting.
 fn pays(
     bank: &mut Bank,
     client: &mut Caller,
@@ -72,7 +73,7 @@ fn two_regions_pay_each_other_and_one_that_is_cut_off_lives_alone() {
     sent.push(abroad);
     assert_eq!(bank.check(&sent), 3);
 
-    // Mistakes of clients: an account, and a payment, in a ledger of another region.
+    // A client cannot create an account or a transfer in another region's ledger.
     let ledger = bank.regions[1].ledger();
     let told = de.create_accounts(&[account(1, ledger)]);
     assert_eq!(
@@ -108,7 +109,7 @@ fn a_payment_is_whole_or_absent_whoever_is_killed_and_whoever_decides() {
             if number < 7 {
                 client.request(CREATE_TRANSFERS, &body);
             } else {
-                // The answer is lost, because one of the regions is killed meanwhile.
+                // The client does not wait for this answer, and a cluster is killed in mid-payment.
                 client.number += 1;
                 let bytes = client.bytes_of(client.number, CREATE_TRANSFERS, &body);
                 client.send(&bytes);
@@ -130,10 +131,10 @@ fn wrong_maps_and_expired_certificates_are_told_and_reserve_nothing_for_ever() {
     let mut client = bank.client(0);
     let mut sent = pays(&mut bank, &mut client, (0, 1), &mut next);
 
-    // It posts one trip after the reply, which it could not do with the wrong map and certificate.
+    // The payee posts after the reply, so the test waits for that before it breaks the map.
     assert_eq!(bank.check(&sent), 1);
 
-    // The other region's map keeps no account for this one.
+    // The map of region `us` is changed so that it gives region `de` no account to debit.
     let map = bank.map().replace("de = [", "us = [");
     std::fs::write(base.path().join("other.toml"), map).expect("writable");
     bank.kill(1, 0);
@@ -157,7 +158,7 @@ fn wrong_maps_and_expired_certificates_are_told_and_reserve_nothing_for_ever() {
     assert!(said.contains("other.toml, line 10"), "{said}");
     drop(other);
 
-    // Its certificate has ended.
+    // Region `us` gets a certificate that expires at once.
     let authority = Authority::open(&base.path().join("bank/authority")).expect("it was made");
     let holder = Holder::Region(Label::new("us").expect("a name"));
     let signed = authority.sign(holder, 0, &base.path().join("bank/region-us"));
@@ -183,7 +184,7 @@ fn wrong_maps_and_expired_certificates_are_told_and_reserve_nothing_for_ever() {
 fn reservations_that_wait_for_a_lost_region_are_freed_by_the_map() {
     let base = tempfile::tempdir().expect("a temporary folder");
     let mut bank = Bank::open(base.path(), &[("de", 49), ("us", 1)], &[]);
-    // As the port would have passed it on from cluster 77, which decides itself.
+    // This reservation looks as if it came through the peering port from cluster 77, its decider.
     let head = Reserve {
         number: number(77, 1, 1, 0).into(),
         first_group: transaction::address::of(77, 0).into(),
@@ -218,8 +219,8 @@ fn a_region_that_never_ends_its_payments_stops_no_others() {
         Layout::new(1, vec![NodeAddress { id: 1, address }], 1, 1),
         1,
     );
-    // A sixth of half a million, as the port would have passed them on; their decider never
-    // answers.
+    // 88,000 reservations fill the share of open payments that `us` allows `de`. They look as if
+    // they came through the peering port, and their decider never answers.
     let numbers = (1..=11).map(|request| number(49, u32::MAX, request, 0));
     for (nth, number) in (1_u128..).zip(numbers.clone()) {
         let head = Reserve {
@@ -265,7 +266,7 @@ fn a_region_that_exceeds_the_rate_has_to_wait() {
     let mut slow = Node::start(Path::new(&bank.regions[1].nodes[0].folder), &flags);
     let (mut client, mut next) = (bank.client(0), 0);
     let mut sent = pays(&mut bank, &mut client, (0, 1), &mut next);
-    // Six seconds' worth.
+    // This payment has six transfers in `us`, which use up six seconds of the allowed rate.
     sent.push(bank.payment(1_000, 0, &[1; 6], 5));
     client.create_transfers(&sent[sent.len() - 1]);
     sent.extend(pays(&mut bank, &mut client, (0, 1), &mut next));

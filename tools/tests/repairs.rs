@@ -16,7 +16,7 @@ use crate::processes::{
     CLUSTER, PATIENCE, client, create_accounts, layout, quorate, signal, transfers, until,
 };
 
-/// A node's process, which ends with its owner. Its log is the file `FOLDER.log`.
+/// A node's process, which is killed when this value is dropped. It logs to the file `FOLDER.log`.
 struct Process(Child);
 
 impl Process {
@@ -36,7 +36,7 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // A process that has ended already needs no killing.
+        // An error means that the process has already ended.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
@@ -111,7 +111,7 @@ fn balance(addresses: &[SocketAddr]) -> u128 {
     accounts.expect("the cluster reads")[0].credits_posted.get()
 }
 
-/// Starts a cluster of three, and pays 100.
+/// Starts a cluster of three nodes, and makes 100 transfers of the amount 1.
 fn paid_cluster(base: &Path) -> (Vec<SocketAddr>, Vec<String>, Vec<Process>) {
     let (layout, folders) = layout(base);
     let (nodes, all) = (start_all(&folders), addresses(&layout));
@@ -126,7 +126,7 @@ fn copy(from: &str, to: &str) {
     assert!(copied.expect("cp is there").success());
 }
 
-/// Leaves a folder as `quorate format` made it.
+/// Simulates a new disk by resetting a folder to the state in which `quorate format` left it.
 fn replace_disk(folder: &str) {
     let core = Path::new(folder).join("core-000");
     fs::remove_dir_all(&core).expect("it is ours");
@@ -154,7 +154,8 @@ fn status_names_the_survivor_and_its_one_command_continues_from_it() {
     assert!(log_of(&folders[0]).contains("the loss is accepted"));
 }
 
-/// Returns the files of a core's log that contain these bytes, with the first place in each.
+/// Returns the files of a core's log that contain `wanted`, each with the offset of the first
+/// match.
 fn places_in_log(core: &Path, wanted: &[u8]) -> Vec<(PathBuf, usize)> {
     let files = fs::read_dir(core).expect("a folder").flatten();
     let place = |path: PathBuf| {

@@ -96,7 +96,7 @@ fn a_wrong_bit_in_a_different_chapter_of_each_node_is_repaired() {
     }
 }
 
-/// Returns our program behind `wrapper`, which ends with the program's path and arguments.
+/// Returns a command that runs `wrapper` with the path of `quorate` as its next argument.
 fn wrapped(wrapper: &[&str]) -> Command {
     let mut command = Command::new(wrapper[0]);
     command
@@ -106,7 +106,8 @@ fn wrapped(wrapper: &[&str]) -> Command {
     command
 }
 
-/// Returns our program with the rights of the owner of its files. Root may open any file.
+/// Returns a command that runs `quorate` subject to file permissions. Under root, it drops the
+/// capabilities that override them.
 fn unprivileged() -> Command {
     match rustix::process::geteuid().is_root() {
         true => wrapped(&["setpriv", "--bounding-set=-dac_override,-dac_read_search"]),
@@ -147,7 +148,7 @@ fn a_start_that_lacks_a_resource_names_it_and_keeps_every_file() {
         fs::set_permissions(path, before).expect("it is still there");
     }
 
-    // Every limit up to the first that is enough ends the start at another file.
+    // Each limit on open files that is too low makes the start fail at a different file.
     let first = 8;
     let enough = (first..200).find(|limit| {
         let script = format!("ulimit -n {limit} && exec \"$0\" \"$@\"");

@@ -31,7 +31,8 @@ const TWO_REGIONS: [(&str, u64); 2] = [("de", 49), ("us", 1)];
 const THREE_REGIONS: [(&str, u64); 3] = [("de", 49), ("us", 1), ("in", 91)];
 const NORTH: (&str, u64) = ("north", 9001);
 const MAP: &str = "bank.toml";
-/// No payment expires while a test holds it, or because the machine is busy.
+/// A plan with a long timeout, so that no payment expires while a test holds it or the machine is
+/// busy.
 const PATIENT: Plan = Plan {
     patience: "120s",
     ..Plan::SMALL
@@ -75,7 +76,7 @@ fn an_empty_replica_does_not_end_a_request_of_many_chains() {
     let mut reader = bank.client(DE);
     let ledger = bank.regions[DE].ledger();
     create_second_ledger(&mut reader, ledger);
-    // Each chain spends what the one before it brings, so they are carried out one by one.
+    // Each chain spends the money that the previous one moved, so they are executed one by one.
     let chain = |id| chain_over_groups(id, ledger, id % 2 == 0);
     let chains: Vec<Vec<Transfer>> = (1..=400).map(chain).collect();
     let mut request = Request::send(bank.client(DE), &chains.concat());
@@ -228,8 +229,9 @@ fn closing_an_account_waits_for_a_payment_that_is_reserved_to_it() {
     );
 }
 
-/// Only the first node of `de` has a map with the cluster `added`. It dies after the decision and
-/// before `de` has posted, and the client repeats its request at the second node.
+/// Tests a retry at a node with an outdated map. Only the first node of `de` has a map with the
+/// cluster `added`. That node dies after the decision and before `de` has posted, and the client
+/// repeats its request at the second node.
 fn repeat_under_the_old_map(added: &str) {
     let plan = Plan {
         nodes: 3,
@@ -247,7 +249,7 @@ fn repeat_under_the_old_map(added: &str) {
     until("the payment is decided", || decisions(&mut north) == 1);
     bank.kill(DE, 0);
 
-    // With a short patience the resolvers of both regions take the payment up.
+    // With a short timeout, the resolvers of both regions soon take over the payment.
     bank.write_map("old.toml", added, "1s");
     bank.write_map("short.toml", "", "1s");
     bank.start(US, "short.toml");
@@ -267,8 +269,8 @@ fn repeat_under_the_old_map(added: &str) {
     assert_eq!(bank.check(&[payment]), 1);
 }
 
-/// Restores a cluster from a copy that lacks payments, waits for the report of its partner, and
-/// dismisses the report.
+/// Restores the cluster `restored` from a backup that lacks some payments, waits until `partner`
+/// reports this as a trouble, and dismisses that trouble.
 fn notice_restore(restored: usize, partner: usize) {
     let (_base, mut bank) = open(PATIENT, &TWO_REGIONS, &[NORTH]);
     pay_and_find(&mut bank, 1..3);
@@ -357,7 +359,8 @@ fn hold_before_decision(bank: &mut Bank, payment: &[Transfer]) -> Request {
     until("the decider has reserved", || {
         !decision_rows(&mut north).is_empty()
     });
-    // A write takes longer than the decider's answer to the gateway, which is under way.
+    // This write gives the decider's answer, which is already on its way, time to reach the
+    // gateway.
     north.create_accounts(&[account(PAYER, 2)]);
     signal(bank.regions[THIRD].pid(), "-STOP");
     signal(bank.regions[US].pid(), "-CONT");
@@ -366,7 +369,7 @@ fn hold_before_decision(bank: &mut Bank, payment: &[Transfer]) -> Request {
     request
 }
 
-/// Returns true if a connection to this port of the loopback has bytes that its process has not
+/// Returns true if a connection to this local port has received bytes that its process has not
 /// read.
 fn has_unread_bytes(port: u16) -> bool {
     const ESTABLISHED: &str = "01";

@@ -9,13 +9,13 @@ use rustls::pki_types::pem::PemObject;
 
 use crate::processes::{CLUSTER, client, create_accounts, layout_of, quorate, signal, until};
 
-/// Texts that would reveal a key: the lines of its file, and the secret number in the formats in
-/// which programs print bytes.
+/// Returns the texts that would reveal a key: the lines of its PEM file, and its secret bytes in
+/// hexadecimal and as a list of numbers.
 fn secrets(path: &Path) -> Vec<String> {
     let pem = std::fs::read_to_string(path).expect("a key");
     let key = PrivateKeyDer::from_pem_slice(pem.as_bytes()).expect("a key");
     let der = key.secret_der();
-    // Thirty-two bytes behind their own type and length.
+    // In DER, the secret is an octet string (tag 4) of 32 bytes.
     let at = der.windows(2).position(|pair| pair == [4, 32]);
     let secret = &der[at.expect("a key of P-256") + 2..][..32];
     let hex: String = secret.iter().map(|byte| format!("{byte:02x}")).collect();

@@ -13,14 +13,14 @@ use crate::processes::{
     Nodes, client, create_accounts, layout, signal, transfers, try_status, until,
 };
 
-/// The process gets a fiftieth of each half second. Its peers hear it often enough to start no
-/// election.
+/// The time for which the starved process runs in each half second. Its peers hear from it often
+/// enough that they start no election.
 const RUNS: Duration = Duration::from_millis(10);
 const STANDS: Duration = Duration::from_millis(490);
-/// Requests that one leader answers in the end.
+/// The number of further requests during which the starved node must not regain the leadership.
 const REQUESTS: u128 = 300;
 
-/// Ends the starving, also when the test fails.
+/// A guard that stops the starving thread when it is dropped, even if the test panics.
 struct Over<'a>(&'a AtomicBool);
 
 impl Drop for Over<'_> {
@@ -29,7 +29,7 @@ impl Drop for Over<'_> {
     }
 }
 
-/// The leader, according to a healthy node.
+/// Returns the leader's id as reported by a node other than `starved`.
 fn leader(layout: &Layout, starved: Option<u64>) -> Option<u64> {
     let others = layout.nodes.iter();
     let mut others = others.filter(|node| Some(u64::from(node.id)) != starved);

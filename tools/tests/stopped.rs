@@ -8,9 +8,10 @@ use zerocopy::IntoBytes;
 
 use crate::processes::{self, Nodes, client, create_accounts, layout, signal, transfers, until};
 
-/// Full batches: about a megabyte each.
+/// The number of transfers in a request, which take about a megabyte.
 const BATCH: u128 = 8_000;
-/// More than a peer's queue and the kernel's buffers of a connection hold together.
+/// The number of requests in a load. Together they exceed a peer's send queue plus the kernel's
+/// socket buffers.
 const BATCHES: u128 = 40;
 
 fn status(layout: &Layout, node: u32) -> Value {

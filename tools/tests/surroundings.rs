@@ -14,15 +14,15 @@ use serde_json::Value;
 use crate::ports::free_address;
 use crate::processes::{PATIENCE, quorate, signal, until};
 
-/// As long as the numbers that TigerBeetle proposes.
+/// A cluster number that uses all 128 bits, like the random ones that TigerBeetle suggests.
 const CLUSTER: u128 = 0x9f3c_5d11_02ab_4e77_8c60_19fe_d2b4_7a35;
 
-/// A process that ends with its test.
+/// A child process that is killed when this value is dropped.
 struct Ends(Child);
 
 impl Drop for Ends {
     fn drop(&mut self) {
-        // One that has ended already needs no killing.
+        // An error means that the process has already ended.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
@@ -65,7 +65,7 @@ fn connect(address: SocketAddr) -> Option<TcpStream> {
     Some(stream)
 }
 
-/// The limits of open files, soft and hard, of a process.
+/// Returns a process's soft and hard limits on open files.
 fn open_files(pid: u32) -> Vec<String> {
     let limits = std::fs::read_to_string(format!("/proc/{pid}/limits")).unwrap_or_default();
     let line = limits
@@ -103,7 +103,7 @@ fn a_gateway_without_open_files_takes_clients_again_when_there_are_some(io: &str
         "it is raised"
     );
 
-    // The kernel takes them, and the gateway runs out of files on the way.
+    // The kernel queues these connections, and the gateway runs out of files while accepting them.
     let crowd: Vec<TcpStream> = (0..2 * FILES).filter_map(|_| connect(address)).collect();
     let descriptors = format!("/proc/{}/fd", node.0.id());
     until("no file is left", || {
@@ -129,7 +129,7 @@ fn a_gateway_recovers_from_having_no_files_under_threads() {
 fn a_node_that_is_told_to_stop_while_it_starts_ends_in_order() {
     let base = tempfile::tempdir().expect("a temporary folder");
     let folder = format(&base.path().join("node"));
-    // No process writes to it, so a reader of the keys would wait for ever.
+    // The key file is a FIFO without a writer, so the start blocks when it reads the keys.
     let keys = base.path().join("keys").display().to_string();
     let made = Command::new("mkfifo").arg(&keys).status();
     assert!(made.expect("mkfifo is there").success());
@@ -154,14 +154,15 @@ fn a_node_that_is_told_to_stop_while_it_starts_ends_in_order() {
     assert_eq!(said["ended"], "asked to");
 }
 
-/// The user of a service: no rights beyond its own files.
+/// The id of the unprivileged user (`nobody`) as which the service runs.
 const SERVICE: u32 = 65_534;
 
 fn is_root() -> bool {
     rustix::process::geteuid().is_root()
 }
 
-/// A folder of the service as a file system leaves it that was made or mounted just now.
+/// Creates a folder that belongs to the service's user and looks like a new mount, with the entries
+/// that file systems put there, such as `lost+found`.
 fn new_mount(base: &Path, name: &str) -> String {
     let own = |path: &Path| {
         let owner = is_root().then_some(SERVICE);
@@ -180,14 +181,14 @@ fn new_mount(base: &Path, name: &str) -> String {
     ] {
         let path = mount.join(name);
         std::fs::create_dir(&path).expect("room for a folder");
-        // Of root, for root alone.
+        // On a real mount, only root may open these folders.
         let closed = std::fs::Permissions::from_mode(0o0);
         std::fs::set_permissions(&path, closed).expect("it is ours");
     }
     mount.display().to_string()
 }
 
-/// Our program as the service runs it.
+/// Returns a command that runs `quorate` as an unprivileged user, as a service does.
 fn of_service(line: &[&str]) -> Command {
     let program = env!("CARGO_BIN_EXE_quorate");
     let user = SERVICE.to_string();
@@ -238,7 +239,8 @@ fn what_file_systems_put_into_a_new_mount_keeps_nobody_from_running() {
     run(&["inspect", "integrity", &folder]);
 }
 
-/// Once the usual limit, and still that of some containers: less than a ring takes.
+/// Runs a node with only 64 KiB of lockable memory, which is less than an io_uring needs. That
+/// limit was once the default, and some containers still have it.
 #[test]
 fn little_memory_that_may_be_locked_keeps_nobody_from_running() {
     let base = tempfile::tempdir().expect("a temporary folder");

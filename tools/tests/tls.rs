@@ -35,7 +35,7 @@ fn certificates(base: &Path) {
     run(base, &["cert", "add", "auditor", "books"]);
 }
 
-/// Runs a command in a folder, which must succeed; returns its JSON.
+/// Runs a command in the folder `base`, asserts that it succeeds, and returns its JSON output.
 fn run(base: &Path, arguments: &[&str]) -> Value {
     let (text, told, code) = outcome(base, arguments);
     assert_eq!(code, Some(0), "{arguments:?}: {told}");
@@ -163,7 +163,7 @@ fn a_cluster_serves_over_tls_and_nobody_else_under_glommio() {
     a_cluster_serves_over_tls_and_nobody_else("glommio");
 }
 
-/// One transfer, which must be carried out.
+/// Sends one transfer, and asserts that the request succeeds.
 fn transfer(client: &mut Client, id: u128) {
     let body = transfers(id, 1).as_bytes().to_vec();
     let created = client.request(GroupId(0), operation::CREATE_TRANSFERS, body);
@@ -191,7 +191,8 @@ fn a_cluster_changes_over_to_tls_node_by_node_and_no_request_fails() {
                     nodes[node].end().for_each(drop);
                     nodes[node] = start_one(base, &folders[node], node + 1, "threads", more);
                 });
-                // No more than one lookup reads back.
+                // The number of transfers is bounded so that a single lookup can read them all
+                // back.
                 for _ in (0..1_000).take_while(|_| !restart.is_finished()) {
                     id += 1;
                     transfer(client, id);
@@ -258,12 +259,12 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// A process that ends with its test.
+/// A child process that is killed when this value is dropped.
 pub(crate) struct Ends(pub(crate) Child);
 
 impl Drop for Ends {
     fn drop(&mut self) {
-        // One that has ended already needs no killing.
+        // An error means that the process has already ended.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
@@ -337,7 +338,7 @@ fn a_node_that_others_reach_without_certificates_starts_and_says_so() {
         "$0" start --data-dir n --listen 0.0.0.0:4000 --reserve-transfers 0 2>log &
         for _ in $(seq 600); do "$0" status --cluster 7 --addresses 127.0.0.1:4000 >status && break; sleep 0.1; done
         kill $!; wait"#;
-    // In a network of its own, where nobody does reach it.
+    // The node runs in its own network namespace, so that nothing can actually reach it.
     let mut command = std::process::Command::new("unshare");
     command.args([
         "--user",

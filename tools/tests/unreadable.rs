@@ -12,9 +12,9 @@ use crate::processes::{
     Nodes, client, create_accounts, layout, signal, transfers, try_status, until,
 };
 
-/// Transfers in a request: a mebibyte of them.
+/// The number of transfers in a request, which take about a mebibyte.
 const BATCH: u128 = 8_000;
-/// More than a chapter holds.
+/// The number of requests, which together have more transfers than a chapter holds.
 const BATCHES: u128 = 12;
 
 fn first_chapter(folder: &str) -> Option<PathBuf> {
@@ -32,7 +32,7 @@ fn first_chapter(folder: &str) -> Option<PathBuf> {
 fn is_put_right(io: &str) {
     let base = tempfile::tempdir().expect("a temporary folder");
     let (layout, folders) = layout(base.path());
-    // Only readers of the chapter notice the damage.
+    // Scrubbing is off, so only a read of the chapter can notice the damage.
     let flags = ["--snapshot-after", "8MiB", "--scrub-rate", "0"];
     let nodes = Nodes::start(&folders, io, &flags);
     let mut admin = client(&layout, 1);
@@ -59,7 +59,7 @@ fn is_put_right(io: &str) {
     let cut = file.and_then(|file| file.set_len(4096));
     cut.expect("it can be cut");
 
-    // The same transfers again: every node looks for their ids in the chapter.
+    // Repeating the first batch makes every node search the chapter for its ids.
     let again = send(0);
     assert_eq!(again.len(), answers[0].len());
     assert_ne!(again.to_vec(), answers[0], "they exist");

@@ -13,7 +13,7 @@ const ROUND_TRIPS: &str =
     "from,to,p50_ms,source\nEast,West,20,told\nEast,<North>,10,told\nWest,<North>,10,told\n";
 const TWO_REGIONS: &str = "--regions ea,we --replicas 1 --decision-nodes 1 --rate 40";
 
-/// A folder with the distances of the world `small`.
+/// Creates a folder with the sites and round-trip times of the world `small`.
 pub(crate) fn distances() -> TempDir {
     folder_of(SITES)
 }
@@ -26,7 +26,7 @@ fn folder_of(sites: &str) -> TempDir {
     folder
 }
 
-/// The report of a run that has proved its books.
+/// Runs the world benchmark, asserts that its verification passed, and returns its report.
 fn run(folder: &TempDir, regions: &str, more: &str) -> Value {
     let flags = format!("bench --world small --io threads --output json {regions} {more}");
     let flags: Vec<&str> = flags.split(' ').collect();
@@ -44,7 +44,7 @@ fn run(folder: &TempDir, regions: &str, more: &str) -> Value {
     report
 }
 
-/// The bytes of each link between two clusters.
+/// Returns the bytes carried by each link between two different clusters.
 fn bytes_abroad(report: &Value) -> Vec<u64> {
     let links = report["links"].as_array().expect("a list").iter();
     let abroad = links.filter(|link| link["between"][0] != link["between"][1]);

@@ -19,7 +19,7 @@ pub(crate) const CREATED: u32 = Status::Created.number();
 pub(crate) const PAYER: u128 = 10;
 pub(crate) const PAYEE: u128 = 11;
 
-/// One region, or a cluster that decides.
+/// One region, or a decision cluster.
 pub(crate) struct Region {
     name: &'static str,
     pub(crate) cluster: u64,
@@ -44,7 +44,7 @@ pub(crate) struct Plan {
     pub(crate) nodes: usize,
     /// The number of groups of the first region. Every other cluster has one.
     pub(crate) groups: u32,
-    /// The `patience` of the map.
+    /// The map's `patience` setting, which is the timeout of a payment between regions.
     pub(crate) patience: &'static str,
 }
 
@@ -68,7 +68,8 @@ impl Region {
         self.cluster as u32 * 1000
     }
 
-    /// The accounts for another region: the debt to it, and the debt from it.
+    /// Returns the ids of the two accounts that a region keeps for `other`: the first for what it
+    /// owes to `other`, and the second for what `other` owes to it.
     fn accounts_for(other: &Region) -> [u128; 2] {
         [100, 200].map(|kind| kind * 1000 + u128::from(other.cluster))
     }
@@ -79,7 +80,7 @@ impl Region {
 }
 
 impl Bank {
-    /// Formats and starts all regions with one node each; the map is the same everywhere.
+    /// Formats and starts all regions and decision clusters, with one node each and the same map.
     pub(crate) fn open(
         base: &Path,
         names: &[(&'static str, u64)],
@@ -178,7 +179,8 @@ impl Bank {
         self.map_without("", self.patience)
     }
 
-    /// Writes a map with this patience that lacks the cluster of this name, if there is one.
+    /// Writes a map file with the timeout `patience`, leaving out the cluster named `without`, if
+    /// there is one.
     pub(crate) fn write_map(&self, file: &str, without: &str, patience: &str) {
         let map = self.map_without(without, patience);
         std::fs::write(self.base.join(file), map).expect("writable");
@@ -288,8 +290,9 @@ impl Bank {
         );
     }
 
-    /// A payment from one region to others: what the payer pays is owed to them, and they pay it
-    /// out.
+    /// Builds the chain of a payment from one region to others. For each receiving region, one
+    /// transfer moves the amount from the payer to the debt to that region, and a second transfer
+    /// there pays it to the payee.
     pub(crate) fn payment(
         &self,
         id: u128,
@@ -321,8 +324,8 @@ impl Bank {
         chain
     }
 
-    /// Nothing is reserved for ever, each payment is there as a whole or not at all, and what one
-    /// region owes the other is owed.
+    /// Waits until nothing is reserved. Then checks that each payment is complete or absent, and
+    /// that every two regions agree on their debts. Returns the number of complete payments.
     pub(crate) fn check(&mut self, payments: &[Vec<Transfer>]) -> usize {
         let places: Vec<usize> = (0..self.regions.len())
             .filter(|at| !self.regions[*at].decides)
