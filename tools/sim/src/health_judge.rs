@@ -191,7 +191,9 @@ impl World {
             let healthy_since = self.actions.health.healthy_since.get(&node.cluster);
             let is_due = healthy_since.is_some_and(|since| self.now - since >= LEVEL_NS);
             for replica in node.cores.iter().flat_map(|core| core.shard.replicas()) {
-                let has_levels = replica.machine.machine().kept().is_some();
+                // A node that has not joined a group has applied nothing of it.
+                let has_levels =
+                    replica.machine.machine().kept().is_some() && replica.applied.0 > 0;
                 let level = match replica.machine.level() {
                     _ if replica.writes > founded => replica.writes,
                     level if level < founded && is_due && has_levels => level,
