@@ -262,8 +262,8 @@ impl Watch {
         self.owner
     }
 
-    /// Returns whether a live mapping of this owner, or any writable mapping, has lost a page. The
-    /// check is cheap as long as no page was lost.
+    /// Returns whether the kernel has failed to provide a page of a mapping that this watch covers,
+    /// or of any writable mapping. The check is cheap as long as no page has failed.
     pub fn has_lost(&mut self) -> bool {
         let lost = LOST.load(SeqCst);
         if lost == self.seen {

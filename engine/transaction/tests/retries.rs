@@ -18,8 +18,8 @@ const PAYER: u64 = address::of(1, 0);
 const PAYEE: u64 = address::of(2, 0);
 const CREATED: [S; 2] = [S::Created, S::Created];
 
-/// Returns the first world of regions that has this number of decision clusters. Every call returns
-/// an identical world.
+/// Returns a test setup of several regions that has this number of decision clusters. Every call
+/// returns an identical setup.
 fn regions(deciders: usize) -> World {
     let mut worlds = (0..).map(World::of_regions);
     let world = worlds.find(|world| world.deciders().len() == deciders);

@@ -104,7 +104,7 @@ pub(crate) enum Action {
     },
     /// List certificates with their holders and expiry dates
     List {
-        /// Folder of one holder, or a folder that contains such folders
+        /// Folder with the certificate of one node or client, or a folder of such folders
         #[arg(default_value = "tls", value_name = "DIR")]
         dir: PathBuf,
     },

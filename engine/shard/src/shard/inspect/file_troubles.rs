@@ -22,8 +22,8 @@ impl<D: Device, T, M> Shard<D, T, M> {
         (self.io.wal.shortage()).or(of_archive.map(|lasting| lasting.shortage))
     }
 
-    /// Adds the troubles with files to `found`, and corrects the cause of a full log if that is a
-    /// lack of resources.
+    /// Adds the troubles with files to `found`. If the log is reported as full although the node
+    /// lacks descriptors, memory or permissions, that report is rewritten to name the true cause.
     pub(super) fn add_file_troubles(
         &self,
         found: &mut Vec<Trouble>,
