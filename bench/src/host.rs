@@ -179,21 +179,18 @@ pub fn processor_model() -> Option<String> {
 
 /// Returns the machine's total memory, in bytes.
 pub fn memory() -> Option<u64> {
-    let kib: u64 = value_of("/proc/meminfo", "MemTotal")?
-        .strip_suffix("kB")?
-        .trim()
-        .parse()
-        .ok()?;
-    Some(kib * 1024)
+    memory_field("MemTotal")
 }
 
 /// Returns the memory that is available without swapping, in bytes.
 pub fn memory_available() -> Option<u64> {
-    let kib: u64 = value_of("/proc/meminfo", "MemAvailable")?
-        .strip_suffix("kB")?
-        .trim()
-        .parse()
-        .ok()?;
+    memory_field("MemAvailable")
+}
+
+/// Returns a field of `/proc/meminfo`, in bytes.
+fn memory_field(name: &str) -> Option<u64> {
+    let value = value_of("/proc/meminfo", name)?;
+    let kib: u64 = value.strip_suffix("kB")?.trim().parse().ok()?;
     Some(kib * 1024)
 }
 

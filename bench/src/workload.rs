@@ -225,16 +225,13 @@ impl Workload {
                 true => TransferFlags::LINKED,
                 false => TransferFlags::NONE,
             };
-            let transfer = Transfer {
-                id: self.chain_id(key, event).into(),
-                debit_account_id: account_id(group, moved.debit).into(),
-                credit_account_id: account_id(group, moved.credit).into(),
-                amount: u128::from(moved.amount).into(),
-                ledger: LEDGER.into(),
-                code: CODE.into(),
-                flags: flags.0.into(),
-                ..Transfer::default()
-            };
+            let transfer = Transfer::new(self.chain_id(key, event), LEDGER, CODE)
+                .between(
+                    account_id(group, moved.debit),
+                    account_id(group, moved.credit),
+                )
+                .with_amount(u128::from(moved.amount))
+                .with_flags(flags);
             (group.into(), transfer)
         })
     }

@@ -7,15 +7,14 @@ use std::time::Duration;
 
 use engine::clock::SystemClock;
 use engine::{
-    ByteSize, Client, EngineError, FormatOptions, GroupId, Io, Layout, Node, NodeAddress, Options,
-    format,
+    ByteSize, Client, EngineError, FormatOptions, GroupId, Io, Layout, Node, Options, format,
 };
 use raft::ids::NodeId;
 
 use crate::asking::status;
 use crate::counter;
 use crate::counter::{ADD, ADD_MUCH, Counter, READ};
-use crate::ports::free_address;
+use crate::ports::free_nodes;
 
 const CORES: u16 = 2;
 const GROUPS: u64 = 5;
@@ -32,11 +31,7 @@ struct Cluster {
 impl Cluster {
     fn format(nodes: u32) -> Self {
         let dir = tempfile::tempdir().expect("a folder");
-        let addresses = (1..=nodes).map(|id| NodeAddress {
-            id,
-            address: free_address(CORES),
-        });
-        let mut layout = Layout::new(9, addresses.collect(), CORES, GROUPS);
+        let mut layout = Layout::new(9, free_nodes(nodes, CORES), CORES, GROUPS);
         layout.segment_bytes = engine::config::SEGMENT_BYTES_MIN;
         let cluster = Self {
             layout,

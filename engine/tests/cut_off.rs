@@ -14,21 +14,20 @@ use std::time::Duration;
 use engine::archive::{ArchiveOptions, ColdOptions, Compression};
 use engine::clock::SystemClock;
 use engine::{
-    ByteSize, Client, ClientError, FormatOptions, GroupId, Io, Layout, Node, NodeAddress, NodeId,
-    Options, format,
+    ByteSize, Client, ClientError, FormatOptions, GroupId, Io, Layout, Node, NodeId, Options,
+    format,
 };
 use ledger::instruction::operation;
-use net::request::Status;
 use serde_json::Value;
 use tempfile::TempDir;
 use zerocopy::IntoBytes;
 
 use crate::asking;
 use crate::counter::much;
-use crate::full_disks::small_disk;
+use crate::full_disks::{is_full, small_disk};
 use crate::gateway::caller::{account, transfer};
 use crate::machines::bank;
-use crate::ports::free_address;
+use crate::ports::free_nodes;
 
 /// The number of transfers per request, which makes almost a mebibyte.
 const BATCH: u128 = 7_000;
@@ -46,20 +45,12 @@ struct Alone {
 
 impl Alone {
     fn new(io: Io, place: TempDir, store: &Path, history_bytes: u64) -> Self {
-        let nodes = vec![NodeAddress {
-            id: 1,
-            address: free_address(1),
-        }];
-        let mut layout = Layout::new(78, nodes, 1, 1);
+        let mut layout = Layout::new(78, free_nodes(1, 1), 1, 1);
         layout.segment_bytes = 4 << 20;
         layout.limits.accounts_max = 100;
         layout.limits.transfers_max = 2_000_000;
         let dir = place.path().join("node");
-        let made = FormatOptions {
-            layout: layout.clone(),
-            node: 1,
-            prewrite_bytes: 0,
-        };
+        let made = FormatOptions::new(layout.clone(), 1);
         format(&dir, &made).expect("an empty folder");
         let cold = ColdOptions::at(format!("file://{}", store.display()));
         let options = Options {
@@ -120,13 +111,6 @@ fn write(client: &mut Client, nth: u128) -> Result<(), ClientError> {
     client
         .request(GroupId(0), operation::CREATE_TRANSFERS, body)
         .map(drop)
-}
-
-fn is_full(error: &ClientError) -> bool {
-    matches!(
-        error,
-        ClientError::Refused(Status::StorageFull) | ClientError::Unavailable(Status::StorageFull)
-    )
 }
 
 /// Returns how many of the first `batches` batches are in the ledger, by looking up the first

@@ -98,7 +98,7 @@ fn write(client: &mut Client) -> Result<u64, ClientError> {
         .map(|reply| number(&reply))
 }
 
-fn is_full(error: &ClientError) -> bool {
+pub(crate) fn is_full(error: &ClientError) -> bool {
     matches!(
         error,
         ClientError::Refused(Status::StorageFull) | ClientError::Unavailable(Status::StorageFull)

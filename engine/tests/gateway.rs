@@ -12,12 +12,12 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use engine::gateway::GatewayOptions;
-use engine::{FormatOptions, Io, Layout, Node, NodeAddress, Options, format};
+use engine::{FormatOptions, Io, Layout, Node, Options, format};
 use tempfile::TempDir;
 
 use crate::gateway::caller::CLUSTER;
 use crate::machines::bank;
-use crate::ports::free_address;
+use crate::ports::{free_address, free_nodes};
 
 /// A test cluster in this process, in which every node has a gateway.
 pub(crate) struct Bank {
@@ -42,12 +42,7 @@ impl Bank {
         cores: u16,
         groups: u64,
     ) -> Self {
-        let node = |id| NodeAddress {
-            id,
-            address: free_address(cores),
-        };
-        let nodes = (1..=nodes).map(node).collect();
-        let mut layout = Layout::new(CLUSTER, nodes, cores, groups);
+        let mut layout = Layout::new(CLUSTER, free_nodes(nodes, cores), cores, groups);
         layout.segment_bytes = 4 << 20;
         layout.limits.accounts_max = 10_000;
         layout.limits.transfers_max = 100_000;
@@ -64,11 +59,7 @@ impl Bank {
             election_timeout_ms,
         };
         for place in places {
-            let options = FormatOptions {
-                layout: bank.layout.clone(),
-                node: bank.layout.nodes[place].id,
-                prewrite_bytes: 0,
-            };
+            let options = FormatOptions::new(bank.layout.clone(), bank.layout.nodes[place].id);
             format(&bank.dir(place), &options).expect("an empty folder");
             bank.start(place);
         }

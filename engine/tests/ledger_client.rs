@@ -18,6 +18,7 @@ use zerocopy::FromZeros;
 
 use crate::gateway::Bank;
 use crate::gateway::caller::{account, transfer};
+use crate::ports::free_nodes;
 
 const CREATED: u32 = u32::MAX;
 
@@ -194,15 +195,7 @@ fn small_calls_of_many_threads_share_requests() {
 #[test]
 fn a_full_queue_says_busy_and_too_much_is_too_much() {
     // No node runs, so requests wait.
-    let layout = engine::Layout::new(
-        1,
-        vec![engine::NodeAddress {
-            id: 1,
-            address: crate::ports::free_address(1),
-        }],
-        1,
-        1,
-    );
+    let layout = engine::Layout::new(1, free_nodes(1, 1), 1, 1);
     let client = LedgerClient::new(layout).expect("a thread");
     let most = vec![transfer(1, 1, 1, 2); 8189];
     let mut waiting = Vec::new();
@@ -304,11 +297,7 @@ fn a_ledger_without_sessions_is_named_at_once() {
     layout.segment_bytes = 4 << 20;
     let folder = tempfile::tempdir().expect("a temporary folder");
     let dir = folder.path().join("node");
-    let options = engine::FormatOptions {
-        layout,
-        node: 1,
-        prewrite_bytes: 0,
-    };
+    let options = engine::FormatOptions::new(layout, 1);
     engine::format(&dir, &options).expect("an empty folder");
     let options = engine::Options {
         io: Io::Threads,

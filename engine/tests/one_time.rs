@@ -3,11 +3,11 @@
 
 use engine::clock::SystemClock;
 use engine::{
-    Admission, Client, Command, FormatOptions, GroupId, Io, Layout, Node, NodeAddress, Options,
-    Refusal, StateMachine, format,
+    Admission, Client, Command, FormatOptions, GroupId, Io, Layout, Node, Options, Refusal,
+    StateMachine, format,
 };
 
-use crate::ports::free_address;
+use crate::ports::free_nodes;
 
 const MONTH_NS: u64 = 30 * 86_400 * 1_000_000_000;
 
@@ -39,11 +39,7 @@ impl StateMachine for Stamper {
 #[test]
 fn groups_of_other_cores_and_nodes_follow_one_that_is_ahead() {
     let dir = tempfile::tempdir().expect("a folder");
-    let addresses = (1..=3).map(|id| NodeAddress {
-        id,
-        address: free_address(2),
-    });
-    let layout = Layout::new(9, addresses.collect(), 2, 2);
+    let layout = Layout::new(9, free_nodes(3, 2), 2, 2);
     let ahead = SystemClock.wall() + MONTH_NS;
     // Only node 3's replica of group 0 starts with a time in the future.
     let start = |id: u32| {

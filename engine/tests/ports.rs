@@ -6,6 +6,8 @@
 use std::net::{SocketAddr, TcpListener};
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use engine::NodeAddress;
+
 const FIRST: u32 = 10_000;
 const COUNT: u32 = 20_000;
 
@@ -26,4 +28,13 @@ pub(crate) fn free_address(ports: u16) -> SocketAddr {
         }
     }
     panic!("no free ports");
+}
+
+/// Returns the nodes with the ids 1 to `count`, each with a free port for each of its cores.
+pub(crate) fn free_nodes(count: u32, cores: u16) -> Vec<NodeAddress> {
+    let node = |id| NodeAddress {
+        id,
+        address: free_address(cores),
+    };
+    (1..=count).map(node).collect()
 }

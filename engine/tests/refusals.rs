@@ -7,13 +7,13 @@ use std::time::Duration;
 use engine::config::size::ByteSize;
 use engine::{
     Admission, Client, ClientError, Command, EngineError, FormatOptions, GroupId, Io, Layout, Node,
-    NodeAddress, NodeId, Options, Refusal, StateMachine, format,
+    NodeId, Options, Refusal, StateMachine, format,
 };
 use net::request::Status;
 use tempfile::TempDir;
 
 use crate::counter;
-use crate::ports::free_address;
+use crate::ports::free_nodes;
 
 pub(crate) const ADD: u8 = 1;
 pub(crate) const READ: u8 = 2;
@@ -66,13 +66,7 @@ impl Cluster {
 
     /// Formats a cluster. If `first` is given, the first node's folder is created in it.
     pub(crate) fn on(io: Io, nodes: u32, cores: u16, groups: u64, first: Option<&Path>) -> Self {
-        let nodes = (1..=nodes)
-            .map(|id| NodeAddress {
-                id,
-                address: free_address(cores),
-            })
-            .collect();
-        let mut layout = Layout::new(77, nodes, cores, groups);
+        let mut layout = Layout::new(77, free_nodes(nodes, cores), cores, groups);
         layout.segment_bytes = 4 << 20;
         let folders: Vec<TempDir> = layout
             .nodes
@@ -96,11 +90,7 @@ impl Cluster {
             options,
         };
         for id in 1..=count as u32 {
-            let options = FormatOptions {
-                layout: cluster.layout.clone(),
-                node: id,
-                prewrite_bytes: 0,
-            };
+            let options = FormatOptions::new(cluster.layout.clone(), id);
             format(&cluster.dir(id), &options).expect("an empty folder");
         }
         cluster
@@ -236,15 +226,7 @@ fn a_peer_of_another_layout_is_not_let_in(io: Io) {
     let mut other = cluster.layout.clone();
     other.groups = 2;
     std::fs::remove_dir_all(cluster.dir(3)).expect("ours");
-    format(
-        &cluster.dir(3),
-        &FormatOptions {
-            layout: other,
-            node: 3,
-            prewrite_bytes: 0,
-        },
-    )
-    .expect("empty again");
+    format(&cluster.dir(3), &FormatOptions::new(other, 3)).expect("empty again");
     cluster.start_all();
     let mut client = cluster.client();
     assert_eq!(add(&mut client, 0, 5).expect("two of three agree"), 5);

@@ -11,6 +11,7 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 
 use crate::authority::{Authority, Wish};
+use crate::world::cases;
 
 /// Generates bytes that are mostly zero or small, because uniformly random bytes would never form a
 /// valid head.
@@ -26,11 +27,7 @@ fn any_length() -> impl Strategy<Value = Vec<u8>> {
 #[test]
 fn accepted_heads_are_canonical() {
     let accepted = Cell::new(0);
-    let config = ProptestConfig {
-        cases: 4000,
-        failure_persistence: None,
-        ..ProptestConfig::default()
-    };
+    let config = cases(4000);
     let lengths = prop_oneof![
         bytes(16),
         bytes(32),
@@ -55,11 +52,7 @@ fn accepted_heads_are_canonical() {
 #[test]
 fn accepted_envelopes_are_canonical() {
     let accepted = Cell::new(0);
-    let config = ProptestConfig {
-        cases: 4000,
-        failure_persistence: None,
-        ..ProptestConfig::default()
-    };
+    let config = cases(4000);
     // Generate an entry count and entries whose lengths are only sometimes consistent.
     let length = || prop_oneof![4 => Just(0u32), 2 => 1..20u32, 1 => any::<u32>()];
     let entry = (any::<u64>(), length(), length(), 0..3usize);
@@ -105,7 +98,7 @@ fn accepted_envelopes_are_canonical() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 500, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(cases(500))]
 
     #[test]
     fn no_stream_of_frames_panics(
@@ -133,11 +126,7 @@ fn any_bytes_in_a_certificate_are_read_or_refused() {
     assert!(check_certificate(&good));
     let edit = (any::<proptest::sample::Index>(), any::<u8>());
     let edits = proptest::collection::vec(edit, 1..4);
-    let config = ProptestConfig {
-        cases: 4000,
-        failure_persistence: None,
-        ..ProptestConfig::default()
-    };
+    let config = cases(4000);
     let accepted = Cell::new(0);
     proptest::test_runner::TestRunner::new(config)
         .run(&edits, |edits| {

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use net::checksum::crc;
 use net::config::{ConfigError, TransportConfig};
+use net::dialer::PeerReport;
 use net::frame::{Codec, FrameError, HEADER_CRC_AT, Header, Kind};
 use net::handshake::{Hello, Identity};
 use net::inspect::{InspectHead, Topic};
@@ -19,6 +20,12 @@ use crate::world::*;
 
 fn session() -> Session {
     Session::new(CLUSTER, Codec::None, Pool::new(Session::POOL_BYTES))
+}
+
+/// Returns node 1's report about its attempts to connect to node 2.
+fn first_report(world: &mut World) -> PeerReport {
+    let report = world.node(1).endpoint().peer_reports().next();
+    report.expect("node 1 dials node 2")
 }
 
 fn client(world: &World, number: u16) -> MemoryStream {
@@ -239,19 +246,11 @@ fn nodes_that_do_not_belong_together_tell_each_other_why() {
         world.run(100 * MILLISECOND);
         assert!(world.log.is_empty(), "{refusal:?}: nothing opened");
         assert!(
-            world.node(2).endpoint().counters().refused_for(refusal) > 0,
+            world.counters(2).refused_for(refusal) > 0,
             "{refusal:?}: refused"
         );
-        assert!(
-            world.node(1).endpoint().counters().told_for(refusal) > 0,
-            "{refusal:?}: told"
-        );
-        let report = world
-            .node(1)
-            .endpoint()
-            .peer_reports()
-            .next()
-            .expect("node 1 dials node 2");
+        assert!(world.counters(1).told_for(refusal) > 0, "{refusal:?}: told");
+        let report = first_report(&mut world);
         assert_eq!(report.refusal, Some(refusal));
         assert!(report.failures > 1, "it goes on trying");
     };
@@ -353,14 +352,7 @@ fn streams_of_nonsense_are_told_what_is_wrong() {
         assert_eq!(answer, (Some(SessionError::ToldOff(refusal)), true));
     }
     assert_eq!(world.story(1), ["opened a client", "closed"].repeat(4));
-    assert_eq!(
-        world
-            .node(1)
-            .endpoint()
-            .counters()
-            .damaged_by(FrameError::NotAFrame),
-        1
-    );
+    assert_eq!(world.counters(1).damaged_by(FrameError::NotAFrame), 1);
 }
 
 #[test]
@@ -503,7 +495,7 @@ fn a_peer_that_does_not_read_makes_us_busy_and_is_given_up() {
     }
     assert_eq!(taken, 8, "one in flight, seven in a queue of 8 MiB");
     assert_eq!(world.node(1).send(connection, frame), Err(SendError::Busy));
-    assert_eq!(world.node(1).endpoint().counters().busy, 2);
+    assert_eq!(world.counters(1).busy, 2);
     world.network.heal(one, two);
     world.run(100 * MILLISECOND);
     assert_eq!(world.story(2)[1..], ["received 1"; 8]);
@@ -514,14 +506,7 @@ fn a_peer_that_does_not_read_makes_us_busy_and_is_given_up() {
         .send(connection, envelope(2, 2 * MIB))
         .expect("room");
     world.run(31 * SECOND);
-    assert_eq!(
-        world
-            .node(1)
-            .endpoint()
-            .counters()
-            .refused_for(Refusal::TooSlow),
-        1
-    );
+    assert_eq!(world.counters(1).refused_for(Refusal::TooSlow), 1);
     assert_eq!(world.node(1).endpoint().peer(2), None);
     world.network.heal(one, two);
     world.run(5 * SECOND);
@@ -547,21 +532,13 @@ fn whoever_stops_in_the_middle_is_ended() {
     assert_eq!(world.story(1), ["opened a client", "opened a client"]);
     world.run(3 * SECOND);
     assert_eq!(
-        world
-            .node(1)
-            .endpoint()
-            .counters()
-            .refused_for(Refusal::TooSlow),
+        world.counters(1).refused_for(Refusal::TooSlow),
         1,
         "no handshake in time"
     );
     world.run(40 * SECOND);
     assert_eq!(
-        world
-            .node(1)
-            .endpoint()
-            .counters()
-            .refused_for(Refusal::TooSlow),
+        world.counters(1).refused_for(Refusal::TooSlow),
         2,
         "no frame in time"
     );
@@ -590,18 +567,13 @@ fn a_peer_that_cannot_be_reached_is_dialled_again_and_again() {
         ));
     }
     world.run(20 * SECOND);
-    let dialled = world.node(1).endpoint().counters().dialled;
+    let dialled = world.counters(1).dialled;
     assert!(
         (5..=10).contains(&dialled),
         "a dial each timeout and pause: {}",
         dialled
     );
-    let report = world
-        .node(1)
-        .endpoint()
-        .peer_reports()
-        .next()
-        .expect("node 1 dials node 2");
+    let report = first_report(&mut world);
     assert_eq!(
         (u64::from(report.failures) + 1, report.refusal),
         (dialled, Some(Refusal::TooSlow))
@@ -610,12 +582,7 @@ fn a_peer_that_cannot_be_reached_is_dialled_again_and_again() {
     world.network.heal(one, two);
     world.run(5 * SECOND);
     assert_eq!(world.story(1), ["opened 2 of 200"]);
-    let report = world
-        .node(1)
-        .endpoint()
-        .peer_reports()
-        .next()
-        .expect("node 1 dials node 2");
+    let report = first_report(&mut world);
     assert_eq!((report.failures, report.refusal), (0, None));
 }
 
@@ -723,7 +690,7 @@ fn memory_of_clients_is_bounded_and_peers_have_their_own() {
     assert_eq!(held.len(), 3, "as many as fit into 4 MiB");
     let context = world.node(1).endpoint().context().clone();
     assert!(context.client_pool.bytes_allocated() <= 4 * MIB);
-    assert!(world.node(1).endpoint().counters().starved > 0);
+    assert!(world.counters(1).starved > 0);
     let connection = world.node(2).endpoint().peer(1).expect("open");
     world
         .node(2)
@@ -763,14 +730,7 @@ fn a_closed_connection_says_why_and_takes_no_more() {
     world.run(5 * MILLISECOND);
     assert_eq!(world.story(1), ["closed"]);
     assert_eq!(world.story(2), ["closed"]);
-    assert_eq!(
-        world
-            .node(2)
-            .endpoint()
-            .counters()
-            .told_for(Refusal::ShuttingDown),
-        1
-    );
+    assert_eq!(world.counters(2).told_for(Refusal::ShuttingDown), 1);
     world.run(SECOND);
     assert_eq!(world.story(1), ["opened 2 of 200"], "and is dialled again");
     assert_ne!(

@@ -15,6 +15,8 @@ use net::pool::{Pool, PoolExhausted};
 use net::transport::{Frame, Outgoing, SendError};
 use proptest::prelude::*;
 
+use crate::world::cases;
+
 const CLUSTER: u64 = 0xC1;
 
 /// Returns a frame with these lengths of head and bulk pieces, and content derived from them.
@@ -119,7 +121,7 @@ fn frame_lengths() -> impl Strategy<Value = (usize, Vec<usize>)> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 256, failure_persistence: None, ..Default::default() })]
+    #![proptest_config(cases(256))]
 
     #[test]
     fn any_chunking_gives_the_same_frames(

@@ -6,12 +6,14 @@ use std::net::SocketAddr;
 use bytes::Bytes;
 use net::checksum::crc;
 use net::config::TransportConfig;
+use net::counters::Counters;
 use net::envelope::{Envelope, EnvelopeBuilder, Heartbeat};
 use net::frame::{Codec, Kind};
 use net::limits::{Limits, MIB};
 use net::request::{ReplyHead, RequestHead, Status};
 use net::transport::memory::{MemoryNetwork, MemoryTransport};
 use net::transport::{ConnectionId, Event, Frame, Outgoing, Remote, SendError, Transport};
+use proptest::prelude::ProptestConfig;
 
 pub(crate) const CLUSTER: u64 = 0xC1;
 pub(crate) const MILLISECOND: u64 = 1_000_000;
@@ -135,6 +137,11 @@ impl World {
             .expect("the node runs")
     }
 
+    /// Returns the counters of a running node's endpoint.
+    pub(crate) fn counters(&mut self, node: u32) -> &Counters {
+        self.node(node).endpoint().counters()
+    }
+
     /// Polls every node once, and then advances the time by `step`.
     pub(crate) fn step(&mut self, step: u64) {
         for (node, transport) in (1..).zip(&mut self.nodes) {
@@ -169,5 +176,14 @@ impl World {
             Event::Closed(_) => "closed".into(),
         };
         Vec::<(u32, Event)>::into_iter(mine).map(tell).collect()
+    }
+}
+
+/// Returns the settings for a property test with this many cases, which writes no failure files.
+pub(crate) fn cases(cases: u32) -> ProptestConfig {
+    ProptestConfig {
+        cases,
+        failure_persistence: None,
+        ..ProptestConfig::default()
     }
 }

@@ -98,27 +98,14 @@ struct Payer {
 impl Payer {
     fn of(node: &Node) -> Outcome<Self> {
         let client = LedgerClient::connect(1, &[node.address])?;
-        let accounts = [1_u128, 2].map(|id| Account {
-            id: id.into(),
-            ledger: 1.into(),
-            code: 1.into(),
-            ..Account::default()
-        });
+        let accounts = [1_u128, 2].map(|id| Account::new(id, 1, 1));
         client.create_accounts(&accounts)?.wait()?;
         Ok(Self { client, ids: 1.. })
     }
 
     /// Sends transfers for one slice, and returns the requests per nanosecond.
     fn rate(&mut self) -> Outcome<f64> {
-        let transfer = |id: u128| Transfer {
-            id: id.into(),
-            debit_account_id: 1.into(),
-            credit_account_id: 2.into(),
-            amount: 1.into(),
-            ledger: 1.into(),
-            code: 1.into(),
-            ..Transfer::default()
-        };
+        let transfer = |id: u128| Transfer::new(id, 1, 1).between(1, 2).with_amount(1);
         let (clock, mut requests) = (Clock::start(), 0.0);
         while clock.now() < SLICE_NS {
             let batch: Vec<Transfer> = self.ids.by_ref().take(BATCH).map(transfer).collect();

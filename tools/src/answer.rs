@@ -4,6 +4,8 @@ use std::process::ExitCode;
 
 use serde::Serialize;
 
+use crate::choices::Output;
+
 /// The version of every JSON document that the binary prints. Fields may be added under the same
 /// version, but removing a field or changing its meaning requires a new one.
 pub(crate) const SCHEMA_VERSION: u32 = 1;
@@ -62,4 +64,16 @@ impl Answer {
 /// hold get a copy as a string.
 pub(crate) fn to_json(document: &impl Serialize) -> String {
     admin::json::write(document)
+}
+
+/// Formats a report as `output` asks: as text with `render`, or as JSON.
+pub(crate) fn formatted<R: Serialize>(
+    output: Output,
+    report: &R,
+    render: impl FnOnce(&R) -> String,
+) -> String {
+    match output {
+        Output::Text => render(report),
+        Output::Json => to_json(report),
+    }
 }

@@ -1,14 +1,12 @@
 //! Tests that `quorate balance` shows past balances and totals by period, for times in the forms
 //! that people type.
 
-use std::process::Stdio;
-
 use engine::LedgerClient;
 use ledger::account::{Account, AccountFlags};
 use ledger::transfer::{Transfer, TransferFlags};
 use serde_json::Value;
 
-use crate::processes::{CLUSTER, Nodes, layout_of, quorate};
+use crate::processes::{CLUSTER, Nodes, layout_of, output_of, quorate};
 
 /// 2026-06-01T00:00:00Z, and a day.
 const JUNE: u64 = 1_780_272_000_000_000_000;
@@ -17,10 +15,9 @@ const DAY: u64 = 86_400_000_000_000;
 fn ask(addresses: &str, more: &[&str], output: &str) -> (String, Option<i32>) {
     let cluster = CLUSTER.to_string();
     let asked = ["balance", "--cluster", &cluster, "--addresses", addresses];
-    let told = quorate(&[&asked[..], more, &["--output", output]].concat())
-        .stdout(Stdio::piped())
-        .output()
-        .expect("the binary runs");
+    let told = output_of(&mut quorate(
+        &[&asked[..], more, &["--output", output]].concat(),
+    ));
     (
         String::from_utf8(told.stdout).expect("text"),
         told.status.code(),
@@ -36,12 +33,8 @@ fn json(addresses: &str, more: &[&str]) -> Value {
 /// second.
 fn live(client: &LedgerClient) {
     let account = |id: u128, ledger: u32, timestamp: u64| Account {
-        id: id.into(),
-        ledger: ledger.into(),
-        code: 1.into(),
-        flags: AccountFlags::IMPORTED.0.into(),
         timestamp: timestamp.into(),
-        ..Account::default()
+        ..Account::new(id, ledger, 1).with_flags(AccountFlags::IMPORTED)
     };
     let accounts = [
         account(1001, 1, JUNE - 2),
@@ -51,15 +44,11 @@ fn live(client: &LedgerClient) {
     let created = client.create_accounts(&accounts).expect("room").wait();
     assert_eq!(created.expect("an answer").len(), 3);
     let payment = |day: u64| Transfer {
-        id: u128::from(day + 1).into(),
-        debit_account_id: 1001.into(),
-        credit_account_id: 1002.into(),
-        amount: u128::from(day + 1).into(),
-        ledger: 1.into(),
-        code: 1.into(),
-        flags: TransferFlags::IMPORTED.0.into(),
         timestamp: (JUNE + day * DAY + 1).into(),
-        ..Transfer::default()
+        ..Transfer::new(u128::from(day + 1), 1, 1)
+            .between(1001, 1002)
+            .with_amount(u128::from(day + 1))
+            .with_flags(TransferFlags::IMPORTED)
     };
     let payments: Vec<Transfer> = (0..30).map(payment).collect();
     let created = client.create_transfers(&payments).expect("room").wait();

@@ -15,7 +15,8 @@ use zerocopy::IntoBytes;
 use crate::operator::{format, lone};
 use crate::ports::free_address;
 use crate::processes::{
-    CLUSTER, Nodes, client, create_accounts, layout, quorate, signal, transfers,
+    CLUSTER, Nodes, addresses_of, client, copy, create_accounts, create_transfers, layout, quorate,
+    signal, transfers,
 };
 
 fn reader(addresses: &str, more: &[&str]) -> Command {
@@ -50,9 +51,7 @@ fn changes_go_on_where_they_were_interrupted() {
         sent.as_bytes().to_vec(),
     );
     assert_eq!(told.expect("they are created").len(), 6_000 * 16);
-    let nodes = layout.nodes.iter();
-    let addresses: Vec<String> = nodes.map(|node| node.address.to_string()).collect();
-    let addresses = addresses.join(",");
+    let addresses = addresses_of(&layout);
     let first = ask(&addresses, &["--count", "3500"]);
     assert_eq!(first.len(), 3_500);
     let rest = ask(&addresses, &["--from", "3500", "--ledger", "1"]);
@@ -84,11 +83,6 @@ fn assert_ahead(output: std::io::Result<Output>, cause: &str) {
     assert_eq!((output.status.code(), output.stdout.len()), (Some(1), 0));
 }
 
-fn copy(from: &Path, to: &Path) {
-    let copied = Command::new("cp").arg("-a").args([from, to]).status();
-    assert!(copied.expect("cp is there").success());
-}
-
 #[test]
 fn a_reader_that_is_ahead_of_a_restored_ledger_gets_an_error() {
     let base = tempfile::tempdir().expect("a temporary folder");
@@ -98,9 +92,7 @@ fn a_reader_that_is_ahead_of_a_restored_ledger_gets_an_error() {
     let start = |folder: &Path| Nodes::start(&[folder.display().to_string()], "threads", &[]);
     let pay = |transfers: &[Transfer]| {
         let mut client = client(&lone(address), transfers[0].id.get() + 1);
-        let body = transfers.as_bytes().to_vec();
-        let paid = client.request(GroupId(0), operation::CREATE_TRANSFERS, body);
-        paid.expect("the node answers");
+        create_transfers(&mut client, transfers);
     };
     let mut failing = transfers(500, 1);
     failing[0].debit_account_id = 99.into();
@@ -153,19 +145,11 @@ fn a_credit_limit_is_set_shown_and_told_among_the_changes() {
     let (layout, folders) = layout(base.path());
     let _nodes = Nodes::start(&folders, "threads", &[]);
     let mut admin = client(&layout, 1);
-    let account = Account {
-        id: 7.into(),
-        ledger: 3.into(),
-        code: 1.into(),
-        flags: AccountFlags::DEBITS_MUST_NOT_EXCEED_CREDITS.0.into(),
-        ..Account::default()
-    };
+    let account = Account::new(7, 3, 1).with_flags(AccountFlags::DEBITS_MUST_NOT_EXCEED_CREDITS);
     let body = account.as_bytes().to_vec();
     let told = admin.request(GroupId(0), operation::CREATE_ACCOUNTS, body);
     told.expect("it is created");
-    let nodes = layout.nodes.iter();
-    let addresses: Vec<String> = nodes.map(|node| node.address.to_string()).collect();
-    let (addresses, cluster) = (addresses.join(","), CLUSTER.to_string());
+    let (addresses, cluster) = (addresses_of(&layout), CLUSTER.to_string());
     let limit = |more: &[&str]| {
         let asked = ["credit", "--cluster", &cluster, "--addresses", &addresses];
         let account = ["--ledger", "3", "--output", "json", "--account"];

@@ -26,7 +26,7 @@ fn quorate(line: &str) -> Run {
     }
 }
 
-fn command(line: &str) -> Command {
+pub(crate) fn command(line: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
     // The environment of the person who runs the tests must not matter.
     command

@@ -12,7 +12,8 @@ use serde_json::Value;
 use zerocopy::IntoBytes;
 
 use crate::processes::{
-    Nodes, PATIENCE, client, create_accounts, layout, status, transfers, try_status, until,
+    Nodes, PATIENCE, client, create_accounts, create_transfers, layout, status, transfers,
+    try_status, until,
 };
 
 /// Transfers in a request: a mebibyte of them.
@@ -29,9 +30,7 @@ const FLAGS: [[&str; 2]; 4] = [
 ];
 
 fn send(admin: &mut Client, nth: u128) {
-    let body = transfers(1 + nth * BATCH, BATCH).as_bytes().to_vec();
-    let sent = admin.request(GroupId(0), operation::CREATE_TRANSFERS, body);
-    sent.expect("acknowledged in the end");
+    create_transfers(admin, &transfers(1 + nth * BATCH, BATCH));
 }
 
 /// Flips a bit on the disk, under the running node; returns the byte as it was.

@@ -38,16 +38,14 @@ fn chain(client: u128, number: u64) -> Vec<Transfer> {
             } else {
                 TransferFlags::NONE
             };
-            Transfer {
-                id: (client << 64 | u128::from(number) << 8 | u128::from(place + 1)).into(),
-                debit_account_id: account(ledger, 1).into(),
-                credit_account_id: account(ledger, 2).into(),
-                amount: (1 + u128::from(number % 5)).into(),
-                ledger: ledger.into(),
-                code: 1.into(),
-                flags: flags.0.into(),
-                ..Transfer::default()
-            }
+            Transfer::new(
+                client << 64 | u128::from(number) << 8 | u128::from(place + 1),
+                ledger,
+                1,
+            )
+            .between(account(ledger, 1), account(ledger, 2))
+            .with_amount(1 + u128::from(number % 5))
+            .with_flags(flags)
         })
         .collect()
 }
@@ -114,14 +112,7 @@ fn sums(ledger: &LedgerClient) -> Vec<Account> {
 
 fn create_accounts(admin: &LedgerClient) {
     let accounts: Vec<Account> = (1..=GROUPS as u32)
-        .flat_map(|ledger| {
-            [1, 2].map(|side| Account {
-                id: account(ledger, side).into(),
-                ledger: ledger.into(),
-                code: 1.into(),
-                ..Account::default()
-            })
-        })
+        .flat_map(|ledger| [1, 2].map(|side| Account::new(account(ledger, side), ledger, 1)))
         .collect();
     let told = wait(admin.create_accounts(&accounts)).expect("an answer");
     assert!(told.iter().all(|result| result.status.get() == CREATED));

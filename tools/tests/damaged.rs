@@ -59,12 +59,7 @@ fn write(client: &mut Client, group: u64, first: u128, count: u128) {
 }
 
 fn accounts(client: &mut Client, group: u64) {
-    let account = |id: u128| Account {
-        id: id.into(),
-        ledger: ((group + 1) as u32).into(),
-        code: 1.into(),
-        ..Account::default()
-    };
+    let account = |id: u128| Account::new(id, (group + 1) as u32, 1);
     let body = [account(1), account(2)].as_bytes().to_vec();
     let told = client.request(GroupId(group), operation::CREATE_ACCOUNTS, body);
     told.expect("acknowledged in the end");

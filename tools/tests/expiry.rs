@@ -9,7 +9,8 @@ use zerocopy::IntoBytes;
 
 use crate::history::{json, stored};
 use crate::processes::{
-    CLUSTER, Nodes, PATIENCE, client, create_accounts, large_transfers, layout, quorate, status,
+    CLUSTER, Nodes, PATIENCE, addresses_of, client, create_accounts, large_transfers, layout,
+    output_of, quorate, status,
 };
 
 /// Transfers in a request: most of a mebibyte of them.
@@ -135,12 +136,7 @@ fn what_is_over_expires_from_the_store_and_its_objects_go() {
 
 /// `quorate status` shows the stored ranges as text and JSON; `quorate history` shows the gap.
 fn told_by_the_tool(layout: &engine::Layout) {
-    let addresses: Vec<String> = layout
-        .nodes
-        .iter()
-        .map(|node| node.address.to_string())
-        .collect();
-    let (cluster, addresses) = (CLUSTER.to_string(), addresses.join(","));
+    let (cluster, addresses) = (CLUSTER.to_string(), addresses_of(layout));
     let asked = ["status", "--cluster", &cluster, "--addresses", &addresses];
     let report = json(&asked);
     let sum = |of: &dyn Fn(&Value) -> Option<u64>| -> u64 {
@@ -159,10 +155,7 @@ fn told_by_the_tool(layout: &engine::Layout) {
         sum(&|node| node["sealed"]["stored_entries"].as_u64()) > 0,
         "{report:#}"
     );
-    let output = quorate(&asked)
-        .stdout(std::process::Stdio::piped())
-        .output()
-        .expect("the binary runs");
+    let output = output_of(&mut quorate(&asked));
     let text = String::from_utf8(output.stdout).expect("text");
     for said in [
         "entries stored",

@@ -11,7 +11,8 @@ use serde_json::Value;
 use zerocopy::IntoBytes;
 
 use crate::processes::{
-    CLUSTER, Nodes, PATIENCE, client, create_accounts, large_transfers, layout, quorate, status,
+    CLUSTER, Nodes, PATIENCE, addresses_of, client, create_accounts, create_transfers,
+    large_transfers, layout, output_of, quorate, status,
 };
 
 /// Transfers in a request: a mebibyte of them.
@@ -19,11 +20,7 @@ const BATCH: u128 = 8_000;
 const ROUNDS: usize = 3;
 
 pub(crate) fn json(arguments: &[&str]) -> Value {
-    let output = quorate(arguments)
-        .args(["--output", "json"])
-        .stdout(std::process::Stdio::piped())
-        .output()
-        .expect("the binary runs");
+    let output = output_of(quorate(arguments).args(["--output", "json"]));
     serde_json::from_slice(&output.stdout)
         .unwrap_or_else(|error| panic!("{arguments:?}: {error}: {output:?}"))
 }
@@ -94,10 +91,7 @@ impl Run<'_> {
             // Killed as soon as something more is stored: between any two steps of what follows.
             let mut requests = 0;
             loop {
-                let body = large_transfers(1 + sent * BATCH, BATCH).as_bytes().to_vec();
-                admin
-                    .request(GroupId(0), operation::CREATE_TRANSFERS, body)
-                    .expect("acknowledged in the end");
+                create_transfers(&mut admin, &large_transfers(1 + sent * BATCH, BATCH));
                 (sent, requests) = (sent + 1, requests + 1);
                 let now = count();
                 if requests >= 10 && now > seen {
@@ -169,12 +163,7 @@ impl Run<'_> {
             "{counters:?}"
         );
         // The same by the tool.
-        let addresses = self
-            .layout
-            .nodes
-            .iter()
-            .map(|node| node.address.to_string());
-        let addresses = addresses.collect::<Vec<_>>().join(",");
+        let addresses = addresses_of(self.layout);
         let cluster = CLUSTER.to_string();
         let asked = [
             "history",

@@ -5,7 +5,7 @@
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
 use engine::LedgerClient;
@@ -18,7 +18,7 @@ use zerocopy::FromZeros;
 
 use crate::caller::{self, Caller, account, transfer};
 use crate::ports::free_address;
-use crate::processes::{CLUSTER, Nodes, layout_of, quorate, until};
+use crate::processes::{CLUSTER, Ends, Nodes, addresses_of, layout_of, quorate, until};
 
 /// More than fits into two requests.
 const PAYMENTS: u128 = 20_000;
@@ -26,16 +26,8 @@ const BATCH: usize = 8_000;
 
 /// A cluster of one replica that speaks the protocol, and ends with its owner.
 struct Source {
-    replica: Child,
+    _replica: Ends,
     address: SocketAddr,
-}
-
-impl Drop for Source {
-    fn drop(&mut self) {
-        // One that has ended already needs no killing.
-        let _ = self.replica.kill();
-        let _ = self.replica.wait();
-    }
 }
 
 impl Source {
@@ -46,11 +38,11 @@ impl Source {
             None => of_ours(folder, address),
         };
         let replica = command.stdout(Stdio::null()).spawn();
-        let replica = replica.expect("the server can be run");
+        let _replica = Ends(replica.expect("the server can be run"));
         until("the source listens", || {
             std::net::TcpStream::connect(address).is_ok()
         });
-        Self { replica, address }
+        Self { _replica, address }
     }
 
     fn caller(&self, client: u128) -> Caller {
@@ -254,12 +246,7 @@ fn a_cluster_moves_in_with_its_history_however_often_it_is_interrupted() {
     let sent = live(&mut caller);
     let (layout, folders) = layout_of(base.path(), 2);
     let _nodes = Nodes::start(&folders, "threads", &[]);
-    let addresses: Vec<String> = layout
-        .nodes
-        .iter()
-        .map(|node| node.address.to_string())
-        .collect();
-    let addresses = addresses.join(",");
+    let addresses = addresses_of(&layout);
     let client = LedgerClient::new(layout).expect("a client");
 
     // Account 2 has two pending debits: one expires, and the other stays open.

@@ -7,9 +7,9 @@ use engine::{Client, GroupId};
 use ledger::account::Account;
 use ledger::instruction::operation;
 use ledger::transfer::Transfer;
-use zerocopy::{FromBytes, IntoBytes};
+use zerocopy::FromBytes;
 
-use crate::processes::{Nodes, client, create_accounts, layout, transfers};
+use crate::processes::{Nodes, client, create_accounts, create_transfers, layout, transfers};
 
 const ROUNDS: u64 = 4;
 const BATCH: u128 = 50;
@@ -18,10 +18,7 @@ const BATCH: u128 = 50;
 fn load(mut client: Client, acknowledged: &AtomicU64, enough: &AtomicBool) {
     let mut batch = 0;
     while !enough.load(Ordering::Relaxed) {
-        let body = transfers(1 + batch * BATCH, BATCH).as_bytes().to_vec();
-        client
-            .request(GroupId(0), operation::CREATE_TRANSFERS, body)
-            .expect("acknowledged in the end");
+        create_transfers(&mut client, &transfers(1 + batch * BATCH, BATCH));
         batch += 1;
         acknowledged.store(batch as u64, Ordering::Release);
     }

@@ -4,27 +4,21 @@
 use std::fs;
 use std::process::Stdio;
 
-use engine::{GroupId, Layout};
-use ledger::instruction::operation;
+use engine::Layout;
 use net::handshake::LEVEL_MAX;
 use serde_json::Value;
-use zerocopy::IntoBytes;
 
 use crate::operator::format;
 use crate::processes::{
-    CLUSTER, Nodes, client, create_accounts, layout, quorate, transfers, try_status, until,
+    CLUSTER, Nodes, addresses_of, client, create_accounts, create_transfers, layout, quorate,
+    transfers, try_status, until,
 };
 
 /// Runs a verb against the cluster, and returns whether it succeeded and its answer.
 fn run(layout: &Layout, words: &[&str]) -> (bool, Value) {
-    let addresses: Vec<String> = layout
-        .nodes
-        .iter()
-        .map(|node| node.address.to_string())
-        .collect();
     let mut command = quorate(words);
     command.args(["--output", "json", "--cluster", &CLUSTER.to_string()]);
-    command.args(["--addresses", &addresses.join(",")]);
+    command.args(["--addresses", &addresses_of(layout)]);
     let output = command
         .stdout(Stdio::piped())
         .stderr(Stdio::null())
@@ -91,9 +85,7 @@ fn a_cluster_of_level_4_keeps_it_through_new_disks_until_the_upgrade() {
         nodes[at] = start(at, &["--lost-disk"]);
         until("the new disk is filled while payments go on", || {
             paid += 1;
-            let body = transfers(paid, 1).as_bytes().to_vec();
-            let sent = client.request(GroupId(0), operation::CREATE_TRANSFERS, body);
-            sent.expect("a quorum is there");
+            create_transfers(&mut client, &transfers(paid, 1));
             group(&layout, at)["damage"] == "none"
         });
     }

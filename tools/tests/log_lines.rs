@@ -3,23 +3,20 @@
 use std::path::Path;
 use std::time::Duration;
 
-use engine::GroupId;
-use ledger::instruction::operation;
 use ledger::status::CreateTransferStatus as Status;
 use ledger::transfer::TransferFlags;
 use net::client::ClientConnection;
 use net::tigerbeetle::message::Reason;
 use net::tigerbeetle::{Release, operation as theirs};
 use serde_json::Value;
-use zerocopy::IntoBytes;
 
 use crate::caller::{self, Caller};
 use crate::corruption::{flip, place_of};
 use crate::operator::{Node, ask, format, lone};
 use crate::ports::free_address;
 use crate::processes::{
-    CLUSTER, Nodes, client, create_accounts, large_transfers, layout, quorate, transfers,
-    try_status, until,
+    CLUSTER, Nodes, client, create_accounts, create_transfers, large_transfers, layout, quorate,
+    transfers, try_status, until,
 };
 
 #[test]
@@ -34,9 +31,7 @@ fn damage_is_told_when_it_is_found_and_when_it_is_mended() {
     let mut admin = client(&layout, 1);
     create_accounts(&mut admin);
     for nth in 0..BATCHES {
-        let body = transfers(1 + nth * BATCH, BATCH).as_bytes().to_vec();
-        let sent = admin.request(GroupId(0), operation::CREATE_TRANSFERS, body);
-        sent.expect("acknowledged");
+        create_transfers(&mut admin, &transfers(1 + nth * BATCH, BATCH));
     }
     let has_all = |node: usize| {
         let told = try_status(layout.nodes[node].address);
@@ -71,9 +66,7 @@ fn a_store_that_takes_nothing_is_told_by_status_and_log() {
     create_accounts(&mut admin);
     let mut first = 1;
     until("status reports that the store fails", || {
-        let body = large_transfers(first, 8_000).as_bytes().to_vec();
-        let sent = admin.request(GroupId(0), operation::CREATE_TRANSFERS, body);
-        sent.expect("the log has room for more than that");
+        create_transfers(&mut admin, &large_transfers(first, 8_000));
         first += 8_000;
         let told = ask("status", CLUSTER, address, "json");
         let told: Value = serde_json::from_slice(&told.stdout).expect("one document");

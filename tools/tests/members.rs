@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::net::{SocketAddr, TcpStream};
-use std::process::Stdio;
 
 use engine::{Layout, NodeAddress};
 use net::handshake::LEVEL_MAX;
@@ -12,7 +11,7 @@ use tempfile::TempDir;
 
 use crate::caller::{CLUSTER, Caller, account, transfer};
 use crate::ports::free_address;
-use crate::processes::{Nodes, client, create_accounts, quorate, until};
+use crate::processes::{Nodes, client, create_accounts, output_of, quorate, until};
 
 /// Two cores and three groups; the founders are formatted, and nothing runs yet.
 struct Site {
@@ -25,12 +24,7 @@ struct Site {
 /// The document that a command prints, and whether it succeeded.
 fn run(line: &str, more: &[&str]) -> (bool, Value) {
     let words: Vec<&str> = line.split_whitespace().collect();
-    let output = quorate(&words)
-        .args(more)
-        .arg("--output=json")
-        .stdout(Stdio::piped())
-        .output()
-        .expect("it runs");
+    let output = output_of(quorate(&words).args(more).arg("--output=json"));
     let text = if output.stdout.is_empty() {
         output.stderr
     } else {

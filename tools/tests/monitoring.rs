@@ -10,32 +10,28 @@ use std::fs::{self, File};
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use engine::{Client, GroupId, Layout, NodeAddress};
-use ledger::instruction::operation;
+use engine::{Client, Layout};
 use serde_json::Value;
-use zerocopy::IntoBytes;
 
 use crate::operator::format;
-use crate::ports::free_address;
-use crate::processes::{self, CLUSTER, PATIENCE, large_transfers, quorate};
+use crate::ports::{free_address, free_nodes};
+use crate::processes::{
+    self, CLUSTER, Ends, PATIENCE, create_transfers, large_transfers, output_of, quorate,
+};
 
 /// A node that is started from a file of settings, and logs JSON into a file.
 struct Node {
-    child: Child,
+    child: Ends,
     admin: SocketAddr,
     dir: PathBuf,
 }
 
 /// Formats `node-1` and so on below `base`.
 fn cluster(base: &Path, nodes: u32, cores: u16, groups: u64) -> Layout {
-    let nodes = (1..=nodes).map(|id| NodeAddress {
-        id,
-        address: free_address(cores),
-    });
-    let layout = Layout::new(CLUSTER, nodes.collect(), cores, groups);
+    let layout = Layout::new(CLUSTER, free_nodes(nodes, cores), cores, groups);
     let more = [
         "--cores",
         &cores.to_string(),
@@ -92,7 +88,11 @@ impl Node {
             .stderr(stderr.unwrap_or(log.into()))
             .spawn()
             .expect("the binary runs");
-        Self { child, admin, dir }
+        Self {
+            child: Ends(child),
+            admin,
+            dir,
+        }
     }
 
     /// Replaces a part of its file, and has it read again.
@@ -103,7 +103,7 @@ impl Node {
             fs::read_to_string(&file).expect("a file").replace(from, to),
         )
         .expect("a file");
-        processes::signal(self.child.id(), "-HUP");
+        processes::signal(self.child.0.id(), "-HUP");
     }
 
     /// The whole answer; empty if there is none.
@@ -152,14 +152,6 @@ impl Node {
     }
 }
 
-impl Drop for Node {
-    fn drop(&mut self) {
-        // One that has ended already needs no killing.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
 /// Reads again and again, at a pace that leaves the processor to the nodes, until the text has all
 /// parts.
 fn until_has(parts: &[&str], mut read: impl FnMut() -> String) -> String {
@@ -181,10 +173,7 @@ fn until_has(parts: &[&str], mut read: impl FnMut() -> String) -> String {
 
 /// The exit code and all output.
 fn run(command: &mut Command) -> (Option<i32>, String) {
-    let output = command
-        .stdout(Stdio::piped())
-        .output()
-        .expect("the binary runs");
+    let output = output_of(command);
     (
         output.status.code(),
         String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned(),
@@ -193,8 +182,5 @@ fn run(command: &mut Command) -> (Option<i32>, String) {
 
 /// The nth thousand of transfers.
 fn pay(client: &mut Client, nth: u128) {
-    let body = large_transfers(1 + nth * 1_000, 1_000).as_bytes().to_vec();
-    client
-        .request(GroupId(0), operation::CREATE_TRANSFERS, body)
-        .expect("acknowledged");
+    create_transfers(client, &large_transfers(1 + nth * 1_000, 1_000));
 }

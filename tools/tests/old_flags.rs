@@ -1,7 +1,7 @@
 //! Every flag and every environment variable of the first public version (commit 3cd7a42) works as
 //! it did then.
 
-use std::process::{Command, Stdio};
+use crate::command_line::command as quorate;
 
 /// Commands of version 1 with all their flags, as in existing scripts.
 const COMMANDS: [&str; 17] = [
@@ -73,15 +73,6 @@ const VARIABLES: [(&str, &[(&str, &str)]); 6] = [
         ],
     ),
 ];
-
-fn quorate(line: &str) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
-    command
-        .args(line.split_whitespace())
-        .env_clear()
-        .stdin(Stdio::null());
-    command
-}
 
 /// Help is the answer only when everything before it was understood.
 #[test]

@@ -19,7 +19,8 @@ use zerocopy::{FromBytes, FromZeros, IntoBytes};
 use crate::operator::{Node, format_as};
 use crate::ports::free_address;
 use crate::processes::{
-    CLUSTER, client, create_accounts, large_transfers, quorate, try_status, until,
+    CLUSTER, client, create_accounts, create_transfers, large_transfers, output_of, quorate,
+    try_status, until,
 };
 
 const BATCH: u128 = 8_000;
@@ -39,12 +40,7 @@ fn folders_of_earlier_programs_open_whole_and_are_upgraded() {
 }
 
 fn pay(client: &mut Client, batch: u128) {
-    let body = large_transfers(1 + batch * BATCH, BATCH)
-        .as_bytes()
-        .to_vec();
-    client
-        .request(GroupId(0), operation::CREATE_TRANSFERS, body)
-        .expect("an answer");
+    create_transfers(client, &large_transfers(1 + batch * BATCH, BATCH));
 }
 
 /// What so many batches have left: balances, transfers by id, and the oldest of an account.
@@ -137,10 +133,7 @@ fn upgrade_from(older: &Path) {
         "upgrade --without 3 --timeout 2m --output json --cluster {CLUSTER} --addresses {addresses}"
     );
     let words: Vec<&str> = line.split(' ').collect();
-    let raised = quorate(&words)
-        .stdout(Stdio::piped())
-        .output()
-        .expect("it runs");
+    let raised = output_of(&mut quorate(&words));
     let raised: Value = serde_json::from_slice(&raised.stdout).expect("a document");
     (BATCHES..2 * BATCHES).for_each(|batch| pay(&mut client, batch));
     let state =

@@ -4,7 +4,7 @@
 use std::io::{BufRead, BufReader, Lines};
 use std::net::SocketAddr;
 use std::path::Path;
-use std::process::{Child, ChildStderr, Command, Output, Stdio};
+use std::process::{ChildStderr, Command, Output, Stdio};
 use std::time::Duration;
 
 use engine::{GroupId, Layout, NodeAddress};
@@ -15,11 +15,11 @@ use serde_json::Value;
 use zerocopy::IntoBytes;
 
 use crate::ports::free_address;
-use crate::processes::{CLUSTER, client, create_accounts, quorate, signal, transfers, until};
+use crate::processes::{CLUSTER, Ends, client, create_accounts, quorate, signal, transfers, until};
 
 /// A node whose log is read.
 pub(crate) struct Node {
-    pub(crate) child: Child,
+    pub(crate) child: Ends,
     log: Lines<BufReader<ChildStderr>>,
 }
 
@@ -38,7 +38,7 @@ impl Node {
             .expect("the binary runs");
         let log = child.stderr.take().expect("it is piped");
         Self {
-            child,
+            child: Ends(child),
             log: BufReader::new(log).lines(),
         }
     }
@@ -59,14 +59,6 @@ impl Node {
             before.push(line);
         }
         panic!("none of {parts:?} is in the log:\n{}", before.join("\n"));
-    }
-}
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        // One that has ended already needs no killing.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 
@@ -109,7 +101,7 @@ fn the_log_says_who_and_why_from_the_start_to_the_end() {
     assert!(stranger.is_err(), "it is for another cluster");
     let refused = node.says("connection from 127.0.0.1 refused");
     assert!(refused.contains("another cluster"), "{refused}");
-    signal(node.child.id(), "-TERM");
+    signal(node.child.0.id(), "-TERM");
     node.says("node 1: has stopped");
 }
 
@@ -227,12 +219,7 @@ fn status_says_what_is_wrong_since_when_and_what_to_do() {
     let since = trouble["since_ns"].as_u64().expect("since when");
     // Times have more digits than JavaScript keeps: their text has all of them.
     assert_eq!(trouble["since_ns_text"], since.to_string());
-    let third = Account {
-        id: 3.into(),
-        ledger: 1.into(),
-        code: 1.into(),
-        ..Account::default()
-    };
+    let third = Account::new(3, 1, 1);
     let refused = client(&lone(address), 2);
     let refused = { refused }.request(
         GroupId(0),

@@ -6,14 +6,11 @@ use std::process::Output;
 use engine::NodeId;
 use serde_json::Value;
 
-use crate::processes::{CLUSTER, Nodes, client, create_accounts, layout, quorate};
+use crate::processes::{CLUSTER, Nodes, client, create_accounts, layout, output_of, quorate};
 
 fn findings(addresses: &str, cluster: u64) -> (Output, Vec<Value>) {
-    let output = quorate(&["doctor", "--watch", "10ms", "--peers", addresses])
-        .args(["--cluster", &cluster.to_string(), "--output", "json"])
-        .stdout(std::process::Stdio::piped())
-        .output()
-        .expect("the binary runs");
+    let mut doctor = quorate(&["doctor", "--watch", "10ms", "--peers", addresses]);
+    let output = output_of(doctor.args(["--cluster", &cluster.to_string(), "--output", "json"]));
     let report: Value = serde_json::from_slice(&output.stdout).expect("a document");
     let checks = report["checks"].as_array().expect("a list").clone();
     let of_peers = checks.into_iter().filter(|check| check["name"] == "peer");

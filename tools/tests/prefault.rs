@@ -3,13 +3,11 @@
 
 use std::fs;
 
-use engine::GroupId;
-use ledger::instruction::operation;
-use zerocopy::IntoBytes;
-
 use crate::operator::{format, lone};
 use crate::ports::free_address;
-use crate::processes::{Nodes, client, create_accounts, layout, signal, transfers, until};
+use crate::processes::{
+    Nodes, client, create_accounts, create_transfers, layout, signal, transfers, until,
+};
 
 const NODES: [u32; 3] = [1, 2, 3];
 
@@ -51,9 +49,7 @@ fn an_idle_node_takes_little_and_one_that_is_told_to_touches_more_while_it_serve
         let pid = nodes.pid(node);
         until("memory is touched", || anonymous_bytes(pid) >= TOLD_BYTES);
     }
-    let body = transfers(1, 8_000).as_bytes().to_vec();
-    let created = admin.request(GroupId(0), operation::CREATE_TRANSFERS, body);
-    created.expect("a quorum is there");
+    create_transfers(&mut admin, &transfers(1, 8_000));
     // Neither prefaulting nor waiting for a load delays their end.
     for node in NODES {
         signal(nodes.pid(node), "-TERM");

@@ -2,11 +2,11 @@
 
 use std::net::SocketAddr;
 use std::path::Path;
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::time::Duration;
 
 use engine::clock::SystemClock;
-use engine::{Client, GroupId, Layout, NodeAddress};
+use engine::{Client, GroupId, Layout};
 use ledger::account::Account;
 use ledger::instruction::operation;
 use ledger::transfer::Transfer;
@@ -15,7 +15,8 @@ use net::inspect::{InspectHead, Topic};
 use serde_json::Value;
 use zerocopy::IntoBytes;
 
-use crate::ports::free_address;
+use crate::operator::format;
+use crate::ports::free_nodes;
 
 pub(crate) const CLUSTER: u64 = 5;
 
@@ -115,12 +116,7 @@ pub(crate) fn layout(base: &Path) -> (Layout, Vec<String>) {
 
 /// The same with more groups.
 pub(crate) fn layout_of(base: &Path, groups: u64) -> (Layout, Vec<String>) {
-    let nodes: Vec<NodeAddress> = (1..=3)
-        .map(|id| NodeAddress {
-            id,
-            address: free_address(1),
-        })
-        .collect();
+    let nodes = free_nodes(3, 1);
     let names: Vec<String> = nodes
         .iter()
         .map(|node| format!("{}={}", node.id, node.address))
@@ -128,23 +124,13 @@ pub(crate) fn layout_of(base: &Path, groups: u64) -> (Layout, Vec<String>) {
     let mut folders = Vec::new();
     for node in &nodes {
         let dir = base.join(format!("node-{}", node.id)).display().to_string();
-        let (id, cluster) = (node.id.to_string(), CLUSTER.to_string());
-        let count = groups.to_string();
-        let flags = [
-            "format",
-            "--data-dir",
-            &dir,
-            "--cluster",
-            &cluster,
-            "--node",
-            &id,
-            "--segment",
-            "4MiB",
-            "--groups",
-            &count,
-        ];
-        let status = quorate(&flags).arg("--nodes").arg(names.join(",")).status();
-        assert!(status.expect("the binary runs").success());
+        let more = ["--groups", &groups.to_string()];
+        format(
+            Path::new(&dir),
+            &node.id.to_string(),
+            &names.join(","),
+            &more,
+        );
         folders.push(dir);
     }
     (Layout::new(CLUSTER, nodes, 1, groups), folders)
@@ -193,14 +179,7 @@ pub(crate) fn signal(pid: u32, signal: &str) {
 
 /// Creates the accounts 1 and 2.
 pub(crate) fn create_accounts(client: &mut Client) {
-    let accounts: Vec<Account> = (1..=2_u128)
-        .map(|id| Account {
-            id: id.into(),
-            ledger: 1.into(),
-            code: 1.into(),
-            ..Account::default()
-        })
-        .collect();
+    let accounts: Vec<Account> = (1..=2_u128).map(|id| Account::new(id, 1, 1)).collect();
     let body = accounts.as_bytes().to_vec();
     let created = client.request(GroupId(0), operation::CREATE_ACCOUNTS, body);
     assert_eq!(created.expect("two accounts").len(), 2 * 16);
@@ -208,15 +187,7 @@ pub(crate) fn create_accounts(client: &mut Client) {
 
 /// `count` transfers of 1 from account 1 to account 2, their ids from `first` on.
 pub(crate) fn transfers(first: u128, count: u128) -> Vec<Transfer> {
-    let transfer = |id: u128| Transfer {
-        id: id.into(),
-        debit_account_id: 1.into(),
-        credit_account_id: 2.into(),
-        amount: 1.into(),
-        ledger: 1.into(),
-        code: 1.into(),
-        ..Transfer::default()
-    };
+    let transfer = |id: u128| Transfer::new(id, 1, 1).between(1, 2).with_amount(1);
     (first..first + count).map(transfer).collect()
 }
 
@@ -239,5 +210,44 @@ pub(crate) fn until(what: &str, mut is_so: impl FnMut() -> bool) {
     while !is_so() {
         assert!(SystemClock.now() < deadline, "not within a minute: {what}");
         std::thread::yield_now();
+    }
+}
+
+/// Sends transfers to group 0 in one request. Panics if the request fails.
+#[track_caller]
+pub(crate) fn create_transfers(client: &mut Client, transfers: &[Transfer]) {
+    let body = transfers.as_bytes().to_vec();
+    let reply = client.request(GroupId(0), operation::CREATE_TRANSFERS, body);
+    reply.expect("the request is acknowledged");
+}
+
+/// Returns the addresses of all nodes in the form that `--addresses` takes.
+pub(crate) fn addresses_of(layout: &Layout) -> String {
+    let addresses = layout.nodes.iter().map(|node| node.address.to_string());
+    addresses.collect::<Vec<_>>().join(",")
+}
+
+/// Runs a command to its end and captures its standard output.
+#[track_caller]
+pub(crate) fn output_of(command: &mut Command) -> Output {
+    let output = command.stdout(Stdio::piped()).output();
+    output.expect("the binary runs")
+}
+
+/// Copies a folder with all its contents and attributes.
+pub(crate) fn copy(from: impl AsRef<Path>, to: impl AsRef<Path>) {
+    let paths = [from.as_ref(), to.as_ref()];
+    let copied = Command::new("cp").arg("-a").args(paths).status();
+    assert!(copied.expect("cp is there").success());
+}
+
+/// A process that is killed when this value is dropped.
+pub(crate) struct Ends(pub(crate) Child);
+
+impl Drop for Ends {
+    fn drop(&mut self) {
+        // A process that has ended already needs no killing.
+        let _ = self.0.kill();
+        let _ = self.0.wait();
     }
 }

@@ -4,7 +4,7 @@
 use std::fs::{self, File};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 
 use engine::Layout;
@@ -13,11 +13,12 @@ use serde_json::Value;
 
 use crate::ports::free_address;
 use crate::processes::{
-    CLUSTER, PATIENCE, client, create_accounts, layout, quorate, signal, transfers, until,
+    CLUSTER, Ends, PATIENCE, client, copy, create_accounts, layout, output_of, quorate, signal,
+    transfers, until,
 };
 
 /// A node's process, which ends with its owner. Its log is the file `FOLDER.log`.
-struct Process(Child);
+struct Process(Ends);
 
 impl Process {
     fn start(folder: &str, flags: &[&str]) -> Self {
@@ -25,20 +26,12 @@ impl Process {
         let mut command = quorate(&["start", "--data-dir", folder, "--io", "threads"]);
         command.args(["--reserve-transfers", "0", "--awake-us", "0"]);
         let child = command.args(flags).stderr(log).spawn();
-        Self(child.expect("the binary runs"))
+        Self(Ends(child.expect("the binary runs")))
     }
 
     fn stop(mut self) {
-        signal(self.0.id(), "-TERM");
-        assert!(self.0.wait().expect("it is ours").success());
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        // A process that has ended already needs no killing.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
+        signal(self.0.0.id(), "-TERM");
+        assert!(self.0.0.wait().expect("it is ours").success());
     }
 }
 
@@ -121,11 +114,6 @@ fn paid_cluster(base: &Path) -> (Vec<SocketAddr>, Vec<String>, Vec<Process>) {
     (all, folders, nodes)
 }
 
-fn copy(from: &str, to: &str) {
-    let copied = Command::new("cp").args(["-a", from, to]).status();
-    assert!(copied.expect("cp is there").success());
-}
-
 /// Leaves a folder as `quorate format` made it.
 fn replace_disk(folder: &str) {
     let core = Path::new(folder).join("core-000");
@@ -196,10 +184,7 @@ fn what_an_accepted_loss_discards_is_set_aside_on_every_node() {
         let copy = copies.next().expect("a copy").expect("readable").path();
         assert!(has(&copy, BEHIND));
         let mut inspect = quorate(&["inspect", "wal", "--data-dir", &copy.display().to_string()]);
-        let report = inspect
-            .stdout(Stdio::piped())
-            .output()
-            .expect("the binary runs");
+        let report = output_of(&mut inspect);
         assert!(
             String::from_utf8_lossy(&report.stdout).contains("DAMAGE"),
             "{report:?}"
@@ -214,7 +199,7 @@ fn a_cluster_serves_after_two_of_its_folders_were_moved_and_one_node_got_a_new_a
     nodes.into_iter().for_each(Process::stop);
     for folder in &mut folders[..2] {
         let moved = format!("{folder}-moved");
-        copy(folder, &moved);
+        copy(&folder, &moved);
         *folder = moved;
     }
     all[0] = free_address(1);

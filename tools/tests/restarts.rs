@@ -15,7 +15,7 @@ use zerocopy::{FromBytes, IntoBytes};
 use crate::operator::{Node, format, lone};
 use crate::ports::free_address;
 use crate::processes::{
-    Nodes, client, create_accounts, large_transfers, layout, try_status, until,
+    Nodes, client, create_accounts, create_transfers, large_transfers, layout, try_status, until,
 };
 
 const BATCH: u128 = 8_000;
@@ -48,9 +48,7 @@ fn fill(layout: &Layout, folders: &[String], chapters: usize) -> u128 {
         })
     };
     while !folders.iter().all(has_chapters) {
-        let body = large_transfers(1 + paid, BATCH).as_bytes().to_vec();
-        let sent = client.request(GroupId(0), operation::CREATE_TRANSFERS, body);
-        sent.expect("a quorum is there");
+        create_transfers(&mut client, &large_transfers(1 + paid, BATCH));
         paid += BATCH;
     }
     paid

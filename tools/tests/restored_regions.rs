@@ -3,7 +3,7 @@
 //!
 //! The tests hold a payment at a chosen step by pausing the cluster that it needs next.
 
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 
 use ledger::account::{Account, AccountFlags};
@@ -19,7 +19,7 @@ use tempfile::TempDir;
 use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
 use crate::caller::{Caller, account, batch, statuses, transfer};
-use crate::processes::{quorate, signal, until};
+use crate::processes::{copy, quorate, signal, until};
 use crate::regions::bank::{Bank, CREATED, PAYEE, PAYER, Plan, look_up};
 
 /// The indexes of the payer's region and the payee's region in every bank.
@@ -448,7 +448,7 @@ fn chain_over_groups(id: u128, ledger: u32, is_forward: bool) -> Vec<Transfer> {
 /// Stops a cluster of one node, copies its folder, and starts it again.
 fn back_up(bank: &mut Bank, at: usize) {
     let folder = stop(bank, at);
-    copy(&folder, &format!("{folder}.copy"));
+    copy(&folder, format!("{folder}.copy"));
     bank.start(at, MAP);
 }
 
@@ -456,7 +456,7 @@ fn back_up(bank: &mut Bank, at: usize) {
 fn restore(bank: &mut Bank, at: usize) {
     let folder = stop(bank, at);
     std::fs::remove_dir_all(&folder).expect("it is ours");
-    copy(&format!("{folder}.copy"), &folder);
+    copy(format!("{folder}.copy"), &folder);
     bank.start(at, MAP);
 }
 
@@ -467,11 +467,6 @@ fn stop(bank: &mut Bank, at: usize) -> String {
     let mut process = node.process.take().expect("it runs");
     assert!(process.end().all(|status| status.success()));
     node.folder.clone()
-}
-
-fn copy(from: &str, to: &str) {
-    let copied = Command::new("cp").args(["-a", from, to]).status();
-    assert!(copied.expect("cp is there").success());
 }
 
 /// Returns true if `quorate status` lists a trouble of this name for a region.

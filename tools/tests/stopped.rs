@@ -1,12 +1,12 @@
 //! Pauses a replica while its sockets stay open, and checks that the others continue with bounded
 //! resources and that the replica catches up afterwards.
 
-use engine::{Client, GroupId, Layout, NodeId};
-use ledger::instruction::operation;
+use engine::{Client, Layout, NodeId};
 use serde_json::Value;
-use zerocopy::IntoBytes;
 
-use crate::processes::{self, Nodes, client, create_accounts, layout, signal, transfers, until};
+use crate::processes::{
+    self, Nodes, client, create_accounts, create_transfers, layout, signal, transfers, until,
+};
 
 /// Full batches: about a megabyte each.
 const BATCH: u128 = 8_000;
@@ -20,10 +20,7 @@ fn status(layout: &Layout, node: u32) -> Value {
 
 fn load(client: &mut Client, first_batch: u128) {
     for batch in first_batch..first_batch + BATCHES {
-        let body = transfers(1 + batch * BATCH, BATCH).as_bytes().to_vec();
-        client
-            .request(GroupId(0), operation::CREATE_TRANSFERS, body)
-            .expect("two of three are a quorum");
+        create_transfers(client, &transfers(1 + batch * BATCH, BATCH));
     }
 }
 

@@ -5,28 +5,17 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
 use net::tigerbeetle::Release;
 use net::tigerbeetle::message::{Announced, Envelope, Message, Ping};
 use serde_json::Value;
 
 use crate::ports::free_address;
-use crate::processes::{PATIENCE, quorate, signal, until};
+use crate::processes::{Ends, PATIENCE, quorate, signal, until};
 
 /// As long as the numbers that TigerBeetle proposes.
 const CLUSTER: u128 = 0x9f3c_5d11_02ab_4e77_8c60_19fe_d2b4_7a35;
-
-/// A process that ends with its test.
-struct Ends(Child);
-
-impl Drop for Ends {
-    fn drop(&mut self) {
-        // One that has ended already needs no killing.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
 
 /// Formats a node that is alone in its cluster.
 fn format(folder: &Path) -> String {

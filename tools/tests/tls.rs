@@ -3,18 +3,17 @@
 
 use std::net::SocketAddr;
 use std::path::Path;
-use std::process::{Child, Stdio};
+use std::process::Stdio;
 
 use engine::tls::Tls;
-use engine::{Client, GroupId, Layout, LedgerClient, LedgerClientError};
-use ledger::instruction::operation;
+use engine::{Client, Layout, LedgerClient, LedgerClientError};
 use serde_json::Value;
-use zerocopy::IntoBytes;
 
 use crate::caller::Caller;
 use crate::ports::free_address;
 use crate::processes::{
-    CLUSTER, Nodes, client, create_accounts, layout, quorate, signal, transfers, until,
+    CLUSTER, Ends, Nodes, client, create_accounts, create_transfers, layout, quorate, signal,
+    transfers, until,
 };
 
 /// Makes the certificates of three nodes and of a client, an auditor and an operator.
@@ -165,9 +164,7 @@ fn a_cluster_serves_over_tls_and_nobody_else_under_glommio() {
 
 /// One transfer, which must be carried out.
 fn transfer(client: &mut Client, id: u128) {
-    let body = transfers(id, 1).as_bytes().to_vec();
-    let created = client.request(GroupId(0), operation::CREATE_TRANSFERS, body);
-    created.expect("no request fails during the change");
+    create_transfers(client, &transfers(id, 1));
 }
 
 #[test]
@@ -255,17 +252,6 @@ fn copy(from: &Path, to: &Path) {
         let path = entry.expect("it is there").path();
         let name = path.file_name().expect("a file");
         std::fs::copy(&path, to.join(name)).expect("a copy, with its permissions");
-    }
-}
-
-/// A process that ends with its test.
-pub(crate) struct Ends(pub(crate) Child);
-
-impl Drop for Ends {
-    fn drop(&mut self) {
-        // One that has ended already needs no killing.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
     }
 }
 

@@ -177,6 +177,11 @@ fn append(
     }
 }
 
+/// Returns the index of the next entry of each group.
+fn next_indexes(wal: &Wal<MemoryDevice>) -> [u64; 3] {
+    [0, 1, 2].map(|group| wal.entries(group).map_or(1, |(first, count)| first + count))
+}
+
 /// Performs one random step: an append, a submit, the completion of a write, or a release.
 fn step(
     wal: &mut Wal<MemoryDevice>,
@@ -230,13 +235,7 @@ fn check_crash(disk: &MemoryDisk, rule: Crash, model: &Model, durable: u64, cont
     let mut after = model.check(&opened, durable, &context);
     crashed.hold(true);
     let mut dice = Dice(durable ^ 77);
-    let mut next = [0; 3];
-    for group in 0..3 {
-        next[group as usize] = opened
-            .wal
-            .entries(group)
-            .map_or(1, |(first, count)| first + count);
-    }
+    let mut next = next_indexes(&opened.wal);
     for _ in 0..10 {
         step(
             &mut opened.wal,
@@ -319,13 +318,7 @@ fn crashes_of_long_runs_with_rotation_and_recycling() {
             let mut opened = open(&disk);
             model = model.check(&opened, durable, &format!("seed {seed}, life {life}"));
             disk.hold(true);
-            let mut next = [0; 3];
-            for group in 0..3 {
-                next[group as usize] = opened
-                    .wal
-                    .entries(group)
-                    .map_or(1, |(first, count)| first + count);
-            }
+            let mut next = next_indexes(&opened.wal);
             for _ in 0..100 + dice.roll(200) {
                 step(
                     &mut opened.wal,

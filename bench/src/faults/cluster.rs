@@ -157,10 +157,5 @@ pub(super) fn accounts(region: usize) -> Vec<Account> {
 
 /// Builds an account without limits.
 pub(super) fn account(id: u128, ledger: u32) -> Account {
-    Account {
-        id: id.into(),
-        ledger: ledger.into(),
-        code: 1.into(),
-        ..Account::default()
-    }
+    Account::new(id, ledger, 1)
 }

@@ -252,16 +252,13 @@ impl Payer {
             // The direction is random. A chain that debits an account which an earlier chain
             // credits must wait for that chain, which keeps requests in flight for longer.
             let debited = self.dice.within(0..2);
-            let transfer = Transfer {
-                id: id.into(),
-                debit_account_id: account_ids(ledger)[debited].into(),
-                credit_account_id: account_ids(ledger)[1 - debited].into(),
-                amount: (self.dice.within(1..100) as u128).into(),
-                ledger: ledger.into(),
-                code: 1.into(),
-                flags: TransferFlags::LINKED.0.into(),
-                ..Transfer::default()
-            };
+            let transfer = Transfer::new(id, ledger, 1)
+                .between(
+                    account_ids(ledger)[debited],
+                    account_ids(ledger)[1 - debited],
+                )
+                .with_amount(self.dice.within(1..100) as u128)
+                .with_flags(TransferFlags::LINKED);
             transfers.push((region, transfer));
         }
         let (_, last) = transfers.last_mut().expect("a chain has transfers");

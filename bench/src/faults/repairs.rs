@@ -298,15 +298,11 @@ fn check_chapters(bank: &Bank, batches: u64) -> Result<(), Trouble> {
 /// Builds a transfer whose user data does not compress, so that the log grows fast.
 fn side_transfer(number: u64) -> Transfer {
     Transfer {
-        id: (u128::from(number) + 1).into(),
-        debit_account_id: SIDE_ACCOUNTS[0].into(),
-        credit_account_id: SIDE_ACCOUNTS[1].into(),
-        amount: 1.into(),
         user_data_128: (u128::from(mix(number)) << 64 | u128::from(mix(!number))).into(),
         user_data_64: mix(mix(number)).into(),
-        ledger: SIDE_LEDGER.into(),
-        code: 1.into(),
-        ..Transfer::default()
+        ..Transfer::new(u128::from(number) + 1, SIDE_LEDGER, 1)
+            .between(SIDE_ACCOUNTS[0], SIDE_ACCOUNTS[1])
+            .with_amount(1)
     }
 }
 

@@ -54,12 +54,8 @@ impl<'a> Load<'a> {
             clock,
             sent: 0,
         };
-        let account = |&id: &u128| Account {
-            id: id.into(),
-            ledger: (((id - 1) / u128::from(options.accounts)) as u32 + 1).into(),
-            code: 1.into(),
-            ..Account::default()
-        };
+        let account =
+            |&id: &u128| Account::new(id, ((id - 1) / u128::from(options.accounts)) as u32 + 1, 1);
         for ids in load.account_ids().chunks(BATCH_MAX) {
             let accounts: Vec<Account> = ids.iter().map(account).collect();
             load.client
@@ -90,16 +86,11 @@ impl<'a> Load<'a> {
             number / batch % groups,
             (number ^ self.options.seed).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 16,
         );
-        let account = |at: u64| u128::from(ledger * accounts + at % accounts + 1).into();
-        Transfer {
-            id: u128::from(number + 1).into(),
-            debit_account_id: account(mixed),
-            credit_account_id: account(mixed + 1 + (mixed >> 24) % (accounts - 1)),
-            amount: u128::from(1 + number % 100).into(),
-            ledger: (ledger as u32 + 1).into(),
-            code: 1.into(),
-            ..Transfer::default()
-        }
+        let account = |at: u64| u128::from(ledger * accounts + at % accounts + 1);
+        let credit = account(mixed + 1 + (mixed >> 24) % (accounts - 1));
+        Transfer::new(u128::from(number + 1), ledger as u32 + 1, 1)
+            .between(account(mixed), credit)
+            .with_amount(u128::from(1 + number % 100))
     }
 
     fn send(&mut self) -> Result<Pending<CreateResult>, LedgerClientError> {

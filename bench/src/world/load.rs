@@ -45,14 +45,10 @@ pub(crate) struct Payment {
 
 /// Builds the transfers of a payment: one within a region, or a linked pair between two regions.
 pub(crate) fn transfers(id: u128, from: &Region, to: &Region) -> Vec<Transfer> {
-    let transfer = |id: u128, region: &Region, sides: (u128, u128)| Transfer {
-        id: id.into(),
-        debit_account_id: sides.0.into(),
-        credit_account_id: sides.1.into(),
-        amount: 1.into(),
-        ledger: region.ledger().into(),
-        code: 1.into(),
-        ..Transfer::default()
+    let transfer = |id: u128, region: &Region, sides: (u128, u128)| {
+        Transfer::new(id, region.ledger(), 1)
+            .between(sides.0, sides.1)
+            .with_amount(1)
     };
     if from.cluster == to.cluster {
         return vec![transfer(id, from, (PAYER, PAYEE))];
@@ -201,12 +197,7 @@ fn pay(bank: &Bank, mut load: Load, begin: u64, clock: Clock) -> Result<Vec<Paym
 
 fn open_accounts(bank: &Bank, at: usize) -> Result<(), BenchError> {
     let region = &bank.regions[at];
-    let account = |id: u128| Account {
-        id: id.into(),
-        ledger: region.ledger().into(),
-        code: 1.into(),
-        ..Account::default()
-    };
+    let account = |id: u128| Account::new(id, region.ledger(), 1);
     let accounts: Vec<Account> = bank.accounts(at).into_iter().map(account).collect();
     let mut customer = bank.register(at, 1)?;
     let statuses = customer.create(CREATE_ACCOUNTS, &accounts)?;

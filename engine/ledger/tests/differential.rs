@@ -284,11 +284,7 @@ impl Ended {
             .iter()
             .filter(|t| t.flags().has(TransferFlags::PENDING))
             .count() as u64;
-        let mut event = Transfer {
-            id: id.into(),
-            flags: flags.0.into(),
-            ..Transfer::default()
-        };
+        let mut event = Transfer::new(id, 0, 0).with_flags(flags);
         if known > 0 {
             let place = self.dice.below(known) as usize;
             let pending = self

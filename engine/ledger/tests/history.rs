@@ -13,8 +13,9 @@ use raft::ids::Index;
 use raft::state_machine::{Command, Refusal, RestoreError, StateMachine};
 use rand_chacha::ChaCha8Rng;
 use rand_core::{RngCore, SeedableRng};
-use zerocopy::{FromZeros, Immutable, IntoBytes};
+use zerocopy::{FromZeros, IntoBytes};
 
+use crate::hostile;
 use crate::script::{ROOMY, World, account, check, transfer};
 use crate::twin::{Twin, raise};
 
@@ -25,12 +26,6 @@ const LIMITS: Limits = Limits {
     chapter_rows: 16,
     unshelved_max: 100_000,
 };
-
-fn bytes<T: IntoBytes + Immutable>(rows: &[T]) -> Vec<u8> {
-    rows.iter()
-        .flat_map(|row| row.as_bytes().to_vec())
-        .collect()
-}
 
 /// A generator of plain, pending, resolving and failing transfers between twenty accounts.
 pub(crate) struct Past {
@@ -69,7 +64,7 @@ impl Past {
             let flags = if id % 3 == 0 { "history" } else { "" };
             account(&format!("account {id} {flags}"))
         });
-        bytes(&lines.collect::<Vec<_>>())
+        lines.collect::<Vec<_>>().as_bytes().to_vec()
     }
 
     /// Turns a query into a filter on ledger, code and amount, which uses the block-level index and
@@ -89,7 +84,7 @@ impl Past {
 
     fn transfers(&mut self, count: usize) -> Vec<u8> {
         let transfers: Vec<Transfer> = (0..count).map(|_| self.transfer()).collect();
-        bytes(&transfers)
+        transfers.as_bytes().to_vec()
     }
 
     fn transfer(&mut self) -> Transfer {
@@ -298,15 +293,9 @@ fn nothing_shows_of_history_out_of_memory() {
 fn with_snapshot(seed: u64) -> (Ledger, Vec<Arc<Vec<u8>>>, Vec<u8>) {
     let mut ledger = Ledger::new(LIMITS).expect("the limits are sound");
     let mut past = Past::new(seed, false);
-    let mut time = 1_000_000_000;
+    let mut time: u64 = 1_000_000_000;
     let mut apply = |ledger: &mut Ledger, operation, payload: &[u8]| {
         time += 1_000_000_000;
-        let command = Command {
-            index: Index(1),
-            time,
-            operation,
-            payload,
-        };
         // The level is raised late, so that the first chapters have the older format.
         raise(
             ledger,
@@ -316,7 +305,7 @@ fn with_snapshot(seed: u64) -> (Ledger, Vec<Arc<Vec<u8>>>, Vec<u8>) {
                 10_000_000_000
             }),
         );
-        ledger.apply(command, &mut Vec::new());
+        hostile::apply(ledger, time, operation, payload);
     };
     apply(&mut ledger, operation::CREATE_ACCOUNTS, &Past::accounts());
     let mut chapters = Vec::new();
@@ -478,13 +467,7 @@ fn what_waits_for_its_chapter_is_bounded_before_the_log() {
     let mut ledger = Ledger::new(tight).expect("the limits are sound");
     let mut past = Past::new(1, false);
     let apply = |ledger: &mut Ledger, operation, payload: &[u8]| {
-        let command = Command {
-            index: Index(1),
-            time: 1,
-            operation,
-            payload,
-        };
-        ledger.apply(command, &mut Vec::new());
+        hostile::apply(ledger, 1, operation, payload);
     };
     apply(&mut ledger, operation::CREATE_ACCOUNTS, &Past::accounts());
     let body = past.transfers(60);

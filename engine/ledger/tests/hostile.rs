@@ -31,7 +31,8 @@ fn new() -> Ledger {
     Ledger::new(LIMITS).expect("the limits are sound")
 }
 
-fn apply(ledger: &mut Ledger, time: u64, operation: u8, payload: &[u8]) -> Vec<u8> {
+/// Applies one command and returns its reply.
+pub(crate) fn apply(ledger: &mut Ledger, time: u64, operation: u8, payload: &[u8]) -> Vec<u8> {
     let mut reply = Vec::new();
     let command = Command {
         index: Index(1),

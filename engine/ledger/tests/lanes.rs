@@ -4,10 +4,10 @@ use ledger::change::{ChangeEvent, ChangeEventsFilter};
 use ledger::instruction::operation;
 use ledger::ledger::Ledger;
 use ledger::limits::{LANES_LEVEL, LANES_MAX};
-use raft::ids::Index;
-use raft::state_machine::{Command, StateMachine};
+use raft::state_machine::StateMachine;
 use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
+use crate::hostile;
 use crate::script::{ROOMY, account, results, transfer};
 
 const SECOND: u64 = 1_000_000_000;
@@ -20,14 +20,7 @@ fn assigned(group: u64, groups: u64) -> Ledger {
 
 /// Applies a command and returns the timestamps of its results.
 fn apply(ledger: &mut Ledger, time: u64, operation: u8, payload: &[u8]) -> Vec<u64> {
-    let (index, mut reply) = (Index(1), Vec::new());
-    let command = Command {
-        index,
-        time,
-        operation,
-        payload,
-    };
-    ledger.apply(command, &mut reply);
+    let reply = hostile::apply(ledger, time, operation, payload);
     let results = results(&reply).iter();
     results.map(|result| result.timestamp.get()).collect()
 }

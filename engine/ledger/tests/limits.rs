@@ -8,7 +8,7 @@ use raft::ids::Index;
 use raft::state_machine::{Admission, Command, Refusal, StateMachine};
 use zerocopy::{FromBytes, IntoBytes};
 
-use crate::script::{World, account, check_within, transfer};
+use crate::script::{World, account, accounts_body, check_within, transfers_body};
 
 const TIGHT: Limits = Limits {
     accounts_max: 3,
@@ -96,21 +96,9 @@ fn reservations_are_limited_while_they_are_open() {
 #[test]
 fn admission_refuses_what_could_only_fail() {
     let mut world = World::new(TIGHT);
-    let accounts = |lines: &[&str]| -> Vec<u8> {
-        lines
-            .iter()
-            .flat_map(|l| account(l).as_bytes().to_vec())
-            .collect()
-    };
-    let transfers = |lines: &[&str]| -> Vec<u8> {
-        lines
-            .iter()
-            .flat_map(|l| transfer(l).as_bytes().to_vec())
-            .collect()
-    };
     world.apply(
         operation::CREATE_ACCOUNTS,
-        &accounts(&["account 1", "account 2", "account 3"]),
+        &accounts_body(&["account 1", "account 2", "account 3"]),
     );
     let lines = [
         "transfer 1 1->2 1",
@@ -118,19 +106,19 @@ fn admission_refuses_what_could_only_fail() {
         "transfer 3 1->2 1",
         "transfer 4 1->2 1",
     ];
-    world.apply(operation::CREATE_TRANSFERS, &transfers(&lines));
+    world.apply(operation::CREATE_TRANSFERS, &transfers_body(&lines));
 
     let admit = |operation, body: &[u8]| world.ledger.admit(operation, body);
-    let new = accounts(&["account 4", "account 5"]);
+    let new = accounts_body(&["account 4", "account 5"]);
     assert_eq!(admit(operation::CREATE_ACCOUNTS, &new), Err(Refusal::Full));
-    let retry = accounts(&["account 4", "account 3"]);
+    let retry = accounts_body(&["account 4", "account 3"]);
     assert_eq!(
         admit(operation::CREATE_ACCOUNTS, &retry),
         Ok(Admission::Write)
     );
-    let new = transfers(&["transfer 9 1->2 1"]);
+    let new = transfers_body(&["transfer 9 1->2 1"]);
     assert_eq!(admit(operation::CREATE_TRANSFERS, &new), Err(Refusal::Full));
-    let retry = transfers(&["transfer 9 1->2 1", "transfer 2 1->9 1"]);
+    let retry = transfers_body(&["transfer 9 1->2 1", "transfer 2 1->9 1"]);
     assert_eq!(
         admit(operation::CREATE_TRANSFERS, &retry),
         Ok(Admission::Write)

@@ -6,7 +6,7 @@ use ledger::instruction::operation;
 use raft::state_machine::{Admission, Refusal, StateMachine};
 use zerocopy::{FromBytes, IntoBytes};
 
-use crate::script::{ROOMY, World, account, results, transfer};
+use crate::script::{ROOMY, World, account, accounts_body, results, transfers_body};
 
 #[test]
 fn admission_sorts_requests() {
@@ -89,10 +89,7 @@ fn an_audit_proves_what_was_acknowledged() {
         "account 3 ledger=2",
         "account 4 ledger=2",
     ];
-    let body: Vec<u8> = accounts
-        .iter()
-        .flat_map(|line| account(line).as_bytes().to_vec())
-        .collect();
+    let body = accounts_body(&accounts);
     world.apply(operation::CREATE_ACCOUNTS, &body);
     let transfers = [
         "transfer 10 1->2 5",
@@ -101,10 +98,7 @@ fn an_audit_proves_what_was_acknowledged() {
         "transfer 13 1->2 1 linked",
         "transfer 14 1->9 1",
     ];
-    let body: Vec<u8> = transfers
-        .iter()
-        .flat_map(|line| transfer(line).as_bytes().to_vec())
-        .collect();
+    let body = transfers_body(&transfers);
     world.apply(operation::CREATE_TRANSFERS, &body);
 
     let mut reply = Vec::new();
@@ -128,15 +122,9 @@ fn an_audit_proves_what_was_acknowledged() {
 fn a_digest_tells_states_apart() {
     let run = |lines: &[&str]| {
         let mut world = World::new(ROOMY);
-        let body: Vec<u8> = ["account 1", "account 2"]
-            .iter()
-            .flat_map(|l| account(l).as_bytes().to_vec())
-            .collect();
+        let body = accounts_body(&["account 1", "account 2"]);
         world.apply(operation::CREATE_ACCOUNTS, &body);
-        let body: Vec<u8> = lines
-            .iter()
-            .flat_map(|l| transfer(l).as_bytes().to_vec())
-            .collect();
+        let body = transfers_body(lines);
         world.apply(operation::CREATE_TRANSFERS, &body);
         world.ledger.digest()
     };
@@ -168,20 +156,14 @@ fn a_digest_tells_states_apart() {
 #[test]
 fn a_digest_is_the_same_on_every_build() {
     let mut world = World::new(ROOMY);
-    let body: Vec<u8> = ["account 1", "account 2 history"]
-        .iter()
-        .flat_map(|l| account(l).as_bytes().to_vec())
-        .collect();
+    let body = accounts_body(&["account 1", "account 2 history"]);
     world.apply(operation::CREATE_ACCOUNTS, &body);
     let lines = [
         "transfer 1 1->2 100",
         "transfer 2 2->1 7 pending timeout=1",
         "transfer 3 1->9 1",
     ];
-    let body: Vec<u8> = lines
-        .iter()
-        .flat_map(|l| transfer(l).as_bytes().to_vec())
-        .collect();
+    let body = transfers_body(&lines);
     world.apply(operation::CREATE_TRANSFERS, &body);
     world.time = 9_000_000_000;
     world.apply(operation::PULSE, &[]);

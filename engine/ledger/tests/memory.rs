@@ -9,9 +9,10 @@ use ledger::instruction::operation;
 use ledger::ledger::Ledger;
 use ledger::limits::Limits;
 use ledger::transfer::Transfer;
-use raft::ids::Index;
-use raft::state_machine::{ChapterBytes, Command, StateMachine};
+use raft::state_machine::{ChapterBytes, StateMachine};
 use zerocopy::IntoBytes;
+
+use crate::hostile;
 
 const BATCH: u128 = 1024;
 
@@ -20,14 +21,7 @@ const BATCH: u128 = 1024;
 const ROUND: usize = 1024 * 32;
 
 fn apply(ledger: &mut Ledger, operation: u8, payload: &[u8]) {
-    let command = Command {
-        index: Index(1),
-        time: 1,
-        operation,
-        payload,
-    };
-    let mut reply = Vec::new();
-    ledger.apply(command, &mut reply);
+    let reply = hostile::apply(ledger, 1, operation, payload);
     assert!(reply.chunks(16).all(|told| told[8..12] == [0xFF; 4]));
 }
 
@@ -39,12 +33,7 @@ fn open(chapter_rows: usize) -> Ledger {
         ..Limits::default()
     };
     let mut ledger = Ledger::new(limits).expect("the limits are sound");
-    let accounts = [1_u128, 2].map(|id| Account {
-        id: id.into(),
-        ledger: 1.into(),
-        code: 1.into(),
-        ..Account::default()
-    });
+    let accounts = [1_u128, 2].map(|id| Account::new(id, 1, 1));
     apply(&mut ledger, operation::CREATE_ACCOUNTS, accounts.as_bytes());
     ledger
 }
@@ -54,14 +43,8 @@ fn transfers(first: u128, id_of: fn(u128) -> u128) -> Vec<Transfer> {
     let numbers = first..first + BATCH;
     numbers
         .map(|n| Transfer {
-            id: id_of(n).into(),
-            debit_account_id: 1.into(),
-            credit_account_id: 2.into(),
-            amount: 1.into(),
             user_data_64: (n as u64).into(),
-            ledger: 1.into(),
-            code: 1.into(),
-            ..Transfer::default()
+            ..Transfer::new(id_of(n), 1, 1).between(1, 2).with_amount(1)
         })
         .collect()
 }

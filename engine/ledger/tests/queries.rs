@@ -11,7 +11,7 @@ use raft::ids::Index;
 use raft::state_machine::{Command, StateMachine};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 
-use crate::script::{World, account, results, transfer};
+use crate::script::{World, account, accounts_body, results, transfer, transfers_body};
 
 const TRANSFERS: u64 = 14_000;
 const ACCOUNTS: u128 = 50;
@@ -71,13 +71,13 @@ fn past() -> Past {
             ..Account::default()
         })
         .collect();
-    let times = apply(operation::CREATE_ACCOUNTS, &bytes(&accounts));
+    let times = apply(operation::CREATE_ACCOUNTS, accounts.as_bytes());
     for (account, time) in accounts.iter_mut().zip(times) {
         account.timestamp = time.into();
     }
     let mut transfers: Vec<Transfer> = (1..=TRANSFERS).map(made).collect();
     for batch in transfers.chunks_mut(700) {
-        let body = bytes(batch);
+        let body = batch.as_bytes().to_vec();
         for (transfer, time) in batch
             .iter_mut()
             .zip(apply(operation::CREATE_TRANSFERS, &body))
@@ -120,25 +120,15 @@ fn made(n: u64) -> Transfer {
         _ => TransferFlags::NONE,
     };
     Transfer {
-        id: u128::from(n).into(),
-        debit_account_id: (1 + u128::from(of % 7)).into(),
-        credit_account_id: (8 + u128::from(of) % (ACCOUNTS - 7)).into(),
-        amount: u128::from(of % 100).into(),
         pending_id: if second_phase { u128::from(n - 1) } else { 0 }.into(),
         user_data_128: u128::from(1 + n / 4).into(),
         user_data_64: (1 + n % 1_000).into(),
         user_data_32: (1 + n as u32 % 3).into(),
-        ledger: 1.into(),
-        code: (1 + of as u16 % 5).into(),
-        flags: flags.0.into(),
-        ..Transfer::default()
+        ..Transfer::new(u128::from(n), 1, 1 + of as u16 % 5)
+            .between(1 + u128::from(of % 7), 8 + u128::from(of) % (ACCOUNTS - 7))
+            .with_amount(u128::from(of % 100))
+            .with_flags(flags)
     }
-}
-
-fn bytes<T: IntoBytes + Immutable>(rows: &[T]) -> Vec<u8> {
-    rows.iter()
-        .flat_map(|row| row.as_bytes().to_vec())
-        .collect()
 }
 
 impl Past {
@@ -223,15 +213,9 @@ impl<T: FromBytes> Zeroed for T {
 #[test]
 fn lookups_leave_out_what_does_not_exist() {
     let mut world = World::new(crate::script::ROOMY);
-    let body: Vec<u8> = ["account 1", "account 2"]
-        .iter()
-        .flat_map(|l| account(l).as_bytes().to_vec())
-        .collect();
+    let body = accounts_body(&["account 1", "account 2"]);
     world.apply(operation::CREATE_ACCOUNTS, &body);
-    let body: Vec<u8> = ["transfer 1 1->2 3", "transfer 2 1->9 1"]
-        .iter()
-        .flat_map(|l| transfer(l).as_bytes().to_vec())
-        .collect();
+    let body = transfers_body(&["transfer 1 1->2 3", "transfer 2 1->9 1"]);
     world.apply(operation::CREATE_TRANSFERS, &body);
     let mut reply = Vec::new();
     let ids: Vec<u8> = [2_u128, 7, 0, 1, u128::MAX, 1]
@@ -533,7 +517,7 @@ fn debits_of_1(world: &World) -> Vec<(u128, u128)> {
 fn world_with_history() -> World {
     let mut world = World::new(crate::script::ROOMY);
     let accounts = ["account 1 history", "account 2 history"].map(account);
-    world.apply(operation::CREATE_ACCOUNTS, &bytes(&accounts));
+    world.apply(operation::CREATE_ACCOUNTS, accounts.as_bytes());
     world
 }
 
@@ -563,6 +547,6 @@ fn a_broken_chain_leaves_no_trace_in_the_history() {
         "transfer 4 1->9 5",
         "transfer 5 1->2 7",
     ];
-    world.apply(operation::CREATE_TRANSFERS, &bytes(&lines.map(transfer)));
+    world.apply(operation::CREATE_TRANSFERS, &transfers_body(&lines));
     assert_eq!(debits_of_1(&world), [(0, 5), (0, 12)]);
 }

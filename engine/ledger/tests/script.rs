@@ -325,12 +325,7 @@ pub(crate) fn limit(line: &str) -> CreditLimit {
 pub(crate) fn account(line: &str) -> Account {
     let mut words = line.split_whitespace().skip(1);
     let id = number(words.next().expect("an account has an id"));
-    let mut account = Account {
-        id: id.into(),
-        ledger: 1.into(),
-        code: 1.into(),
-        ..Account::default()
-    };
+    let mut account = Account::new(id, 1, 1);
     let mut flags = AccountFlags::NONE;
     for word in words {
         let (key, value) = word.split_once('=').unwrap_or((word, ""));
@@ -367,15 +362,9 @@ pub(crate) fn transfer(line: &str) -> Transfer {
     let sides = words.next().and_then(|word| word.split_once("->"));
     let (debit, credit) = sides.unwrap_or_else(|| panic!("a transfer has sides: {line}"));
     let amount = number(words.next().expect("a transfer has an amount"));
-    let mut transfer = Transfer {
-        id: id.into(),
-        debit_account_id: number(debit).into(),
-        credit_account_id: number(credit).into(),
-        amount: amount.into(),
-        ledger: 1.into(),
-        code: 1.into(),
-        ..Transfer::default()
-    };
+    let mut transfer = Transfer::new(id, 1, 1)
+        .between(number(debit), number(credit))
+        .with_amount(amount);
     let mut flags = TransferFlags::NONE;
     for word in words {
         let (key, value) = word.split_once('=').unwrap_or((word, ""));
@@ -403,4 +392,16 @@ pub(crate) fn transfer(line: &str) -> Transfer {
     }
     transfer.flags = flags.0.into();
     transfer
+}
+
+/// Parses lines that describe accounts into the body of a request.
+pub(crate) fn accounts_body(lines: &[&str]) -> Vec<u8> {
+    let accounts: Vec<Account> = lines.iter().copied().map(account).collect();
+    accounts.as_bytes().to_vec()
+}
+
+/// Parses lines that describe transfers into the body of a request.
+pub(crate) fn transfers_body(lines: &[&str]) -> Vec<u8> {
+    let transfers: Vec<Transfer> = lines.iter().copied().map(transfer).collect();
+    transfers.as_bytes().to_vec()
 }

@@ -39,15 +39,7 @@ fn lived(ids: fn(u128) -> u128, chapter_rows: usize, transfers: u128) -> Pair {
 /// transfers.
 fn repeat(pair: &mut Pair, ids: impl Fn(u128) -> u128, transfers: u128) {
     let all = (1..=transfers).flat_map(|nth| [ids(nth), ids(nth) + 1]);
-    let events = all.map(|id| Transfer {
-        id: id.into(),
-        debit_account_id: 1.into(),
-        credit_account_id: 2.into(),
-        amount: 1.into(),
-        ledger: 1.into(),
-        code: 1.into(),
-        ..Transfer::default()
-    });
+    let events = all.map(|id| Transfer::new(id, 1, 1).between(1, 2).with_amount(1));
     for command in events.collect::<Vec<_>>().chunks(3_001) {
         pair.apply(operation::CREATE_TRANSFERS, command.as_bytes());
     }

@@ -67,23 +67,30 @@ fn membership() -> impl Strategy<Value = Membership> {
     )
 }
 
+/// Builds the runs that follow `prev`, and returns them with their last entry. Each size is a
+/// number of entries and the amount by which the term rises.
+pub(crate) fn runs_after(prev: EntryId, sizes: Vec<(u64, u64)>) -> (Runs, EntryId) {
+    let mut runs = Runs::default();
+    let mut last = prev;
+    for (entries, terms) in sizes {
+        let term = Term(last.term.0 + terms);
+        runs.push(EntryId {
+            term,
+            index: last.index.next(),
+        });
+        last = EntryId {
+            term,
+            index: Index(last.index.0 + entries),
+        };
+    }
+    (runs, last)
+}
+
 fn append() -> impl Strategy<Value = Append> {
     let sizes = proptest::collection::vec((1..100_u64, 1..5_u64), 0..=2);
     (id(), sizes, any::<[bool; 2]>(), any::<u64>(), membership()).prop_map(
         |(prev, sizes, [reply, repaired], round, membership)| {
-            let mut runs = Runs::default();
-            let mut last = prev;
-            for (entries, terms) in sizes {
-                let term = Term(last.term.0 + terms);
-                runs.push(EntryId {
-                    term,
-                    index: last.index.next(),
-                });
-                last = EntryId {
-                    term,
-                    index: Index(last.index.0 + entries),
-                };
-            }
+            let (runs, last) = runs_after(prev, sizes);
             let mut configurations = Rare::new();
             if last != prev {
                 configurations.push((last.index, membership));

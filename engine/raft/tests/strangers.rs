@@ -3,10 +3,10 @@
 
 use proptest::prelude::*;
 use raft::ids::{EntryId, Index, NodeId, Term};
-use raft::message::{Append, AppendOutcome, Body, Message, Runs};
+use raft::message::{Append, AppendOutcome, Body, Message};
 use raft::wire::encode;
 
-use crate::bytes::body;
+use crate::bytes::{body, runs_after};
 use crate::chaos::cases;
 use crate::stranger::{self, Stranded};
 
@@ -23,19 +23,7 @@ fn near_append() -> impl Strategy<Value = Body> {
     let runs = proptest::collection::vec((1..4_u64, 1..3_u64), 0..=2);
     (near(), runs, 0..20_u64, any::<[bool; 2]>()).prop_map(
         |(prev, runs, commit, [reply, repaired])| {
-            let mut list = Runs::default();
-            let mut last = prev;
-            for (entries, terms) in runs {
-                let term = Term(last.term.0 + terms);
-                list.push(EntryId {
-                    term,
-                    index: last.index.next(),
-                });
-                last = EntryId {
-                    term,
-                    index: Index(last.index.0 + entries),
-                };
-            }
+            let (list, last) = runs_after(prev, runs);
             Body::Append(Append {
                 prev,
                 last: last.index,

@@ -15,7 +15,7 @@ use net::tigerbeetle::operation::{CREATE_ACCOUNTS, CREATE_TRANSFERS, LOOKUP_ACCO
 use net::tigerbeetle::reader::{Frame, Reader};
 use net::tigerbeetle::{Release, batches};
 use raft::ids::Time;
-use zerocopy::{FromBytes, FromZeros, IntoBytes};
+use zerocopy::{FromBytes, IntoBytes};
 
 pub(crate) const CLUSTER: u64 = 77;
 /// A timeout that only a hanging test reaches.
@@ -246,20 +246,11 @@ pub(crate) fn statuses(body: &[u8]) -> Vec<u32> {
 }
 
 pub(crate) fn account(id: u128, ledger: u32) -> Account {
-    let mut account = Account::new_zeroed();
-    account.id = id.into();
-    account.ledger = ledger.into();
-    account.code = 1.into();
-    account
+    Account::new(id, ledger, 1)
 }
 
 pub(crate) fn transfer(id: u128, ledger: u32, debit: u128, credit: u128) -> Transfer {
-    let mut transfer = Transfer::new_zeroed();
-    transfer.id = id.into();
-    transfer.debit_account_id = debit.into();
-    transfer.credit_account_id = credit.into();
-    transfer.amount = 1.into();
-    transfer.ledger = ledger.into();
-    transfer.code = 1.into();
-    transfer
+    Transfer::new(id, ledger, 1)
+        .between(debit, credit)
+        .with_amount(1)
 }

@@ -27,12 +27,12 @@ fn changes(caller: &mut Caller, timestamp_min: u64, limit: u32) -> Vec<ChangeEve
 }
 
 fn resolve(id: u128, pending_id: u128, flags: TransferFlags, amount: u128) -> Transfer {
-    let mut event = Transfer::new_zeroed();
-    event.id = id.into();
-    event.pending_id = pending_id.into();
-    event.flags = flags.0.into();
-    event.amount = amount.into();
-    event
+    Transfer {
+        pending_id: pending_id.into(),
+        ..Transfer::new(id, 0, 0)
+            .with_amount(amount)
+            .with_flags(flags)
+    }
 }
 
 /// Starts a cluster with three groups on one core, creates two accounts in each, and waits until

@@ -96,11 +96,7 @@ fn a_chain_over_groups_happens_as_a_whole_and_a_pending_transfer_is_found() {
     let mut pending = transfer(5, 2, 3, 4);
     pending.flags = TransferFlags::PENDING.0.into();
     assert_eq!(caller.create_transfers(&[pending]), [CREATED]);
-    let mut post = Transfer::new_zeroed();
-    post.id = 6.into();
-    post.pending_id = 5.into();
-    post.amount = u128::MAX.into();
-    post.flags = TransferFlags::POST_PENDING_TRANSFER.0.into();
+    let post = Transfer::new(6, 0, 0).posting(5);
     assert_eq!(caller.create_transfers(&[post]), [CREATED]);
     assert_eq!(caller.balance(3), (3, 1));
 }

@@ -39,11 +39,6 @@ pub fn event(number: u128) -> Transfer {
 pub fn accounts(regions: &Regions) -> Vec<Account> {
     let owners = regions.all.iter().filter(|region| !region.decides);
     let ids = owners.map(|region| u128::from(region.cluster as u32));
-    let account = |id: u128| Account {
-        id: id.into(),
-        ledger: LEDGER.into(),
-        code: CODE.into(),
-        ..Account::default()
-    };
+    let account = |id: u128| Account::new(id, LEDGER, CODE);
     ids.chain([OTHER_SIDE]).map(account).collect()
 }

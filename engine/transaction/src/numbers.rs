@@ -72,10 +72,7 @@ fn hashed(cluster: u32, bytes: &[u8]) -> u128 {
 
 #[test]
 fn a_number_depends_on_everything_that_tells_two_chains_apart() {
-    let event = |id: u128| Transfer {
-        id: id.into(),
-        ..Transfer::default()
-    };
+    let event = |id: u128| Transfer::new(id, 0, 0);
     let number = |client, request, at, id| first(49, client, request, at, [event(id)].iter());
     let usual = number(7, 1, 0, 5);
     let mut all = vec![

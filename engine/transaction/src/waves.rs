@@ -52,12 +52,7 @@ mod tests {
     use super::of_chains;
 
     fn transfer(id: u128, debit: u128, credit: u128) -> Transfer {
-        Transfer {
-            id: id.into(),
-            debit_account_id: debit.into(),
-            credit_account_id: credit.into(),
-            ..Transfer::default()
-        }
+        Transfer::new(id, 0, 0).between(debit, credit)
     }
 
     fn check(chains: &[&[(u128, u128, u128)]], expected: &[u32]) {

@@ -370,13 +370,7 @@ impl World {
 }
 
 pub(crate) fn transfer(id: u128, sides: (u128, u128), amount: u128, ledger: u32) -> Transfer {
-    Transfer {
-        id: id.into(),
-        debit_account_id: sides.0.into(),
-        credit_account_id: sides.1.into(),
-        amount: amount.into(),
-        ledger: ledger.into(),
-        code: 1.into(),
-        ..Transfer::default()
-    }
+    Transfer::new(id, ledger, 1)
+        .between(sides.0, sides.1)
+        .with_amount(amount)
 }

@@ -11,6 +11,7 @@ use net::tls::stream::{Socket, Wire};
 use proptest::prelude::*;
 
 use super::*;
+use crate::world::cases;
 
 /// A socket in memory.
 #[derive(Default)]
@@ -118,11 +119,7 @@ fn bytes_that_are_altered_on_the_way_never_arrive() {
     let client = authorities.clients.sign(&Wish::holder("client/a"));
     let good = |cut| arrived((&node, &client), (0, 0), cut, BYTES);
     assert_eq!([1 << 20, 1000, 7].map(good), [BYTES; 3]);
-    let config = ProptestConfig {
-        cases: 400,
-        failure_persistence: None,
-        ..ProptestConfig::default()
-    };
+    let config = cases(400);
     let (begun, whole) = (Cell::new(0), Cell::new(0));
     // Alter a byte of the handshake in half of the cases.
     let places = prop_oneof![0..1500_usize, 0..BYTES];

@@ -8,12 +8,12 @@ use sim::demands::DEMANDING;
 use sim::faults::Kind;
 use sim::machine::Workload;
 use sim::plan::{Asked, Mutant, Plan};
+use sim::run;
 use sim::verdict::Broken;
 use sim::world::World;
-use sim::{report, run};
 use transaction::mutants::Mutant as Fault;
 
-use crate::seeds::asked;
+use crate::seeds::{asked, assert_unbroken};
 
 fn bank(seconds: u64) -> Asked {
     Asked {
@@ -36,11 +36,7 @@ fn small_bank(seconds: u64) -> Asked {
 #[test]
 fn twenty_regions_keep_their_payments_whole_while_some_are_lost() {
     let outcome = run::run(1, &bank(12));
-    assert!(
-        outcome.broken.is_none(),
-        "{}",
-        report::failure(&outcome, "sim")
-    );
+    assert_unbroken(&outcome);
     assert_eq!(outcome.numbers.faults["region-lost"], 3);
 }
 
@@ -97,10 +93,6 @@ fn demands_are_met_while_quorum_sizes_change() {
     (asked.all_on, asked.is_storm) = (true, true);
     for seed in DEMANDING..DEMANDING + 4 {
         let outcome = run::run(seed, &asked);
-        assert!(
-            outcome.broken.is_none(),
-            "{}",
-            report::failure(&outcome, "sim")
-        );
+        assert_unbroken(&outcome);
     }
 }

@@ -31,11 +31,7 @@ pub(crate) fn asked(nodes: usize, seconds: u64) -> Asked {
 /// Runs a seed that must pass.
 pub(crate) fn check(seed: u64, asked: &Asked) -> run::Outcome {
     let outcome = run::run(seed, asked);
-    assert!(
-        outcome.broken.is_none(),
-        "{}",
-        report::failure(&outcome, "sim")
-    );
+    assert_unbroken(&outcome);
     outcome
 }
 
@@ -276,4 +272,14 @@ fn one_seed_is_one_run() {
             "seed {seed}"
         );
     }
+}
+
+/// Panics with the simulator's failure report if the run broke an invariant.
+#[track_caller]
+pub(crate) fn assert_unbroken(outcome: &run::Outcome) {
+    assert!(
+        outcome.broken.is_none(),
+        "{}",
+        report::failure(outcome, "sim")
+    );
 }

@@ -3,8 +3,10 @@
 use std::collections::BTreeSet;
 
 use sim::campaign::Campaign;
+use sim::run;
 use sim::stack::FIRST_SEED;
-use sim::{report, run};
+
+use crate::seeds::assert_unbroken;
 
 #[test]
 fn every_world_answers_truthfully_and_the_operator_takes_every_action() {
@@ -12,11 +14,7 @@ fn every_world_answers_truthfully_and_the_operator_takes_every_action() {
     let mut struck = BTreeSet::new();
     for seed in FIRST_SEED..FIRST_SEED + 22 {
         let outcome = run::run(seed, campaign.of(seed));
-        assert!(
-            outcome.broken.is_none(),
-            "{}",
-            report::failure(&outcome, "sim")
-        );
+        assert_unbroken(&outcome);
         assert!(
             outcome.numbers.answered > outcome.numbers.refused,
             "seed {seed}"

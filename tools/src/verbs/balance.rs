@@ -10,7 +10,7 @@ use ledger::limits::MOMENTS_MAX;
 use ledger::period::{self, BalanceAt};
 use serde::Serialize;
 
-use crate::answer::{Answer, SCHEMA_VERSION, to_json};
+use crate::answer::{Answer, SCHEMA_VERSION, formatted};
 use crate::catalogue::{cluster, usage};
 use crate::choices::Output;
 use crate::client::Ledger;
@@ -122,10 +122,7 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
             .map(|account| line(account, &balances))
             .collect(),
     };
-    Ok(Answer::done(match output {
-        Output::Text => render(&report),
-        Output::Json => to_json(&report),
-    }))
+    Ok(Answer::done(formatted(output, &report, render)))
 }
 
 /// Rejects a time in the future, and a period that ends before it begins.

@@ -10,7 +10,7 @@ use engine::{GroupId, Layout, NodeAddress};
 use net::inspect::{InspectHead, Topic};
 use serde::{Deserialize, Serialize};
 
-use crate::answer::{Answer, SCHEMA_VERSION, to_json};
+use crate::answer::{Answer, SCHEMA_VERSION, formatted};
 use crate::catalogue::cluster;
 use crate::choices::Output;
 use crate::failure::Failure;
@@ -119,10 +119,7 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
         report.next = beyond.index;
         report.entries.truncate(most);
     }
-    Ok(Answer::done(match output {
-        Output::Text => render(&report),
-        Output::Json => to_json(&report),
-    }))
+    Ok(Answer::done(formatted(output, &report, render)))
 }
 
 /// Queries the given nodes, and builds the cluster's layout from those that answer.

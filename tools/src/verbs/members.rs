@@ -10,7 +10,7 @@ use engine::members::Target;
 
 use self::change::Change;
 use self::report::{Report, cost};
-use crate::answer::{Answer, to_json};
+use crate::answer::{Answer, formatted};
 use crate::catalogue::cluster;
 use crate::choices::Output;
 use crate::failure::Failure;
@@ -66,10 +66,11 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
         }
     }
     let report = Report::of(&survey, costs);
-    Ok(Answer::done(match output {
-        Output::Text => report.to_string(),
-        Output::Json => to_json(&report),
-    }))
+    Ok(Answer::done(formatted(
+        output,
+        &report,
+        ToString::to_string,
+    )))
 }
 
 /// Returns the new target configuration, and a description of the failures that the cluster

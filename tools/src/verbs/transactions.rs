@@ -16,7 +16,7 @@ use serde::Serialize;
 use transaction::address;
 use zerocopy::{FromBytes, Immutable, IntoBytes};
 
-use crate::answer::{Answer, SCHEMA_VERSION, to_json};
+use crate::answer::{Answer, SCHEMA_VERSION, formatted};
 use crate::choices::Output;
 use crate::failure::Failure;
 use crate::moment::display_instant;
@@ -104,10 +104,7 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
     report
         .transactions
         .sort_by_key(|open| std::cmp::Reverse(open.age_ms));
-    Ok(Answer::done(match output {
-        Output::Text => render(&report),
-        Output::Json => to_json(&report),
-    }))
+    Ok(Answer::done(formatted(output, &report, render)))
 }
 
 /// Reads a list from a group. A group of an older version, which lacks the operation, has none.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use engine::clock::SystemClock;
 use engine::{Client, GroupId, Layout, NodeAddress};
@@ -15,8 +15,9 @@ use serde_json::Value;
 use zerocopy::IntoBytes;
 
 use crate::ports::free_address;
-use crate::processes::{CLUSTER, client, large_transfers, quorate, status, until};
-use crate::tls::Ends;
+use crate::processes::{
+    CLUSTER, Ends, client, create_transfers, large_transfers, output_of, quorate, status, until,
+};
 
 /// A value that all accounts and transfers carry.
 pub(super) const MARK: u128 = u128::from_le_bytes(*b"a secret of ours");
@@ -83,10 +84,7 @@ pub(super) fn pay(client: &mut Client, after: u128, count: u128) {
         .iter_mut()
         .step_by(2)
         .for_each(|it| (it.user_data_128, it.amount) = (MARK.into(), AMOUNT.into()));
-    let body = transfers.as_bytes().to_vec();
-    client
-        .request(GroupId(0), operation::CREATE_TRANSFERS, body)
-        .expect("no request fails");
+    create_transfers(client, &transfers);
 }
 
 impl Bank {
@@ -152,11 +150,7 @@ impl Bank {
     }
 
     fn said(&self, line: &str, succeeds: bool) -> String {
-        let output = self
-            .command(line)
-            .stdout(Stdio::piped())
-            .output()
-            .expect("the binary runs");
+        let output = output_of(&mut self.command(line));
         let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
         assert_eq!(output.status.success(), succeeds, "{line}: {said}");
         said
@@ -248,11 +242,8 @@ impl Bank {
 
     pub(super) fn open_accounts(&self) {
         let accounts = [1_u128, 2].map(|id| Account {
-            id: id.into(),
             user_data_128: MARK.into(),
-            ledger: 1.into(),
-            code: 1.into(),
-            ..Account::default()
+            ..Account::new(id, 1, 1)
         });
         let body = accounts.as_bytes().to_vec();
         self.client()

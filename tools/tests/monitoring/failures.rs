@@ -5,14 +5,9 @@ use std::io::{self, BufRead, BufReader};
 use std::os::unix::net::UnixDatagram;
 
 use super::*;
-use crate::processes::{client, create_accounts, signal};
+use crate::processes::{addresses_of, client, create_accounts, signal};
 
 fn status(layout: &Layout, more: &[&str]) -> Command {
-    let addresses: Vec<String> = layout
-        .nodes
-        .iter()
-        .map(|node| node.address.to_string())
-        .collect();
     quorate(
         &[
             &[
@@ -20,7 +15,7 @@ fn status(layout: &Layout, more: &[&str]) -> Command {
                 "--cluster",
                 &CLUSTER.to_string(),
                 "--addresses",
-                &addresses.join(","),
+                &addresses_of(layout),
             ],
             more,
         ]
@@ -146,7 +141,7 @@ fn a_full_disk_shows_on_the_other_nodes_too_and_goes_when_there_is_space() {
     small.shows("/ready", &["200 OK"]);
     let ballast = format!(
         "/proc/{}/root{}/ballast",
-        small.child.id(),
+        small.child.0.id(),
         small.dir.display()
     );
     let filled = io::copy(
@@ -209,7 +204,7 @@ fn a_core_that_stands_still_is_named_and_starves_the_watchdog_of_systemd() {
     let node = Node::start_as(command, base.path(), 1, "", None);
     hears(&["READY=1"]);
     hears(&["STATUS=Healthy", "WATCHDOG=1"]);
-    let mut threads = fs::read_dir(format!("/proc/{}/task", node.child.id()))
+    let mut threads = fs::read_dir(format!("/proc/{}/task", node.child.0.id()))
         .expect("it runs")
         .flatten();
     let core = threads.find(|thread| {
@@ -239,7 +234,7 @@ fn a_core_that_stands_still_is_named_and_starves_the_watchdog_of_systemd() {
     node.shows("/ready", &["503", "core 1"]);
     drop(core);
     hears(&["STATUS=Healthy", "WATCHDOG=1"]);
-    signal(node.child.id(), "-TERM");
+    signal(node.child.0.id(), "-TERM");
     hears(&["STOPPING=1"]);
 }
 

@@ -87,7 +87,7 @@ fn standard_error_that_nobody_reads_stops_nothing_and_losses_are_counted() {
     node.reload("#more", "awake_us = 1");
     until("lines are lost", || {
         for _ in 0..100 {
-            kill_process(Pid::from_child(&node.child), Signal::HUP).expect("it is ours");
+            kill_process(Pid::from_child(&node.child.0), Signal::HUP).expect("it is ours");
             std::thread::park_timeout(Duration::from_millis(2));
         }
         node.metric("quorate_lines_dropped_total") > 0.0

@@ -138,13 +138,7 @@ impl<'a> Generator<'a> {
                 (Kind::Mix, 1) => AccountFlags::DEBITS_MUST_NOT_EXCEED_CREDITS,
                 _ => AccountFlags::NONE,
             };
-            let account = Account {
-                id: (id as u128 + 1).into(),
-                ledger: 1.into(),
-                code: 1.into(),
-                flags: flags.0.into(),
-                ..Account::default()
-            };
+            let account = Account::new(id as u128 + 1, 1, 1).with_flags(flags);
             body.extend_from_slice(account.as_bytes());
         }
         body

@@ -10,7 +10,7 @@ use ledger::period::{AccountSums, SumsFilter};
 use serde::Serialize;
 
 use super::{Arguments, table};
-use crate::answer::{Answer, SCHEMA_VERSION, to_json};
+use crate::answer::{Answer, SCHEMA_VERSION, formatted};
 use crate::choices::Output;
 use crate::client::Ledger;
 use crate::failure::Failure;
@@ -147,10 +147,7 @@ pub(super) fn run(
         to: arguments.to.map(|to| display_instant(to.last)),
         accounts: accounts.iter().map(line).collect::<Result<_, Failure>>()?,
     };
-    Ok(Answer::done(match output {
-        Output::Text => render(&report),
-        Output::Json => to_json(&report),
-    }))
+    Ok(Answer::done(formatted(output, &report, render)))
 }
 
 fn periods(

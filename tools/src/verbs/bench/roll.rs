@@ -6,7 +6,7 @@ use bench::Options;
 use clap::Args;
 
 use super::{failure, stopped_by_signals};
-use crate::answer::{Answer, Exit, to_json};
+use crate::answer::{Answer, Exit, formatted};
 use crate::choices::Output;
 use crate::failure::Failure;
 
@@ -45,10 +45,7 @@ pub(super) fn measure(roll: &Roll, options: &Options, output: Output) -> Result<
     let stopped = stopped_by_signals()?;
     let report = bench::roll::run(options, roll.from.as_deref(), &stopped)
         .map_err(|error| failure(&error, &stopped))?;
-    let text = match output {
-        Output::Text => report.to_string(),
-        Output::Json => to_json(&report),
-    };
+    let text = formatted(output, &report, ToString::to_string);
     let exit = if report.is_sound() {
         Exit::Done
     } else {

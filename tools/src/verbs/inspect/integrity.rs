@@ -19,7 +19,7 @@ use wal::archive::folder::UNFINISHED;
 use super::log::{self, DamageLine};
 use super::manifest::{self, Line};
 use super::sealed_file::{Report as FileReport, look, unreadable};
-use crate::answer::{Answer, SCHEMA_VERSION, to_json};
+use crate::answer::{Answer, SCHEMA_VERSION, formatted};
 use crate::choices::Output;
 use crate::failure::Failure;
 
@@ -116,10 +116,7 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
         && report.unreadable.is_empty()
         && report.log_damage.is_empty()
         && report.manifests.iter().all(|line| line.damage.is_empty());
-    let text = match output {
-        Output::Text => render(&report),
-        Output::Json => to_json(&report),
-    };
+    let text = formatted(output, &report, render);
     Ok(Answer::looked(text, report.intact))
 }
 

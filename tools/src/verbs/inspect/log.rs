@@ -10,7 +10,7 @@ use serde::Serialize;
 use wal::inspect::{self, FileInfo, FileStatus, InspectError};
 use wal::{Damage, Identity, Kind};
 
-use crate::answer::{Answer, SCHEMA_VERSION, to_json};
+use crate::answer::{Answer, SCHEMA_VERSION, formatted};
 use crate::catalogue::disk;
 use crate::choices::Output;
 use crate::failure::Failure;
@@ -59,10 +59,7 @@ pub(super) fn look(data_dir: &Path, only: Option<u16>, output: Output) -> Result
         intact: cores.iter().all(|core| core.damage.is_empty()),
         cores,
     };
-    let text = match output {
-        Output::Text => render(&report),
-        Output::Json => to_json(&report),
-    };
+    let text = formatted(output, &report, render);
     Ok(Answer::looked(text, report.intact))
 }
 

@@ -11,7 +11,7 @@ use wal::archive::{FileKind, Name};
 
 use super::encrypted;
 use super::log::{self, Arguments};
-use crate::answer::{Answer, SCHEMA_VERSION, to_json};
+use crate::answer::{Answer, SCHEMA_VERSION, formatted};
 use crate::catalogue::disk;
 use crate::choices::Output;
 use crate::failure::Failure;
@@ -83,10 +83,7 @@ pub(super) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
         intact: manifests.iter().all(|line| line.damage.is_empty()),
         manifests,
     };
-    let text = match output {
-        Output::Text => render(&report),
-        Output::Json => to_json(&report),
-    };
+    let text = formatted(output, &report, render);
     Ok(Answer::looked(text, report.intact))
 }
 

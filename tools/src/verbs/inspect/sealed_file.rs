@@ -15,7 +15,7 @@ use wal::archive::{FileKind as ArchiveKind, Name};
 use wal::cipher::file::STORED_CHUNK_BYTES;
 
 use super::encrypted;
-use crate::answer::{Answer, SCHEMA_VERSION, to_json};
+use crate::answer::{Answer, SCHEMA_VERSION, formatted};
 use crate::catalogue::disk;
 use crate::choices::Output;
 use crate::failure::Failure;
@@ -48,10 +48,7 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
             place,
         )
     })?;
-    let text = match output {
-        Output::Text => render(&report),
-        Output::Json => to_json(&report),
-    };
+    let text = formatted(output, &report, render);
     Ok(Answer::looked(text, report.damage.is_empty()))
 }
 
