@@ -5,7 +5,7 @@
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
 use engine::LedgerClient;
@@ -18,7 +18,7 @@ use zerocopy::FromZeros;
 
 use crate::caller::{self, Caller, account, transfer};
 use crate::ports::free_address;
-use crate::processes::{CLUSTER, Nodes, layout_of, quorate, until};
+use crate::processes::{CLUSTER, Ends, Nodes, addresses_of, layout_of, quorate, until};
 
 /// The number of plain payments, which is more than fits into two requests.
 const PAYMENTS: u128 = 20_000;
@@ -27,16 +27,8 @@ const BATCH: usize = 8_000;
 /// The source of an import: a single replica that speaks TigerBeetle's protocol, and is killed when
 /// this value is dropped.
 struct Source {
-    replica: Child,
+    _replica: Ends,
     address: SocketAddr,
-}
-
-impl Drop for Source {
-    fn drop(&mut self) {
-        // An error means that the process has already ended.
-        let _ = self.replica.kill();
-        let _ = self.replica.wait();
-    }
 }
 
 impl Source {
@@ -47,11 +39,11 @@ impl Source {
             None => of_ours(folder, address),
         };
         let replica = command.stdout(Stdio::null()).spawn();
-        let replica = replica.expect("the server can be run");
+        let _replica = Ends(replica.expect("the server can be run"));
         until("the source listens", || {
             std::net::TcpStream::connect(address).is_ok()
         });
-        Self { replica, address }
+        Self { _replica, address }
     }
 
     fn caller(&self, client: u128) -> Caller {
@@ -255,12 +247,7 @@ fn a_cluster_moves_in_with_its_history_however_often_it_is_interrupted() {
     let sent = live(&mut caller);
     let (layout, folders) = layout_of(base.path(), 2);
     let _nodes = Nodes::start(&folders, "threads", &[]);
-    let addresses: Vec<String> = layout
-        .nodes
-        .iter()
-        .map(|node| node.address.to_string())
-        .collect();
-    let addresses = addresses.join(",");
+    let addresses = addresses_of(&layout);
     let client = LedgerClient::new(layout).expect("a client");
 
     // Account 2 has two pending debits: one expires, and the other stays open.

@@ -5,28 +5,17 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
 use net::tigerbeetle::Release;
 use net::tigerbeetle::message::{Announced, Envelope, Message, Ping};
 use serde_json::Value;
 
 use crate::ports::free_address;
-use crate::processes::{PATIENCE, quorate, signal, until};
+use crate::processes::{Ends, PATIENCE, quorate, signal, until};
 
 /// A cluster number that uses all 128 bits, like the random ones that TigerBeetle suggests.
 const CLUSTER: u128 = 0x9f3c_5d11_02ab_4e77_8c60_19fe_d2b4_7a35;
-
-/// A child process that is killed when this value is dropped.
-struct Ends(Child);
-
-impl Drop for Ends {
-    fn drop(&mut self) {
-        // An error means that the process has already ended.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
 
 /// Formats a node that is alone in its cluster.
 fn format(folder: &Path) -> String {
