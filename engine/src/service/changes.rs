@@ -52,11 +52,10 @@ impl Client {
         let mut page = read(after.map_or(0, |after| after.next() - 1), u32::MAX)?.into_iter();
         let mut anchor = None;
         if let Some(after) = after {
-            anchor = read(after.anchor(), 1)?.pop();
-            let found = page.next().zip(anchor);
-            if found.map(|(change, anchor)| Cursor::of(&change, &anchor)) != Some(after) {
-                return Err(ChangesError::UnknownCursor(after));
-            }
+            let found = page.next().ok_or(ChangesError::UnknownCursor(after))?;
+            let verified =
+                after.verify(&found, |number| read(number, 1).map(|mut one| one.pop()))?;
+            anchor = Some(verified.ok_or(ChangesError::UnknownCursor(after))?);
         }
         Ok(page
             .map(|change| (change, Cursor::advance(&mut anchor, &change)))

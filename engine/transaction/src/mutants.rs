@@ -34,6 +34,8 @@ pub enum Mutant {
     /// A chain with a ledger that is missing from the map is refused without checking whether its
     /// transaction was posted.
     UnknownLedgerRefused,
+    /// A reader of changes continues behind its cursor although the ledger has another history.
+    CursorUnchecked,
     /// The gateway takes "unknown operation" from any replica as the end of all chains.
     AnyRefusalIsFinal,
     /// A chain fails when another request holds its ids, and does not wait for that request.

@@ -329,6 +329,16 @@ mod list {
             Books(B::ClosesDespiteReservation),
             &[10_000_000],
         ),
+        (
+            "stack-refuses-a-repeat-after-an-import",
+            Books(B::ImportedFlagCompared),
+            &[10_000_000],
+        ),
+        (
+            "stack-reads-on-after-a-restore",
+            Chains(X::CursorUnchecked),
+            &[10_000_000],
+        ),
         ("books-never-expire", Books(B::ExpiryForgotten), &[0]),
         (
             "books-forget-ids-with-a-snapshot",

@@ -168,18 +168,13 @@ impl Feed<'_> {
         let Some(cursor) = cursor else {
             return Ok(*last);
         };
-        let anchor = match cursor.anchor() == last.number.get() {
-            true => Some(*last),
-            false => self.read(cursor.anchor(), 1)?.pop(),
-        };
-        anchor
-            .filter(|anchor| Cursor::of(last, anchor) == cursor)
-            .ok_or_else(|| {
-                let number = last.number.get();
-                self.went_back(format!(
-                    "the changes up to number {number} are not those that this reader has seen"
-                ))
-            })
+        let anchor = cursor.verify(last, |number| self.read(number, 1).map(|mut one| one.pop()))?;
+        anchor.ok_or_else(|| {
+            let number = last.number.get();
+            self.went_back(format!(
+                "the changes up to number {number} are not those that this reader has seen"
+            ))
+        })
     }
 
     /// Returns the error for a ledger that lacks this change, with the number of changes it has.

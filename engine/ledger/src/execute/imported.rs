@@ -10,6 +10,7 @@
 //!   `linked` and in the timeout, provided that [`witness_id`] confirms both.
 
 use crate::records::account::AccountFlags;
+use crate::records::mutants::{Mutant, is_planted};
 use crate::records::transfer::{Transfer, TransferFlags};
 use crate::tables::books::Books;
 use crate::tables::transfer_table::Known;
@@ -39,6 +40,9 @@ pub(crate) fn transfer_as_stored(books: &Books, event: &Transfer, existing: &Tra
     let is_from_import =
         || stored.has(TransferFlags::IMPORTED) || existing.timeout.get() > 0 && has_witness();
     if !books.has_safe_retries || sent.has(TransferFlags::IMPORTED) || !is_from_import() {
+        return *event;
+    }
+    if is_planted(Mutant::ImportedFlagCompared) {
         return *event;
     }
     let added = stored.0 & TransferFlags::IMPORTED.0;

@@ -55,6 +55,8 @@ pub enum Mutant {
     WithdrawsAfterDelegation,
     /// A payment that a partner region has lost is not marked as missing.
     MissingPaymentIgnored,
+    /// A transfer that is repeated after an import differs from the stored one by its flags.
+    ImportedFlagCompared,
 }
 
 #[cfg(feature = "mutants")]

@@ -13,6 +13,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use ledger::change::Change;
+use transaction::mutants::{Mutant, is_planted};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 use zerocopy::IntoBytes;
 
@@ -25,6 +26,25 @@ pub struct Cursor {
 }
 
 impl Cursor {
+    /// Checks that `found`, the ledger's change with this cursor's number, is the change that the
+    /// cursor was made for. Returns its anchor if so, and `None` if the ledger has another history.
+    /// `read` returns the ledger's change with a given number.
+    ///
+    /// # Errors
+    /// Returns the error of `read`.
+    pub fn verify<E>(
+        self,
+        found: &Change,
+        read: impl FnOnce(u64) -> Result<Option<Change>, E>,
+    ) -> Result<Option<Change>, E> {
+        let anchor = match self.distance {
+            0 => Some(*found),
+            _ => read(self.number - self.distance)?,
+        };
+        let is_same = |anchor: &Change| Self::of(found, anchor) == self;
+        Ok(anchor.filter(|anchor| is_same(anchor) || is_planted(Mutant::CursorUnchecked)))
+    }
+
     /// Returns the cursor of a change. `anchor` is the latest change up to it that has a timestamp.
     #[must_use]
     pub fn of(change: &Change, anchor: &Change) -> Self {
@@ -45,12 +65,6 @@ impl Cursor {
     #[must_use]
     pub const fn next(self) -> u64 {
         self.number.saturating_add(1)
-    }
-
-    /// Returns the number of the anchor.
-    #[must_use]
-    pub const fn anchor(self) -> u64 {
-        self.number - self.distance
     }
 }
 

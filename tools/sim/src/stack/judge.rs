@@ -12,23 +12,27 @@
 //! payee, and everywhere if the decision was lost.
 
 use std::collections::BTreeSet;
+use std::convert::Infallible;
 
+use engine::changes::Cursor;
 use ledger::account::AccountFlags;
+use ledger::change::{Change, ChangesFilter};
 use ledger::instruction::operation;
 use ledger::ledger::Ledger;
+use ledger::limits::SAFE_RETRIES_LEVEL;
 use ledger::partners::PartnerPayment;
 use ledger::status::{CreateResult, CreateTransferStatus};
 use ledger::transaction::{OpenFilter, OpenTransaction};
-use ledger::transfer::Transfer;
+use ledger::transfer::{Transfer, TransferFlags};
 use raft::state_machine::StateMachine;
 use transaction::address;
-use zerocopy::{FromBytes, IntoBytes};
+use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
 use crate::chance::Chance;
 use crate::federation::account_id;
 use crate::node::cluster_id;
 use crate::stack::bank::{CLOSED_ACCOUNT, Events};
-use crate::stack::{MILLISECOND, SECOND, Stack};
+use crate::stack::{MILLISECOND, SECOND, Stack, worlds};
 use crate::verdict::{Broken, Scope};
 use crate::world::World;
 
@@ -71,6 +75,8 @@ struct Payment {
 pub(super) struct Payments {
     all: Vec<Payment>,
     restored: BTreeSet<usize>,
+    /// The changes that a reader had seen of a group, just before its cluster was restored.
+    readers: Vec<(Scope, Vec<Change>)>,
 }
 
 impl Payments {
@@ -114,6 +120,14 @@ impl Payments {
                 answer: None,
             });
             transfers.extend(payment.events.iter().map(|(_, event)| *event));
+            if let ([(scope, _)], [_], [event]) = (
+                &payment.events[..],
+                &payment.askings[..],
+                &mut transfers[..],
+            ) && payments.len() == 1
+            {
+                *event = world.as_import(*scope, *event).unwrap_or(*event);
+            }
         }
         transfers
     }
@@ -175,6 +189,35 @@ impl Payments {
                 .all(|one| world.has_transfer(one))
         };
         (0..self.all.len()).filter(is_complete).collect()
+    }
+
+    /// Lets a reader read all changes of the cluster's first group.
+    pub(super) fn read_changes(&mut self, world: &World, cluster: usize) {
+        let scope = Scope { cluster, group: 0 };
+        self.readers.push((scope, world.changes(scope)));
+    }
+
+    /// Checks that each reader's cursor is refused if the ledger lacks a change that it has seen.
+    fn judge_readers(&self, world: &World) -> Result<(), Broken> {
+        for (scope, seen) in &self.readers {
+            let (now, mut anchor) = (world.changes(*scope), None);
+            let cursor = seen
+                .iter()
+                .fold(None, |_, one| Some(Cursor::advance(&mut anchor, one)));
+            let read = |number| Ok::<_, Infallible>(now.get(number as usize).copied());
+            let continues = cursor
+                .zip(now.get(seen.len().wrapping_sub(1)))
+                .is_some_and(|(cursor, found)| cursor.verify(found, read) != Ok(None));
+            if continues != now.starts_with(seen) && !seen.is_empty() {
+                return Err(Broken::Acknowledged {
+                    scope: *scope,
+                    request: 0,
+                    index: 0,
+                    how: "a reader of changes is not told truthfully whether the ledger went back",
+                });
+            }
+        }
+        Ok(())
     }
 
     /// Records that a cluster was restored from a copy. Only the payments in `complete` were
@@ -366,6 +409,7 @@ impl World {
         for (number, payment) in stack.payments.all.iter().enumerate() {
             payment.judge(self, number)?;
         }
+        stack.payments.judge_readers(self)?;
         stack.judge_reports(self)
     }
 
@@ -399,6 +443,35 @@ impl World {
             }
         }
         Ok(())
+    }
+
+    /// Returns the transfer as `quorate import` would send it, in the worlds that have imports. All
+    /// repetitions of it are sent without the flag, as an application sends them.
+    fn as_import(&self, scope: Scope, event: Transfer) -> Option<Transfer> {
+        let has_imports = self.plan.seed % 16 == 5 || worlds::has_imports(&self.plan.asked.planted);
+        let ledger = self.newest_ledger(scope).filter(|_| has_imports)?;
+        let is_plain = event.flags() == TransferFlags::NONE;
+        let changes =
+            (is_plain && ledger.level() >= SAFE_RETRIES_LEVEL).then(|| self.changes(scope))?;
+        let newest = changes.iter().map(|one| one.event.timestamp.get()).max()?;
+        Some(Transfer {
+            // This distance keeps the timestamp in the group's lane.
+            timestamp: (newest + 192).into(),
+            ..event.with_flags(TransferFlags::IMPORTED)
+        })
+    }
+
+    /// Returns all changes of a group.
+    fn changes(&self, scope: Scope) -> Vec<Change> {
+        let (mut all, mut filter) = (Vec::new(), ChangesFilter::new_zeroed());
+        loop {
+            (filter.number_min, filter.limit) = ((all.len() as u64).into(), u32::MAX.into());
+            let page: Vec<Change> = self.read(scope, operation::GET_CHANGES, filter.as_bytes());
+            if page.is_empty() {
+                return all;
+            }
+            all.extend(page);
+        }
     }
 
     fn the_stack(&self) -> &Stack {

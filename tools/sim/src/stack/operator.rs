@@ -196,6 +196,7 @@ impl Stack {
         if !world.can_go_back(cluster) {
             return;
         }
+        self.payments.read_changes(world, cluster);
         let nodes = world.stop_cluster(cluster, name);
         for (node, disks) in nodes.iter().zip(backup.disks) {
             let node = &world.nodes[*node];

@@ -66,7 +66,10 @@ pub(super) fn focus(planted: &Planted) -> Option<(World, &'static [Action])> {
     use crate::plan::Mutant::{Books, Chains, Turn};
     Some(match planted.mutant? {
         Chains(X::NumberFromCounter) => ((2, 1, 0, Faults::Mild), &[Action::FoundAgain]),
-        Books(B::MissingPaymentIgnored) => ((2, 1, 0, Faults::Mild), &[Action::FoundAgain]),
+        Books(B::ImportedFlagCompared) => ((1, 2, 0, Faults::None), &[]),
+        Books(B::MissingPaymentIgnored) | Chains(X::CursorUnchecked) => {
+            ((2, 1, 0, Faults::Mild), &[Action::FoundAgain])
+        }
         Chains(X::UnroutedGoesHome | X::UnknownLedgerRefused) => {
             ((2, 1, 1, Faults::Mild), &[Action::ChangeMap])
         }
@@ -82,6 +85,15 @@ pub(super) fn focus(planted: &Planted) -> Option<(World, &'static [Action])> {
 #[cfg(not(feature = "mutants"))]
 pub(super) const fn focus(_planted: &Planted) -> Option<(World, &'static [Action])> {
     None
+}
+
+/// Returns whether the planted bug shows only if transfers are imported.
+pub(super) fn has_imports(_planted: &Planted) -> bool {
+    #[cfg(feature = "mutants")]
+    if let Some(crate::plan::Mutant::Books(mutant)) = _planted.mutant {
+        return mutant == ledger::mutants::Mutant::ImportedFlagCompared;
+    }
+    false
 }
 
 fn world((regions, groups, deciders, faults): World) -> Asked {
