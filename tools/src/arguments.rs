@@ -264,7 +264,10 @@ mod tests {
     use super::*;
 
     fn read(line: &str) -> Reading {
-        Cli::read(line.split_whitespace().map(OsString::from))
+        Cli::read(
+            line.split_whitespace()
+                .map(|word| OsString::from(word.trim_matches('\''))),
+        )
     }
 
     #[test]

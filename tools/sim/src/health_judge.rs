@@ -64,9 +64,7 @@ impl World {
         let judge = &self.actions.health;
         for (&(_, scope), &(since, _)) in &judge.waiting {
             let nodes = self.nodes_of(scope.cluster);
-            let replicas = nodes.iter().filter_map(|node| node.replica(scope));
-            let timeout = replicas.map(|one| one.raft.config().election_timeout).max();
-            let bound = 6 * timeout.unwrap_or(0).max(SECOND) + 2 * SECOND;
+            let bound = 6 * self.election_timeout(scope.cluster) + 2 * SECOND;
             let is_wrong =
                 |from: Option<u64>| from.is_some_and(|from| self.now - from.max(since) > bound);
             let is_ready = |node: &&&Node| {

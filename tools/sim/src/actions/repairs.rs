@@ -145,8 +145,7 @@ impl World {
                 }
                 // The loss must be accepted again if a node has restarted with `--lost-disk`.
                 Repair::Accepting { node, at }
-                    if self.now - *at
-                        >= REPEAT_TIMEOUTS * self.nodes[*node].election_ns.max(SECOND)
+                    if self.now - *at >= REPEAT_TIMEOUTS * self.election_timeout(cluster)
                         && self.is_acceptance_advised(cluster) =>
                 {
                     *at = self.now;
@@ -222,6 +221,19 @@ impl World {
                 && !self.suspects.contains(&node.number)
         };
         !self.scattered.contains(&cluster) && self.nodes_of(cluster).into_iter().all(is_well)
+    }
+
+    /// Returns the longest election timeout in a cluster, and at least a second. Nodes raise their
+    /// timeouts when they measure long round trips.
+    pub(crate) fn election_timeout(&self, cluster: usize) -> u64 {
+        let cores = self
+            .nodes_of(cluster)
+            .into_iter()
+            .flat_map(|node| &node.cores);
+        let replicas = cores.flat_map(|core| core.shard.replicas());
+        replicas.fold(SECOND, |most, one| {
+            most.max(one.raft.config().election_timeout)
+        })
     }
 
     fn has_recovered(&self, node: usize) -> bool {
