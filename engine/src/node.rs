@@ -202,9 +202,8 @@ impl Start<'_> {
         // and a process id.
         let incarnation = SystemClock.wall().rotate_left(16) ^ u64::from(std::process::id());
         let mut channels = Vec::new();
-        if options.tigerbeetle.is_some() {
-            channels.resize_with(usize::from(layout.cores), GatewayChannel::default);
-        }
+        let count = gateway.map_or(0, |_| usize::from(layout.cores));
+        channels.resize_with(count, GatewayChannel::default);
         let awake_ns = options.awake_us * 1_000;
         let configs = (0..).zip(cpus).map(|(core, cpu)| {
             let network = network(layout, &folder, listen, core, options, incarnation);

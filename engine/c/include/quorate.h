@@ -9,21 +9,166 @@
 #include <stdint.h>
 #include <stdlib.h>
 
+// The bits of `flags` in an account.
+#define QUORATE_ACCOUNT_FLAG_LINKED 0x1u
+#define QUORATE_ACCOUNT_FLAG_DEBITS_MUST_NOT_EXCEED_CREDITS 0x2u
+#define QUORATE_ACCOUNT_FLAG_CREDITS_MUST_NOT_EXCEED_DEBITS 0x4u
+#define QUORATE_ACCOUNT_FLAG_HISTORY 0x8u
+#define QUORATE_ACCOUNT_FLAG_IMPORTED 0x10u
+#define QUORATE_ACCOUNT_FLAG_CLOSED 0x20u
+
+// The bits of `flags` in a transfer.
+#define QUORATE_TRANSFER_FLAG_LINKED 0x1u
+#define QUORATE_TRANSFER_FLAG_PENDING 0x2u
+#define QUORATE_TRANSFER_FLAG_POST_PENDING_TRANSFER 0x4u
+#define QUORATE_TRANSFER_FLAG_VOID_PENDING_TRANSFER 0x8u
+#define QUORATE_TRANSFER_FLAG_BALANCING_DEBIT 0x10u
+#define QUORATE_TRANSFER_FLAG_BALANCING_CREDIT 0x20u
+#define QUORATE_TRANSFER_FLAG_CLOSING_DEBIT 0x40u
+#define QUORATE_TRANSFER_FLAG_CLOSING_CREDIT 0x80u
+#define QUORATE_TRANSFER_FLAG_IMPORTED 0x100u
+
+// The bits of `flags` in a filter on an account's transfers.
+#define QUORATE_ACCOUNT_FILTER_FLAG_DEBITS 0x1u
+#define QUORATE_ACCOUNT_FILTER_FLAG_CREDITS 0x2u
+#define QUORATE_ACCOUNT_FILTER_FLAG_REVERSED 0x4u
+
+// The bits of `flags` in a query.
+#define QUORATE_QUERY_FILTER_FLAG_REVERSED 0x1u
+
+// The values of `status` in the result for an account; see docs/statuses.md.
+#define QUORATE_ACCOUNT_CREATED 4294967295u
+#define QUORATE_ACCOUNT_LINKED_EVENT_FAILED 1u
+#define QUORATE_ACCOUNT_LINKED_EVENT_CHAIN_OPEN 2u
+#define QUORATE_ACCOUNT_IMPORTED_EVENT_EXPECTED 22u
+#define QUORATE_ACCOUNT_IMPORTED_EVENT_NOT_EXPECTED 23u
+#define QUORATE_ACCOUNT_TIMESTAMP_MUST_BE_ZERO 3u
+#define QUORATE_ACCOUNT_IMPORTED_EVENT_TIMESTAMP_OUT_OF_RANGE 24u
+#define QUORATE_ACCOUNT_IMPORTED_EVENT_TIMESTAMP_MUST_NOT_ADVANCE 25u
+#define QUORATE_ACCOUNT_RESERVED_FIELD 4u
+#define QUORATE_ACCOUNT_RESERVED_FLAG 5u
+#define QUORATE_ACCOUNT_ID_MUST_NOT_BE_ZERO 6u
+#define QUORATE_ACCOUNT_ID_MUST_NOT_BE_INT_MAX 7u
+#define QUORATE_ACCOUNT_EXISTS_WITH_DIFFERENT_FLAGS 15u
+#define QUORATE_ACCOUNT_EXISTS_WITH_DIFFERENT_USER_DATA_128 16u
+#define QUORATE_ACCOUNT_EXISTS_WITH_DIFFERENT_USER_DATA_64 17u
+#define QUORATE_ACCOUNT_EXISTS_WITH_DIFFERENT_USER_DATA_32 18u
+#define QUORATE_ACCOUNT_EXISTS_WITH_DIFFERENT_LEDGER 19u
+#define QUORATE_ACCOUNT_EXISTS_WITH_DIFFERENT_CODE 20u
+#define QUORATE_ACCOUNT_EXISTS 21u
+#define QUORATE_ACCOUNT_ACCOUNTS_FULL 1001u
+#define QUORATE_ACCOUNT_FLAGS_ARE_MUTUALLY_EXCLUSIVE 8u
+#define QUORATE_ACCOUNT_DEBITS_PENDING_MUST_BE_ZERO 9u
+#define QUORATE_ACCOUNT_DEBITS_POSTED_MUST_BE_ZERO 10u
+#define QUORATE_ACCOUNT_CREDITS_PENDING_MUST_BE_ZERO 11u
+#define QUORATE_ACCOUNT_CREDITS_POSTED_MUST_BE_ZERO 12u
+#define QUORATE_ACCOUNT_LEDGER_MUST_NOT_BE_ZERO 13u
+#define QUORATE_ACCOUNT_CODE_MUST_NOT_BE_ZERO 14u
+#define QUORATE_ACCOUNT_IMPORTED_EVENT_TIMESTAMP_MUST_NOT_REGRESS 26u
+
+// The values of `status` in the result for a transfer; see docs/statuses.md.
+#define QUORATE_TRANSFER_CREATED 4294967295u
+#define QUORATE_TRANSFER_LINKED_EVENT_FAILED 1u
+#define QUORATE_TRANSFER_LINKED_EVENT_CHAIN_OPEN 2u
+#define QUORATE_TRANSFER_IMPORTED_EVENT_EXPECTED 56u
+#define QUORATE_TRANSFER_IMPORTED_EVENT_NOT_EXPECTED 57u
+#define QUORATE_TRANSFER_TIMESTAMP_MUST_BE_ZERO 3u
+#define QUORATE_TRANSFER_IMPORTED_EVENT_TIMESTAMP_OUT_OF_RANGE 58u
+#define QUORATE_TRANSFER_IMPORTED_EVENT_TIMESTAMP_MUST_NOT_ADVANCE 59u
+#define QUORATE_TRANSFER_RESERVED_FLAG 4u
+#define QUORATE_TRANSFER_ID_MUST_NOT_BE_ZERO 5u
+#define QUORATE_TRANSFER_ID_MUST_NOT_BE_INT_MAX 6u
+#define QUORATE_TRANSFER_EXISTS_WITH_DIFFERENT_FLAGS 36u
+#define QUORATE_TRANSFER_EXISTS_WITH_DIFFERENT_PENDING_ID 40u
+#define QUORATE_TRANSFER_EXISTS_WITH_DIFFERENT_TIMEOUT 44u
+#define QUORATE_TRANSFER_EXISTS_WITH_DIFFERENT_DEBIT_ACCOUNT_ID 37u
+#define QUORATE_TRANSFER_EXISTS_WITH_DIFFERENT_CREDIT_ACCOUNT_ID 38u
+#define QUORATE_TRANSFER_EXISTS_WITH_DIFFERENT_AMOUNT 39u
+#define QUORATE_TRANSFER_EXISTS_WITH_DIFFERENT_USER_DATA_128 41u
+#define QUORATE_TRANSFER_EXISTS_WITH_DIFFERENT_USER_DATA_64 42u
+#define QUORATE_TRANSFER_EXISTS_WITH_DIFFERENT_USER_DATA_32 43u
+#define QUORATE_TRANSFER_EXISTS_WITH_DIFFERENT_LEDGER 67u
+#define QUORATE_TRANSFER_EXISTS_WITH_DIFFERENT_CODE 45u
+#define QUORATE_TRANSFER_EXISTS 46u
+#define QUORATE_TRANSFER_ID_ALREADY_FAILED 68u
+#define QUORATE_TRANSFER_TRANSFERS_FULL 1002u
+#define QUORATE_TRANSFER_FLAGS_ARE_MUTUALLY_EXCLUSIVE 7u
+#define QUORATE_TRANSFER_DEBIT_ACCOUNT_ID_MUST_NOT_BE_ZERO 8u
+#define QUORATE_TRANSFER_DEBIT_ACCOUNT_ID_MUST_NOT_BE_INT_MAX 9u
+#define QUORATE_TRANSFER_CREDIT_ACCOUNT_ID_MUST_NOT_BE_ZERO 10u
+#define QUORATE_TRANSFER_CREDIT_ACCOUNT_ID_MUST_NOT_BE_INT_MAX 11u
+#define QUORATE_TRANSFER_ACCOUNTS_MUST_BE_DIFFERENT 12u
+#define QUORATE_TRANSFER_PENDING_ID_MUST_BE_ZERO 13u
+#define QUORATE_TRANSFER_PENDING_ID_MUST_NOT_BE_ZERO 14u
+#define QUORATE_TRANSFER_PENDING_ID_MUST_NOT_BE_INT_MAX 15u
+#define QUORATE_TRANSFER_PENDING_ID_MUST_BE_DIFFERENT 16u
+#define QUORATE_TRANSFER_TIMEOUT_RESERVED_FOR_PENDING_TRANSFER 17u
+#define QUORATE_TRANSFER_CLOSING_TRANSFER_MUST_BE_PENDING 64u
+#define QUORATE_TRANSFER_LEDGER_MUST_NOT_BE_ZERO 19u
+#define QUORATE_TRANSFER_CODE_MUST_NOT_BE_ZERO 20u
+#define QUORATE_TRANSFER_DEBIT_ACCOUNT_NOT_FOUND 21u
+#define QUORATE_TRANSFER_CREDIT_ACCOUNT_NOT_FOUND 22u
+#define QUORATE_TRANSFER_ACCOUNTS_MUST_HAVE_THE_SAME_LEDGER 23u
+#define QUORATE_TRANSFER_TRANSFER_MUST_HAVE_THE_SAME_LEDGER_AS_ACCOUNTS 24u
+#define QUORATE_TRANSFER_PENDING_TRANSFER_NOT_FOUND 25u
+#define QUORATE_TRANSFER_PENDING_TRANSFER_NOT_PENDING 26u
+#define QUORATE_TRANSFER_PENDING_TRANSFER_HAS_DIFFERENT_DEBIT_ACCOUNT_ID 27u
+#define QUORATE_TRANSFER_PENDING_TRANSFER_HAS_DIFFERENT_CREDIT_ACCOUNT_ID 28u
+#define QUORATE_TRANSFER_PENDING_TRANSFER_HAS_DIFFERENT_LEDGER 29u
+#define QUORATE_TRANSFER_PENDING_TRANSFER_HAS_DIFFERENT_CODE 30u
+#define QUORATE_TRANSFER_EXCEEDS_PENDING_TRANSFER_AMOUNT 31u
+#define QUORATE_TRANSFER_PENDING_TRANSFER_HAS_DIFFERENT_AMOUNT 32u
+#define QUORATE_TRANSFER_PENDING_TRANSFER_ALREADY_POSTED 33u
+#define QUORATE_TRANSFER_PENDING_TRANSFER_ALREADY_VOIDED 34u
+#define QUORATE_TRANSFER_PENDING_TRANSFER_EXPIRED 35u
+#define QUORATE_TRANSFER_IMPORTED_EVENT_TIMESTAMP_MUST_NOT_REGRESS 60u
+#define QUORATE_TRANSFER_IMPORTED_EVENT_TIMESTAMP_MUST_POSTDATE_DEBIT_ACCOUNT 61u
+#define QUORATE_TRANSFER_IMPORTED_EVENT_TIMESTAMP_MUST_POSTDATE_CREDIT_ACCOUNT 62u
+#define QUORATE_TRANSFER_IMPORTED_EVENT_TIMEOUT_MUST_BE_ZERO 63u
+#define QUORATE_TRANSFER_DEBIT_ACCOUNT_ALREADY_CLOSED 65u
+#define QUORATE_TRANSFER_CREDIT_ACCOUNT_ALREADY_CLOSED 66u
+#define QUORATE_TRANSFER_OVERFLOWS_DEBITS_PENDING 47u
+#define QUORATE_TRANSFER_OVERFLOWS_CREDITS_PENDING 48u
+#define QUORATE_TRANSFER_OVERFLOWS_DEBITS_POSTED 49u
+#define QUORATE_TRANSFER_OVERFLOWS_CREDITS_POSTED 50u
+#define QUORATE_TRANSFER_OVERFLOWS_DEBITS 51u
+#define QUORATE_TRANSFER_OVERFLOWS_CREDITS 52u
+#define QUORATE_TRANSFER_OVERFLOWS_TIMEOUT 53u
+#define QUORATE_TRANSFER_EXCEEDS_CREDITS 54u
+#define QUORATE_TRANSFER_EXCEEDS_DEBITS 55u
+#define QUORATE_TRANSFER_PENDINGS_FULL 1003u
+
+// The values of `status` in the result for a credit limit; see docs/statuses.md.
+#define QUORATE_CREDIT_LIMIT_CREATED 4294967295u
+#define QUORATE_CREDIT_LIMIT_TIMESTAMP_MUST_BE_ZERO 3u
+#define QUORATE_CREDIT_LIMIT_RESERVED_FIELD 4u
+#define QUORATE_CREDIT_LIMIT_ID_MUST_NOT_BE_ZERO 5u
+#define QUORATE_CREDIT_LIMIT_ID_MUST_NOT_BE_INT_MAX 6u
+#define QUORATE_CREDIT_LIMIT_ID_ALREADY_TAKEN 36u
+#define QUORATE_CREDIT_LIMIT_EXISTS_WITH_DIFFERENT_ACCOUNT_ID 37u
+#define QUORATE_CREDIT_LIMIT_EXISTS_WITH_DIFFERENT_AMOUNT 39u
+#define QUORATE_CREDIT_LIMIT_EXISTS 46u
+#define QUORATE_CREDIT_LIMIT_TRANSFERS_FULL 1002u
+#define QUORATE_CREDIT_LIMIT_ACCOUNT_NOT_FOUND 21u
+#define QUORATE_CREDIT_LIMIT_MUST_HAVE_THE_SAME_LEDGER_AS_ACCOUNT 24u
+#define QUORATE_CREDIT_LIMIT_ACCOUNT_IS_UNLIMITED 1004u
+
 // The outcome of a call.
 typedef enum {
-  // Answered; each record's own status is in its result.
+  // The cluster has answered. The status of each record is in that record's result.
   QUORATE_STATUS_OK = 0,
   // A pointer is null, an address cannot be parsed, or the certificates cannot be used.
   QUORATE_STATUS_INVALID = 1,
   // The send queue is full: wait, then try again. Nothing was sent.
   QUORATE_STATUS_BUSY = 2,
-  // More records than one request may have (8,189). Nothing was sent.
+  // The call has more records than one request may have (8,189). Nothing was sent.
   QUORATE_STATUS_TOO_MUCH = 3,
   // The outcome is unknown: repeat the call with the same ids.
   QUORATE_STATUS_UNKNOWN = 4,
   // The cluster refuses the request, and would refuse it again.
   QUORATE_STATUS_REFUSED = 5,
-  // No reply within the timeout. The request may still be carried out: repeat it with the same ids.
+  // No reply arrived within the timeout. The request may still be executed, so repeat it with
+  // the same ids.
   QUORATE_STATUS_TIMED_OUT = 6,
   // The client has ended; connect a new one.
   QUORATE_STATUS_CLOSED = 7,
@@ -37,11 +182,11 @@ typedef struct QuorateTeller QuorateTeller;
 // A client of one cluster. `quorate_connect` creates it, `quorate_close` ends it.
 typedef QuorateTeller QuorateClient;
 
-// A number of 128 bits.
+// An unsigned 128-bit integer.
 typedef struct {
-  // Its lower half.
+  // The lower 64 bits.
   uint64_t low;
-  // Its upper half.
+  // The upper 64 bits.
   uint64_t high;
 } QuorateU128;
 
@@ -64,11 +209,11 @@ typedef struct {
 
 // The result for an account or a transfer. Status 4294967295 means that it was created.
 typedef struct {
-  // When it was created or refused.
+  // The time at which the record was created or refused, in nanoseconds since the Unix epoch.
   uint64_t timestamp;
   // The status's number; docs/ledger.md lists them.
   uint32_t status;
-  // Zero.
+  // Always zero.
   uint32_t reserved;
 } QuorateResult;
 
@@ -131,7 +276,7 @@ typedef struct {
   uint64_t changed;
 } QuorateBalanceAt;
 
-// Selects an account, a time and the length of the periods.
+// Selects an account, a time range, and the length of the periods to sum over.
 typedef struct {
   QuorateU128 account_id;
   uint64_t timestamp_min;
@@ -168,7 +313,7 @@ typedef struct {
   uint32_t reserved;
 } QuorateCreditLimit;
 
-// Which changes of an account's credit limit.
+// Selects changes of an account's credit limit.
 typedef struct {
   QuorateU128 account_id;
   uint64_t timestamp_max;
@@ -190,7 +335,7 @@ typedef struct {
   uint32_t flags;
 } QuorateQueryFilter;
 
-// Which transfers, by their amount as well; an `amount_max` of 0 is no bound.
+// Selects transfers by their fields and their amount. An `amount_max` of 0 means no upper bound.
 typedef struct {
   QuorateQueryFilter query;
   QuorateU128 amount_min;
@@ -201,30 +346,32 @@ typedef struct {
 extern "C" {
 #endif // __cplusplus
 
-// Connects to the cluster with this number and writes the client to `*client`. `addresses` lists nodes as `IP:PORT`,
-// separated by commas; one reachable node is enough, because the client learns the other addresses from it.
+// Connects to the cluster with this number and writes the client to `*client`. `addresses` lists
+// nodes as `IP:PORT`, separated by commas; one reachable node is enough, because the client learns
+// the other addresses from it.
 //
 // # Safety
-// `addresses` is null or a string that ends with a zero; `client` is null or valid for writing a pointer.
-QuorateStatus quorate_connect(uint64_t cluster,
-                              const char *addresses,
-                              QuorateClient **client);
+// `addresses` is null or a string that ends with a zero; `client` is null or valid for writing a
+// pointer.
+QuorateStatus quorate_connect(uint64_t cluster, const char *addresses, QuorateClient **client);
 
-// Why the last call of this thread that did not succeed did not, in words: the cause of `NoNode` and `Refused` above all.
-// Writes at most `capacity` bytes to `text`, the last of them zero, and returns how many the whole takes with its zero.
+// Writes the error message of this thread's last failed call to `text`. The message gives, for
+// example, the cause of `NoNode` or `Refused`. At most `capacity` bytes are written, including the
+// terminating zero. Returns the size of the complete message, including its terminating zero.
 //
 // # Safety
 // `text` is null or valid for writing `capacity` bytes.
-size_t quorate_last_error(char *text,
-                          size_t capacity);
+size_t quorate_last_error(char *text, size_t capacity);
 
-// Ends a client. Null is allowed.
+// Closes a client and frees it. Does nothing if `client` is null.
 //
 // # Safety
-// `client` is null, or came from `quorate_connect` and is not closed yet; no other call is using it.
+// `client` is null, or came from `quorate_connect` and is not closed yet; no other call is using
+// it.
 void quorate_close(QuorateClient *client);
 
-// Bytes of records that can be sent before a call returns `Busy`; 0 for a null client.
+// Returns how many bytes of records can be sent before a call returns `Busy`, or 0 for a null
+// client.
 //
 // # Safety
 // `client` is null or came from `quorate_connect` and is not closed yet.
@@ -233,7 +380,8 @@ size_t quorate_room(const QuorateClient *client);
 // Creates `count` accounts; writes a result for each to `results`.
 //
 // # Safety
-// `client` came from `quorate_connect` and is not closed yet; `accounts` and `results` have `count` elements each.
+// `client` came from `quorate_connect` and is not closed yet; `accounts` and `results` have
+// `count` elements each.
 QuorateStatus quorate_create_accounts(const QuorateClient *client,
                                       const QuorateAccount *accounts,
                                       size_t count,
@@ -243,7 +391,8 @@ QuorateStatus quorate_create_accounts(const QuorateClient *client,
 // Creates `count` transfers; writes a result for each to `results`.
 //
 // # Safety
-// `client` came from `quorate_connect` and is not closed yet; `transfers` and `results` have `count` elements each.
+// `client` came from `quorate_connect` and is not closed yet; `transfers` and `results` have
+// `count` elements each.
 QuorateStatus quorate_create_transfers(const QuorateClient *client,
                                        const QuorateTransfer *transfers,
                                        size_t count,
@@ -253,8 +402,8 @@ QuorateStatus quorate_create_transfers(const QuorateClient *client,
 // Looks up `count` ids. Writes the accounts that exist to `accounts` and their number to `*found`.
 //
 // # Safety
-// `client` came from `quorate_connect` and is not closed yet; `ids` and `accounts` have `count` elements each, and `found`
-// may be written.
+// `client` came from `quorate_connect` and is not closed yet; `ids` and `accounts` have `count`
+// elements each, and `found` may be written.
 QuorateStatus quorate_lookup_accounts(const QuorateClient *client,
                                       const QuorateU128 *ids,
                                       size_t count,
@@ -262,11 +411,12 @@ QuorateStatus quorate_lookup_accounts(const QuorateClient *client,
                                       size_t *found,
                                       uint64_t timeout_ms);
 
-// Looks up `count` ids. Writes the transfers that exist to `transfers` and their number to `*found`.
+// Looks up `count` ids. Writes the transfers that exist to `transfers` and their number to
+// `*found`.
 //
 // # Safety
-// `client` came from `quorate_connect` and is not closed yet; `ids` and `transfers` have `count` elements each, and
-// `found` may be written.
+// `client` came from `quorate_connect` and is not closed yet; `ids` and `transfers` have `count`
+// elements each, and `found` may be written.
 QuorateStatus quorate_lookup_transfers(const QuorateClient *client,
                                        const QuorateU128 *ids,
                                        size_t count,
@@ -274,12 +424,12 @@ QuorateStatus quorate_lookup_transfers(const QuorateClient *client,
                                        size_t *found,
                                        uint64_t timeout_ms);
 
-// Writes an account's transfers, in order of time, to `rows` and their number to `*found`. `capacity` is the size of `rows`
-// and should be the filter's limit.
+// Writes an account's transfers, in order of time, to `rows` and their number to `*found`.
+// `capacity` is the size of `rows` and should be the filter's limit.
 //
 // # Safety
-// `client` came from `quorate_connect` and is not closed yet; `filter` can be read; `rows` has `capacity` elements, and
-// `found` may be written.
+// `client` came from `quorate_connect` and is not closed yet; `filter` can be read; `rows` has
+// `capacity` elements, and `found` may be written.
 QuorateStatus quorate_account_transfers(const QuorateClient *client,
                                         const QuorateAccountFilter *filter,
                                         QuorateTransfer *rows,
@@ -287,12 +437,13 @@ QuorateStatus quorate_account_transfers(const QuorateClient *client,
                                         size_t *found,
                                         uint64_t timeout_ms);
 
-// Writes an account's balance after each of its transfers to `rows` and their number to `*found`. Only accounts with the
-// flag `history` have any. `capacity` is the size of `rows` and should be the filter's limit.
+// Writes an account's balance after each of its transfers to `rows` and their number to `*found`.
+// Only accounts with the flag `history` have any. `capacity` is the size of `rows` and should be
+// the filter's limit.
 //
 // # Safety
-// `client` came from `quorate_connect` and is not closed yet; `filter` can be read; `rows` has `capacity` elements, and
-// `found` may be written.
+// `client` came from `quorate_connect` and is not closed yet; `filter` can be read; `rows` has
+// `capacity` elements, and `found` may be written.
 QuorateStatus quorate_account_balances(const QuorateClient *client,
                                        const QuorateAccountFilter *filter,
                                        QuorateBalance *rows,
@@ -300,12 +451,12 @@ QuorateStatus quorate_account_balances(const QuorateClient *client,
                                        size_t *found,
                                        uint64_t timeout_ms);
 
-// Writes the balances of accounts at `count` moments, at most 256, to `rows` and their number to `*found`. Accounts that did
-// not exist at the moment are left out.
+// Writes the balances of accounts at `count` moments, at most 256, to `rows` and their number to
+// `*found`. Accounts that did not exist at the moment are left out.
 //
 // # Safety
-// `client` came from `quorate_connect` and is not closed yet; `moments` and `rows` have `count` elements each, and `found`
-// may be written.
+// `client` came from `quorate_connect` and is not closed yet; `moments` and `rows` have `count`
+// elements each, and `found` may be written.
 QuorateStatus quorate_balances_at(const QuorateClient *client,
                                   const QuorateMoment *moments,
                                   size_t count,
@@ -313,12 +464,13 @@ QuorateStatus quorate_balances_at(const QuorateClient *client,
                                   size_t *found,
                                   uint64_t timeout_ms);
 
-// Writes an account's sums by period to `rows` and their number to `*found`. `capacity` is the size of `rows` and should be
-// the filter's limit. If `next` of the last one is not 0, use it as `timestamp_min` of the next call.
+// Writes an account's sums by period to `rows` and their number to `*found`. `capacity` is the
+// size of `rows` and should be the filter's limit. If `next` of the last one is not 0, use it as
+// `timestamp_min` of the next call.
 //
 // # Safety
-// `client` came from `quorate_connect` and is not closed yet; `filter` can be read; `rows` has `capacity` elements, and
-// `found` may be written.
+// `client` came from `quorate_connect` and is not closed yet; `filter` can be read; `rows` has
+// `capacity` elements, and `found` may be written.
 QuorateStatus quorate_account_sums(const QuorateClient *client,
                                    const QuorateSumsFilter *filter,
                                    QuorateSums *rows,
@@ -326,22 +478,25 @@ QuorateStatus quorate_account_sums(const QuorateClient *client,
                                    size_t *found,
                                    uint64_t timeout_ms);
 
-// Sets how far `count` accounts may go beyond their own money; writes a result for each to `results`.
+// Applies `count` changes of credit limits, and writes a result for each to `results`. A credit
+// limit is the amount by which an account may be overdrawn.
 //
 // # Safety
-// `client` came from `quorate_connect` and was not closed yet; `changes` and `results` have `count` elements each.
+// `client` came from `quorate_connect` and is not closed yet; `changes` and `results` have `count`
+// elements each.
 QuorateStatus quorate_set_credit_limits(const QuorateClient *client,
                                         const QuorateCreditLimit *changes,
                                         size_t count,
                                         QuorateResult *results,
                                         uint64_t timeout_ms);
 
-// Writes changes of an account's credit limit, the newest first, to `rows`: at most `capacity`, which should be the filter's
-// limit, and their number to `*found`. The first one is in force.
+// Writes the changes of an account's credit limit, newest first, to `rows` and their number to
+// `*found`. The first row is the limit in force. `capacity` is the size of `rows` and should be
+// the filter's limit.
 //
 // # Safety
-// `client` came from `quorate_connect` and was not closed yet; `filter` can be read; `rows` has `capacity` elements, and
-// `found` may be written.
+// `client` came from `quorate_connect` and is not closed yet; `filter` can be read; `rows` has
+// `capacity` elements, and `found` may be written.
 QuorateStatus quorate_credit_limits(const QuorateClient *client,
                                     const QuorateCreditLimitFilter *filter,
                                     QuorateCreditLimit *rows,
@@ -349,11 +504,12 @@ QuorateStatus quorate_credit_limits(const QuorateClient *client,
                                     size_t *found,
                                     uint64_t timeout_ms);
 
-// Writes accounts by their fields, in order of time, to `rows`: at most `capacity`, which should be the filter's limit, and their number to `*found`.
+// Finds accounts by their fields. Writes them, in order of time, to `rows` and their number to
+// `*found`. `capacity` is the size of `rows` and should be the filter's limit.
 //
 // # Safety
-// `client` came from `quorate_connect` and is not closed yet; `filter` can be read; `rows` has `capacity` elements, and
-// `found` may be written.
+// `client` came from `quorate_connect` and is not closed yet; `filter` can be read; `rows` has
+// `capacity` elements, and `found` may be written.
 QuorateStatus quorate_query_accounts(const QuorateClient *client,
                                      const QuorateQueryFilter *filter,
                                      QuorateAccount *rows,
@@ -361,12 +517,12 @@ QuorateStatus quorate_query_accounts(const QuorateClient *client,
                                      size_t *found,
                                      uint64_t timeout_ms);
 
-// Finds transfers by their fields. Writes them, in order of time, to `rows` and their number to `*found`. `capacity` is the
-// size of `rows` and should be the filter's limit.
+// Finds transfers by their fields. Writes them, in order of time, to `rows` and their number to
+// `*found`. `capacity` is the size of `rows` and should be the filter's limit.
 //
 // # Safety
-// `client` came from `quorate_connect` and is not closed yet; `filter` can be read; `rows` has `capacity` elements, and
-// `found` may be written.
+// `client` came from `quorate_connect` and is not closed yet; `filter` can be read; `rows` has
+// `capacity` elements, and `found` may be written.
 QuorateStatus quorate_query_transfers(const QuorateClient *client,
                                       const QuorateQueryFilter *filter,
                                       QuorateTransfer *rows,
@@ -374,11 +530,12 @@ QuorateStatus quorate_query_transfers(const QuorateClient *client,
                                       size_t *found,
                                       uint64_t timeout_ms);
 
-// Writes transfers by their fields and their amount, in order of time, to `rows`: at most `capacity`, which should be the filter's limit, and their number to `*found`.
+// Finds transfers by their fields and their amount. Writes them, in order of time, to `rows` and
+// their number to `*found`. `capacity` is the size of `rows` and should be the filter's limit.
 //
 // # Safety
-// `client` came from `quorate_connect` and was not closed yet; `filter` can be read; `rows` has `capacity` elements, and
-// `found` may be written.
+// `client` came from `quorate_connect` and is not closed yet; `filter` can be read; `rows` has
+// `capacity` elements, and `found` may be written.
 QuorateStatus quorate_find_transfers(const QuorateClient *client,
                                      const QuorateTransferFilter *filter,
                                      QuorateTransfer *rows,
@@ -386,18 +543,20 @@ QuorateStatus quorate_find_transfers(const QuorateClient *client,
                                      size_t *found,
                                      uint64_t timeout_ms);
 
-// As `quorate_connect_tls`, for a client whose chains may reach other regions. `addresses` are those that the nodes of its
-// own region were given with `--tigerbeetle`. `certificates` is null for a connection without TLS.
+// Connects like `quorate_connect_tls`, but through gateways, so that chains of linked transfers
+// may reach other regions. `addresses` lists the `--tigerbeetle` addresses of the nodes in the
+// client's own region. Pass null as `certificates` to connect without TLS.
 //
 // # Safety
-// As `quorate_connect_tls`.
+// The requirements of `quorate_connect_tls` apply.
 QuorateStatus quorate_connect_to_gateways(uint64_t cluster,
                                           const char *addresses,
                                           const char *certificates,
                                           QuorateClient **client);
 
-// Writes another client to `*chosen`, whose reads go to the nearest node and see every write that was answered `age_ms`
-// before; with 0 a quorum confirms each read. Each of the two clients has to be closed.
+// Writes a second client to `*chosen` that allows bounded staleness. Its reads go to the nearest
+// node and see every write that was acknowledged at least `age_ms` milliseconds earlier. If
+// `age_ms` is 0, a quorum confirms each read. Both clients must be closed.
 //
 // # Safety
 // `client` is null or not closed yet; `chosen` is null or valid for writing a pointer.
@@ -405,7 +564,8 @@ QuorateStatus quorate_with_freshness(const QuorateClient *client,
                                      uint32_t age_ms,
                                      QuorateClient **chosen);
 
-// Writes another client to `*chosen`, whose writes are answered when they are durable on this many nodes.
+// Writes a second client to `*chosen`, whose writes are acknowledged only when they are durable on
+// `copies` nodes.
 //
 // # Safety
 // `client` is null or not closed yet; `chosen` is null or valid for writing a pointer.
@@ -413,7 +573,8 @@ QuorateStatus quorate_with_copies(const QuorateClient *client,
                                   uint32_t copies,
                                   QuorateClient **chosen);
 
-// Writes another client to `*chosen`, whose writes are answered when they are durable on this node, too.
+// Writes a second client to `*chosen`, whose writes are acknowledged only when they are durable
+// both on a quorum and on `node`.
 //
 // # Safety
 // `client` is null or not closed yet; `chosen` is null or valid for writing a pointer.
@@ -421,13 +582,14 @@ QuorateStatus quorate_with_copy_on(const QuorateClient *client,
                                    uint32_t node,
                                    QuorateClient **chosen);
 
-// As `quorate_connect`, over TLS. `certificates` is the folder that `quorate cert add client NAME` made, with `cert.pem`,
-// `key.pem` and `nodes.pem`; files that are exchanged in it later are taken up. `Invalid` if they cannot be used:
-// `quorate_last_error` says why.
+// Connects like `quorate_connect`, but over TLS. `certificates` is the folder that
+// `quorate cert add client NAME` created, with `cert.pem`, `key.pem` and `nodes.pem`. The client
+// reloads these files when they are replaced. Returns `Invalid` if they cannot be used, and
+// `quorate_last_error` then gives the reason.
 //
 // # Safety
-// `addresses` and `certificates` are null or strings that end with a zero; `client` is null or points to where a pointer may be
-// written.
+// `addresses` and `certificates` are null or zero-terminated strings; `client` is null or valid
+// for writing a pointer.
 QuorateStatus quorate_connect_tls(uint64_t cluster,
                                   const char *addresses,
                                   const char *certificates,

@@ -13,6 +13,7 @@ use raft::state_machine::StateMachine;
 pub use raft::state_machine::TableFill;
 use serde_json::Value;
 use shard::Shard;
+pub use shard::metrics::kinds;
 pub use shard::metrics::report::{CoreReport, GroupReport, PeerReport};
 use shard::setup::RetentionOptions;
 pub use shard::stopwatch::{BUCKET_BOUNDS_NS, Buckets, STAGES, Stage};

@@ -19,6 +19,7 @@ use crate::service::region::peering_port::PeeringPort;
 use crate::service::resolver::TransactionResolver;
 use crate::service::spill;
 use crate::storage::folder::{Folder, FormatOptions};
+use crate::telemetry::notices::TARGET;
 
 /// The settings with which a [`Server`] is started. [`Server::builder`] creates it.
 ///
@@ -158,13 +159,13 @@ impl ServerBuilder {
             self.node.losses = Losses::default();
             let node = builder.start(move |group, _| with_sessions(group, new_ledger()))?;
             self.stopper.attach(Some(node.stopper()));
-            log::info!(
+            log::info!(target: TARGET,
                 "node {} is running, data folder {}",
                 node.id(),
                 self.node.dir.display()
             );
             if let Some(gateway) = node.gateway() {
-                log::info!(
+                log::info!(target: TARGET,
                     "clients of TigerBeetle can connect to {}",
                     gateway.address()
                 );
@@ -175,9 +176,11 @@ impl ServerBuilder {
             drop(services);
             let is_stopped = self.stopper.attach(None);
             match result {
-                Err(error) if error.is_repaired_by_restart() && !is_stopped => log::error!(
-                    "{error}. The node restarts; `quorate status` names the file, and its peers replace it"
-                ),
+                Err(error) if error.is_repaired_by_restart() && !is_stopped => {
+                    log::error!(target: TARGET,
+                        "{error}. The node restarts; `quorate status` names the file, and its peers replace it"
+                    )
+                }
                 result => return result,
             }
         }
@@ -217,7 +220,7 @@ fn start_services(
     let port = region.map(|region| PeeringPort::open(region, layout, id, tls.clone()));
     let port = port.transpose()?;
     if let Some(port) = &port {
-        log::info!("other regions are served on {}", port.address());
+        log::info!(target: TARGET, "other regions are served on {}", port.address());
     }
     let resolver = TransactionResolver::start_in_region(layout, id, tls, region);
     let resolver = resolver.map_err(|source| EngineError::Start { core: 0, source })?;

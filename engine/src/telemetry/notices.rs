@@ -34,7 +34,7 @@ use crate::telemetry::notices::progress::Progress;
 /// The maximum number of events that may wait to be written.
 const QUEUE_MAX: usize = 1024;
 /// The `log` target of the lines.
-const TARGET: &str = "quorate";
+pub(crate) const TARGET: &str = "quorate";
 
 /// A handle for reporting events to the node's log. Clones share the log, and the default handle
 /// discards all events.

@@ -22,7 +22,7 @@ use crate::folder::{Real, nothing_is_behind_the_end};
 
 fn addresses(variable: &str) -> Vec<Location> {
     let Ok(text) = std::env::var(variable) else {
-        crate::skipping::skip("QUORATE_S3", format!("{variable} names no servers"));
+        crate::skipping::skip(variable, "it names no servers");
         return Vec::new();
     };
     text.split_whitespace()
