@@ -34,7 +34,8 @@ fn a_server_keeps_its_folder_and_refuses_that_of_another_cluster() {
     let folder = tempfile::tempdir().expect("a folder");
     let mut layout = paid(folder.path(), 10).layout().clone();
     let server = start(folder.path(), &layout).expect("dropping has stopped the first one");
-    let found = server.client().expect("a client").lookup_accounts(&[2]);
+    let client = server.client().expect("a client");
+    let found = client.lookup_accounts(&[2]);
     assert_eq!(
         found.expect("sent").wait().expect("answered")[0].credits_posted,
         10
