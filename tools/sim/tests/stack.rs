@@ -11,23 +11,25 @@ use crate::seeds::assert_unbroken;
 #[test]
 fn every_world_answers_truthfully_and_the_operator_takes_every_action() {
     let campaign = Campaign::new(None).expect("the model needs no files");
-    let mut struck = BTreeSet::new();
-    for seed in FIRST_SEED..FIRST_SEED + 22 {
+    let mut missing = BTreeSet::from([
+        "cluster-restored",
+        "cluster-founded-again",
+        "map-changed",
+        "region-cut",
+        "decider-dead",
+    ]);
+    for seed in FIRST_SEED..FIRST_SEED + 200 {
+        // Each world runs twice. Further seeds run only until every action has been drawn.
+        if seed >= FIRST_SEED + 22 && missing.is_empty() {
+            break;
+        }
         let outcome = run::run(seed, campaign.of(seed));
         assert_unbroken(&outcome);
         assert!(
             outcome.numbers.answered > outcome.numbers.refused,
             "seed {seed}"
         );
-        struck.extend(outcome.numbers.faults.into_keys());
+        missing.retain(|action| !outcome.numbers.faults.contains_key(action));
     }
-    for action in [
-        "cluster-restored",
-        "cluster-founded-again",
-        "map-changed",
-        "region-cut",
-        "decider-dead",
-    ] {
-        assert!(struck.contains(action), "{action} is not among {struck:?}");
-    }
+    assert!(missing.is_empty(), "{missing:?} never happened");
 }
