@@ -92,6 +92,10 @@ impl Sockets {
 
     /// Returns the time by which the sockets must be polled again even without an event, or `None`
     /// if they must be polled at once.
+    #[cfg_attr(
+        not(feature = "glommio"),
+        allow(dead_code, reason = "only that driver needs it")
+    )]
     pub(super) fn rest(&self) -> Option<Time> {
         let due = self.tcp.borrow_mut().rest().map(Time)?;
         self.may_sleep().then_some(due)

@@ -28,6 +28,10 @@ impl Wake {
     ///
     /// # Errors
     /// Fails if the process has no file descriptors left.
+    #[cfg_attr(
+        not(feature = "glommio"),
+        allow(dead_code, reason = "only that driver needs it")
+    )]
     pub(crate) fn pair() -> io::Result<(Self, OwnedFd)> {
         let (ours, theirs) = UnixStream::pair()?;
         ours.set_nonblocking(true)?;
