@@ -115,6 +115,7 @@ impl World {
     /// Does what the operator has to do next, and ends the repairs of clusters that have recovered.
     pub(super) fn step_repairs(&mut self) {
         for (cluster, mut repair) in std::mem::take(&mut self.actions.repairs) {
+            self.actions.repaired_at = self.now;
             let members: Vec<usize> = self
                 .nodes_of(cluster)
                 .iter()
@@ -140,7 +141,6 @@ impl World {
                         self.nodes[member].flags.accepts_loss = false;
                     }
                     self.scattered.remove(&cluster);
-                    self.actions.repaired_at = self.now;
                     continue;
                 }
                 // The loss must be accepted again if a node has restarted with `--lost-disk`.
