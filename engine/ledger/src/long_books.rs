@@ -8,11 +8,11 @@ use raft::ids::Index;
 use raft::state_machine::{Command, StateMachine};
 use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
-use crate::Ledger;
 use crate::chapter::chapter_order::Shape;
 use crate::chapter::packed_rows::PackedRows;
 use crate::chapter::{CHAPTER_VERSION, Footer, MAGIC, Section};
 use crate::instruction::operation;
+use crate::ledger::Ledger;
 use crate::operations::records::*;
 use crate::persist::snapshot::{End, FrameHead, Head, frame_checksum};
 use crate::records::account::AccountFlags;

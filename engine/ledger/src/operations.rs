@@ -3,6 +3,7 @@
 //!
 //! All of this is generated from one table, in which an operation is one row.
 
+#[macro_use]
 mod table;
 
 use zerocopy::FromBytes;
@@ -93,7 +94,7 @@ macro_rules! describe {
     };
 }
 
-crate::operation_table!(describe);
+operation_table!(describe);
 
 /// The role of a certificate, as far as it matters for the ledger's operations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -332,7 +332,7 @@ mod list {
         (
             "stack-refuses-a-repeat-after-an-import",
             Books(B::ImportedFlagCompared),
-            &[10_000_000],
+            &[10_000_001],
         ),
         (
             "stack-reads-on-after-a-restore",
