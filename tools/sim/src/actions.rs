@@ -132,7 +132,7 @@ impl Flags {
 pub(crate) struct Actions {
     /// The repairs by cluster. No other damage strikes a cluster before its repair has ended.
     repairs: BTreeMap<usize, Repair>,
-    /// The last time at which a repair was in progress. Entries may have waited until then.
+    /// The time until which entries may have waited because of a repair.
     pub(crate) repaired_at: u64,
     twin: Option<Twin>,
     pub(crate) health: HealthJudge,

@@ -115,7 +115,9 @@ impl World {
     /// Does what the operator has to do next, and ends the repairs of clusters that have recovered.
     pub(super) fn step_repairs(&mut self) {
         for (cluster, mut repair) in std::mem::take(&mut self.actions.repairs) {
-            self.actions.repaired_at = self.now;
+            // The replicas may be complete before they have elected a leader.
+            let settled_at = self.now + 4 * self.election_timeout(cluster);
+            self.actions.repaired_at = self.actions.repaired_at.max(settled_at);
             let members: Vec<usize> = self
                 .nodes_of(cluster)
                 .iter()
