@@ -130,8 +130,8 @@ pub trait Build: Send + 'static {
     /// Fails if the core cannot run. The node then does not start.
     fn build<T: Transport + 'static>(self, io: CoreIo<T>) -> Result<impl Turn, EngineError>;
 
-    /// Whether the core may leave the CPU that it is pinned to if other threads need it as well;
-    /// false for a CPU that an operator named.
+    /// Returns whether the core's thread may move off its pinned CPU when other threads compete for
+    /// that CPU. It returns false if an operator chose the CPU.
     fn may_leave_cpu(&self) -> bool {
         false
     }

@@ -40,7 +40,7 @@ const LOOK_NS: u64 = 50 * MILLISECOND;
 /// fetch chapters are added to it.
 const WELL_NS: u64 = 20 * SECOND;
 
-/// What a run did and how it ended.
+/// The statistics and the result of one simulated run.
 #[derive(Clone, Debug)]
 pub struct Outcome {
     /// The seed.

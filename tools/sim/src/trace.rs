@@ -29,7 +29,7 @@ pub enum Who {
     Client(usize),
 }
 
-/// What happened.
+/// The kind of an event in the trace, with its details.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum What {
     /// A fault was injected: its name, and its duration in milliseconds.

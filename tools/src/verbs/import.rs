@@ -272,7 +272,7 @@ fn silent(from: &[Place], error: &ClientError) -> Failure {
     Failure::new(&cluster::NOBODY_ANSWERS, error.to_string(), places(from)).with_fix(fix)
 }
 
-/// What helps where an event is refused.
+/// Returns the advice that an operator gets when the ledger refuses an imported event.
 fn hint(status: &str) -> &'static str {
     match status {
         "imported_event_timestamp_must_not_advance" => {

@@ -89,8 +89,8 @@ impl Cache {
         mapped.is_resident[first..first + count].fill(false);
         let offset = first * CHUNK_BYTES;
         // SAFETY: the range is within a mapping of ours, which stays while it is in `files`.
-        // Whoever reads there gets the same bytes again from the handler. With its own offset the
-        // range merges with its neighbours.
+        // A later read of the range faults, and the handler decrypts the same bytes again. The
+        // range keeps its file offset, so that the kernel merges it with the adjacent mappings.
         unsafe {
             libc::mmap(
                 (start + offset) as *mut c_void,

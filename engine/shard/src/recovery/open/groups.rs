@@ -268,8 +268,8 @@ fn from_snapshot<M: StateMachine>(
     Ok(Recovering::begin(machine, files.manifest.as_ref()))
 }
 
-/// Replays a group's log a second time on top of the state in `anew`, because the result of the
-/// first replay cannot be used.
+/// Replays a group's log a second time, because the result of the first replay cannot be used. The
+/// parameter `anew` is the freshly restored snapshot on which the second replay starts.
 fn begin_again<D: Device, M: StateMachine>(
     wal: &mut Wal<D>,
     group: GroupId,
