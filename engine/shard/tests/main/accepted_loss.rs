@@ -4,9 +4,11 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
-use raft::ids::Time;
+use raft::ids::{NodeId, Time};
+use raft::target::{Sizes, Target};
 use shard::metrics::report::CoreReport;
 use shard::setup::Accepted;
+use shard::shard::orders::{CORE, ORDER, order_body};
 use wal::device::memory::Crash;
 
 use crate::disks::{payload, place_of, whole};
@@ -110,6 +112,38 @@ fn a_leader_that_outlives_the_disks_of_all_others_is_continued_from() {
         });
         continues_with(&mut world, 6);
     }
+}
+
+#[test]
+fn a_late_replica_joins_the_acceptance_although_every_commit_needs_it() {
+    let mut world = filled(3, 6);
+    let target = Target {
+        number: 1,
+        level: 2,
+        voters: (1..=3).map(NodeId).collect(),
+        sizes: Sizes::Fixed {
+            election: 2,
+            commit: 3,
+        },
+        ..Target::default()
+    };
+    let leader = world.elect();
+    world.ask(leader, CORE, ORDER, &order_body(1, &target), false);
+    world.run_for(5 * SECOND);
+    let quorum = world.shard(3).replicas()[0].raft.membership().quorum();
+    assert_eq!(quorum.commit(), 3);
+
+    world.kill(2, Crash::Everything);
+    replace_disks(&mut world, &[1]);
+    accept_on(&mut world, &[3]);
+    world.run_for(10 * SECOND);
+    world.replace_disk(2);
+    world.rejoining = Some(2);
+    world.start(2);
+    world.run_until(30 * SECOND, "all are whole", |world| {
+        (1..=3).all(|node| whole(world, node))
+    });
+    continues_with(&mut world, 6);
 }
 
 #[test]

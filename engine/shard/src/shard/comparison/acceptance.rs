@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use net::transport::Transport;
 use raft::config::Damage;
 use raft::effects::Role;
-use raft::ids::{EntryId, Index, NodeId, Time};
+use raft::ids::{EntryId, Index, NodeId, Term, Time};
 use raft::state_machine::StateMachine;
 use wal::Device;
 
@@ -40,8 +40,9 @@ pub(super) struct Acceptance {
     last: EntryId,
     /// The time since which the group has been halted and no log has grown.
     steady_since: Time,
-    /// The value of `floor` at which the replica accepted the loss, once it has done so.
-    accepted: Option<EntryId>,
+    /// The value of `floor` at which the replica accepted the loss and the term that it then
+    /// entered, once it has done so.
+    accepted: Option<(EntryId, Term)>,
     /// True if the replica reaches a quorum but the group cannot work. See [`standing::IS_HALTED`].
     pub(super) is_halted: bool,
 }
@@ -81,6 +82,18 @@ impl Acceptance {
 
     pub(super) const fn is_ordered(&self) -> bool {
         self.orders.is_empty()
+    }
+
+    /// Returns whether the replica has accepted the loss and need not do so again for the current
+    /// floor.
+    ///
+    /// A leader that was elected after the acceptance raises the floor with every entry. If an
+    /// undamaged replica accepted again, it would depose that leader and restart the wait of the
+    /// replicas that have yet to accept, so they might never do so.
+    fn covers_floor(&self, is_undamaged: bool) -> bool {
+        self.accepted.is_some_and(|(floor, term)| {
+            floor >= self.floor || is_undamaged && self.floor.term >= term
+        })
     }
 }
 
@@ -140,11 +153,12 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             || (membership.members().iter()).all(|member| all.contains_key(&member.node));
         let is_due = (is_alone || now.since(acceptance.steady_since) >= settle_ns)
             && have_all_answered
-            && acceptance.accepted.is_none_or(|accepted| accepted < floor);
+            && !acceptance.covers_floor(own.has(standing::IS_COMPLETE));
         if let Some(survivor) = survivor.filter(|_| may_accept && is_due)
             && self.accept_loss(slot, (survivor, floor), &all, now, wall)
         {
-            acceptance.accepted = Some(floor);
+            let term = self.groups.replicas[slot as usize].raft.term();
+            acceptance.accepted = Some((floor, term));
         }
     }
 
