@@ -7,8 +7,8 @@
 //! - `StaleAcknowledgement` and `CommitUnverified` need longer schedules than the search reaches,
 //!   so that file spells their schedules out.
 //! - The two bugs in bounded staleness need clocks, and `tests/freshness.rs` catches them.
-//! - `MatchedNeverFalls` needs two processes with the same node id, which a test of the shard
-//!   provides.
+//! - `MatchedNeverFalls` needs two processes with the same node id, which the simulator and a test
+//!   of the shard provide.
 
 use crate::quorum_read::QuorumRead;
 use crate::raft::Raft;

@@ -5,6 +5,7 @@
 //!   allow the kind of fault that it resembles most.
 
 mod repairs;
+mod stand_in;
 mod twin;
 
 use std::collections::BTreeMap;
@@ -57,6 +58,8 @@ pub enum Action {
     ReplaceDisks,
     /// The disks of all nodes of a cluster hang for longer than a stall may go unreported.
     HangDisks,
+    /// A copy of a stopped node's folder takes its place for a while, and then the original returns.
+    StandIn,
 }
 
 impl Action {
@@ -69,6 +72,7 @@ impl Action {
         Self::BadChapters,
         Self::ReplaceDisks,
         Self::HangDisks,
+        Self::StandIn,
     ];
 
     /// Returns the name of the action in reports.
@@ -92,6 +96,7 @@ impl Action {
             Self::BadChapters => ("bad-chapters", Kind::Scattered),
             Self::ReplaceDisks => ("replace-disks", Kind::Upgrade),
             Self::HangDisks => ("hang-disks", Kind::StallDisk),
+            Self::StandIn => ("stand-in", Kind::OldImage),
         }
     }
 }
@@ -135,6 +140,8 @@ pub(crate) struct Actions {
     /// The time until which entries may have waited because of a repair.
     pub(crate) repaired_at: u64,
     twin: Option<Twin>,
+    /// The time by which leaders must have noticed that an original has replaced its stand-in.
+    noticed_by: u64,
     pub(crate) health: HealthJudge,
 }
 
@@ -196,6 +203,7 @@ impl World {
             Action::BadChapters => self.damage_chapters(node),
             Action::ReplaceDisks => self.begin_to_replace_disks(node),
             Action::HangDisks => self.hang_disks(node),
+            Action::StandIn => self.begin_stand_in(node),
         };
         if has_begun {
             let what = What::Fault(action.name(), 0);
@@ -208,6 +216,7 @@ impl World {
     /// Takes the next step of the actions in progress, and runs the health check.
     pub(crate) fn step_actions(&mut self) -> Result<(), Broken> {
         self.step_repairs();
+        self.step_stand_ins();
         self.step_twin()?;
         self.judge_health()
     }

@@ -109,7 +109,7 @@ pub fn candidates() -> Vec<Candidate> {
             },
             // These seeds catch other candidates, and must not fail without a bug.
             seeds: &[
-                2, 5, 85, 1_000_005, 1_000_093, 2_000_000, 2_000_001, 2_000_002,
+                2, 5, 85, 1_000_005, 1_000_093, 2_000_000, 2_000_001, 2_000_002, 9_000_015,
             ],
             is_harmless: true,
         },
@@ -178,9 +178,11 @@ fn acting(seed: u64, settled: Asked) -> Asked {
         _ => vec![Kind::Transfer; 5],
     };
     faults.push(action.comes_with());
+    // A leader that believes a stand-in probes without a pause, which is slow to simulate.
+    let seconds = if action == Action::StandIn { 4 } else { 25 };
     Asked {
         topology: Topology::one_site("exam", 3, 2),
-        faulty_ns: 25 * SECOND,
+        faulty_ns: seconds * SECOND,
         faults,
         rate: Some(60),
         all_on: true,

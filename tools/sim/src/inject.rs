@@ -273,7 +273,7 @@ impl World {
         is_older
     }
 
-    fn pause(&mut self, node: usize, lasts: u64) {
+    pub(crate) fn pause(&mut self, node: usize, lasts: u64) {
         let until = &mut self.nodes[node].paused_until;
         *until = (*until).max(self.now + lasts);
     }

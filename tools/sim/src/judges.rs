@@ -44,6 +44,9 @@ struct Group {
     invariants: RaftInvariants,
     /// The nodes whose own logs have listed them as members.
     have_learned: BTreeSet<NodeId>,
+    /// The nodes that forgot acknowledgements without a sign on their disks, each with the term in
+    /// which it did. The leader of that term overestimates the node until it rejects an append.
+    reverted: BTreeMap<NodeId, u64>,
 }
 
 /// Identifies the node and core whose replicas are being checked.
@@ -108,6 +111,20 @@ impl Judges {
     /// data on its disk.
     pub fn excuse(&mut self, node: usize) {
         self.kept.retain(|(kept, _), _| *kept != node);
+    }
+
+    /// Records that a node's disks were put back to an earlier state without its knowledge.
+    pub(crate) fn excuse_reversion(&mut self, cluster: usize, node: NodeId) {
+        let groups = self.groups.iter_mut();
+        for (_, group) in groups.filter(|(scope, _)| scope.cluster == cluster) {
+            let term = group.leaders.last_key_value().map_or(0, |(term, _)| *term);
+            group.reverted.insert(node, term);
+        }
+    }
+
+    /// Ends the excuses of [`Judges::excuse_reversion`].
+    pub(crate) fn end_reversions(&mut self) {
+        (self.groups.values_mut()).for_each(|group| group.reverted.clear());
     }
 
     /// Forgets a cluster, whose nodes were all stopped and put back to an earlier state.
@@ -297,10 +314,14 @@ impl Judges {
     /// The first invariant that does not hold.
     pub fn logs(&mut self, scope: Scope, rafts: &[&Raft]) -> Result<(), Broken> {
         let group = self.groups.entry(scope).or_default();
-        group
-            .invariants
-            .check(rafts.iter().copied())
-            .map_err(|violation| Broken::Raft { scope, violation })
+        let is_excused = |node: NodeId| {
+            let raft = rafts.iter().find(|raft| raft.id() == node);
+            raft.is_some_and(|raft| group.reverted.get(&node) == Some(&raft.term().0))
+        };
+        match group.invariants.check(rafts.iter().copied()) {
+            Err(Violation::Overestimated(_, node, _)) if is_excused(node) => Ok(()),
+            checked => checked.map_err(|violation| Broken::Raft { scope, violation }),
+        }
     }
 }
 

@@ -136,7 +136,12 @@ mod list {
         (
             "operator-starts-a-copy-that-joins",
             Turn(T::CopyJoinsUnchecked),
-            &[9_000_009],
+            &[9_000_018],
+        ),
+        (
+            "consensus-believes-a-stand-in-for-ever",
+            Consensus(C::MatchedNeverFalls),
+            &[9_000_015],
         ),
         (
             "start-removes-its-snapshot",
@@ -151,12 +156,12 @@ mod list {
         (
             "levels-wait-for-a-late-founder",
             Turn(T::LateNodeHoldsLevel),
-            &[9_000_089],
+            &[9_000_141],
         ),
         (
             "levels-rise-with-new-disks",
             Turn(T::NewDisksRaiseLevel),
-            &[9_000_012],
+            &[9_000_021],
         ),
         ("turn-seals-by-taste", Turn(T::SealedByTaste), &[5]),
         ("turn-seals-otherwise", Turn(T::SealedOtherwise), &[1]),

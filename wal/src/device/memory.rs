@@ -510,6 +510,14 @@ impl MemoryDisk {
         (inner.marks.seen, inner.marks.on_disk) = (marks.clone(), marks);
     }
 
+    /// Replaces all slots and marks by those of `earlier`, a result of [`MemoryDisk::after_crash`].
+    /// Unlike after `exchange_all`, the disk does not look like a copy.
+    pub fn revert_to(&self, earlier: &Self) {
+        self.exchange_all(earlier.image(), earlier.marks());
+        let is_copy = earlier.lock().marks.is_copy;
+        self.lock().marks.is_copy = is_copy;
+    }
+
     /// Starts to record the data of each write. See [`MemoryDisk::recorded`].
     pub fn record(&self) {
         self.lock().recording = Some(Vec::new());

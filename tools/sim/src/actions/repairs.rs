@@ -11,6 +11,7 @@ use wal::archive::FileKind;
 use wal::archive::memory::MemoryStore;
 
 use super::SECOND;
+use super::stand_in::Original;
 use crate::faults::Undo;
 use crate::node::{Ending, Node};
 use crate::sealed_judges;
@@ -34,6 +35,8 @@ pub(super) enum Repair {
     Accepting { node: usize, at: u64 },
     /// These nodes get new disks next, each when the one before has recovered.
     Replacing(Vec<usize>),
+    /// A copy runs in the place of this node's folder.
+    StandingIn(Original),
 }
 
 impl World {
@@ -137,6 +140,11 @@ impl World {
                 Repair::Replacing(left) if has_recovered && !left.is_empty() && !self.is_calm => {
                     self.replace_next(left);
                 }
+                Repair::StandingIn(original) => {
+                    if has_recovered && self.put_back(original) {
+                        repair = Repair::ByItself;
+                    }
+                }
                 Repair::Founding if !self.has_been_healthy(cluster) => {}
                 _ if has_recovered => {
                     for member in members {
@@ -204,7 +212,7 @@ impl World {
 
     /// Returns whether all nodes of the cluster are running and undamaged, and no membership change
     /// is in progress.
-    fn is_undamaged(&mut self, node: usize) -> bool {
+    pub(super) fn is_undamaged(&mut self, node: usize) -> bool {
         self.clear_suspects();
         let cluster = self.nodes[node].cluster;
         let is_well = |node: &Node| {

@@ -1,0 +1,117 @@
+//! A copy of a stopped node's folder that runs in its place, until the original is started again.
+//!
+//! The original then lacks entries that were acknowledged under its node's number, although its disk
+//! shows no sign of a loss. The leader must send it those entries again.
+
+use wal::archive::memory::MemoryStore;
+use wal::device::memory::{Crash, MemoryDisk};
+
+use super::SECOND;
+use super::repairs::Repair;
+use crate::faults::Undo;
+use crate::node::Ending;
+use crate::verdict::Scope;
+use crate::world::World;
+
+/// The time without faults within which a leader must notice that the original lacks entries.
+const NOTICE_NS: u64 = 3 * SECOND;
+
+/// A node's folder as it was when the copy was made.
+#[derive(Debug)]
+pub(super) struct Original {
+    node: usize,
+    disks: Vec<MemoryDisk>,
+    stores: Vec<MemoryStore>,
+    /// The earliest time at which it is put back while faults go on.
+    returns_at: u64,
+}
+
+impl World {
+    /// Stops the node, and lets it continue on a copy of its folder.
+    pub(super) fn begin_stand_in(&mut self, node: usize) -> bool {
+        if !self.is_undamaged(node) || !self.may_damage(node) {
+            return false;
+        }
+        self.suspects.insert(node);
+        self.end(node, Ending::Killed, "is replaced by its copy");
+        let returns_at = match self.dice.permille(250) {
+            true => u64::MAX,
+            false => self.now + self.dice.between(2, 6) * self.plan.swarm.lasts_ns.1,
+        };
+        let (disks, stores) = (&self.nodes[node].disks, &self.nodes[node].stores);
+        let keep = |disk: &MemoryDisk| disk.after_crash(Crash::Everything);
+        let original = Original {
+            node,
+            disks: disks.iter().map(keep).collect(),
+            stores: stores.iter().map(MemoryStore::copy).collect(),
+            returns_at,
+        };
+        for disk in disks {
+            disk.exchange_all(disk.image(), disk.marks());
+        }
+        self.begin_repair(node, Repair::StandingIn(original))
+    }
+
+    /// Stops the copy and puts the original back, if it is time and nothing depends on the copy
+    /// alone. Returns whether it did.
+    pub(super) fn put_back(&mut self, original: &Original) -> bool {
+        let node = original.node;
+        if self.now < original.returns_at && !self.is_calm || !self.is_dispensable(node) {
+            return false;
+        }
+        self.suspects.insert(node);
+        self.judges.excuse(node);
+        self.sealed_judges.excuse(node);
+        self.end(node, Ending::Killed, "is replaced by its original");
+        self.actions.noticed_by = self.now + NOTICE_NS;
+        if self.is_calm {
+            self.later(1, Undo::Restart(node));
+            // While a peer is silent, the original cannot learn from its peers that it is behind.
+            let members = self.nodes[node].members.clone();
+            let peer = self.dice.pick(&members);
+            if peer != node {
+                self.pause(peer, NOTICE_NS + SECOND);
+            }
+        }
+        let node = &self.nodes[node];
+        self.judges.excuse_reversion(node.cluster, node.id);
+        for (disk, earlier) in node.disks.iter().zip(&original.disks) {
+            disk.revert_to(earlier);
+        }
+        for (store, earlier) in node.stores.iter().zip(&original.stores) {
+            store.exchange(earlier);
+        }
+        true
+    }
+
+    /// Holds leaders to their match indexes again, once they have had time to correct them.
+    pub(super) fn step_stand_ins(&mut self) {
+        if !self.is_calm {
+            self.actions.noticed_by = self.now + NOTICE_NS;
+        } else if self.now >= self.actions.noticed_by {
+            self.judges.end_reversions();
+        }
+    }
+
+    /// Returns whether all other members have the node's term and all its entries on their disks.
+    /// No vote or acknowledgement that the node forgets can then matter.
+    fn is_dispensable(&self, node: usize) -> bool {
+        let (node, cluster) = (&self.nodes[node], self.nodes[node].cluster);
+        let members = self.nodes_of(cluster);
+        (0..node.groups).all(|group| {
+            let scope = Scope { cluster, group };
+            let Some(own) = node.replica(scope).map(|replica| &replica.raft) else {
+                return false;
+            };
+            let last = own.last_id();
+            let mut others = members.iter().map(|member| member.replica(scope));
+            last.term == own.term()
+                && others.all(|other| {
+                    other.is_some_and(|other| {
+                        other.raft.durable() >= last.index
+                            && other.raft.term_at(last.index) == Some(last.term)
+                    })
+                })
+        })
+    }
+}
