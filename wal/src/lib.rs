@@ -27,6 +27,7 @@
 //! | `archive` | immutable files next to the log: snapshots, chapters and sealed segments |
 //! | `cipher` | the encryption of records and files, and the keyring |
 //! | `mapping` | memory-mapped files that tolerate disk errors |
+//! | `whole_file` | reads a file into memory, up to a limit |
 //! | `shortage` | errors that come from the limits or permissions of the process |
 //!
 //! The log knows nothing about Raft's rules, the network or the meaning of a payload.
@@ -53,6 +54,7 @@ pub mod segment;
 pub mod shortage;
 pub mod stats;
 pub mod wal;
+pub mod whole_file;
 
 mod filling;
 mod flight;

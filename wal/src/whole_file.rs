@@ -1,0 +1,101 @@
+//! Reads a whole file into memory, up to a limit of size that the caller states.
+//!
+//! A path may name anything: a file of any size, a device that never ends, or a pipe that nobody
+//! writes to. None of them exhausts the memory or blocks the reader for ever.
+
+use std::fs::File;
+use std::io::{self, ErrorKind, Read};
+use std::path::Path;
+
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::fs::{Mode, OFlags};
+
+/// The seconds for which a pipe or a device may be silent.
+const SILENCE_SECONDS_MAX: i64 = 10;
+
+/// Returns the content of a file that has at most `bytes_max` bytes.
+///
+/// # Errors
+/// Returns the system's error, `FileTooLarge`, or `TimedOut` for a pipe or a device that is silent
+/// for ten seconds.
+pub fn read(path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
+    read_patiently(path, bytes_max, SILENCE_SECONDS_MAX)
+}
+
+fn read_patiently(path: &Path, bytes_max: u64, seconds: i64) -> io::Result<Vec<u8>> {
+    // Without `NONBLOCK`, opening a named pipe waits for a writer.
+    let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
+    let file = File::from(rustix::fs::open(path, flags, Mode::empty())?);
+    let about = file.metadata()?;
+    let known = if about.is_file() { about.len() } else { 0 };
+    if known > bytes_max {
+        return Err(too_large(bytes_max));
+    }
+    let mut bytes = Vec::new();
+    bytes.try_reserve_exact(known as usize)?;
+    let mut limited = (&file).take(bytes_max.saturating_add(1));
+    loop {
+        wait(&file, seconds)?;
+        match limited.read_to_end(&mut bytes) {
+            Err(error) if error.kind() == ErrorKind::WouldBlock => {}
+            Err(error) => return Err(error),
+            Ok(_) if limited.limit() == 0 => return Err(too_large(bytes_max)),
+            Ok(_) => return Ok(bytes),
+        }
+    }
+}
+
+/// Waits until the file has bytes to read or has ended. A regular file is always ready.
+fn wait(file: &File, seconds: i64) -> io::Result<()> {
+    let timeout = Timespec {
+        tv_sec: seconds,
+        tv_nsec: 0,
+    };
+    let ready = || poll(&mut [PollFd::new(file, PollFlags::IN)], Some(&timeout));
+    if rustix::io::retry_on_intr(ready)? > 0 {
+        return Ok(());
+    }
+    let cause = format!("it is a pipe or a device, and has sent nothing for {seconds} seconds");
+    Err(io::Error::new(ErrorKind::TimedOut, cause))
+}
+
+fn too_large(bytes_max: u64) -> io::Error {
+    let units = [(30, "GiB"), (20, "MiB"), (10, "KiB")];
+    let fits = |(shift, _): &(u32, &str)| bytes_max > 0 && bytes_max.trailing_zeros() >= *shift;
+    let (shift, unit) = units.into_iter().find(fits).unwrap_or((0, "bytes"));
+    let cause = format!("it is longer than {} {unit}", bytes_max >> shift);
+    io::Error::new(ErrorKind::FileTooLarge, cause)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{fs, thread};
+
+    use super::*;
+
+    #[test]
+    fn a_file_is_read_up_to_its_limit_and_an_endless_one_is_refused() {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        fs::write(&file, [7; 1024]).expect("room");
+        assert_eq!(read(file.path(), 1024).expect("it fits"), [7; 1024]);
+        let refusal = |path, most| read(path, most).expect_err("too long").to_string();
+        assert_eq!(refusal(file.path(), 1023), "it is longer than 1023 bytes");
+        let endless = Path::new("/dev/zero");
+        assert_eq!(refusal(endless, 1 << 20), "it is longer than 1 MiB");
+    }
+
+    #[test]
+    fn a_pipe_is_read_to_its_end_and_a_silent_one_is_refused() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let path = folder.path().join("pipe");
+        rustix::fs::mkfifoat(rustix::fs::CWD, &path, Mode::RWXU).expect("a pipe");
+        let silent = read_patiently(&path, 1 << 20, 0).expect_err("nobody writes");
+        assert_eq!(silent.kind(), ErrorKind::TimedOut);
+        // This is more than a pipe holds, so the reader has to wait in between.
+        let sent = vec![7; 1 << 20];
+        thread::scope(|scope| {
+            scope.spawn(|| fs::write(&path, &sent).expect("it is read"));
+            assert!(read(&path, 1 << 20).expect("it fits") == sent);
+        });
+    }
+}
