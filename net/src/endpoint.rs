@@ -113,6 +113,9 @@ struct Entry {
     is_ordered: bool,
     /// True if an `Order::Close` for this connection is queued.
     is_doomed: bool,
+    /// The number of frames received that no sent frame has followed yet. For a client, these are
+    /// its unanswered requests.
+    unanswered: u32,
     incumbent: Incumbent,
 }
 
@@ -241,10 +244,16 @@ impl Endpoint {
         self.remove(id);
     }
 
-    /// The other end's certificate was verified. Call it before the first decrypted byte.
+    /// The other end's certificate was verified. Call it before the first decrypted byte. The
+    /// certificate of a removed node has no rights, so its connection is closed.
     pub fn certified(&mut self, id: ConnectionId, pass: Pass) {
         if let Some(entry) = living(&mut self.slots, id) {
             entry.connection.set_pass(pass);
+        }
+        if let Holder::Node(node) = pass.holder
+            && self.demands.removed.contains(&node)
+        {
+            self.close(id, Refusal::UnknownNode(node));
         }
     }
 
@@ -339,7 +348,11 @@ impl Endpoint {
                 if !self.demands.removed.contains(&node) {
                     self.demands.removed.push(node);
                 }
-                if let Some(id) = self.peer(node) {
+                // The node's gateway, and anybody else with its certificate, connects as a client.
+                let is_his = |entry: &Entry| entry.connection.holder() == Some(Holder::Node(node));
+                let his = self.slots.iter().filter(|(_, entry)| is_his(entry));
+                let his: Vec<_> = his.map(|(id, _)| id).chain(self.peer(node)).collect();
+                for id in his {
                     self.close(id, Refusal::UnknownNode(node));
                 }
             }
@@ -419,6 +432,7 @@ impl Endpoint {
             match arrival {
                 Ok(Some(Arrival::Frame(frame))) => {
                     entry.incumbent.heard_at = now;
+                    entry.unanswered = entry.unanswered.saturating_add(1);
                     self.counters.frames_received += 1;
                     self.events.push(Event::Received(id, frame));
                 }
@@ -485,6 +499,14 @@ impl Endpoint {
             .is_some_and(|entry| !entry.connection.outbound.is_empty())
     }
 
+    /// Returns whether the connection is that of a client to which replies remain to be written.
+    pub(crate) fn owes_replies(&self, id: ConnectionId) -> bool {
+        let awaits = |entry: &Entry| {
+            entry.connection.remote() == Some(Remote::Client) && entry.unanswered > 0
+        };
+        self.slots.get(id).is_some_and(awaits) || self.dialled(id).is_none() && self.has_output(id)
+    }
+
     /// Queues a frame to be sent, completely or not at all. A frame that is refused stays
     /// unchanged.
     pub fn offer(&mut self, id: ConnectionId, frame: &mut Outgoing) -> Result<(), SendError> {
@@ -495,6 +517,7 @@ impl Endpoint {
         match result {
             Ok(()) => {
                 self.counters.frames_queued += 1;
+                entry.unanswered = entry.unanswered.saturating_sub(1);
                 order_write(id, entry, &mut self.orders);
                 if self.spares.len() < SPARES_MAX {
                     self.spares.extend(entry.connection.outbound.spare());
@@ -680,6 +703,7 @@ impl Endpoint {
             from,
             is_ordered: false,
             is_doomed: false,
+            unanswered: 0,
             incumbent: Incumbent::default(),
         })
     }

@@ -5,11 +5,13 @@
 //! stream        a plain or encrypted socket, which transports and clients read and write
 //! credentials   this process's certificate and authorities, which can be replaced at run time
 //! verifier      validates the other side's certificate: name, authority, dates, key usage
-//! revoked       the revocation list, which also applies to open connections
+//! trust         ends open connections whose certificate is no longer valid
+//! revoked       the revocation list
 //! certificate   the fields of a certificate
 //! name          the identity in a certificate
 //! pass          the rights that an identity has
 //! fault         the reasons why TLS fails
+//! diagnosis     the exact cause of a fault, and the alert for it
 //! ```
 //!
 //! - A certificate identifies its holder by one SPIFFE URI. IP addresses and host names are
@@ -22,9 +24,11 @@
 
 pub mod certificate;
 pub mod credentials;
+mod diagnosis;
 pub mod fault;
 pub mod name;
 pub mod pass;
 pub mod revoked;
 pub mod stream;
+mod trust;
 mod verifier;

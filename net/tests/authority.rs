@@ -11,7 +11,7 @@ use rcgen::{
 
 use crate::world::CLUSTER;
 
-/// A self-signed certificate authority.
+/// A certificate authority.
 pub(crate) struct Authority {
     certificate: Certificate,
     issuer: Issuer<'static, KeyPair>,
@@ -42,12 +42,26 @@ impl Wish {
 
 impl Authority {
     pub(crate) fn new(name: &str) -> Authority {
+        Authority::with(name, None, |_| ())
+    }
+
+    /// Creates an authority below `parent`, or a root, with a change to its certificate.
+    pub(crate) fn with(
+        name: &str,
+        parent: Option<&Authority>,
+        change: fn(&mut CertificateParams),
+    ) -> Authority {
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.distinguished_name.push(DnType::CommonName, name);
         let key = KeyPair::generate().expect("a key");
+        change(&mut params);
+        let certificate = match parent {
+            Some(parent) => params.signed_by(&key, &parent.issuer),
+            None => params.self_signed(&key),
+        };
         Authority {
-            certificate: params.self_signed(&key).expect("a certificate"),
+            certificate: certificate.expect("a certificate"),
             issuer: Issuer::new(params, key),
         }
     }
@@ -58,12 +72,22 @@ impl Authority {
 
     /// Issues a certificate, and returns it with its private key, both in PEM format.
     pub(crate) fn sign(&self, wish: &Wish) -> (Vec<u8>, Vec<u8>) {
+        self.sign_with(wish, |_| ())
+    }
+
+    /// Acts as `sign`, with a change to the certificate.
+    pub(crate) fn sign_with(
+        &self,
+        wish: &Wish,
+        change: fn(&mut CertificateParams),
+    ) -> (Vec<u8>, Vec<u8>) {
         let mut params = CertificateParams::default();
         let uri = |uri: &String| SanType::URI(uri.as_str().try_into().expect("ASCII"));
         params.subject_alt_names = wish.uris.iter().map(uri).collect();
         params.extended_key_usages = wish.uses.clone();
         params.not_before = date_time_ymd(wish.years.0, 1, 1);
         params.not_after = date_time_ymd(wish.years.1, 1, 1) + Duration::from_secs(1);
+        change(&mut params);
         let key = KeyPair::generate().expect("a key");
         let certificate = params.signed_by(&key, &self.issuer).expect("a certificate");
         (

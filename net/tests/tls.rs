@@ -2,6 +2,8 @@
 //! and that no plaintext is visible.
 
 mod altered;
+mod chains;
+mod records;
 mod renewed;
 mod revoked;
 mod wrong;

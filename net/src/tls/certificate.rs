@@ -1,12 +1,17 @@
-//! The contents of a certificate: its holder, serial number and dates.
+//! The contents of a certificate, which the library x509-parser reads: its holder, serial number,
+//! dates and key usage.
 
-use std::time::Duration;
+use rustls::pki_types::CertificateDer;
+use x509_parser::certificate::X509Certificate;
+use x509_parser::extensions::{GeneralName, KeyUsage};
+use x509_parser::public_key::PublicKey;
 
-use rustls::pki_types::{CertificateDer, UnixTime};
-use webpki::{EndEntityCert, KeyUsage};
-
+use crate::tls::diagnosis::Cause;
 use crate::tls::fault::Fault;
 use crate::tls::name::Name;
+
+/// The size of the shortest RSA key whose signatures are verified.
+const RSA_BITS_MIN: usize = 2048;
 
 /// The fields of an X.509 certificate that Quorate uses.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,52 +32,112 @@ impl Certificate {
     /// # Errors
     /// Returns `Unreadable`, `NoName`, `SeveralNames` or `BadName`.
     pub fn read(der: &CertificateDer<'_>) -> Result<Certificate, Fault> {
-        let certificate = EndEntityCert::try_from(der).map_err(|_| Fault::Unreadable)?;
-        let (since, until) = dates(&certificate).ok_or(Fault::Unreadable)?;
+        Parsed::new(der).ok_or(Fault::Unreadable)?.certificate()
+    }
+}
+
+/// The place of a certificate among those on which a process depends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Link {
+    /// The certificate that names the holder.
+    Leaf,
+    /// The certificate of an authority between the leaf and the root.
+    Intermediate,
+    /// The trusted authority at which the leaf's chain ends.
+    Root,
+    /// The authority that ends last among those for the other role: the authorities of clients at a
+    /// node, and the authorities of nodes at a client.
+    OtherRoot,
+}
+
+/// The validity period of one certificate. Both ends belong to the period.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Period {
+    /// The certificate's place.
+    pub link: Link,
+    /// The start, in seconds since the Unix epoch.
+    pub since: u64,
+    /// The end, in seconds since the Unix epoch.
+    pub until: u64,
+}
+
+/// A certificate of a holder or an authority that has been parsed, but not verified.
+pub(super) struct Parsed<'a> {
+    x509: X509Certificate<'a>,
+    /// The key usage extension. Without it, the key may be used for anything.
+    usage: Option<KeyUsage>,
+}
+
+impl<'a> Parsed<'a> {
+    pub(super) fn new(der: &'a [u8]) -> Option<Parsed<'a>> {
+        let ([], x509) = x509_parser::parse_x509_certificate(der).ok()? else {
+            return None;
+        };
+        let usage = x509.key_usage().ok()?.map(|usage| *usage.value);
+        Some(Parsed { x509, usage })
+    }
+
+    pub(super) fn certificate(&self) -> Result<Certificate, Fault> {
+        let Period { since, until, .. } = self.period(Link::Leaf);
         Ok(Certificate {
-            name: name_in(&certificate)?,
-            serial: serial_of(&certificate),
+            name: self.name()?,
+            serial: self.x509.raw_serial_as_string().to_ascii_uppercase(),
             since,
             until,
         })
     }
-}
 
-/// Returns the holder's name, which must be the certificate's only URI.
-pub(super) fn name_in(certificate: &EndEntityCert<'_>) -> Result<Name, Fault> {
-    let mut names = certificate.valid_uri_names();
-    let name = names.next().ok_or(Fault::NoName)?;
-    if names.next().is_some() {
-        return Err(Fault::SeveralNames);
+    /// Returns the holder's name, which must be the certificate's only URI.
+    fn name(&self) -> Result<Name, Fault> {
+        let names = self.x509.subject_alternative_name();
+        let names = names.map_err(|_| Fault::Unreadable)?;
+        let names = names.ok_or(Fault::NoName)?.value.general_names.iter();
+        let mut uris = names.filter_map(|name| match name {
+            GeneralName::URI(uri) => Some(*uri),
+            _ => None,
+        });
+        let uri = uris.next().ok_or(Fault::NoName)?;
+        if uris.next().is_some() {
+            return Err(Fault::SeveralNames);
+        }
+        uri.parse().map_err(|_| Fault::BadName)
     }
-    name.parse().map_err(|_| Fault::BadName)
-}
 
-/// Returns the certificate's serial number as hexadecimal bytes separated by colons.
-pub(super) fn serial_of(certificate: &EndEntityCert<'_>) -> String {
-    let bytes = certificate.serial().iter();
-    let bytes: Vec<String> = bytes.map(|byte| format!("{byte:02X}")).collect();
-    bytes.join(":")
-}
+    pub(super) fn period(&self, link: Link) -> Period {
+        let validity = self.x509.validity();
+        let seconds = |timestamp: i64| u64::try_from(timestamp).unwrap_or(0);
+        Period {
+            link,
+            since: seconds(validity.not_before.timestamp()),
+            until: seconds(validity.not_after.timestamp()),
+        }
+    }
 
-/// Returns the start and end of the validity period.
-///
-/// webpki reveals these dates only in its errors. The function therefore verifies the certificate
-/// at the earliest and the latest possible time, and reads the dates from the two failures.
-fn dates(certificate: &EndEntityCert<'_>) -> Option<(u64, u64)> {
-    let verdict = |seconds| {
-        let time = UnixTime::since_unix_epoch(Duration::from_secs(seconds));
-        let usage = KeyUsage::client_auth();
-        let verdict = certificate.verify_for_usage(&[], &[], &[], time, usage, None, None);
-        verdict.err()
-    };
-    let since = match verdict(0)? {
-        webpki::Error::CertNotValidYet { not_before, .. } => not_before.as_secs(),
-        // The certificate is already valid at the Unix epoch.
-        _ => 0,
-    };
-    match verdict(u64::MAX)? {
-        webpki::Error::CertExpired { not_after, .. } => Some((since, not_after.as_secs())),
-        _ => None,
+    /// Checks the rules for a leaf in sections 4.3 and 5.2 of the X509-SVID standard. A leaf
+    /// without a key usage passes, because earlier versions of `quorate cert` wrote none.
+    pub(super) fn check_leaf(&self) -> Result<(), Cause> {
+        let signs_others = |usage: KeyUsage| usage.key_cert_sign() || usage.crl_sign();
+        if self.x509.is_ca() || self.usage.is_some_and(signs_others) {
+            return Err(Cause::LeafIsAuthority);
+        }
+        match self.usage.is_none_or(|usage| usage.digital_signature()) {
+            true => Ok(()),
+            false => Err(Cause::LeafMayNotSign),
+        }
+    }
+
+    /// Returns whether the key usage allows the signing of certificates.
+    pub(super) fn may_certify(&self) -> bool {
+        self.usage.is_none_or(|usage| usage.key_cert_sign())
+    }
+
+    /// Returns whether this certificate's subject is the issuer of `other`, and its RSA key is too
+    /// short to be verified.
+    pub(super) fn is_weak_issuer_of(&self, other: &Parsed<'_>) -> bool {
+        let key = self.x509.public_key().parsed();
+        self.x509.subject().as_raw() == other.x509.issuer().as_raw()
+            && matches!(key, Ok(PublicKey::RSA(key)) if key.key_size() < RSA_BITS_MIN)
     }
 }

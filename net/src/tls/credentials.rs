@@ -5,8 +5,8 @@
 //!
 //! - A replacement is atomic: if the new files are inconsistent, the old certificate and
 //!   authorities stay in force.
-//! - Open connections are not affected by a replacement, unless the other side's certificate is
-//!   revoked.
+//! - Open connections go on after a replacement, unless the other side's certificate is revoked or
+//!   its authority is removed.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
@@ -14,16 +14,19 @@ use std::sync::{Arc, PoisonError, RwLock};
 use rustls::client::Resumption;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, TrustAnchor};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::NoServerSessionStorage;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::TLS13;
 use rustls::{ClientConfig, ServerConfig};
 
-use crate::tls::certificate::Certificate;
+use crate::tls::certificate::{Certificate, Link, Period};
+use crate::tls::diagnosis::{Cause, Diagnosis};
 use crate::tls::fault::{Date, Fault};
-use crate::tls::name::Name;
-use crate::tls::revoked::{BadLine, Revocations, Revoked};
-use crate::tls::verifier::{OfClients, OfNodes, Verifier};
+use crate::tls::name::{Holder, Name};
+use crate::tls::revoked::{BadLine, Revoked};
+use crate::tls::trust::{Authorities, Roots, Trust};
+use crate::tls::verifier::{Examiner, Verifier};
 
 /// The application protocol inside a TLS stream, on which both sides must agree (ALPN).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,8 +38,6 @@ pub enum Protocol {
 }
 
 impl Protocol {
-    const ALL: [Protocol; 2] = [Protocol::Quorate, Protocol::TigerBeetle];
-
     fn alpn(self) -> Vec<u8> {
         match self {
             Protocol::Quorate => b"quorate".to_vec(),
@@ -75,13 +76,13 @@ impl std::fmt::Debug for Files {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CredentialsError {
     /// The named file contains no certificate.
-    #[error("{0} holds no certificate in PEM form")]
+    #[error("{0} holds no certificate in PEM form, or an incomplete one")]
     NoCertificate(&'static str),
     /// `key.pem` contains no private key.
-    #[error("key.pem holds no private key in PEM form")]
+    #[error("key.pem holds no private key in PEM form without a password")]
     NoKey,
     /// The private key does not belong to the certificate, or its algorithm is not supported.
-    #[error("key.pem is not the key of cert.pem, or of an unknown kind: {0}")]
+    #[error("key.pem {0}")]
     WrongKey(String),
     /// An authority's certificate cannot be read.
     #[error("{0} holds a certificate that cannot be used as a certificate authority")]
@@ -90,7 +91,7 @@ pub enum CredentialsError {
     #[error("revoked.txt: {0}")]
     BadList(BadLine),
     /// Other members of the cluster would refuse this process's certificate.
-    #[error("cert.pem: {0}")]
+    #[error("cert.pem: {}", .0.in_file())]
     Own(Fault),
     /// The new certificate names another holder.
     #[error(
@@ -104,20 +105,48 @@ pub enum CredentialsError {
     },
 }
 
+/// A `CredentialsError`, with a text that names the exact check that has failed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{text}")]
+#[non_exhaustive]
+pub struct Unusable {
+    /// The kind of the failure.
+    pub error: CredentialsError,
+    text: String,
+}
+
+impl From<CredentialsError> for Unusable {
+    fn from(error: CredentialsError) -> Unusable {
+        let text = error.to_string();
+        Unusable { error, text }
+    }
+}
+
+impl Unusable {
+    fn own(diagnosis: Diagnosis) -> Unusable {
+        let mut unusable = Unusable::from(CredentialsError::Own(diagnosis.fault));
+        if diagnosis.cause.is_some() {
+            unusable.text = format!("cert.pem: {diagnosis}");
+        }
+        unusable
+    }
+}
+
 /// The certificate that a process shows and the authorities that it trusts.
 #[derive(Debug)]
 pub struct Credentials {
     current: RwLock<Arc<Current>>,
     tally: Arc<Tally>,
-    pub(super) revocations: Arc<Revocations>,
+    pub(super) trust: Arc<Trust>,
 }
 
 #[derive(Debug)]
 struct Current {
     certificate: Certificate,
-    /// The server configuration for each protocol, in the order of [`Protocol::ALL`].
-    servers: Vec<Arc<ServerConfig>>,
-    clients: Vec<Arc<ClientConfig>>,
+    periods: Vec<Period>,
+    provider: Arc<CryptoProvider>,
+    identity: Arc<SingleCertAndKey>,
+    verifier: Arc<Verifier>,
 }
 
 /// The counters of TLS and plain connections, summed over all threads of a process.
@@ -153,18 +182,27 @@ impl Credentials {
     /// # Errors
     /// Returns any `CredentialsError` except `OtherName`.
     pub fn new(files: &Files) -> Result<Credentials, CredentialsError> {
-        let revocations = Arc::<Revocations>::default();
-        revocations.set(revoked(files)?.unwrap_or_default());
-        let current = Current::new(files, &revocations)?;
+        Credentials::load(files).map_err(|unusable| unusable.error)
+    }
+
+    /// Acts as [`Credentials::new`], but explains a failure in more detail.
+    ///
+    /// # Errors
+    /// Fails in the same cases.
+    pub fn load(files: &Files) -> Result<Credentials, Unusable> {
+        let trust = Arc::<Trust>::default();
+        trust.set_revoked(revoked(files)?.unwrap_or_default());
+        let current = Current::new(files, &trust)?;
+        trust.set_authorities(Arc::clone(&current.verifier.authorities));
         Ok(Credentials {
             current: RwLock::new(Arc::new(current)),
             tally: Arc::default(),
-            revocations,
+            trust,
         })
     }
 
     /// Replaces the credentials for new connections. The new certificate must name the same holder,
-    /// and must not have expired at `now`, in seconds since the Unix epoch.
+    /// and its chain must not have expired at `now`, in seconds since the Unix epoch.
     ///
     /// A revocation list takes effect at once, even if the other files are refused. If the list is
     /// missing, the previous one stays in force.
@@ -172,22 +210,62 @@ impl Credentials {
     /// # Errors
     /// Returns any `CredentialsError`. Nothing but the revocation list has changed then.
     pub fn exchange(&self, files: &Files, now: u64) -> Result<(), CredentialsError> {
+        self.reload(files, now).map_err(|unusable| unusable.error)
+    }
+
+    /// Acts as [`Credentials::exchange`], but explains a failure in more detail.
+    ///
+    /// # Errors
+    /// Fails in the same cases.
+    pub fn reload(&self, files: &Files, now: u64) -> Result<(), Unusable> {
         if let Some(revoked) = revoked(files)? {
-            self.revocations.set(revoked);
+            self.trust.set_revoked(revoked);
         }
-        let new = Current::new(files, &self.revocations)?;
-        let Certificate { name, until, .. } = &new.certificate;
-        let old = self.certificate().name;
+        let new = Current::new(files, &self.trust)?;
+        let (name, old) = (&new.certificate.name, self.certificate().name);
         if *name != old {
             let (new, old) = (name.to_string(), old.to_string());
-            return Err(CredentialsError::OtherName { new, old });
+            return Err(CredentialsError::OtherName { new, old }.into());
         }
-        if *until <= now {
-            let fault = Fault::Expired(name.holder, *until);
-            return Err(CredentialsError::Own(fault));
+        let has_ended = |period: &&Period| period.link != Link::OtherRoot && period.until <= now;
+        if let Some(&Period { link, until, .. }) = new.periods.iter().find(has_ended) {
+            return Err(Unusable::own(match link {
+                Link::Leaf => Fault::Expired(name.holder, until).into(),
+                _ => Cause::AuthorityEnded(link, until).of(name.holder),
+            }));
         }
-        *self.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(new);
+        let mut current = self.current.write().unwrap_or_else(PoisonError::into_inner);
+        self.trust
+            .set_authorities(Arc::clone(&new.verifier.authorities));
+        *current = Arc::new(new);
         Ok(())
+    }
+
+    /// Sets the time, in seconds since the Unix epoch, by which open connections are judged. A
+    /// connection ends once a certificate of the other side's chain has expired. Call it every few
+    /// seconds.
+    pub fn set_time(&self, now: u64) {
+        self.trust.set_time(now);
+    }
+
+    /// Returns the validity periods of all certificates on which this process depends, beginning
+    /// with its own.
+    #[must_use]
+    pub fn periods(&self) -> Vec<Period> {
+        self.current().periods.clone()
+    }
+
+    /// Returns, for the log, the exact causes of the certificates that were refused since the last
+    /// call. It omits the refusals whose [`Fault`] says everything, and keeps only a few.
+    #[must_use]
+    pub fn take_causes(&self) -> Vec<String> {
+        let diagnoses = self.trust.take_diagnoses();
+        diagnoses.iter().map(ToString::to_string).collect()
+    }
+
+    /// Returns a value that changes whenever open connections may have lost their trust.
+    pub(crate) fn trust_state(&self) -> (u64, u64) {
+        self.trust.state()
     }
 
     /// Returns this process's current certificate.
@@ -199,7 +277,7 @@ impl Credentials {
     /// Returns the number of revoked certificates.
     #[must_use]
     pub fn revoked(&self) -> usize {
-        self.revocations.len()
+        self.trust.revoked()
     }
 
     /// Returns the counters of TLS and plain connections.
@@ -208,12 +286,42 @@ impl Credentials {
         &self.tally
     }
 
-    pub(super) fn server(&self, protocol: Protocol) -> Arc<ServerConfig> {
-        Arc::clone(&self.current().servers[protocol as usize])
+    /// Returns the configuration for one incoming handshake, and the examiner that will hold its
+    /// verdict.
+    pub(super) fn server(
+        &self,
+        protocol: Protocol,
+    ) -> Result<(Arc<ServerConfig>, Arc<Examiner>), rustls::Error> {
+        let current = self.current();
+        let examiner = Arc::new(Examiner::new(Arc::clone(&current.verifier)));
+        let mut config = ServerConfig::builder_with_provider(Arc::clone(&current.provider))
+            .with_protocol_versions(&[&TLS13])?
+            .with_client_cert_verifier(examiner.clone())
+            .with_cert_resolver(current.identity.clone());
+        config.alpn_protocols = vec![protocol.alpn()];
+        config.send_tls13_tickets = 0;
+        // Quorate's own record layer needs the traffic keys after the handshake.
+        config.enable_secret_extraction = true;
+        config.session_storage = Arc::new(NoServerSessionStorage {});
+        Ok((Arc::new(config), examiner))
     }
 
-    pub(super) fn client(&self, protocol: Protocol) -> Arc<ClientConfig> {
-        Arc::clone(&self.current().clients[protocol as usize])
+    /// Acts as `server`, but for an outgoing handshake.
+    pub(super) fn client(
+        &self,
+        protocol: Protocol,
+    ) -> Result<(Arc<ClientConfig>, Arc<Examiner>), rustls::Error> {
+        let current = self.current();
+        let examiner = Arc::new(Examiner::new(Arc::clone(&current.verifier)));
+        let mut config = ClientConfig::builder_with_provider(Arc::clone(&current.provider))
+            .with_protocol_versions(&[&TLS13])?
+            .dangerous()
+            .with_custom_certificate_verifier(examiner.clone())
+            .with_client_cert_resolver(current.identity.clone());
+        config.alpn_protocols = vec![protocol.alpn()];
+        config.resumption = Resumption::disabled();
+        config.enable_secret_extraction = true;
+        Ok((Arc::new(config), examiner))
     }
 
     fn current(&self) -> Arc<Current> {
@@ -223,39 +331,39 @@ impl Credentials {
 }
 
 impl Current {
-    fn new(files: &Files, revocations: &Arc<Revocations>) -> Result<Current, CredentialsError> {
-        let chain = certificates(&files.certificate, "cert.pem")?;
-        let certificate = Certificate::read(&chain[0]).map_err(CredentialsError::Own)?;
+    fn new(files: &Files, trust: &Arc<Trust>) -> Result<Current, Unusable> {
+        let shown = certificates(&files.certificate, "cert.pem")?;
+        let certificate = Certificate::read(&shown[0]).map_err(CredentialsError::Own)?;
+        let holder = certificate.name.holder;
         let key = PrivateKeyDer::from_pem_slice(&files.key).map_err(|_| CredentialsError::NoKey)?;
         let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let clients = match files.clients.is_empty() && !certificate.name.holder.listens() {
-            true => Vec::new(),
-            false => authorities(&files.clients, "clients.pem")?,
+        let clients = match files.clients.is_empty() && !holder.listens() {
+            true => Roots::default(),
+            false => roots(&files.clients, "clients.pem")?,
+        };
+        let nodes = roots(&files.nodes, "nodes.pem")?;
+        let of_others = match holder {
+            Holder::Node(_) => last_of(&clients),
+            Holder::Region(_) => None,
+            _ => last_of(&nodes),
         };
         let verifier = Verifier {
             own: certificate.name.clone(),
-            nodes: authorities(&files.nodes, "nodes.pem")?,
-            clients,
+            authorities: Arc::new(Authorities { nodes, clients }),
             algorithms: provider.signature_verification_algorithms,
-            revocations: Arc::clone(revocations),
+            trust: Arc::clone(trust),
         };
-        verifier
-            .check_own(&chain, &certificate)
-            .map_err(CredentialsError::Own)?;
-        let verifier = Arc::new(verifier);
-        let (mut servers, mut clients) = (Vec::new(), Vec::new());
-        for protocol in Protocol::ALL {
-            let identity = (chain.clone(), key.clone_key());
-            let server = server(&provider, &verifier, identity, protocol);
-            servers.push(Arc::new(server.map_err(wrong_key)?));
-            let identity = (chain.clone(), key.clone_key());
-            let client = client(&provider, &verifier, identity, protocol);
-            clients.push(Arc::new(client.map_err(wrong_key)?));
-        }
+        let periods = verifier.check_own(&shown, &certificate);
+        let mut periods = periods.map_err(Unusable::own)?;
+        let link = Link::OtherRoot;
+        periods.extend(of_others.map(|period| Period { link, ..period }));
+        let identity = CertifiedKey::from_der(shown, key, &provider).map_err(wrong_key)?;
         Ok(Current {
             certificate,
-            servers,
-            clients,
+            periods,
+            provider,
+            identity: Arc::new(identity.into()),
+            verifier: Arc::new(verifier),
         })
     }
 }
@@ -267,46 +375,35 @@ fn revoked(files: &Files) -> Result<Option<Revoked>, CredentialsError> {
 }
 
 fn wrong_key(error: rustls::Error) -> CredentialsError {
-    CredentialsError::WrongKey(error.to_string())
+    CredentialsError::WrongKey(match error {
+        rustls::Error::InconsistentKeys(_) => "is not the key of the first certificate in cert.pem".to_owned(),
+        rustls::Error::General(_) => {
+            "is damaged or of an unsupported kind; use ECDSA with P-256 or P-384, Ed25519, or RSA with 2048 to 4096 bits"
+                .to_owned()
+        }
+        other => format!("cannot be used with cert.pem: {other}"),
+    })
 }
 
-type Identity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
-
-fn server(
-    provider: &Arc<CryptoProvider>,
-    verifier: &Arc<Verifier>,
-    (chain, key): Identity,
-    protocol: Protocol,
-) -> Result<ServerConfig, rustls::Error> {
-    let builder = ServerConfig::builder_with_provider(Arc::clone(provider));
-    let builder = builder.with_protocol_versions(&[&TLS13])?;
-    let builder = builder.with_client_cert_verifier(Arc::new(OfClients(Arc::clone(verifier))));
-    let mut config = builder.with_single_cert(chain, key)?;
-    config.alpn_protocols = vec![protocol.alpn()];
-    config.send_tls13_tickets = 0;
-    // Quorate's own record layer needs the traffic keys after the handshake.
-    config.enable_secret_extraction = true;
-    config.session_storage = Arc::new(NoServerSessionStorage {});
-    Ok(config)
+/// Returns the first certificate in the contents of `cert.pem`, without verifying it.
+///
+/// # Errors
+/// Returns `NoCertificate` or `Own`.
+pub fn first_certificate(pem: &[u8]) -> Result<Certificate, CredentialsError> {
+    Certificate::read(&certificates(pem, "cert.pem")?[0]).map_err(CredentialsError::Own)
 }
 
-fn client(
-    provider: &Arc<CryptoProvider>,
-    verifier: &Arc<Verifier>,
-    (chain, key): Identity,
-    protocol: Protocol,
-) -> Result<ClientConfig, rustls::Error> {
-    let builder = ClientConfig::builder_with_provider(Arc::clone(provider));
-    let builder = builder.with_protocol_versions(&[&TLS13])?;
-    let verifier = Arc::new(OfNodes(Arc::clone(verifier)));
-    let builder = builder
-        .dangerous()
-        .with_custom_certificate_verifier(verifier);
-    let mut config = builder.with_client_auth_cert(chain, key)?;
-    config.alpn_protocols = vec![protocol.alpn()];
-    config.resumption = Resumption::disabled();
-    config.enable_secret_extraction = true;
-    Ok(config)
+/// Returns the time at which the last of the authorities in `pem` ends, in seconds since the Unix
+/// epoch. `file` is the name for errors.
+///
+/// # Errors
+/// Returns `NoCertificate` or `BadAuthority`.
+pub fn end_of_authorities(pem: &[u8], file: &'static str) -> Result<u64, CredentialsError> {
+    Ok(last_of(&roots(pem, file)?).map_or(0, |period| period.until))
+}
+
+fn last_of(roots: &Roots) -> Option<Period> {
+    roots.periods().max_by_key(|period| period.until)
 }
 
 /// Parses all certificates in a PEM file, and fails if there is none.
@@ -322,16 +419,8 @@ fn certificates(
     }
 }
 
-fn authorities(
-    pem: &[u8],
-    file: &'static str,
-) -> Result<Vec<TrustAnchor<'static>>, CredentialsError> {
-    let anchor = |der: &CertificateDer<'_>| {
-        let anchor = webpki::anchor_from_trusted_cert(der);
-        let anchor = anchor.map(|anchor| anchor.to_owned());
-        anchor.map_err(|_| CredentialsError::BadAuthority(file))
-    };
-    certificates(pem, file)?.iter().map(anchor).collect()
+fn roots(pem: &[u8], file: &'static str) -> Result<Roots, CredentialsError> {
+    Roots::new(certificates(pem, file)?).ok_or(CredentialsError::BadAuthority(file))
 }
 
 /// Formats the certificate's holder, serial number and expiry date, none of which is secret.

@@ -10,6 +10,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use rustls::{AlertDescription, CertificateError, InvalidMessage, OtherError};
 
+use crate::tls::diagnosis::Diagnosis;
 use crate::tls::name::Holder;
 
 /// The reason why TLS failed on a connection. A holder in it is only what the refused certificate
@@ -34,9 +35,9 @@ pub enum Fault {
     UnknownAuthority(Holder),
     /// The certificate is on the revocation list.
     Revoked(Holder),
-    /// The certificate expired at this time, in seconds since the Unix epoch.
+    /// The certificate or one of its authorities expired at this time, in seconds since the Unix epoch.
     Expired(Holder, u64),
-    /// The certificate is not valid before this time, in seconds since the Unix epoch.
+    /// The certificate or one of its authorities is not valid before this time, in seconds since the Unix epoch.
     NotYetValid(Holder, u64),
     /// The certificate's key usage does not allow its role in this connection, as client or server.
     WrongUse(Holder),
@@ -45,7 +46,8 @@ pub enum Fault {
     NotANode(Holder),
     /// The holder's role may not use this port.
     WrongPort(Holder),
-    /// The certificate failed another check of its signatures or its chain.
+    /// The certificate failed another check of its signatures or its chain. The text of the I/O
+    /// error names the check.
     Unproven(Holder),
     /// The other side refused this side's certificate, or the handshake, with this TLS alert.
     Told(u8),
@@ -76,22 +78,22 @@ impl fmt::Display for Fault {
                 write!(f, "the certificate of {holder} is for cluster {cluster}, not for this cluster")
             }
             Fault::UnknownAuthority(holder) => {
-                let file = if holder.listens() { "nodes.pem" } else { "clients.pem" };
-                write!(f, "the certificate of {holder} is not signed by an authority in {file}")
+                let file = file_of(holder);
+                write!(f, "the certificate of {holder} is not signed by an authority in {file} (or ca.crt) of this end")
             }
             Fault::Revoked(holder) => write!(
                 f,
                 "the certificate of {holder} is revoked (revoked.txt); issue a new one with quorate cert renew"
             ),
             Fault::Expired(holder, at) => {
-                write!(f, "the certificate of {holder} ended on {}, if the clock here is right; renew it: quorate cert renew", Date(at))
+                write!(f, "the certificate of {holder} ended on {}, or its authority did, if the clock here is right; renew it: quorate cert renew", Date(at))
             }
             Fault::NotYetValid(holder, at) => {
-                write!(f, "the certificate of {holder} begins on {}; compare the clocks", Date(at))
+                write!(f, "the certificate of {holder} begins on {}, or its authority does; compare the clocks", Date(at))
             }
             Fault::WrongUse(holder) => write!(
                 f,
-                "the certificate of {holder} is not made for this end of a connection (extended key usage)"
+                "the certificate of {holder} is not made for this end of a connection (key usage, or extended key usage)"
             ),
             Fault::NotANode(holder) => write!(f, "a node, or another region, was expected, and the certificate is that of {holder}"),
             Fault::WrongPort(holder) => {
@@ -99,7 +101,7 @@ impl fmt::Display for Fault {
             }
             Fault::Unproven(holder) => write!(
                 f,
-                "the other end does not have the key of the certificate of {holder}"
+                "the certificate of {holder} fails a check of its chain or its key; the next `certificate refused` line in the log names the check"
             ),
             Fault::Told(alert) => told(f, alert),
             Fault::NotTls => f.write_str("the other end does not use TLS; start it with --tls, or omit --tls here"),
@@ -107,29 +109,51 @@ impl fmt::Display for Fault {
             Fault::OtherProtocol => f.write_str(
                 "the other end serves another protocol at this port; TigerBeetle clients and Quorate clients use different ports",
             ),
-            Fault::Broken => f.write_str("the other end violates the TLS 1.3 protocol"),
+            Fault::Broken => f.write_str("the other end does not speak TLS 1.3 correctly, or its bytes were altered on the way"),
         }
+    }
+}
+
+/// Returns the name of the file with the authorities for this holder.
+fn file_of(holder: Holder) -> &'static str {
+    match holder.listens() {
+        true => "nodes.pem",
+        false => "clients.pem",
     }
 }
 
 /// Explains a TLS alert that the other side sent, for the user of this side.
 fn told(f: &mut fmt::Formatter<'_>, alert: u8) -> fmt::Result {
-    match AlertDescription::from(alert) {
+    let why = match AlertDescription::from(alert) {
         AlertDescription::CertificateRequired => {
-            f.write_str("the other end requires a certificate; give one with --tls DIR")
+            return f.write_str("the other end requires a certificate; give one with --tls DIR");
         }
-        AlertDescription::NoApplicationProtocol => fmt::Display::fmt(&Fault::OtherProtocol, f),
-        AlertDescription::CertificateUnknown
-        | AlertDescription::UnknownCA
-        | AlertDescription::BadCertificate
-        | AlertDescription::AccessDenied
-        | AlertDescription::CertificateExpired
-        | AlertDescription::CertificateRevoked
-        | AlertDescription::UnsupportedCertificate => {
-            f.write_str("the other end refuses this end's certificate; its log says why")
+        AlertDescription::NoApplicationProtocol => {
+            return fmt::Display::fmt(&Fault::OtherProtocol, f);
         }
-        _ => write!(f, "the other end ends the handshake with TLS alert {alert}"),
-    }
+        AlertDescription::ProtocolVersion => {
+            return f.write_str("the other end does not support TLS 1.3");
+        }
+        AlertDescription::CertificateUnknown => "",
+        AlertDescription::UnknownCA => ", because it does not trust the authority",
+        AlertDescription::BadCertificate => " as invalid",
+        AlertDescription::AccessDenied => " for its domain, cluster or role",
+        AlertDescription::CertificateExpired => {
+            ", because it or its authority has ended or has not begun"
+        }
+        AlertDescription::CertificateRevoked => " as revoked",
+        AlertDescription::UnsupportedCertificate => " for its key usage, algorithm or extensions",
+        name => {
+            return write!(
+                f,
+                "the other end ends the connection with TLS alert {alert} ({name:?})"
+            );
+        }
+    };
+    write!(
+        f,
+        "the other end refuses this end's certificate{why}; its log says more"
+    )
 }
 
 /// A time in seconds since the Unix epoch, which is displayed in RFC 3339 format.
@@ -176,7 +200,36 @@ impl Fault {
     /// Returns the fault inside an I/O error, if a TLS failure caused the error.
     #[must_use]
     pub fn of(error: &io::Error) -> Option<Fault> {
-        error.get_ref()?.downcast_ref().copied()
+        let inner = error.get_ref()?;
+        let diagnosed = inner.downcast_ref().map(|found: &Diagnosis| found.fault);
+        diagnosed.or_else(|| inner.downcast_ref().copied())
+    }
+
+    /// Describes the fault for a certificate that was read from a file. The `Display` text speaks
+    /// of the other end of a connection.
+    #[must_use]
+    pub fn in_file(&self) -> String {
+        const FORM: &str = "spiffe://DOMAIN/quorate/CLUSTER/ROLE/NAME";
+        match *self {
+            Fault::Unreadable => "its first certificate is not valid X.509".to_owned(),
+            Fault::NoName => format!(
+                "its first certificate has no URI {FORM} among its subject alternative names; the holder's certificate must come before those of authorities"
+            ),
+            Fault::SeveralNames => {
+                "its first certificate has several URIs; issue it with the one that names its holder".to_owned()
+            }
+            Fault::BadName => format!(
+                "the URI in its first certificate is not {FORM}; the holder's certificate must come before those of authorities"
+            ),
+            Fault::UnknownAuthority(holder) => format!(
+                "the certificate of {holder} is not signed by an authority in {}; if an intermediate authority signed it, append that authority's certificate",
+                file_of(holder)
+            ),
+            Fault::WrongUse(holder) => format!(
+                "the extended key usage of the certificate of {holder}, or of its authority, lacks clientAuth or serverAuth; issue it with both"
+            ),
+            other => other.to_string(),
+        }
     }
 
     /// Returns whether the other side reported the failure, which points to a problem with this
@@ -194,6 +247,6 @@ fn a_fault_survives_its_way_through_errors() {
     assert_eq!(Fault::of(&io::Error::from(fault)), Some(fault));
     assert_eq!(
         fault.to_string(),
-        "the certificate of node/3 ended on 2027-01-15T08:00:00Z, if the clock here is right; renew it: quorate cert renew"
+        "the certificate of node/3 ended on 2027-01-15T08:00:00Z, or its authority did, if the clock here is right; renew it: quorate cert renew"
     );
 }

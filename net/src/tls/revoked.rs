@@ -7,58 +7,96 @@
 //! client/payments 5F:3A:07 until 2027-12-21T00:00:00Z
 //! ```
 //!
-//! Open connections are checked against the list again whenever it has changed. Otherwise a check
-//! only compares a version number.
+//! Serial numbers are compared by value, and may have any form in which OpenSSL prints them.
 
 use std::collections::BTreeSet;
 use std::str::FromStr;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{PoisonError, RwLock};
 
-use crate::tls::certificate::Certificate;
-use crate::tls::fault::Fault;
 use crate::tls::name::Holder;
 
 /// A set of revoked certificates, each identified by its holder and serial number.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Revoked(BTreeSet<(String, String)>);
+pub struct Revoked(BTreeSet<(Holder, Vec<u8>)>);
 
 /// The error for an invalid line in a revocation list, with the line's number counted from 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("line {0} is not ROLE/NAME and a serial number as in 5F:3A:07")]
+#[error("line {0} is not ROLE/NAME and a serial number as in 5F:3A:07 or 0x5F3A07")]
 pub struct BadLine(pub usize);
 
 impl FromStr for Revoked {
     type Err = BadLine;
 
     fn from_str(text: &str) -> Result<Revoked, BadLine> {
-        let lines = (1..).zip(text.lines());
-        let lines = lines.filter(|(_, line)| !line.trim().is_empty() && !line.starts_with('#'));
-        let row = |(number, line): (usize, &str)| {
+        let lines = (1..).zip(text.trim_start_matches('\u{feff}').lines().map(str::trim));
+        let lines = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
+        let row = |line: &str| {
             let mut words = line.split_whitespace();
-            let (holder, serial) = words.next().zip(words.next()).ok_or(BadLine(number))?;
-            let holder: Holder = holder.parse().map_err(|_| BadLine(number))?;
-            match is_serial(serial) {
-                true => Ok((holder.to_string(), serial.to_ascii_uppercase())),
-                false => Err(BadLine(number)),
-            }
+            let holder: Holder = words.next()?.parse().ok()?;
+            let serial = serial_in(words.next()?, words.next())?;
+            Some((holder, without_leading_zeros(&serial).to_vec()))
         };
-        lines.map(row).collect::<Result<_, _>>().map(Revoked)
+        let rows = lines.map(|(number, line)| row(line).ok_or(BadLine(number)));
+        rows.collect::<Result<_, _>>().map(Revoked)
     }
 }
 
-/// Returns whether `text` consists of hexadecimal bytes separated by colons.
-fn is_serial(text: &str) -> bool {
-    let is_byte =
-        |part: &str| part.len() == 2 && part.bytes().all(|digit| digit.is_ascii_hexdigit());
-    text.split(':').all(is_byte)
+/// Returns the magnitude of the serial number that is written as `word`, followed by `next`.
+fn serial_in(word: &str, next: Option<&str>) -> Option<Vec<u8>> {
+    // OpenSSL prints a small number in decimal and then in hexadecimal, as in `4096 (0x1000)`.
+    let repeated = next.and_then(|next| next.strip_prefix('(')?.strip_suffix(')'));
+    let repeated = repeated.filter(|text| text.trim_start_matches('-').starts_with("0x"));
+    let word = repeated.unwrap_or(word).trim_start_matches("(Negative)");
+    let word = word.trim_start_matches('-');
+    if let Some(digits) = word.strip_prefix("0x").or(word.strip_prefix("serial=")) {
+        return bytes_of_digits(digits.trim_start_matches('-'));
+    }
+    // Digits without a letter are not guessed at, because they could be decimal.
+    let has_letter = word.bytes().any(|digit| digit.is_ascii_alphabetic());
+    bytes_with_colons(word).or_else(|| bytes_of_digits(word).filter(|_| has_letter))
+}
+
+/// Parses hexadecimal bytes that are separated by colons.
+fn bytes_with_colons(text: &str) -> Option<Vec<u8>> {
+    let is_well_formed = text.split(':').all(|part| part.len() == 2);
+    bytes_of_digits(&text.replace(':', "")).filter(|_| is_well_formed)
+}
+
+/// Parses a hexadecimal number into big-endian bytes.
+fn bytes_of_digits(text: &str) -> Option<Vec<u8>> {
+    let digits: Option<Vec<u32>> = text.chars().map(|digit| digit.to_digit(16)).collect();
+    let digits = digits.filter(|digits| !digits.is_empty())?;
+    let byte = |pair: &[u32]| pair.iter().fold(0, |byte, digit| byte * 16 + digit) as u8;
+    Some(digits.rchunks(2).rev().map(byte).collect())
+}
+
+/// Drops the zero bytes at the start. DER puts one before a number whose top bit is set, and
+/// OpenSSL does not print it.
+fn without_leading_zeros(bytes: &[u8]) -> &[u8] {
+    &bytes[bytes.iter().take_while(|byte| **byte == 0).count()..]
+}
+
+/// Returns the two's complement of a big-endian number.
+fn negated(bytes: &[u8]) -> Vec<u8> {
+    let (mut negated, mut carry) = (bytes.to_vec(), true);
+    for byte in negated.iter_mut().rev() {
+        (*byte, carry) = (!*byte).overflowing_add(u8::from(carry));
+    }
+    negated
 }
 
 impl Revoked {
     /// Returns whether the certificate with this holder and serial number is on the list.
     #[must_use]
     pub fn holds(&self, holder: Holder, serial: &str) -> bool {
-        !self.0.is_empty() && self.0.contains(&(holder.to_string(), serial.to_owned()))
+        let is_listed = |bytes: &[u8]| {
+            self.0
+                .contains(&(holder, without_leading_zeros(bytes).to_vec()))
+        };
+        // An authority that omits DER's zero byte makes the number negative, and OpenSSL then
+        // prints its magnitude.
+        let is_either =
+            |bytes: Vec<u8>| is_listed(&bytes) || bytes[0] >= 0x80 && is_listed(&negated(&bytes));
+        bytes_with_colons(serial).is_some_and(is_either)
     }
 
     /// Returns the number of certificates on the list.
@@ -74,73 +112,32 @@ impl Revoked {
     }
 }
 
-/// The current revocation list, which all connections of a process share.
-#[derive(Debug, Default)]
-pub(super) struct Revocations {
-    /// The version of the list, which increases with every change.
-    round: AtomicU64,
-    list: RwLock<Revoked>,
-}
-
-impl Revocations {
-    pub(super) fn set(&self, new: Revoked) {
-        let mut list = self.list.write().unwrap_or_else(PoisonError::into_inner);
-        if *list != new {
-            *list = new;
-            self.round.fetch_add(1, Ordering::Release);
-        }
-    }
-
-    /// Returns the number of revoked certificates.
-    pub(super) fn len(&self) -> usize {
-        let list = self.list.read().unwrap_or_else(PoisonError::into_inner);
-        list.len()
-    }
-
-    /// Returns the holder if this certificate is not on the list.
-    pub(super) fn check(&self, holder: Holder, serial: &str) -> Result<Holder, Fault> {
-        let list = self.list.read().unwrap_or_else(PoisonError::into_inner);
-        match list.holds(holder, serial) {
-            true => Err(Fault::Revoked(holder)),
-            false => Ok(holder),
-        }
-    }
-}
-
-/// The other side's certificate on an open connection, and the version of the revocation list
-/// against which it was last checked.
-#[derive(Debug)]
-pub(super) struct Belief {
-    pub(super) holder: Holder,
-    serial: String,
-    round: u64,
-}
-
-impl Belief {
-    pub(super) fn new(certificate: Certificate) -> Belief {
-        Belief {
-            holder: certificate.name.holder,
-            serial: certificate.serial,
-            // Start at version 0 to force a check, because the list may have changed during the
-            // handshake.
-            round: 0,
-        }
-    }
-
-    /// Fails if the certificate has been revoked since the last check.
-    pub(super) fn check(&mut self, revocations: &Revocations) -> Result<(), Fault> {
-        let round = revocations.round.load(Ordering::Acquire);
-        if round != self.round {
-            revocations.check(self.holder, &self.serial)?;
-            self.round = round;
-        }
-        Ok(())
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_serial_number_is_found_in_every_form_that_openssl_prints() {
+        for (written, serial) in [
+            (
+                "8a:3f:01:02:03:04:05:06:07",
+                "00:8A:3F:01:02:03:04:05:06:07",
+            ),
+            ("00:8A:3F", "00:8A:3F"),
+            ("8A3F", "00:8A:3F"),
+            ("serial=8001", "00:80:01"),
+            ("32769 (0x8001)", "00:80:01"),
+            ("16 (0x10)", "10"),
+            ("0x100", "01:00"),
+            ("-32512 (-0x7f00)", "81:00"),
+            ("(Negative)75:c0:ff", "8A:3F:01"),
+        ] {
+            let list: Revoked = format!("node/3 {written}").parse().expect(written);
+            assert!(list.holds(Holder::Node(3), serial), "{written}");
+            assert!(!list.holds(Holder::Node(3), &format!("{serial}:00")));
+            assert!(!list.holds(Holder::Node(3), "16"), "{written}");
+        }
+    }
 
     #[test]
     fn a_list_names_certificates_and_everything_else_is_refused() {
@@ -158,6 +155,8 @@ mod tests {
             ("node/3 1", 1),
             ("node/3 01:", 1),
             ("node/3 0g", 1),
+            ("node/3 4096", 1),
+            ("node/3 0x", 1),
         ] {
             assert_eq!(text.parse::<Revoked>(), Err(BadLine(line)), "{text}");
         }

@@ -4,9 +4,11 @@
 //! - An encrypted write is reported as done only once the socket has accepted all of its records,
 //!   so the limits and timeouts of send queues stay accurate.
 //! - After a TLS failure, nothing more is decrypted. The socket is read only to detect its end.
+//! - Dropping an encrypted wire sends `close_notify`, if the socket takes it at once.
 
 mod buffers;
 mod greeting;
+mod messages;
 pub(crate) mod records;
 mod secured;
 
@@ -15,6 +17,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use rustls::AlertDescription;
 use rustls::client::UnbufferedClientConnection;
 use rustls::pki_types::ServerName;
 use rustls::server::UnbufferedServerConnection;
@@ -36,11 +39,19 @@ pub trait Socket: Read + Write {
     /// # Errors
     /// Fails in the same cases as a read.
     fn peek(&self, space: &mut [u8]) -> io::Result<usize>;
+
+    /// Makes later writes fail instead of waiting. It is called before the socket is dropped.
+    fn stop_waiting(&self) {}
 }
 
 impl Socket for std::net::TcpStream {
     fn peek(&self, space: &mut [u8]) -> io::Result<usize> {
         std::net::TcpStream::peek(self, space)
+    }
+
+    fn stop_waiting(&self) {
+        // If this fails, the socket is broken and a write does not wait either.
+        let _ = self.set_nonblocking(true);
     }
 }
 
@@ -64,6 +75,16 @@ pub struct Reception {
 pub struct Wire<S> {
     socket: S,
     state: State,
+    /// `Secured::leave` for this kind of socket, because `Drop` cannot require `S: Socket`.
+    leave: fn(&mut Secured, &mut S),
+}
+
+impl<S> Drop for Wire<S> {
+    fn drop(&mut self) {
+        if let State::Secured(secured) = &mut self.state {
+            (self.leave)(secured, &mut self.socket);
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -104,17 +125,24 @@ impl Drop for PlainCount {
 }
 
 impl<S: Socket> Wire<S> {
+    fn new(socket: S, state: State) -> Wire<S> {
+        Wire {
+            socket,
+            state,
+            leave: |secured, socket| secured.leave(socket),
+        }
+    }
+
     /// Wraps a socket without TLS.
     pub fn plain(socket: S) -> Wire<S> {
-        let state = State::Plain;
-        Wire { socket, state }
+        Wire::new(socket, State::Plain)
     }
 
     /// Wraps a socket without TLS in a process that has TLS configured, and counts it as a plain
     /// connection.
     pub fn plain_among_secured(socket: S, credentials: &Credentials) -> Wire<S> {
         let state = State::counted(credentials);
-        Wire { socket, state }
+        Wire::new(socket, state)
     }
 
     /// Wraps an incoming connection. With a `reception`, its first bytes decide whether it uses
@@ -122,7 +150,7 @@ impl<S: Socket> Wire<S> {
     pub fn accepted(socket: S, reception: Option<&Reception>, protocol: Protocol) -> Wire<S> {
         let unsure = |reception: &Reception| State::Unsure(Box::new((reception.clone(), protocol)));
         let state = reception.map_or(State::Plain, unsure);
-        Wire { socket, state }
+        Wire::new(socket, state)
     }
 
     /// Wraps an outgoing connection as a TLS client. The socket may still be connecting.
@@ -137,10 +165,11 @@ impl<S: Socket> Wire<S> {
         // rustls requires a server name. Pass a placeholder, because the verifier checks the
         // holder's name and ignores addresses.
         let nowhere = ServerName::from(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
-        let tls = UnbufferedClientConnection::new(credentials.client(protocol), nowhere)?;
+        let (config, examiner) = credentials.client(protocol)?;
+        let tls = UnbufferedClientConnection::new(config, nowhere)?;
         let greeting = Greeting::Client(Box::new(tls));
-        let state = State::Secured(Box::new(Secured::new(greeting, credentials)));
-        Ok(Wire { socket, state })
+        let state = State::Secured(Box::new(Secured::new(greeting, examiner, credentials)));
+        Ok(Wire::new(socket, state))
     }
 
     /// Returns the underlying socket.
@@ -216,9 +245,10 @@ impl<S: Socket> Wire<S> {
             let (reception, protocol) = &**unsure;
             let credentials = &reception.credentials;
             self.state = if speaks_tls(&self.socket)? {
-                let tls = UnbufferedServerConnection::new(credentials.server(*protocol));
+                let (config, examiner) = credentials.server(*protocol).map_err(Fault::from)?;
+                let tls = UnbufferedServerConnection::new(config);
                 let greeting = Greeting::Server(Box::new(tls.map_err(Fault::from)?));
-                State::Secured(Box::new(Secured::new(greeting, credentials)))
+                State::Secured(Box::new(Secured::new(greeting, examiner, credentials)))
             } else if reception.takes_plain {
                 State::counted(credentials)
             } else {
@@ -227,6 +257,54 @@ impl<S: Socket> Wire<S> {
         }
         match &mut self.state {
             State::Secured(secured) => secured.greet(&mut self.socket),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns whether the other side's certificate has been revoked, has ended or has lost its
+    /// authority since the handshake. Every read and write then fails.
+    pub fn is_distrusted(&mut self) -> bool {
+        match &mut self.state {
+            State::Secured(secured) => secured.check().is_err(),
+            _ => false,
+        }
+    }
+
+    /// Returns whether the other side has sent `close_notify` while this side may still write. Reads
+    /// then return 0, but the other side may be waiting for replies.
+    pub fn is_half_closed(&self) -> bool {
+        matches!(&self.state, State::Secured(secured) if secured.is_half_closed())
+    }
+
+    /// Returns whether the wire is half closed and the other side's socket is not known to be gone.
+    /// The socket must be non-blocking. Call it again after the socket's next event.
+    pub fn is_heard(&mut self) -> bool {
+        match &mut self.state {
+            State::Secured(secured) => {
+                secured.is_half_closed() && secured.is_heard(&mut self.socket)
+            }
+            _ => false,
+        }
+    }
+
+    /// Ends this side's writing with `close_notify`. It does nothing without TLS.
+    ///
+    /// # Errors
+    /// Fails in the same cases as a write. After `WouldBlock`, call it again.
+    pub fn finish(&mut self) -> io::Result<()> {
+        self.close(AlertDescription::CloseNotify)
+    }
+
+    /// Ends this side's writing with the alert `access_denied`, for a valid certificate whose role
+    /// may not use this port.
+    pub fn deny(&mut self) {
+        // The connection is over, so an error does not matter.
+        let _ = self.close(AlertDescription::AccessDenied);
+    }
+
+    fn close(&mut self, alert: AlertDescription) -> io::Result<()> {
+        match &mut self.state {
+            State::Secured(secured) => secured.close(&mut self.socket, alert),
             _ => Ok(()),
         }
     }

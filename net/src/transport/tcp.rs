@@ -109,6 +109,8 @@ struct Socket {
     is_ended: bool,
     /// True if the connection is in `readable` or `starved`.
     is_listed: bool,
+    /// True if the socket is to be shut down as soon as it has taken the last TLS record.
+    is_finishing: bool,
 }
 
 /// Presents one connection's send queue in the endpoint as a `WriteQueue`. The last field is the
@@ -337,6 +339,7 @@ impl TcpTransport {
             is_writable: false,
             is_ended: false,
             is_listed: false,
+            is_finishing: false,
         };
         self.sockets[slot] = Some(socket);
     }
@@ -352,16 +355,11 @@ impl TcpTransport {
                     Err(_) => self.endpoint.lost(id, now),
                 },
                 Order::Write(id) => self.write(id, now),
-                Order::Shutdown(id) => {
-                    if let Some(socket) = socket_of(&mut self.sockets, id)
-                        && socket.wire.socket().shutdown(Shutdown::Write).is_err()
-                    {
-                        self.lose(id, now);
-                    }
-                }
+                Order::Shutdown(id) => self.finish(id, now),
                 Order::Close(id) => self.forget(id),
             }
         }
+        self.close_answered(now);
     }
 
     /// Writes until the queue is empty or the kernel takes no more.
@@ -369,6 +367,9 @@ impl TcpTransport {
         let Some(socket) = socket_of(&mut self.sockets, id) else {
             return;
         };
+        if socket.is_finishing {
+            return self.finish(id, now);
+        }
         if socket.is_connecting {
             if !socket.is_writable {
                 return;
@@ -435,7 +436,7 @@ impl TcpTransport {
             };
             let asked = space.len();
             match socket.wire.read(space) {
-                Ok(0) => return self.lose(id, now),
+                Ok(0) => return self.read_to_end(id, now),
                 Ok(count) => {
                     // Read the clock again, because receiving a long frame takes so long that `now`
                     // would be an inaccurate timestamp.
@@ -490,7 +491,7 @@ impl Transport for TcpTransport {
                 .expect("a poll that was set up can be polled");
         }
         let now = (self.clock)();
-        self.begin_handshakes();
+        self.begin_secured_poll();
         if self.retry_at.is_some_and(|at| at <= now) {
             self.retry_at = None;
         }

@@ -15,9 +15,9 @@ use crate::world::cases;
 
 /// A socket in memory.
 #[derive(Default)]
-struct Pipe {
-    came: VecDeque<u8>,
-    left: Vec<u8>,
+pub(super) struct Pipe {
+    pub(super) came: VecDeque<u8>,
+    pub(super) left: Vec<u8>,
 }
 
 impl Read for Pipe {
@@ -140,7 +140,10 @@ fn bytes_that_are_altered_on_the_way_never_arrive() {
 
 /// Passes the client's pending bytes to the node and the node's answer back, and returns the result
 /// of the node's read.
-fn carry(wire: &mut Wire<Pipe>, tls: &mut rustls::ClientConnection) -> std::io::Result<usize> {
+pub(super) fn carry(
+    wire: &mut Wire<Pipe>,
+    tls: &mut rustls::ClientConnection,
+) -> std::io::Result<usize> {
     while tls.wants_write() {
         let mut flight = Vec::new();
         tls.write_tls(&mut flight).expect("memory takes it");
@@ -156,7 +159,7 @@ fn carry(wire: &mut Wire<Pipe>, tls: &mut rustls::ClientConnection) -> std::io::
     read
 }
 
-fn is_waiting(read: &std::io::Result<usize>) -> bool {
+pub(super) fn is_waiting(read: &std::io::Result<usize>) -> bool {
     matches!(read, Err(error) if error.kind() == ErrorKind::WouldBlock)
 }
 

@@ -1,5 +1,5 @@
-//! Tests that a revoked certificate is refused in new handshakes, and that its open connections are
-//! closed.
+//! Tests that a revoked certificate, or that of a removed node, is refused in new handshakes, and
+//! that its open connections are closed.
 
 use net::tls::credentials::Files;
 
@@ -76,13 +76,37 @@ fn a_node_that_is_revoked_loses_its_peers() {
     let revoked = shown[0].exchange(&with_list(&files[0], &list), 0);
     revoked.expect("a good list");
     nodes.until("node 1 ends the connection", |nodes| {
-        if let Some(to) = nodes.peer(1, 1) {
-            // Any frame triggers the check. Ignore `Busy`, because the queue may be full of earlier
-            // ones.
-            let _ = nodes.transports[1].send(to, envelope(1, 10));
-        }
         nodes.peer(0, 2).is_none()
     });
     let own = Credentials::new(&with_list(&files[1], &list)).expect_err("its own is revoked");
     assert_eq!(own, CredentialsError::Own(Fault::Revoked(Holder::Node(2))));
+}
+
+#[test]
+fn the_certificate_of_a_removed_node_cannot_be_used_as_a_client() {
+    let authorities = Authorities::new();
+    let [removed, other] = ["node/7", "node/8"].map(|holder| authorities.credentials(holder));
+    let nodes = node(&authorities, false);
+    let address = nodes.transports[0].local_addr();
+    let connect = |of| ClientConnection::connect_secured(address, options(), of);
+    let (open, mut transport) = serve_on(nodes, |_| {
+        [&removed, &other].map(|of| connect(of).expect("it is a member"))
+    });
+    let [mut of_removed, mut of_other] = open;
+    transport.change_peers(net::transport::PeerChange::Refuse(7));
+    let nodes = Nodes {
+        transports: vec![transport],
+        events: Vec::new(),
+    };
+    serve_on(nodes, |_| {
+        let open = of_removed.receive(PATIENCE).map(drop);
+        for refused in [open, connect(&removed).map(drop)] {
+            let unknown = SessionError::ToldOff(Refusal::UnknownNode(7));
+            assert!(
+                matches!(refused, Err(ClientError::Session(told)) if told == unknown),
+                "{refused:?}"
+            );
+        }
+        ask(&mut of_other, WRITES, bulk(1, 10)).expect("others go on");
+    });
 }

@@ -68,6 +68,11 @@ pub(super) type Stranger = StreamOwned<rustls::ClientConnection, TcpStream>;
 
 /// Creates a rustls client that presents this certificate, or none.
 pub(super) fn greeting(shown: Option<Shown>) -> rustls::ClientConnection {
+    let name = ServerName::try_from("any").expect("a name");
+    rustls::ClientConnection::new(Arc::new(config(shown)), name).expect("a handshake")
+}
+
+pub(super) fn config(shown: Option<Shown>) -> ClientConfig {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let builder = ClientConfig::builder_with_provider(provider);
     let builder = builder
@@ -79,16 +84,15 @@ pub(super) fn greeting(shown: Option<Shown>) -> rustls::ClientConnection {
     let config = match shown {
         None => builder.with_no_client_auth(),
         Some((certificate, key)) => {
-            let certificate = CertificateDer::from_pem_slice(&certificate).expect("a certificate");
+            let chain: Result<_, _> = CertificateDer::pem_slice_iter(&certificate).collect();
             let key = PrivateKeyDer::from_pem_slice(&key).expect("a key");
-            let config = builder.with_client_auth_cert(vec![certificate], key);
+            let config = builder.with_client_auth_cert(chain.expect("certificates"), key);
             config.expect("they belong together")
         }
     };
     let mut config = config;
     config.alpn_protocols = vec![b"quorate".to_vec()];
-    let name = ServerName::try_from("any").expect("a name");
-    rustls::ClientConnection::new(Arc::new(config), name).expect("a handshake")
+    config
 }
 
 /// Connects to a node with this certificate.

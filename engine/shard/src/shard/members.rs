@@ -45,6 +45,8 @@ pub(crate) struct Members {
     met: BTreeMap<NodeId, SocketAddr>,
     /// The peers that no group needs, each with the time since which that has been so.
     needless: BTreeMap<NodeId, Time>,
+    /// The removed nodes that `refuse_retired` has named to the transport.
+    refused: BTreeSet<NodeId>,
     pub(super) level_unasked: u8,
     pub(super) level_required: u8,
     /// True if this node still has the disk with which the cluster was founded.
@@ -64,6 +66,7 @@ impl Members {
             founding: String::new(),
             met: BTreeMap::new(),
             needless: BTreeMap::new(),
+            refused: BTreeSet::new(),
             level_unasked: LEVEL,
             level_required: 0,
             is_founder: false,
@@ -219,8 +222,26 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                 self.part(node, is_removed, now);
             }
         }
+        self.refuse_retired();
         self.rank_nodes();
         self.list_addresses();
+    }
+
+    /// Refuses the removed nodes that are not peers, such as those that left before this process
+    /// started. Their certificates would otherwise still be accepted.
+    fn refuse_retired(&mut self) {
+        let replicas = &self.groups.replicas;
+        let Some(first) = replicas.first() else {
+            return;
+        };
+        for &node in first.committed_membership().retired() {
+            let is_new = !self.members.refused.contains(&node);
+            let is_stranger = node != self.setup.node && !self.setup.nodes.contains(&node);
+            if is_new && is_stranger && is_removed(replicas, node) {
+                self.members.refused.insert(node);
+                self.io.transport.change_peers(PeerChange::Refuse(node.0));
+            }
+        }
     }
 
     /// Returns the members and the target voters of all groups. Also copies their addresses from

@@ -8,6 +8,7 @@
 //!   new one is closed.
 
 mod refused;
+mod secured;
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, IoSlice, Read};
@@ -237,6 +238,8 @@ impl ClientConnections {
         let mut taken = 0;
         while connection.readable && taken < limits::READ_PER_TURN {
             match connection.wire.read(connection.reader.space()) {
+                // The client may be waiting for replies, so `sweep_secured` closes the connection.
+                Ok(0) if connection.wire.is_half_closed() => connection.readable = false,
                 Ok(0) => return self.close(id),
                 Ok(count) => {
                     if let Some(stranger) = refused::no_client(&connection.wire) {

@@ -328,6 +328,11 @@ impl Coordinator {
         }
     }
 
+    /// Returns whether a request is under way whose reply goes to this connection.
+    pub(crate) fn is_serving(&self, connection: ClientConnectionId) -> bool {
+        (self.in_flight.values()).any(|request| request.connection == connection)
+    }
+
     /// Starts a client request. A ledger client calls this directly, without `message`.
     pub fn request(
         &mut self,

@@ -236,6 +236,8 @@ impl EventLoop {
         if now.since(self.swept_at) >= limits::SWEEP_NS {
             self.swept_at = now;
             self.connections.sweep(now);
+            let is_served = |connection| self.coordinator.is_serving(connection);
+            self.connections.sweep_secured(is_served);
             self.coordinator.sweep(now);
             for id in self.upstreams.take_unsent(now) {
                 self.coordinator.unreachable(id, now);

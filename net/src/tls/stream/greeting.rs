@@ -1,11 +1,10 @@
-//! Runs a TLS handshake with rustls, and extracts the other side's certificate and the traffic
-//! keys.
+//! Runs a TLS handshake with rustls, and extracts the traffic keys.
 
+use rustls::AlertDescription;
 use rustls::client::UnbufferedClientConnection;
 use rustls::server::UnbufferedServerConnection;
 use rustls::unbuffered::{ConnectionState, EncodeError, UnbufferedStatus};
 
-use crate::tls::certificate::Certificate;
 use crate::tls::fault::Fault;
 use crate::tls::stream::records::{Keys, Records};
 
@@ -77,15 +76,8 @@ impl Greeting {
         }
     }
 
-    /// Finishes the handshake, and returns the other side's certificate and the record layer for
-    /// the connection.
-    pub(super) fn end(self) -> Result<(Certificate, Records), Fault> {
-        let shown = match &self {
-            Greeting::Client(tls) => tls.peer_certificates(),
-            Greeting::Server(tls) => tls.peer_certificates(),
-        };
-        let shown = shown.and_then(|chain| chain.first());
-        let certificate = Certificate::read(shown.ok_or(Fault::NoCertificate)?)?;
+    /// Finishes the handshake, and returns the record layer for the connection.
+    pub(super) fn end(self) -> Result<Records, Fault> {
         let (secrets, keys) = match self {
             Greeting::Client(tls) => {
                 let (secrets, keys) = tls.dangerous_into_kernel_connection()?;
@@ -96,7 +88,7 @@ impl Greeting {
                 (secrets, Keys::Server(keys))
             }
         };
-        Ok((certificate, Records::new(keys, secrets)?))
+        Records::new(keys, secrets)
     }
 }
 
@@ -126,6 +118,7 @@ fn carry_out<Data>(
         }
         Ok(ConnectionState::BlockedHandshake) => Ok(Step::Waits),
         Ok(ConnectionState::WriteTraffic(_)) => Ok(Step::Done),
+        Ok(ConnectionState::PeerClosed) => Err(Fault::Told(AlertDescription::CloseNotify.into())),
         Ok(_) => Err(Fault::Broken),
         Err(error) => Err(error.into()),
     };

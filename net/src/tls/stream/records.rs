@@ -10,6 +10,8 @@
 //!   ciphers, AES-GCM and ChaCha20-Poly1305, come from ring.
 //! - Each record has its own sequence number, and thus its own nonce. Keys are updated long before
 //!   the usage limit of AES-GCM.
+//! - An invalid record is answered with the alert that sections 5 and 6 name. Nothing is sent after
+//!   an alert.
 
 use std::io::IoSlice;
 use std::ops::Range;
@@ -20,9 +22,10 @@ use ring::aead::{
 use rustls::client::ClientConnectionData;
 use rustls::kernel::KernelConnection;
 use rustls::server::ServerConnectionData;
-use rustls::{ConnectionTrafficSecrets, ExtractedSecrets};
+use rustls::{AlertDescription, ConnectionTrafficSecrets, ExtractedSecrets};
 
 use crate::tls::fault::Fault;
+use crate::tls::stream::messages::{self, KEY_UPDATE, Messages};
 
 /// The size in bytes of a record's unencrypted header.
 const HEADER_BYTES: usize = 5;
@@ -45,10 +48,9 @@ const RECORDS_PER_KEY: u64 = if cfg!(debug_assertions) {
 const ALERT: u8 = 21;
 const HANDSHAKE: u8 = 22;
 const DATA: u8 = 23;
-const TICKET: u8 = 4;
-const KEY_UPDATE: u8 = 24;
+const WARNING: u8 = 1;
+const FATAL: u8 = 2;
 const CLOSE_NOTIFY: u8 = 0;
-const BAD_RECORD: u8 = 20;
 const USER_CANCELED: u8 = 90;
 
 /// The maximum number of consecutive records without application data. More end the connection,
@@ -64,6 +66,8 @@ pub(super) enum Content {
     Nothing,
     /// The other end has finished sending.
     End,
+    /// The other end has sent this error alert.
+    Alert(u8),
 }
 
 /// The rustls state that derives the next traffic keys.
@@ -129,6 +133,9 @@ pub(super) struct Records {
     /// True if this side has answered a key update request and sent no data since. Further requests
     /// then need no answer.
     is_answered: bool,
+    messages: Messages,
+    /// True after this side's last record: its own alert has been sent, or an error alert received.
+    is_closed: bool,
 }
 
 /// Prints no keys.
@@ -140,35 +147,20 @@ impl std::fmt::Debug for Records {
 
 /// Returns the total size of the record at the start of `bytes`, or `None` if its header is
 /// incomplete.
-pub(super) fn record_bytes(bytes: &[u8]) -> Result<Option<usize>, Fault> {
-    let Some(header) = bytes.first_chunk::<HEADER_BYTES>() else {
-        return Ok(None);
-    };
-    let sealed = usize::from(u16::from_be_bytes([header[3], header[4]]));
-    let is_tls = (20..=23).contains(&header[0]) && header[1] == 3;
-    match (is_tls, sealed <= SEALED_BYTES_MAX) {
-        (false, _) => Err(Fault::NotTls),
-        (true, false) => Err(Fault::Broken),
-        (true, true) => Ok(Some(HEADER_BYTES + sealed)),
-    }
+pub(super) fn record_bytes(bytes: &[u8]) -> Option<usize> {
+    let header = bytes.first_chunk::<HEADER_BYTES>()?;
+    Some(HEADER_BYTES + usize::from(u16::from_be_bytes([header[3], header[4]])))
 }
 
-/// Returns whether `messages` consists of one or more complete session tickets.
-fn are_tickets(mut messages: &[u8]) -> bool {
-    while let [TICKET, 0, high, low, rest @ ..] = messages {
-        match rest.get(usize::from(u16::from_be_bytes([*high, *low]))..) {
-            Some([]) => return true,
-            Some(next) => messages = next,
-            None => break,
-        }
-    }
-    false
+/// Returns whether `bytes` can be the start of a TLS record.
+pub(super) fn may_be_record(bytes: &[u8]) -> bool {
+    matches!(bytes, [] | [20..=23] | [20..=23, 3, ..])
 }
 
-/// Reads any bytes as the header of a record and as tickets, for the fuzz target.
+/// Reads any bytes as the header of a record and as handshake messages, for the fuzz target.
 pub(crate) fn check(bytes: &[u8]) {
-    assert!(record_bytes(bytes).unwrap_or(None) <= Some(RECORD_BYTES_MAX));
-    assert!(!are_tickets(bytes) || !are_tickets(&bytes[..bytes.len() - 1]));
+    assert_eq!(record_bytes(bytes).is_some(), bytes.len() >= HEADER_BYTES);
+    messages::check(bytes);
 }
 
 impl Records {
@@ -180,7 +172,29 @@ impl Records {
             theirs: Half::new(secrets.rx)?,
             idle: 0,
             is_answered: false,
+            messages: Messages::default(),
+            is_closed: false,
         })
+    }
+
+    /// Returns whether this side may send no more records.
+    pub(super) fn is_closed(&self) -> bool {
+        self.is_closed
+    }
+
+    /// Appends an alert to `out` as this side's last record, unless it has already closed.
+    pub(super) fn close(&mut self, alert: AlertDescription, out: &mut Vec<u8>) {
+        if !std::mem::replace(&mut self.is_closed, true) {
+            let is_error = alert != AlertDescription::CloseNotify;
+            let level = if is_error { FATAL } else { WARNING };
+            // The connection is over, so an error does not matter.
+            let _ = self.say(out, ALERT, &[level, alert.into()]);
+        }
+    }
+
+    /// Appends a record without content to `out`, which the other side ignores.
+    pub(super) fn probe(&mut self, out: &mut Vec<u8>) -> Result<(), Fault> {
+        self.say(out, DATA, &[])
     }
 
     /// Encrypts as much of `slices` as fits, and appends the records to `out` without growing it
@@ -256,63 +270,93 @@ impl Records {
         Ok(())
     }
 
-    /// Decrypts a complete record in place. Any TLS message that must be sent in response is
-    /// appended to `out`.
-    pub(super) fn open(&mut self, record: &mut [u8], out: &mut Vec<u8>) -> Result<Content, Fault> {
-        let mut opened = self.try_open(record, out);
+    /// Decrypts the record at the start of `bytes` in place, and returns its size and content, or
+    /// `None` if it is incomplete. Any TLS message that must be sent in response is appended to
+    /// `out`.
+    pub(super) fn open(
+        &mut self,
+        bytes: &mut [u8],
+        out: &mut Vec<u8>,
+    ) -> Result<Option<(usize, Content)>, Fault> {
+        let Some(size) = record_bytes(bytes) else {
+            return Ok(None);
+        };
+        let opened = if bytes[0] != DATA {
+            Err(AlertDescription::UnexpectedMessage)
+        } else if size > RECORD_BYTES_MAX {
+            Err(AlertDescription::RecordOverflow)
+        } else if size > bytes.len() {
+            return Ok(None);
+        } else {
+            self.decrypt(&mut bytes[..size], out)
+        };
         self.idle = match &opened {
             Ok(Content::Data(clear)) if !clear.is_empty() => 0,
             _ => self.idle.saturating_add(1),
         };
-        if opened.is_ok() && self.idle > IDLE_MAX {
-            opened = Err(Fault::Broken);
-        }
-        if opened == Err(Fault::Broken) {
-            // The connection is over, so an error does not matter.
-            let _ = self.say(out, ALERT, &[2, BAD_RECORD]);
-        }
-        opened
+        let alert = match opened {
+            Ok(Content::Alert(alert)) => {
+                self.is_closed = true;
+                return Err(Fault::Told(alert));
+            }
+            Ok(content) if self.idle <= IDLE_MAX => return Ok(Some((size, content))),
+            Ok(_) => AlertDescription::UnexpectedMessage,
+            Err(alert) => alert,
+        };
+        self.close(alert, out);
+        Err(Fault::Broken)
     }
 
-    fn try_open(&mut self, record: &mut [u8], out: &mut Vec<u8>) -> Result<Content, Fault> {
+    /// Decrypts and interprets a complete record. An error is the alert to send.
+    fn decrypt(
+        &mut self,
+        record: &mut [u8],
+        out: &mut Vec<u8>,
+    ) -> Result<Content, AlertDescription> {
         let nonce = self.theirs.nonce();
         let (header, sealed) = record.split_at_mut(HEADER_BYTES);
-        if header[0] != DATA {
-            return Err(Fault::Broken);
-        }
         let clear = self
             .theirs
             .key
             .open_in_place(nonce, Aad::from(header), sealed)
-            .map_err(|_| Fault::Broken)?;
+            .map_err(|_| AlertDescription::BadRecordMac)?;
+        if clear.len() > CLEAR_BYTES_MAX + 1 {
+            return Err(AlertDescription::RecordOverflow);
+        }
         // The content type is the last byte that is not zero. The zeros after it are padding.
         let end = clear.iter().rposition(|byte| *byte != 0);
-        let end = end.ok_or(Fault::Broken)?;
+        let end = end.ok_or(AlertDescription::UnexpectedMessage)?;
         match (clear[end], &clear[..end]) {
-            (DATA, _) if end <= CLEAR_BYTES_MAX => {
-                Ok(Content::Data(HEADER_BYTES..HEADER_BYTES + end))
-            }
+            (HANDSHAKE, fragment @ [_, ..]) => self.follow(fragment, out),
+            _ if self.messages.is_midway() => Err(AlertDescription::UnexpectedMessage),
+            (DATA, _) => Ok(Content::Data(HEADER_BYTES..HEADER_BYTES + end)),
             (ALERT, [_, CLOSE_NOTIFY]) => Ok(Content::End),
             // Ignore this alert, because a `close_notify` follows it.
             (ALERT, [_, USER_CANCELED]) => Ok(Content::Nothing),
-            (ALERT, [_, alert]) => Err(Fault::Told(*alert)),
-            (HANDSHAKE, [KEY_UPDATE, 0, 0, 1, wants_ours @ (0 | 1)]) => {
-                let wants_ours = *wants_ours == 1;
-                self.theirs = Half::new(self.keys.next(false)?)?;
-                if wants_ours && !self.is_answered {
-                    self.exchange_ours(out)?;
-                    self.is_answered = true;
-                }
-                Ok(Content::Nothing)
-            }
-            // Other servers, such as a proxy in front of a node, send session tickets unrequested.
-            // Ignore them, because sessions are never resumed.
-            (HANDSHAKE, messages)
-                if matches!(self.keys, Keys::Client(_)) && are_tickets(messages) =>
-            {
-                Ok(Content::Nothing)
-            }
-            _ => Err(Fault::Broken),
+            (ALERT, [_, alert]) => Ok(Content::Alert(*alert)),
+            (ALERT, [_, ..]) => Err(AlertDescription::DecodeError),
+            _ => Err(AlertDescription::UnexpectedMessage),
         }
+    }
+
+    /// Handles the content of a handshake record.
+    fn follow(&mut self, fragment: &[u8], out: &mut Vec<u8>) -> Result<Content, AlertDescription> {
+        // Other servers, such as a proxy in front of a node, send session tickets unrequested.
+        let takes_tickets = matches!(self.keys, Keys::Client(_));
+        if let Some(update) = self.messages.take(fragment, takes_tickets)? {
+            let updated = self.exchange_theirs(update.wants_ours, out);
+            updated.map_err(|_| AlertDescription::InternalError)?;
+        }
+        Ok(Content::Nothing)
+    }
+
+    /// Switches to the next receiving key, and to the next sending key if the other side wants it.
+    fn exchange_theirs(&mut self, wants_ours: bool, out: &mut Vec<u8>) -> Result<(), Fault> {
+        self.theirs = Half::new(self.keys.next(false)?)?;
+        if wants_ours && !self.is_answered && !self.is_closed {
+            self.exchange_ours(out)?;
+            self.is_answered = true;
+        }
+        Ok(())
     }
 }

@@ -3,19 +3,25 @@
 //!
 //! - An idle connection holds no buffer.
 //! - After a TLS failure, incoming bytes are discarded until the socket closes.
+//! - `close_notify` ends one direction only, so this side can still send its replies.
 
 use std::io::{self, ErrorKind, IoSlice};
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use rustls::AlertDescription;
+
 use crate::tls::credentials::{Credentials, Tally};
 use crate::tls::fault::Fault;
-use crate::tls::revoked::{Belief, Revocations};
 use crate::tls::stream::Socket;
 use crate::tls::stream::buffers::{self, BUFFER_BYTES};
 use crate::tls::stream::greeting::Greeting;
-use crate::tls::stream::records::{Content, RECORD_BYTES_MAX, Records, record_bytes};
+use crate::tls::stream::records::{
+    Content, RECORD_BYTES_MAX, Records, may_be_record, record_bytes,
+};
+use crate::tls::trust::{Belief, Trust};
+use crate::tls::verifier::Examiner;
 
 /// The maximum number of bytes that one read discards after a TLS failure. The read then reports
 /// the end of the stream, so that a flood cannot keep the core busy.
@@ -27,7 +33,7 @@ const _: () = assert!(RECORD_BYTES_MAX <= BUFFER_BYTES);
 pub(super) struct Secured {
     stage: Stage,
     pub(super) tally: Arc<Tally>,
-    revocations: Arc<Revocations>,
+    trust: Arc<Trust>,
     /// The other side's verified certificate, or `None` until the handshake is complete.
     pub(super) belief: Option<Belief>,
     incoming: Incoming,
@@ -39,16 +45,18 @@ pub(super) struct Secured {
     sealed: usize,
     /// A failure that was found after valid plaintext in the same read. The next read returns it.
     failed: Option<Fault>,
+    /// True if the other side has sent `close_notify`.
+    is_ended: bool,
+    /// True if `is_heard` has sent its probe.
+    is_probed: bool,
 }
 
 #[derive(Debug)]
 enum Stage {
     /// The handshake is running. The number is the size of the complete records that rustls was
     /// offered but has not consumed.
-    Greeting(Greeting, usize),
+    Greeting(Greeting, usize, Arc<Examiner>),
     Open(Box<Records>),
-    /// The other side has sent `close_notify`.
-    Ended,
     /// TLS has failed on this connection.
     Over,
 }
@@ -90,24 +98,25 @@ impl Incoming {
         read
     }
 
-    /// Returns the range of the record at offset `at`, if that record has arrived completely.
-    fn record(&self, at: usize) -> Result<Option<Range<usize>>, Fault> {
+    /// Returns the size of the handshake's record at offset `at`, if that record has arrived
+    /// completely. rustls judges the size, and sends the alert for it.
+    fn record(&self, at: usize) -> Result<Option<usize>, Fault> {
         let rest = &self.bytes[at..self.filled];
-        let bytes = record_bytes(rest)?.filter(|bytes| *bytes <= rest.len());
-        Ok(bytes.map(|bytes| at..at + bytes))
+        match may_be_record(rest) {
+            true => Ok(record_bytes(rest).filter(|bytes| *bytes <= rest.len())),
+            false => Err(Fault::NotTls),
+        }
     }
 
     /// Decrypts the next record, if it has arrived completely.
     fn open(&mut self, records: &mut Records, out: &mut Vec<u8>) -> Result<Option<Content>, Fault> {
-        // After the handshake, bytes that are not a TLS record must have been altered in transit.
-        let record = self.record(self.next).map_err(|_| Fault::Broken)?;
-        let Some(record) = record else {
+        let start = self.next;
+        let Some((size, content)) = records.open(&mut self.bytes[start..self.filled], out)? else {
             return Ok(None);
         };
-        self.next = record.end;
-        let content = records.open(&mut self.bytes[record.clone()], out)?;
+        self.next += size;
         if let Content::Data(clear) = &content {
-            self.clear = record.start + clear.start..record.start + clear.end;
+            self.clear = start + clear.start..start + clear.end;
         }
         Ok(Some(content))
     }
@@ -123,22 +132,28 @@ impl Incoming {
 }
 
 impl Secured {
-    pub(super) fn new(greeting: Greeting, credentials: &Credentials) -> Secured {
+    pub(super) fn new(
+        greeting: Greeting,
+        examiner: Arc<Examiner>,
+        credentials: &Credentials,
+    ) -> Secured {
         Secured {
-            stage: Stage::Greeting(greeting, 0),
+            stage: Stage::Greeting(greeting, 0, examiner),
             tally: Arc::clone(credentials.tally()),
-            revocations: Arc::clone(&credentials.revocations),
+            trust: Arc::clone(&credentials.trust),
             belief: None,
             incoming: Incoming::default(),
             out: Vec::new(),
             sent: 0,
             sealed: 0,
             failed: None,
+            is_ended: false,
+            is_probed: false,
         }
     }
 
     pub(super) fn greet(&mut self, socket: &mut impl Socket) -> io::Result<()> {
-        while let Stage::Greeting(greeting, seen) = &mut self.stage {
+        while let Stage::Greeting(greeting, seen, examiner) = &mut self.stage {
             let input = self.incoming.next..self.incoming.next + *seen;
             let advanced = greeting.advance(&mut self.incoming.bytes[input], &mut self.out);
             let is_done = match advanced {
@@ -148,9 +163,10 @@ impl Secured {
                     progress.is_done
                 }
                 Err(fault) => {
+                    let refused = examiner.take_verdict().and_then(Result::err);
                     // Try once to send the alert, so that the other side learns the reason.
                     let _ = self.push(socket);
-                    return Err(fault.into());
+                    return Err(refused.unwrap_or(fault.into()).into());
                 }
             };
             if is_done {
@@ -170,12 +186,12 @@ impl Secured {
     /// Makes one more complete record available to the handshake, and reads from the socket if
     /// necessary.
     fn show_more(&mut self, socket: &mut impl Socket) -> io::Result<()> {
-        let Stage::Greeting(_, seen) = &mut self.stage else {
+        let Stage::Greeting(_, seen, _) = &mut self.stage else {
             return Ok(());
         };
         loop {
-            if let Some(record) = self.incoming.record(self.incoming.next + *seen)? {
-                *seen += record.len();
+            if let Some(size) = self.incoming.record(self.incoming.next + *seen)? {
+                *seen += size;
                 return Ok(());
             }
             if self.incoming.filled - self.incoming.next == BUFFER_BYTES {
@@ -188,12 +204,15 @@ impl Secured {
     }
 
     /// Switches from the completed handshake to exchanging application data.
-    fn open(&mut self) -> Result<(), Fault> {
-        let Stage::Greeting(greeting, _) = std::mem::replace(&mut self.stage, Stage::Over) else {
+    fn open(&mut self) -> io::Result<()> {
+        let Stage::Greeting(greeting, _, examiner) =
+            std::mem::replace(&mut self.stage, Stage::Over)
+        else {
             return Ok(());
         };
-        let (certificate, records) = greeting.end()?;
-        self.belief = Some(Belief::new(certificate));
+        let chain = examiner.take_verdict().ok_or(Fault::NoCertificate)??;
+        let records = greeting.end()?;
+        self.belief = Some(Belief::new(chain));
         self.stage = Stage::Open(Box::new(records));
         self.tally.secured.fetch_add(1, Ordering::Relaxed);
         Ok(())
@@ -214,22 +233,70 @@ impl Secured {
         Ok(())
     }
 
-    /// Fails if the other side's certificate has been revoked since the handshake.
-    fn check(&mut self) -> Result<(), Fault> {
+    /// Fails if the other side's certificate has lost its trust since the handshake.
+    pub(super) fn check(&mut self) -> io::Result<()> {
         match (&self.stage, &mut self.belief) {
-            (Stage::Open(_), Some(belief)) => belief.check(&self.revocations),
+            (Stage::Open(_), Some(belief)) => belief.check(&self.trust),
             _ => Ok(()),
         }
     }
 
+    /// Sends this side's last record, unless one was sent before.
+    pub(super) fn close(
+        &mut self,
+        socket: &mut impl Socket,
+        alert: AlertDescription,
+    ) -> io::Result<()> {
+        if let Stage::Open(records) = &mut self.stage {
+            records.close(alert, &mut self.out);
+        }
+        self.push(socket)
+    }
+
+    /// Sends `close_notify` before the socket is dropped, without waiting. A stream that is cut off
+    /// within its data gets none, so that the other side can tell.
+    pub(super) fn leave(&mut self, socket: &mut impl Socket) {
+        if matches!(self.stage, Stage::Open(_)) && self.sealed == 0 {
+            socket.stop_waiting();
+            // The connection is over, so an error does not matter.
+            let _ = self.close(socket, AlertDescription::CloseNotify);
+        }
+    }
+
+    pub(super) fn is_half_closed(&self) -> bool {
+        self.is_ended && matches!(&self.stage, Stage::Open(records) if !records.is_closed())
+    }
+
+    /// Returns whether the other side may still be reading after its `close_notify`.
+    pub(super) fn is_heard(&mut self, socket: &mut impl Socket) -> bool {
+        // A socket that was closed looks like one that has only ended its writing, until it answers
+        // a record with a reset.
+        let is_due =
+            self.is_half_closed() && !self.is_probed && matches!(socket.peek(&mut [0]), Ok(0));
+        if is_due && let Stage::Open(records) = &mut self.stage {
+            self.is_probed = true;
+            if records.probe(&mut self.out).is_err() {
+                return false;
+            }
+        }
+        // A write of no bytes reports the reset.
+        match self.push(socket).and_then(|()| socket.write(&[])) {
+            Ok(_) => true,
+            Err(error) => is_wait(&error),
+        }
+    }
+
     pub(super) fn read(&mut self, socket: &mut impl Socket, space: &mut [u8]) -> io::Result<usize> {
-        let read = match self.failed.take().map_or_else(|| self.check(), Err) {
-            Ok(()) => self.read_on(socket, space),
-            Err(fault) => Err(fault.into()),
+        let checked = match self.failed.take() {
+            Some(fault) => Err(fault.into()),
+            None => self.check(),
         };
-        if matches!(&read, Err(error) if Fault::of(error).is_some()) {
-            // Try once to send the alert, so that the other side learns of the failure.
-            let _ = self.push(socket);
+        let is_distrusted = checked.is_err();
+        let read = checked.and_then(|()| self.read_on(socket, space));
+        if is_distrusted || matches!(&read, Err(error) if Fault::of(error).is_some()) {
+            // After an invalid record, its alert is already queued. A certificate that has lost its
+            // trust gets no error alert, so that its holder connects again with a renewed one.
+            let _ = self.close(socket, AlertDescription::CloseNotify);
             self.stage = Stage::Over;
         }
         read
@@ -239,13 +306,15 @@ impl Secured {
     /// socket only while it has no plaintext to return.
     fn read_on(&mut self, socket: &mut impl Socket, space: &mut [u8]) -> io::Result<usize> {
         let mut given = 0;
-        while let Stage::Open(records) = &mut self.stage {
+        while !self.is_ended
+            && let Stage::Open(records) = &mut self.stage
+        {
             given += self.incoming.give(&mut space[given..]);
             if given == space.len() {
                 return Ok(given);
             }
             match self.incoming.open(records, &mut self.out) {
-                Ok(Some(Content::End)) => self.stage = Stage::Ended,
+                Ok(Some(Content::End)) => self.is_ended = true,
                 Ok(Some(_)) => {}
                 Ok(None) if given > 0 => return Ok(given),
                 // Treat an end without `close_notify` as a normal end. Frames carry their length,
@@ -280,8 +349,9 @@ impl Secured {
         self.check()?;
         if self.sealed == 0 {
             self.push(socket)?;
-            let Stage::Open(records) = &mut self.stage else {
-                return Err(ErrorKind::BrokenPipe.into());
+            let records = match &mut self.stage {
+                Stage::Open(records) if !records.is_closed() => records,
+                _ => return Err(ErrorKind::BrokenPipe.into()),
             };
             self.out = buffers::take_empty();
             self.sealed = records.seal(slices, &mut self.out, BUFFER_BYTES)?;

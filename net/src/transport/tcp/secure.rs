@@ -4,9 +4,11 @@
 //! - No bytes pass between the endpoint and the other side until the TLS handshake is complete.
 //! - A handshake takes about a tenth of a millisecond of processor time, so each poll advances only
 //!   a few.
+//! - A client that has sent `close_notify` keeps its connection until its requests are answered.
 
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
+use std::net::Shutdown;
 
 use mio::net::TcpStream;
 
@@ -30,6 +32,10 @@ pub(super) struct Security {
     plain_next: BTreeSet<u32>,
     /// The number of handshakes that the current poll has advanced.
     handshakes: usize,
+    /// The state of the trust at which all connections were last checked.
+    trust_state: (u64, u64),
+    /// The clients that have sent `close_notify` and wait for replies, with the time of that alert.
+    half_closed: Vec<(ConnectionId, u64)>,
 }
 
 impl TcpTransport {
@@ -42,6 +48,8 @@ impl TcpTransport {
             allows,
             plain_next: BTreeSet::new(),
             handshakes: 0,
+            trust_state: (0, 0),
+            half_closed: Vec::new(),
         });
         self
     }
@@ -69,9 +77,63 @@ impl TcpTransport {
         Wire::dialled(stream, &security.reception.credentials, Protocol::Quorate)
     }
 
-    pub(super) fn begin_handshakes(&mut self) {
-        if let Some(security) = &mut self.security {
-            security.handshakes = 0;
+    /// Renews the limit of handshakes at the start of a poll, and schedules a read, which will
+    /// fail, for each connection whose certificate is no longer trusted.
+    pub(super) fn begin_secured_poll(&mut self) {
+        let Some(security) = &mut self.security else {
+            return;
+        };
+        security.handshakes = 0;
+        let state = security.reception.credentials.trust_state();
+        if std::mem::replace(&mut security.trust_state, state) != state {
+            for socket in self.sockets.iter_mut().flatten() {
+                if socket.wire.is_distrusted() {
+                    list(socket, &mut self.readable);
+                }
+            }
+        }
+    }
+
+    /// Handles the end of the bytes that a connection receives.
+    pub(super) fn read_to_end(&mut self, id: ConnectionId, now: u64) {
+        if let Some(security) = &mut self.security
+            && self.endpoint.owes_replies(id)
+            && socket_of(&mut self.sockets, id).is_some_and(|socket| socket.wire.is_heard())
+        {
+            if security.half_closed.iter().all(|(known, _)| *known != id) {
+                security.half_closed.push((id, now));
+            }
+            return self.endpoint.rest(id);
+        }
+        self.lose(id, now);
+    }
+
+    /// Closes the half-closed connections that have all their replies or have waited too long.
+    pub(super) fn close_answered(&mut self, now: u64) {
+        let Some(security) = &mut self.security else {
+            return;
+        };
+        let endpoint = &self.endpoint;
+        let patience = endpoint.context().limits.stall_timeout_ns;
+        let is_over = |(id, since): &mut (ConnectionId, u64)| {
+            !endpoint.owes_replies(*id) || now.saturating_sub(*since) >= patience
+        };
+        let over: Vec<_> = security.half_closed.extract_if(.., is_over).collect();
+        for (id, _) in over {
+            self.lose(id, now);
+        }
+    }
+
+    /// Ends a connection's writing, with `close_notify` if it uses TLS.
+    pub(super) fn finish(&mut self, id: ConnectionId, now: u64) {
+        let Some(socket) = socket_of(&mut self.sockets, id) else {
+            return;
+        };
+        let finished = socket.wire.finish();
+        socket.is_finishing =
+            matches!(&finished, Err(error) if error.kind() == ErrorKind::WouldBlock);
+        if !socket.is_finishing && socket.wire.socket().shutdown(Shutdown::Write).is_err() {
+            self.lose(id, now);
         }
     }
 

@@ -55,6 +55,7 @@ impl ClientConnections {
     pub(super) fn insecure(&mut self, id: ClientConnectionId, fault: Fault) {
         self.remark(id, "client refused", &format!("refused: {fault}"));
         if let Some(connection) = self.get(id) {
+            connection.wire.deny();
             // Drain the socket first. Closing with unread data would reset the connection before
             // the client reads the TLS alert.
             let mut rest = [0; 4096];
