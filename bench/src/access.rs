@@ -4,7 +4,6 @@
 //! - The load uses a client's certificate. The verification uses a node's, because no other role
 //!   may read both the status and the ledger.
 
-use std::fs;
 use std::io;
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
@@ -13,6 +12,9 @@ use net::tls::credentials::{Credentials, Files};
 
 use crate::error::BenchError;
 use crate::target::Target;
+
+/// The maximum size of a certificate, a key or a file of authorities.
+const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// A function that makes the certificates of a run, given a folder, the cluster id and the number
 /// of nodes. It must create the subfolders `node-1`, `node-2` and so on, and `client-bench`, each
@@ -52,7 +54,7 @@ impl Keys {
 fn open(folder: &Path) -> Result<Credentials, BenchError> {
     let read = |name| {
         let path = folder.join(name);
-        fs::read(&path).map_err(BenchError::file("reading", &path))
+        wal::whole_file::read(&path, FILE_BYTES_MAX).map_err(BenchError::file("reading", &path))
     };
     let files = Files {
         certificate: read("cert.pem")?,

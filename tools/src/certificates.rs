@@ -4,7 +4,8 @@
 use std::path::Path;
 
 use engine::clock::SystemClock;
-use engine::tls::{Tls, TlsError};
+use engine::tls::{Tls, TlsError, certificate_path};
+use net::tls::certificate::Link;
 use net::tls::fault::{Date, Fault};
 
 use crate::catalogue::cluster;
@@ -16,31 +17,50 @@ pub(crate) fn open(dir: &Path) -> Result<Tls, Failure> {
         let place = format!("--tls {}", dir.display());
         let failure = Failure::new(&cluster::CERTIFICATE, error.to_string(), place);
         match error {
-            TlsError::OpenKey { path, .. } => {
-                failure.with_fix(vec![format!("chmod 600 {}", path.display())])
-            }
+            TlsError::OpenKey { path, .. } => failure.with_fix(vec![
+                format!("chmod 600 {}", path.display()),
+                "or, for a Kubernetes secret volume:  defaultMode: 0440".to_owned(),
+            ]),
             _ => failure,
         }
     };
     Tls::open(dir).map_err(told)
 }
 
-/// Loads a folder like `open`, but fails if its certificate has expired. Commands that only connect
-/// use this, because every node would refuse them.
+/// Loads a folder like `open`, but fails if its certificate or one of its authorities has expired.
+/// Commands that only connect use this, because no connection could be secured.
 pub(crate) fn open_valid(dir: &Path) -> Result<Tls, Failure> {
     let tls = open(dir)?;
-    let certificate = tls.certificate();
-    if certificate.until > SystemClock.wall() / 1_000_000_000 {
+    let Some((link, cause)) = expired(&tls) else {
         return Ok(tls);
-    }
-    let cause = format!(
-        "the certificate of {} expired on {}",
-        certificate.name.holder,
-        Date(certificate.until)
-    );
-    let place = dir.join("cert.pem").display().to_string();
-    let fix = vec![format!("quorate cert renew {}", dir.display())];
-    Err(Failure::new(&cluster::CERTIFICATE, cause, place).with_fix(fix))
+    };
+    let fix = match link {
+        Link::Leaf => format!("quorate cert renew {}", dir.display()),
+        _ => "renew or replace that authority (docs/operating.md, \"Replace an authority\")"
+            .to_owned(),
+    };
+    let place = certificate_path(dir).display().to_string();
+    Err(Failure::new(&cluster::CERTIFICATE, cause, place).with_fix(vec![fix]))
+}
+
+/// Returns which of the certificates behind `tls` has expired, with a sentence that says so.
+pub(crate) fn expired(tls: &Tls) -> Option<(Link, String)> {
+    let now = SystemClock.wall() / 1_000_000_000;
+    let periods = tls.credentials().periods();
+    // An authority comes first, because no renewal by it can help.
+    let ended = periods.iter().rfind(|period| period.until <= now)?;
+    let holder = tls.certificate().name.holder;
+    let subject = match ended.link {
+        Link::Leaf => format!("the certificate of {holder}"),
+        Link::Intermediate => format!("the intermediate authority of {holder}"),
+        Link::Root => format!("the root authority of {holder}"),
+        _ if holder.listens() => "the authority of the clients".to_owned(),
+        _ => "the authority of the nodes".to_owned(),
+    };
+    Some((
+        ended.link,
+        format!("{subject} expired on {}", Date(ended.until)),
+    ))
 }
 
 /// Returns the TLS fault behind a failed connection, if that was the cause.

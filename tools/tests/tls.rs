@@ -1,6 +1,9 @@
 //! Tests the commands that create certificates, TLS between real processes, and the refusal of
 //! wrong certificates.
 
+mod commands;
+mod lifetimes;
+
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Stdio;

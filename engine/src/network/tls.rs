@@ -2,10 +2,14 @@
 //!
 //! - Changed files take effect within ten seconds. If they do not match each other, the old ones
 //!   stay in force and the problem is reported.
+//! - The thread that watches the files also tells the credentials the time, so that open
+//!   connections end with their certificates.
 //! - The private key is passed only to the TLS library.
 
-use std::fs;
-use std::os::unix::fs::PermissionsExt;
+mod ending;
+mod folder;
+
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -16,26 +20,31 @@ use net::tls::certificate::Certificate;
 use net::tls::credentials::{Credentials, CredentialsError, Files};
 
 use crate::config::clock::SystemClock;
+use crate::network::tls::folder::Folder;
+pub use crate::network::tls::folder::{
+    AUTHORITIES_BYTES_MAX, LIST_BYTES_MAX, PEM_BYTES_MAX, certificate_in, certificate_path,
+};
 
 /// How often the files are checked. An error is reported when it is seen twice, because files are
 /// replaced one after the other.
 const LOOK: Duration = Duration::from_secs(4);
-/// The permission bits that a private key must not have: any access for group or others.
-const OTHERS: u32 = 0o077;
 
 /// The reason why a folder of certificates cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
-    /// A file cannot be read.
-    #[error("cannot read {path}: {source}")]
+    /// A file cannot be read or is too long. If the kind of `source` is `InvalidData`, `path` is the
+    /// folder, and `source` names a file in it that cannot be used.
+    #[error("{}{path}: {source}", if .source.kind() == ErrorKind::InvalidData { "" } else { "cannot read " })]
     File {
         /// The path of the file.
         path: PathBuf,
         /// The operating system's error.
         source: std::io::Error,
     },
-    /// Users other than the owner have access to the private key.
-    #[error("{path} is accessible to users other than its owner (mode {mode:o})")]
+    /// The private key's group may change it, or other users have access to it.
+    #[error(
+        "{path} is accessible to users other than its owner (mode {mode:o}); at most its group may read it"
+    )]
     OpenKey {
         /// The path of the key file.
         path: PathBuf,
@@ -74,15 +83,18 @@ struct Watched {
 
 impl Tls {
     /// Reads `cert.pem`, `key.pem`, `nodes.pem` and `clients.pem` from this folder, and
-    /// `revoked.txt` if it exists. Only nodes need `clients.pem`.
+    /// `revoked.txt` if it exists. Only nodes need `clients.pem`. In place of a missing file, it
+    /// reads `tls.crt`, `tls.key` or `ca.crt`, which are the names in a Kubernetes TLS secret.
     ///
     /// # Errors
     /// Returns a `TlsError` if the files cannot be read or used.
     pub fn open(dir: &Path) -> Result<Self, TlsError> {
-        let files = read(dir)?;
-        let credentials = Credentials::new(&files).map_err(|source| TlsError::Credentials {
-            dir: dir.to_owned(),
-            source,
+        let folder = Folder::new(dir);
+        let mut files = folder.read()?;
+        let credentials = Credentials::load(&files).or_else(|_| {
+            // The files may have been replaced between the reads of two of them.
+            files = folder.read()?;
+            Credentials::load(&files).map_err(|unusable| folder.refuse(unusable))
         })?;
         let (alive, end) = channel();
         let watched = Arc::new(Watched {
@@ -93,7 +105,7 @@ impl Tls {
         });
         let weak = Arc::downgrade(&watched);
         let thread = thread::Builder::new().name("quorate-tls".to_owned());
-        let watch = move || watch(&weak, &end, files);
+        let watch = move || watch(&weak, &end, folder, files);
         thread.spawn(watch).map_err(TlsError::Thread)?;
         Ok(Self { watched })
     }
@@ -126,40 +138,58 @@ impl Tls {
 }
 
 /// Checks the files periodically until the last `Tls` handle is dropped.
-fn watch(watched: &Weak<Watched>, end: &Receiver<()>, mut in_force: Files) {
+fn watch(watched: &Weak<Watched>, end: &Receiver<()>, mut folder: Folder, mut in_force: Files) {
     let mut seen = None;
     while end.recv_timeout(LOOK) == Err(RecvTimeoutError::Timeout) {
         let Some(watched) = watched.upgrade() else {
             return;
         };
-        watched.look(&mut in_force, &mut seen);
+        let now = SystemClock.wall() / 1_000_000_000;
+        watched.credentials.set_time(now);
+        for cause in watched.credentials.take_causes() {
+            log::warn!("certificate refused: {cause}");
+        }
+        folder.look_again();
+        let trouble = watched.reload(&folder, &mut in_force, now).err();
+        watched.report(trouble, &mut seen);
     }
 }
 
 impl Watched {
-    /// Reloads the files if they have changed. `seen` holds the previous check's error, because an
-    /// error is reported only when it occurs twice in a row.
-    fn look(&self, in_force: &mut Files, seen: &mut Option<String>) {
-        let found = match read(&self.dir) {
-            Ok(files) if files == *in_force => Ok(()),
-            Ok(files) => {
-                let now = SystemClock.wall() / 1_000_000_000;
-                let exchanged = self.credentials.exchange(&files, now);
-                exchanged.map_err(|source| source.to_string()).map(|()| {
-                    if files.revoked != in_force.revoked {
-                        let count = self.credentials.revoked();
-                        log::info!("revoked certificates: {count}; connections that present one are refused");
-                    }
-                    if files.certificate != in_force.certificate {
-                        let certificate = self.credentials.certificate();
-                        log::info!("new certificates are in force: {certificate}");
-                    }
-                    *in_force = files;
-                })
+    /// Reloads the files if they have changed.
+    fn reload(&self, folder: &Folder, in_force: &mut Files, now: u64) -> Result<(), String> {
+        let files = folder.read().map_err(|error| {
+            // A revocation must not wait for another file to be mended.
+            if let Ok(revoked) = folder.read_revoked() {
+                let old = in_force.clone();
+                // The error that is returned already says that the folder needs attention.
+                let _ = self.credentials.reload(&Files { revoked, ..old }, now);
             }
-            Err(error) => Err(error.to_string()),
-        };
-        let trouble = found.err();
+            error.to_string()
+        })?;
+        if files == *in_force {
+            return Ok(());
+        }
+        let reloaded = self.credentials.reload(&files, now);
+        reloaded.map_err(|unusable| folder.describe(&unusable))?;
+        if files.revoked != in_force.revoked {
+            let count = self.credentials.revoked();
+            log::info!("revoked certificates: {count}; connections that present one are refused");
+        }
+        if files.certificate != in_force.certificate {
+            let certificate = self.credentials.certificate();
+            log::info!("new certificates are in force: {certificate}");
+        }
+        if (&files.nodes, &files.clients) != (&in_force.nodes, &in_force.clients) {
+            log::info!("new authorities are in force; connections that need a removed one end");
+        }
+        *in_force = files;
+        Ok(())
+    }
+
+    /// Records the result of a reload. `seen` holds the previous one's error, because an error is
+    /// reported only when it occurs twice in a row.
+    fn report(&self, trouble: Option<String>, seen: &mut Option<String>) {
         let mut told = self.trouble.lock().unwrap_or_else(PoisonError::into_inner);
         if trouble.is_none() || trouble == *seen {
             if let Some(trouble) = trouble.as_ref().filter(|_| *told != trouble) {
@@ -172,31 +202,4 @@ impl Watched {
         }
         *seen = trouble;
     }
-}
-
-fn read(dir: &Path) -> Result<Files, TlsError> {
-    let read = |name: &str| {
-        let path = dir.join(name);
-        fs::read(&path).map_err(|source| TlsError::File { path, source })
-    };
-    let path = dir.join("key.pem");
-    let mode = fs::metadata(&path).map(|about| about.permissions().mode() & 0o7777);
-    if let Ok(mode) = mode
-        && mode & OTHERS != 0
-    {
-        return Err(TlsError::OpenKey { path, mode });
-    }
-    let read_if_there = |name| match read(name) {
-        Err(TlsError::File { source, .. }) if source.kind() == std::io::ErrorKind::NotFound => {
-            Ok(None)
-        }
-        read => read.map(Some),
-    };
-    Ok(Files {
-        certificate: read("cert.pem")?,
-        key: read("key.pem")?,
-        nodes: read("nodes.pem")?,
-        clients: read_if_there("clients.pem")?.unwrap_or_default(),
-        revoked: read_if_there("revoked.txt")?,
-    })
 }

@@ -34,11 +34,6 @@ use crate::telemetry::trouble::Trouble;
 const MARK: &str = "tls";
 const MARK_TEXT: &str =
     "This node was started with --tls. Without it, it starts only with --trust-network.\n";
-const DAY: u64 = 86_400;
-/// The seconds before a certificate expires from which it is reported as a warning (`ENDS_SOON`)
-/// and as a failure (`ENDS_NOW`).
-const ENDS_SOON: u64 = 30 * DAY;
-const ENDS_NOW: u64 = 7 * DAY;
 
 /// A node's settings for TLS, encryption at rest and its region. All are off by default.
 #[derive(Clone, Debug, Default)]
@@ -166,7 +161,7 @@ impl Security {
         let name = tls.certificate().name;
         if name.cluster != layout.cluster || name.holder != Holder::Node(node.0) {
             return Err(EngineError::CertificateOfAnother {
-                path: tls.dir().join("cert.pem"),
+                path: crate::network::tls::certificate_path(tls.dir()),
                 found: name.to_string(),
                 cluster: layout.cluster,
                 node: node.0,
@@ -339,19 +334,7 @@ fn of_certificate(tls: &Tls, whose: &str, found: &mut Vec<Trouble>) {
     }
     let (certificate, now) = (tls.certificate(), SystemClock.wall() / 1_000_000_000);
     found.extend(clock_behind(certificate.since, now));
-    let until = certificate.until;
-    if now + ENDS_SOON >= until {
-        let ends = if now >= until { "ended" } else { "ends" };
-        found.push(Trouble {
-            what: kinds::CERTIFICATE_ENDS,
-            is_failure: now + ENDS_NOW >= until,
-            text: format!("{whose} {ends} on {}", Date(until)),
-            what_to_do: format!(
-                "quorate cert renew, then copy cert.pem and key.pem to {}: the node reads them while it runs",
-                tls.dir().display()
-            ),
-        });
-    }
+    found.extend(tls.ending(whose, now));
 }
 
 /// Reports a clock that is behind if the node's own certificate is not valid yet. Such a node also

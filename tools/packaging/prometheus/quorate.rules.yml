@@ -117,7 +117,7 @@ groups:
         for: 5m
         labels: { severity: critical }
         annotations:
-          summary: "A certificate of {{ $labels.instance }} ends within 7 days"
+          summary: "A certificate of {{ $labels.instance }} is about to end"
           description: Run quorate cert renew, and copy the files to the node.
       - alert: QuorateNeedsAttention
         expr: quorate_troubles{what=~"certificate_ends|certificate_not_taken|copy_elsewhere|node_twice|open_port|plain_taken|settings_not_taken|other"} > 0

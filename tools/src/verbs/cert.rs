@@ -1,18 +1,21 @@
 //! `quorate cert` creates, renews, revokes and lists the TLS certificates of a cluster.
 
 use std::collections::BTreeSet;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand, ValueEnum};
 use engine::clock::SystemClock;
-use net::tls::certificate::Certificate;
+use engine::tls::{Tls, certificate_in, certificate_path};
+use net::tls::certificate::{Certificate, Link};
 use net::tls::fault::Date;
 use net::tls::name::{Holder, Label, is_domain};
 use serde::Serialize;
 
 use crate::answer::{Answer, SCHEMA_VERSION, to_json};
-use crate::authority::{Authority, AuthorityError, REGIONS, REVOKED, read};
+use crate::authority::{Authority, AuthorityError, REGIONS, REVOKED};
 use crate::catalogue::{cluster, usage};
+use crate::certificates::expired;
 use crate::choices::Output;
 use crate::failure::Failure;
 use crate::quantity::parse_cluster;
@@ -102,7 +105,7 @@ pub(crate) enum Action {
         #[arg(long, value_name = "DIR")]
         authority: Option<PathBuf>,
     },
-    /// List certificates with their holders and expiry dates
+    /// List certificates with their holders and expiry dates, and check that they can be used
     List {
         /// Folder with the certificate of one node or client, or a folder of such folders
         #[arg(default_value = "tls", value_name = "DIR")]
@@ -140,6 +143,9 @@ struct Row {
     serial: String,
     until: String,
     days_left: u64,
+    /// The reason why the folder cannot be used, other than the end of the certificate itself.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    problem: Option<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -176,6 +182,10 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
                 false => REGIONS,
             };
             let authority = Authority::create(&place.out.join(AUTHORITY), domain, cluster);
+            if authority.is_err() {
+                // Another command may have created one meanwhile.
+                check_new(&place.out)?;
+            }
             let authority = authority.map_err(|error| told(&error, &place.out))?;
             let nodes = (1..=nodes.unwrap_or(0)).map(Holder::Node);
             let admin = Label::new("admin").map(Holder::Operator);
@@ -200,7 +210,9 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
         }
         Action::List { dir } => list(dir)?,
     };
-    let is_sound = rows.iter().all(|row| row.days_left > 0);
+    let is_sound = rows
+        .iter()
+        .all(|row| row.days_left > 0 && row.problem.is_none());
     let text = match output {
         Output::Text => render(&rows),
         Output::Json => to_json(&Report {
@@ -273,7 +285,8 @@ fn add(authority: &Authority, holder: Holder, place: &Place) -> Result<Row, Fail
 
 fn renew(dir: &Path, authority: Option<&Path>, days: u32) -> Result<Row, Failure> {
     let beside = dir.join("..").join(AUTHORITY);
-    let renewed = read(dir).and_then(|old| {
+    let old = certificate_in(dir).map_err(AuthorityError::from);
+    let renewed = old.and_then(|old| {
         let authority = Authority::open(authority.unwrap_or(&beside))?;
         authority.check(&old.name, dir)?;
         authority.sign(old.name.holder, days, dir)
@@ -288,17 +301,16 @@ fn revoke(
     output: Output,
 ) -> Result<Answer, Failure> {
     let (mut revoked, mut list) = (Vec::new(), String::new());
+    let place_of = |dir: &Path| authority.map_or(dir.with_file_name(AUTHORITY), Path::to_owned);
+    // Look up every holder first, so that a mistyped name revokes nobody.
     for dir in holders {
-        let beside = dir.with_file_name(AUTHORITY);
-        let place = authority.unwrap_or(&beside);
-        let his = Authority::open(place).and_then(|authority| authority.revoke(dir));
-        let his = his.map_err(|error| told(&error, dir))?;
-        if his.is_empty() {
-            let cause = "this authority has never issued a certificate to that holder";
-            let place = dir.display().to_string();
-            return Err(Failure::new(&cluster::CERTIFICATE, cause, place));
-        }
-        revoked.extend(his);
+        let his = Authority::open(&place_of(dir)).and_then(|authority| authority.issued_to(dir));
+        his.map_err(|error| told(&error, dir))?;
+    }
+    for dir in holders {
+        let place = place_of(dir);
+        let his = Authority::open(&place).and_then(|authority| authority.revoke(dir));
+        revoked.extend(his.map_err(|error| told(&error, dir))?);
         list = place.join(REVOKED).display().to_string();
     }
     let text = match output {
@@ -328,19 +340,51 @@ fn list(dir: &Path) -> Result<Vec<Row>, Failure> {
     };
     let mut dirs = vec![dir.to_owned()];
     for entry in std::fs::read_dir(dir).map_err(failed)? {
-        dirs.push(entry.map_err(failed)?.path());
+        let entry = entry.map_err(failed)?;
+        // A Kubernetes secret volume keeps its own copies in folders whose names begin with `..`.
+        if !entry.file_name().as_encoded_bytes().starts_with(b"..") {
+            dirs.push(entry.path());
+        }
     }
-    dirs.retain(|dir| dir.join("cert.pem").is_file());
+    dirs.retain(|dir| may_hold_certificate(dir));
     dirs.sort();
     if dirs.is_empty() {
-        let cause = "there is no cert.pem in this folder or its subfolders";
+        let cause = "there is no cert.pem or tls.crt in this folder or its subfolders";
         return Err(Failure::new(&cluster::CERTIFICATE, cause, place()));
     }
     let rows = dirs.iter().map(|dir| {
-        let certificate = read(dir).map_err(|error| told(&error, dir))?;
-        Ok(row(dir, &certificate))
+        let certificate = certificate_in(dir).map_err(|error| told(&error.into(), dir))?;
+        Ok(Row {
+            problem: problem_of(dir),
+            ..row(dir, &certificate)
+        })
     });
     rows.collect()
+}
+
+/// Returns whether a folder is a holder's, or may be one that cannot be examined. Such a folder must
+/// not be passed over, because the list would then pass without it.
+fn may_hold_certificate(dir: &Path) -> bool {
+    let is_absent = |path: PathBuf| {
+        let kind = path.symlink_metadata().err().map(|error| error.kind());
+        matches!(kind, Some(ErrorKind::NotFound | ErrorKind::NotADirectory))
+    };
+    let is_holder = !is_absent(certificate_path(dir)) || !is_absent(dir.join("key.pem"));
+    is_holder && !dir.ends_with(AUTHORITY)
+}
+
+/// Returns why a process could not use this folder. A folder whose key has been taken to its holder
+/// has only its certificate's dates checked.
+fn problem_of(dir: &Path) -> Option<String> {
+    let has_key = ["key.pem", "tls.key"]
+        .iter()
+        .any(|key| dir.join(key).exists());
+    match has_key.then(|| Tls::open(dir))? {
+        Ok(tls) => expired(&tls)
+            .filter(|(link, _)| *link != Link::Leaf)
+            .map(|(_, cause)| cause),
+        Err(error) => Some(error.to_string()),
+    }
 }
 
 fn row(dir: &Path, certificate: &Certificate) -> Row {
@@ -352,6 +396,7 @@ fn row(dir: &Path, certificate: &Certificate) -> Row {
         serial: certificate.serial.clone(),
         until: Date(certificate.until).to_string(),
         days_left: certificate.until.saturating_sub(now).div_ceil(86_400),
+        problem: None,
     }
 }
 
@@ -361,8 +406,13 @@ fn render(rows: &[Row]) -> String {
             0 => "ended".to_owned(),
             days => format!("{days} days left"),
         };
+        let problem = row
+            .problem
+            .as_ref()
+            .map(|why| format!("  cannot be used: {why}\n"));
+        let problem = problem.unwrap_or_default();
         format!(
-            "{:<24} {:<24} until {}, {ends}, serial number {}\n",
+            "{:<24} {:<24} until {}, {ends}, serial number {}\n{problem}",
             row.dir, row.holder, row.until, row.serial
         )
     };

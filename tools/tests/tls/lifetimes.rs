@@ -1,0 +1,202 @@
+//! Tests with real nodes that a certificate's rights end: with its dates, with its authority, and
+//! with the removal of its node.
+
+use std::fs;
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::os::unix::fs::{PermissionsExt, symlink};
+use std::time::Duration;
+
+use engine::clock::SystemClock;
+use net::client::{ClientConnection, ClientError, ClientOptions};
+use net::refusal::Refusal;
+use net::session::SessionError;
+use net::tigerbeetle::message::Message;
+use net::tigerbeetle::operation::REGISTER;
+use net::tls::credentials::Protocol;
+use net::tls::stream::Wire;
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, SanType};
+
+use super::*;
+use crate::operator::format;
+use crate::processes::PATIENCE;
+
+type Root = CertifiedIssuer<'static, KeyPair>;
+
+fn root(name: &str) -> Root {
+    let mut params = CertificateParams::default();
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    params
+        .distinguished_name
+        .push(rcgen::DnType::CommonName, name);
+    Root::self_signed(params, KeyPair::generate().expect("a key")).expect("a certificate")
+}
+
+/// Writes a version of a TLS secret as the kubelet does: into a new folder, to which the link
+/// `..data` is then switched. The certificate is valid for `seconds` from now.
+fn secret(dir: &Path, holder: &str, (issuer, seconds): (&Root, u64), trusted: &[&Root]) {
+    let mut params = CertificateParams::default();
+    let name = format!("spiffe://bank.example/quorate/{CLUSTER}/{holder}");
+    params.subject_alt_names = vec![SanType::URI(name.try_into().expect("ASCII"))];
+    let now = SystemClock.wall();
+    params.not_before = rcgen::date_time_ymd(1970, 1, 1) + Duration::from_nanos(now);
+    params.not_after = params.not_before + Duration::from_secs(seconds);
+    let key = KeyPair::generate().expect("a key");
+    let certificate = params.signed_by(&key, issuer).expect("a certificate");
+    let version = format!("..{now}");
+    fs::create_dir_all(dir.join(&version)).expect("a new folder");
+    for (name, text) in [
+        ("tls.crt", certificate.pem()),
+        ("tls.key", key.serialize_pem()),
+        ("ca.crt", trusted.iter().map(|root| root.pem()).collect()),
+    ] {
+        let path = dir.join(&version).join(name);
+        fs::write(&path, text).expect("room");
+        fs::set_permissions(path, fs::Permissions::from_mode(0o440)).expect("it is ours");
+        if !dir.join(name).is_symlink() {
+            symlink(format!("..data/{name}"), dir.join(name)).expect("a link");
+        }
+    }
+    symlink(version, dir.join("..data_tmp")).expect("a link");
+    fs::rename(dir.join("..data_tmp"), dir.join("..data")).expect("it is ours");
+}
+
+fn at_core(address: SocketAddr, tls: &Tls) -> Result<ClientConnection, ClientError> {
+    let options = ClientOptions {
+        timeout: PATIENCE,
+        ..ClientOptions::new(CLUSTER)
+    };
+    ClientConnection::connect_secured(address, options, tls.credentials())
+}
+
+/// Connects to a gateway over TLS, and sends the registration of this client.
+fn at_gateway(address: SocketAddr, tls: &Tls, client: u128) -> Wire<TcpStream> {
+    let mut caller = Caller::connect(address, client);
+    caller.envelope.cluster = CLUSTER.into();
+    let request = caller.bytes_of(0, REGISTER, &[0; 256]);
+    caller
+        .stream
+        .set_read_timeout(Some(PATIENCE))
+        .expect("a socket");
+    let wire = Wire::dialled(caller.stream, tls.credentials(), Protocol::TigerBeetle);
+    let mut wire = wire.expect("a handshake");
+    wire.write_all(&request).expect("it is taken");
+    wire
+}
+
+/// Waits for the reply to the registration, and then for the gateway's `close_notify`.
+fn assert_answered_and_closed(mut wire: Wire<TcpStream>, is_writing: bool) {
+    let mut bytes = Vec::new();
+    wire.read_to_end(&mut bytes).expect("the gateway closes");
+    assert_eq!(wire.is_half_closed(), is_writing);
+    let mut reader = net::tigerbeetle::reader::Reader::default();
+    reader.space()[..bytes.len()].copy_from_slice(&bytes);
+    reader.filled(bytes.len());
+    let frame = reader.next_frame().expect("a valid message");
+    let message = frame.map(|frame| frame.announced.message);
+    assert!(matches!(message, Some(Message::Reply(_))), "{message:?}");
+}
+
+#[test]
+fn a_node_runs_from_a_secret_volume_and_ends_the_connections_that_lose_their_trust() {
+    let base = tempfile::tempdir().expect("a temporary folder");
+    let base = base.path();
+    let (kept, removed, hour) = (root("kept"), root("removed"), 3_600);
+    let (volume, dir) = (base.join("tls/node-1"), base.join("node"));
+    secret(&volume, "node/1", (&kept, hour), &[&kept, &removed]);
+    let (core, gateway) = (free_address(1), free_address(1));
+    format(&dir, "1", &format!("1={core}"), &[]);
+    let flags = ["--awake-us=0", "--tigerbeetle", &gateway.to_string()];
+    let _node = start_one(base, &dir.display().to_string(), 1, "threads", &flags);
+    let holder = |name: &str, signed: (&Root, u64)| {
+        let folder = name.replace('/', "-");
+        secret(&base.join("tls").join(&folder), name, signed, &[&kept]);
+        tls(base, &folder)
+    };
+    holder("operator/a", (&kept, hour));
+    let status = format!("status --cluster {CLUSTER} --addresses {core} --tls tls/operator-a");
+    let status: Vec<&str> = status.split(' ').collect();
+    until("a certificate for an hour is healthy", || {
+        outcome(base, &status).2 == Some(0)
+    });
+
+    let lasting = holder("client/lasting", (&kept, hour));
+    let mut last_request = at_gateway(gateway, &lasting, 1);
+    last_request.finish().expect("it is taken");
+    assert_answered_and_closed(last_request, false);
+
+    let mut open = at_core(core, &lasting).expect("it is trusted");
+    let doomed = [
+        ("client/brief", (&kept, 4)),
+        ("client/orphan", (&removed, hour)),
+    ];
+    let doomed = [0, 1].map(|at| {
+        let tls = holder(doomed[at].0, doomed[at].1);
+        (
+            at_core(core, &tls).expect("it is trusted"),
+            at_gateway(gateway, &tls, 2 + at as u128),
+            tls,
+        )
+    });
+    secret(&volume, "node/1", (&kept, hour), &[&kept]);
+    for ((mut at_port, wire, tls), cause) in doomed.into_iter().zip(["has ended", "does not trust"])
+    {
+        let end = at_port.receive(PATIENCE).map(drop);
+        assert!(matches!(end, Err(ClientError::Closed)), "{end:?}");
+        assert_answered_and_closed(wire, true);
+        let again = at_core(core, &tls).map(drop).expect_err("it is refused");
+        assert!(again.to_string().contains(cause), "{again}");
+    }
+    let topic = net::inspect::Topic::Layout;
+    let question = net::inspect::InspectHead {
+        id: 1,
+        topic,
+        argument: 0,
+    };
+    open.ask(&question).expect("it is open");
+    open.receive(PATIENCE).expect("other connections go on");
+
+    fs::remove_file(volume.join("tls.key")).expect("it is ours");
+    fs::copy(base.join("tls/operator-a/tls.key"), volume.join("tls.key")).expect("room");
+    let refused = Tls::open(&volume).expect_err("another key").to_string();
+    assert!(
+        refused.ends_with("tls.key is not the key of the first certificate in tls.crt"),
+        "{refused}"
+    );
+}
+
+#[test]
+fn the_certificate_of_a_removed_node_is_refused_after_a_restart_too() {
+    let base = tempfile::tempdir().expect("a temporary folder");
+    let base = base.path();
+    certificates(base);
+    let [first, second] = [1, 1].map(free_address);
+    let dir = |node: usize| base.join(format!("node-{node}")).display().to_string();
+    format(Path::new(&dir(1)), "1", &format!("1={first}"), &[]);
+    let start = |node| start_one(base, &dir(node), node, "threads", &["--awake-us=0"]);
+    let order = |line: &str| {
+        let line = format!("{line} --cluster {CLUSTER} --tls tls/operator-admin");
+        run(base, &line.split(' ').collect::<Vec<_>>());
+    };
+    let (own, removed) = (tls(base, "node-1"), tls(base, "node-2"));
+    let is_refused = || {
+        let unknown = SessionError::ToldOff(Refusal::UnknownNode(2));
+        matches!(at_core(first, &removed), Err(ClientError::Session(told)) if told == unknown)
+    };
+    let mut founder = start(1);
+    until("it listens", || at_core(first, &removed).is_ok());
+    order(&format!(
+        "format --join {first} --address {second} --node 2 --data-dir node-2"
+    ));
+    let joiner = start(2);
+    order(&format!(
+        "members --add 2={second} --timeout 2m --at {first}"
+    ));
+    order(&format!("members --remove 2 --timeout 2m --at {first}"));
+    until("it is refused", is_refused);
+    drop(joiner);
+    founder.kill();
+    let _founder = start(1);
+    until("it is refused after the restart", is_refused);
+    at_core(first, &own).expect("a member's certificate is accepted");
+}
