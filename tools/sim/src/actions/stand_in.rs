@@ -3,6 +3,7 @@
 //! The original then lacks entries that were acknowledged under its node's number, although its disk
 //! shows no sign of a loss. The leader must send it those entries again.
 
+use raft::effects::Role;
 use wal::archive::memory::MemoryStore;
 use wal::device::memory::{Crash, MemoryDisk};
 
@@ -66,10 +67,12 @@ impl World {
         self.actions.noticed_by = self.now + NOTICE_NS;
         if self.is_calm {
             self.later(1, Undo::Restart(node));
-            // While a peer is silent, the original cannot learn from its peers that it is behind.
+            // While a follower is silent, the original cannot learn from its peers that it is behind.
             let members = self.nodes[node].members.clone();
             let peer = self.dice.pick(&members);
-            if peer != node {
+            let cores = self.nodes[peer].cores.iter();
+            let mut replicas = cores.flat_map(|core| core.shard.replicas());
+            if peer != node && replicas.all(|replica| replica.raft.role() != Role::Leader) {
                 self.pause(peer, NOTICE_NS + SECOND);
             }
         }
