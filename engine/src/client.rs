@@ -6,10 +6,12 @@
 //! - A write is durable on a quorum before it is answered.
 //! - The client remembers each group's leader. An unresponsive node uses up only a part of the
 //!   timeout before another is tried.
+//! - While a request is overdue, the client searches for nodes that have joined or moved.
 
+pub mod discovery;
 pub mod log_reader;
 pub mod members;
-mod nodes;
+pub(crate) mod search;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
@@ -25,6 +27,8 @@ use net::request::{Consistency, ReplyHead, RequestHead, Status};
 use net::session::SessionError;
 use raft::ids::{GroupId, NodeId, Time};
 
+use crate::client::discovery::Discovery;
+use crate::client::search::{OVERDUE_NS, Search};
 use crate::config::Layout;
 use crate::config::clock::SystemClock;
 use crate::network::tls::Tls;
@@ -39,6 +43,8 @@ const ATTEMPTS: u32 = 4;
 /// The number of redirects that a request follows without a pause. More redirects suggest that an
 /// election is in progress.
 const REDIRECTS_MAX: u32 = 2;
+/// How often a client that waits for a reply checks whether the node has moved.
+const LOOK: Duration = Duration::from_millis(250);
 
 /// The reasons why a request has no result.
 #[derive(Debug, thiserror::Error)]
@@ -64,7 +70,9 @@ pub struct Client {
     patience: Duration,
     connections: BTreeMap<(NodeId, u16), ClientConnection>,
     leaders: BTreeMap<GroupId, NodeId>,
-    tls: Option<Tls>,
+    search: Search,
+    /// The time from which the current request is overdue.
+    overdue_at: Time,
 }
 
 /// The outcome of sending a request to one node.
@@ -78,22 +86,36 @@ impl Client {
     /// Creates a client with a unique `identity`. It connects when the first request is sent.
     #[must_use]
     pub fn new(layout: Layout, identity: u128) -> Self {
+        Self::discovered(Discovery::known(layout, None), identity)
+    }
+
+    /// Creates a client with a unique `identity` for a cluster that has been discovered. It uses the
+    /// certificates of the discovery, and follows the nodes' host names to new addresses.
+    #[must_use]
+    pub fn discovered(discovery: Discovery, identity: u128) -> Self {
         Self {
-            layout,
+            search: discovery.search(),
+            overdue_at: Time(0),
+            layout: discovery.layout,
             identity,
             number: 0,
             patience: PATIENCE_DEFAULT,
             connections: BTreeMap::new(),
             leaders: BTreeMap::new(),
-            tls: None,
         }
     }
 
     /// Makes the client connect over TLS with these certificates.
     #[must_use]
     pub fn with_tls(mut self, tls: Tls) -> Self {
-        self.tls = Some(tls);
+        self.search.tls = Some(tls);
         self
+    }
+
+    /// Returns the cluster's layout, with the nodes that the client knows so far.
+    #[must_use]
+    pub const fn layout(&self) -> &Layout {
+        &self.layout
     }
 
     /// Sets the total timeout of a request.
@@ -159,19 +181,20 @@ impl Client {
             client: self.identity,
             number: self.number,
         };
-        let patience = u64::try_from(self.patience.as_nanos()).unwrap_or(u64::MAX);
+        let patience = nanos(self.patience);
         let deadline = SystemClock.now().plus(patience);
-        let ranks: Vec<NodeId> = self.layout.ranks_of(group).collect();
-        let mut candidates = ranks.iter().copied().cycle();
+        self.overdue_at = SystemClock.now().plus(OVERDUE_NS.min(patience / 2));
         let mut last = ClientError::TimedOut(None);
         let mut pause = PAUSE_MIN;
-        let (mut redirects, mut refusals) = (0, BTreeSet::new());
-        let is_alone = only.is_some() || ranks.len() == 1;
+        let (mut tries, mut redirects, mut refusals) = (0, 0, BTreeSet::new());
         while SystemClock.now() < deadline {
+            self.follow_nodes();
+            let nodes = self.layout.nodes.len();
+            let is_alone = only.is_some() || nodes == 1;
             let known = only.or_else(|| self.leaders.get(&group).copied());
-            let node = known
-                .or_else(|| candidates.next())
-                .expect("a layout has nodes");
+            let node = known.or_else(|| self.layout.ranks_of(group).nth(tries % nodes.max(1)));
+            let node = node.expect("a layout has nodes");
+            tries += usize::from(known.is_none());
             let until = match is_alone {
                 true => deadline,
                 false => deadline.min(SystemClock.now().plus(self.attempt_nanos())),
@@ -185,7 +208,7 @@ impl Client {
                 Ok(Attempt::Elsewhere(leader, status)) => {
                     self.leaders.remove(&group);
                     last = ClientError::Unavailable(status);
-                    if let Some(leader) = leader.filter(|&to| self.finds(node, to, redirects)) {
+                    if let Some(leader) = leader.filter(|&to| to != node && self.knows(to)) {
                         self.leaders.insert(group, leader);
                         redirects += 1;
                         if redirects <= REDIRECTS_MAX {
@@ -197,7 +220,7 @@ impl Client {
                     self.leaders.remove(&group);
                     if matches!(&error, ConnectionError::Session(cause) if cause.is_for_good()) {
                         refusals.insert(node);
-                        if is_alone || refusals.len() == ranks.len() {
+                        if is_alone || refusals.len() == nodes {
                             return Err(ClientError::TimedOut(Some(error)));
                         }
                     }
@@ -211,8 +234,39 @@ impl Client {
     }
 
     fn attempt_nanos(&self) -> u64 {
-        let most = (self.patience / ATTEMPTS).max(ATTEMPT_MIN);
-        u64::try_from(most.as_nanos()).unwrap_or(u64::MAX)
+        nanos((self.patience / ATTEMPTS).max(ATTEMPT_MIN))
+    }
+
+    /// Returns whether the client has an address for a node, and searches for the node if not.
+    fn knows(&mut self, node: NodeId) -> bool {
+        let is_known = self.layout.address_of(node, 0).is_some();
+        if !is_known {
+            self.search.begin(SystemClock.now());
+        }
+        is_known
+    }
+
+    /// Searches for the nodes if the current request is overdue, and adopts what has been found.
+    fn follow_nodes(&mut self) {
+        let now = SystemClock.now();
+        if now >= self.overdue_at {
+            self.search.begin(now);
+        }
+        while let Some(found) = self.search.found() {
+            match self
+                .layout
+                .nodes
+                .iter_mut()
+                .find(|known| known.id == found.id)
+            {
+                None => self.layout.nodes.push(found),
+                Some(known) if known.address != found.address => {
+                    known.address = found.address;
+                    self.connections.retain(|(node, _), _| node.0 != found.id);
+                }
+                Some(_) => {}
+            }
+        }
     }
 
     fn attempt(
@@ -223,23 +277,33 @@ impl Client {
         deadline: Time,
     ) -> Result<Attempt, ConnectionError> {
         let core = self.layout.core_of(GroupId(head.group));
+        let address = self.layout.address_of(node, core);
+        let address = address.ok_or(io::Error::from(ErrorKind::AddrNotAvailable))?;
         let mut connection = match self.connections.remove(&(node, core)) {
             Some(connection) => connection,
             None => {
-                let address = self.layout.address_of(node, core);
-                let address = address.ok_or(io::Error::from(ErrorKind::AddrNotAvailable))?;
                 let options = ClientOptions {
-                    timeout: left(deadline)?,
+                    timeout: left(deadline)?.min(Duration::from_nanos(self.attempt_nanos())),
                     clock: || SystemClock.now().0,
                     ..ClientOptions::new(self.layout.cluster)
                 };
-                connect(address, options, self.tls.as_ref())?
+                connect(address, options, self.search.tls.as_ref())?
             }
         };
         connection.set_timeout(left(deadline)?);
         connection.send(head, std::slice::from_ref(body), crc(body))?;
         let (reply, result) = loop {
-            let frame = connection.receive(left(deadline)?)?;
+            let frame = match connection.receive(left(deadline)?.min(LOOK)) {
+                // The machine that a node has left may never close the connection.
+                Err(ConnectionError::TimedOut) => {
+                    self.follow_nodes();
+                    match self.layout.address_of(node, core) == Some(address) {
+                        true => continue,
+                        false => return Err(ConnectionError::TimedOut),
+                    }
+                }
+                frame => frame?,
+            };
             let reply = match frame.kind {
                 Kind::REPLY => ReplyHead::decode(&frame.head).ok(),
                 _ => None,
@@ -273,6 +337,10 @@ pub(crate) fn connect(
         None => ClientConnection::connect_with(address, options),
         Some(tls) => ClientConnection::connect_secured(address, options, tls.credentials()),
     }
+}
+
+fn nanos(duration: Duration) -> u64 {
+    u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
 
 fn left(deadline: Time) -> Result<Duration, ConnectionError> {

@@ -33,7 +33,7 @@ pub unsafe extern "C" fn quorate_connect_to_gateways(
     // SAFETY: the caller's guarantees are passed on.
     unsafe {
         connect(addresses, client, |addresses| {
-            LedgerClient::connect_to_gateways(cluster, addresses, tls)
+            LedgerClient::connect_to_gateways_by_name(cluster, addresses, tls)
         })
     }
 }

@@ -14,9 +14,9 @@ pub mod secured;
 
 use std::cell::RefCell;
 use std::ffi::{CStr, c_char};
-use std::net::SocketAddr;
 use std::time::Duration;
 
+use engine::addresses::place::Place;
 use engine::{LedgerClient, LedgerClientError, Pending};
 use ledger::status::CreateResult;
 use zerocopy::little_endian::U128;
@@ -75,8 +75,8 @@ impl From<LedgerClientError> for QuorateStatus {
 }
 
 /// Connects to the cluster with this number and writes the client to `*client`. `addresses` lists
-/// nodes as `IP:PORT`, separated by commas; one reachable node is enough, because the client learns
-/// the other addresses from it.
+/// nodes as `HOST:PORT`, separated by commas; one reachable node is enough, because the client learns
+/// the other addresses from it. The client follows a host name to a new address.
 ///
 /// # Safety
 /// `addresses` is null or a string that ends with a zero; `client` is null or valid for writing a
@@ -90,7 +90,7 @@ pub unsafe extern "C" fn quorate_connect(
     // SAFETY: the caller's guarantees are passed on.
     unsafe {
         connect(addresses, client, |addresses| {
-            LedgerClient::connect(cluster, addresses)
+            LedgerClient::connect_by_name(cluster, addresses, None)
         })
     }
 }
@@ -102,19 +102,21 @@ pub unsafe extern "C" fn quorate_connect(
 unsafe fn connect(
     addresses: *const c_char,
     client: *mut *mut QuorateClient,
-    connect: impl FnOnce(&[SocketAddr]) -> Result<LedgerClient, LedgerClientError>,
+    connect: impl FnOnce(&[Place]) -> Result<LedgerClient, LedgerClientError>,
 ) -> QuorateStatus {
     if addresses.is_null() || client.is_null() {
         return invalid("a pointer is null: `addresses` or `client`");
     }
     // SAFETY: `addresses` is not null, and the caller guarantees a zero-terminated string.
     let text = unsafe { CStr::from_ptr(addresses) };
-    let parsed = text.to_str().ok().map(|text| {
-        let words = text.split(',').map(str::trim);
-        words.map(str::parse).collect::<Result<Vec<_>, _>>()
-    });
-    let Some(Ok(addresses)) = parsed else {
-        return invalid("the addresses are not IP:PORT, separated by commas");
+    let text = text.to_string_lossy();
+    let addresses: Vec<Place> = match text.split(',').map(str::parse).collect() {
+        Ok(addresses) => addresses,
+        Err(cause) => {
+            return invalid(&format!(
+                "the addresses are not HOST:PORT, separated by commas: {cause}"
+            ));
+        }
     };
     match connect(&addresses) {
         Ok(connected) => {

@@ -37,7 +37,7 @@ pub unsafe extern "C" fn quorate_connect_tls(
     // SAFETY: the caller's guarantees are passed on.
     unsafe {
         connect(addresses, client, |addresses| {
-            LedgerClient::connect_with_tls(cluster, addresses, tls)
+            LedgerClient::connect_by_name(cluster, addresses, Some(tls))
         })
     }
 }

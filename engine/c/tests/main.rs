@@ -162,7 +162,7 @@ fn an_address_that_is_none_is_told_in_words() {
         status
     };
     assert_eq!(status, quorate::QuorateStatus::Invalid);
-    assert!(text.starts_with(b"the addresses are not IP:PORT, separated by commas\0"));
+    assert!(text.starts_with(b"the addresses are not HOST:PORT, separated by commas: the port is"));
 }
 
 #[test]

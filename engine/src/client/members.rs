@@ -13,8 +13,7 @@ use net::checksum::crc;
 use net::client::{ClientConnection, ClientError};
 use net::request::{ReplyHead, RequestHead, Status};
 pub use raft::target::{Sizes, Target, TargetError};
-use serde::de::DeserializeOwned;
-use shard::shard::orders::{CORE, NODES, ORDER, order_body};
+use shard::shard::orders::{CORE, ORDER, order_body};
 pub use shard::shard::orders::{Node, Nodes, Progress};
 
 use crate::config::error::EngineError;
@@ -36,34 +35,8 @@ pub fn progress(
     timeout: Duration,
 ) -> Result<Option<Progress>, ClientError> {
     let body = order.map(|(below, target)| order_body(below, target));
-    ask(core, ORDER, body.unwrap_or_default().into(), timeout)
-}
-
-/// Queries a core for the cluster's nodes. Fails or returns `None` in the same cases as
-/// [`progress`].
-pub(crate) fn nodes(
-    core: &mut ClientConnection,
-    timeout: Duration,
-) -> Result<Option<Nodes>, ClientError> {
-    ask(core, NODES, Bytes::new(), timeout)
-}
-
-/// Returns the header of a request that is addressed to a core itself and not to a group.
-pub(crate) fn head(operation: u8) -> RequestHead {
-    RequestHead {
-        group: CORE,
-        operation,
-        ..RequestHead::default()
-    }
-}
-
-fn ask<T: DeserializeOwned>(
-    core: &mut ClientConnection,
-    operation: u8,
-    body: Bytes,
-    timeout: Duration,
-) -> Result<Option<T>, ClientError> {
-    core.send(&head(operation), std::slice::from_ref(&body), crc(&body))?;
+    let body = Bytes::from(body.unwrap_or_default());
+    core.send(&head(ORDER), std::slice::from_ref(&body), crc(&body))?;
     let frame = core.receive(timeout)?;
     match ReplyHead::decode(&frame.head).map(|reply| reply.status) {
         Ok(Status::Ok) => Ok(Some(
@@ -72,6 +45,15 @@ fn ask<T: DeserializeOwned>(
         Ok(Status::UnknownGroup) => Ok(None),
         Ok(Status::Unavailable) => Err(Error::other("it is starting").into()),
         _ => Err(Error::from(ErrorKind::InvalidData).into()),
+    }
+}
+
+/// Returns the header of a request that is addressed to a core itself and not to a group.
+pub(crate) fn head(operation: u8) -> RequestHead {
+    RequestHead {
+        group: CORE,
+        operation,
+        ..RequestHead::default()
     }
 }
 
@@ -97,16 +79,20 @@ pub fn format_joining(
     if listed.iter().all(|founder| founder.id != id) {
         listed.push(NodeAddress { id, address });
     }
-    let mut names = Addresses::default();
+    let (mut names, mut taken) = (Addresses::default(), vec![address]);
     for (rank, node) in listed.iter_mut().enumerate() {
         let known = nodes.nodes.iter().find(|known| known.id == node.id);
         let mut named = known.and_then(|known| known.place.parse::<Place>().ok());
-        // The joining node may reuse the ports of a founder that is gone. That founder then gets a
-        // placeholder address.
+        // A node may have taken over the address of a founder that is gone or has moved. That founder
+        // then gets a placeholder address.
         let told = known.and_then(|known| known.address);
         let told = told.filter(|told| {
-            told.ip() != address.ip() || told.port().abs_diff(address.port()) >= *cores
+            let mut others = taken.iter();
+            others.all(|other| {
+                told.ip() != other.ip() || told.port().abs_diff(other.port()) >= *cores
+            })
         });
+        taken.extend(told);
         node.address = told.unwrap_or_else(|| nowhere(rank, node.address.port()));
         if node.id == id {
             (node.address, named) = (address, Some(place.clone()));

@@ -18,11 +18,11 @@
 //!   leader's failure, and the write is still executed exactly once.
 //! - The queue is bounded. When it is full, a call returns `Busy` at once, and `room` reports the
 //!   free capacity.
+//! - While a request is overdue, the client searches for nodes that have joined or moved.
 
 mod calls;
 pub mod choices;
 mod demands;
-mod discovery;
 mod gateways;
 mod slot;
 mod worker;
@@ -43,7 +43,10 @@ use net::tigerbeetle::message::Reason;
 use net::tigerbeetle::operation::Shape;
 use zerocopy::{Immutable, IntoBytes};
 
+use crate::client::discovery::Discovery;
+use crate::client::search::PATIENCE;
 use crate::config::Layout;
+use crate::network::addresses::place::Place;
 use crate::network::tls::Tls;
 use crate::service::gateway::shapes::shape_of;
 pub use crate::service::ledger_client::slot::Pending;
@@ -92,9 +95,8 @@ pub struct LedgerClient {
     worker: Arc<Worker>,
     /// The worker for reads. It is the same as `worker` unless a consistency option is set.
     reader: Arc<Worker>,
-    /// The layout and certificates needed to start further workers, or `None` if the client uses
-    /// gateways.
-    cluster: Option<Arc<(Layout, Option<Tls>)>>,
+    /// What is needed to start further workers, or `None` if the client uses gateways.
+    cluster: Option<Arc<Discovery>>,
 }
 
 impl LedgerClient {
@@ -105,7 +107,7 @@ impl LedgerClient {
     /// # Errors
     /// Returns `NoNode` or `Thread`.
     pub fn connect(cluster: u64, addresses: &[SocketAddr]) -> Result<Self, LedgerClientError> {
-        Self::new(discovery::find(cluster, addresses, None)?)
+        Self::connect_by_name(cluster, &places(addresses), None)
     }
 
     /// Connects like [`LedgerClient::connect`], but over TLS. The certificates must be those of a
@@ -118,8 +120,22 @@ impl LedgerClient {
         addresses: &[SocketAddr],
         tls: Tls,
     ) -> Result<Self, LedgerClientError> {
-        let layout = discovery::find(cluster, addresses, Some(&tls))?;
-        Self::over(layout, Some(tls))
+        Self::connect_by_name(cluster, &places(addresses), Some(tls))
+    }
+
+    /// Connects like [`LedgerClient::connect`], to nodes that are given by host name or by address,
+    /// and over TLS if there are certificates. A name is resolved again whenever requests are
+    /// overdue.
+    ///
+    /// # Errors
+    /// Returns `NoNode` or `Thread`.
+    pub fn connect_by_name(
+        cluster: u64,
+        places: &[Place],
+        tls: Option<Tls>,
+    ) -> Result<Self, LedgerClientError> {
+        let discovery = Discovery::new(cluster, places, tls, PATIENCE);
+        Self::discovered(discovery.map_err(|error| LedgerClientError::NoNode(error.into_cause()))?)
     }
 
     /// Creates a client for a known layout. It connects when the first call is made.
@@ -131,13 +147,20 @@ impl LedgerClient {
     }
 
     pub(crate) fn over(layout: Layout, tls: Option<Tls>) -> Result<Self, LedgerClientError> {
-        let cluster = Some(Arc::new((layout.clone(), tls.clone())));
-        let worker = Worker::start(layout, tls, Route::Leaders);
+        Self::discovered(Discovery::known(layout, tls))
+    }
+
+    /// Creates a client for a cluster that has been discovered.
+    ///
+    /// # Errors
+    /// Returns `Thread` if the worker thread cannot be started.
+    pub fn discovered(discovery: Discovery) -> Result<Self, LedgerClientError> {
+        let worker = Worker::start(&discovery, Route::Leaders);
         let worker = Arc::new(worker.map_err(LedgerClientError::Thread)?);
         Ok(Self {
             reader: Arc::clone(&worker),
             worker,
-            cluster,
+            cluster: Some(Arc::new(discovery)),
         })
     }
 
@@ -319,6 +342,10 @@ fn events_max(operation: u8, shape: Shape) -> usize {
         _ => 1,
     };
     shape.events_max().min(most)
+}
+
+fn places(addresses: &[SocketAddr]) -> Vec<Place> {
+    addresses.iter().copied().map(Place::from).collect()
 }
 
 fn little_endian(ids: &[u128]) -> Vec<zerocopy::little_endian::U128> {

@@ -253,7 +253,7 @@ pub(crate) fn answer<D: Device, T: Transport, M: StateMachine>(
         Topic::Status => status(shard, head.argument, now, wall),
         Topic::Histograms => histograms(shard),
         Topic::Layout if shard.is_withheld() => layout(&shard.setup, &[]),
-        Topic::Layout => layout(&shard.setup, &shard.cluster.addresses),
+        Topic::Layout => named_layout(shard),
         Topic::Digests => digests(shard, head.argument),
     };
     let report = ReportHead {
@@ -430,13 +430,17 @@ fn damage_name(damage: raft::config::Damage) -> &'static str {
 }
 
 #[derive(Debug, Serialize)]
-struct Layout {
+struct Layout<'a> {
     schema_version: u32,
     node: u32,
     nodes: Vec<u32>,
     /// The address of each node's core 0, in the order of `nodes`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     addresses: Vec<String>,
+    /// The host and port of each node as they were configured, which clients resolve again when a
+    /// node has moved.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    places: Vec<&'a str>,
     core: u16,
     cores: u16,
     groups_total: u64,
@@ -444,11 +448,23 @@ struct Layout {
 
 /// Returns the cluster's layout and addresses as JSON, for clients that know only one node.
 pub(crate) fn layout(setup: &Setup, addresses: &[SocketAddr]) -> Vec<u8> {
+    layout_with(setup, addresses, Vec::new())
+}
+
+/// Returns the layout of a running shard, which also knows the nodes' host names.
+fn named_layout<D: Device, T, M>(shard: &Shard<D, T, M>) -> Vec<u8> {
+    let (setup, cluster) = (&shard.setup, &shard.cluster);
+    let places = setup.nodes.iter().map(|node| cluster.directory.text(*node));
+    layout_with(setup, &cluster.addresses, places.collect())
+}
+
+fn layout_with(setup: &Setup, addresses: &[SocketAddr], places: Vec<&str>) -> Vec<u8> {
     let layout = Layout {
         schema_version: 1,
         node: setup.node.0,
         nodes: setup.nodes.iter().map(|node| node.0).collect(),
         addresses: addresses.iter().map(ToString::to_string).collect(),
+        places,
         core: setup.core,
         cores: setup.cores,
         groups_total: setup.groups,

@@ -1,8 +1,9 @@
-//! The thread that resolves the host names of unreachable nodes again, in case they have moved.
+//! The thread that resolves the host names of the other nodes again, in case they have moved.
 //!
 //! - Cores report which nodes are connected, and poll a version counter to notice new addresses.
 //!   They never block.
-//! - The thread sleeps while all nodes are connected.
+//! - The names of connected nodes are resolved too, but less often. A node that has moved may dial
+//!   this one before the name server knows of the move, and the gateway still needs its address.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -17,8 +18,9 @@ use raft::ids::NodeId;
 use crate::network::addresses::place::Place;
 use crate::telemetry::notices::{Notice, Notices, Severity};
 
-/// How often the name of an unreachable node is looked up.
+/// How often the names are looked up while a node is unreachable, and while all are connected.
 const EVERY: Duration = Duration::from_secs(2);
+const EVERY_CONNECTED: Duration = Duration::from_secs(10);
 
 /// A core's handle to the lookup thread. Each core has its own clone.
 #[derive(Clone, Debug)]
@@ -148,11 +150,11 @@ impl Names {
     ) {
         loop {
             let is_complete = (self.names.iter()).all(|(node, _)| self.is_settled(*node));
-            let told = if is_complete {
+            let told = if self.names.is_empty() {
                 inbox.recv().map_err(|_| RecvTimeoutError::Disconnected)
             } else {
                 self.look(resolve);
-                inbox.recv_timeout(EVERY)
+                inbox.recv_timeout(if is_complete { EVERY_CONNECTED } else { EVERY })
             };
             match told {
                 Ok(told) => self.take(told),
@@ -201,26 +203,24 @@ impl Names {
             && places.is_ok_and(|places| places.iter().any(|found| found.0 == node))
     }
 
-    /// Resolves the names of all unreachable nodes.
+    /// Resolves the names of all nodes.
     fn look(&mut self, resolve: &mut impl FnMut(&Place) -> io::Result<Vec<SocketAddr>>) {
         for at in 0..self.names.len() {
             let (node, place) = &self.names[at];
             let node = *node;
-            if self.is_settled(node) {
-                continue;
-            }
+            let is_settled = self.is_settled(node);
             let subject = u64::from(node.0);
             match resolve(place) {
                 Ok(found) => {
                     self.unknown.remove(&node);
-                    if let Some(address) = self.found.take(node, &found) {
+                    if let Some(address) = self.found.take(node, &found, is_settled) {
                         let text = format!("node {node}, {place}, is at {address}");
                         self.notices
                             .say(Severity::Info, "a node has moved", subject, text);
                     }
                 }
                 Err(error) => {
-                    if self.unknown.insert(node) {
+                    if !is_settled && self.unknown.insert(node) {
                         let text = format!("node {node} is not found: {error}");
                         self.notices
                             .say(Severity::Warning, "a name is unknown", subject, text);
@@ -232,14 +232,14 @@ impl Names {
 }
 
 impl LookupOutcome {
-    /// Stores the lookup result for an unreachable node. If the name has several addresses, each
-    /// call moves on to the next one. Returns the address if the node has moved, that is, if its
-    /// previous address is not among the results.
-    fn take(&self, node: NodeId, found: &[SocketAddr]) -> Option<SocketAddr> {
+    /// Stores the lookup result for a node. If the name of an unreachable node has several
+    /// addresses, each call moves on to the next one. Returns the address if the node has moved, that
+    /// is, if its previous address is not among the results.
+    fn take(&self, node: NodeId, found: &[SocketAddr], is_settled: bool) -> Option<SocketAddr> {
         let mut places = self.places.lock().ok()?;
         let known = places.iter().position(|(known, _)| *known == node);
         let tried = known.and_then(|at| found.iter().position(|one| *one == places[at].1));
-        let next = tried.map_or(0, |tried| (tried + 1) % found.len());
+        let next = tried.map_or(0, |tried| (tried + usize::from(!is_settled)) % found.len());
         let address = *found.get(next)?;
         match known {
             Some(at) if places[at].1 == address => return None,
@@ -257,7 +257,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_that_is_away_is_looked_up_and_one_that_is_there_is_not() {
+    fn a_node_is_followed_to_its_new_address_whether_it_is_connected_or_not() {
         let found = Arc::<LookupOutcome>::default();
         let place: Place = "db2:4000".parse().expect("a name");
         let mut names = Names {
@@ -289,7 +289,12 @@ mod tests {
             is_connected,
         };
         names.take(connected(true));
-        names.look(&mut |_| panic!("it is there"));
+        names.look(&mut |_| Ok([at(2), at(3)].concat()));
+        assert_eq!(moves(&mut core), [], "an address that works is kept");
+        for last in [9, 2] {
+            names.look(&mut |_| Ok(at(last)));
+            assert_eq!(moves(&mut core), [(2, format!("10.0.0.{last}:4000"))]);
+        }
         names.take(connected(false));
         names.look(&mut |_| Err(io::Error::other("nobody answers")));
         assert_eq!(moves(&mut core), [], "it may still be where it was");

@@ -69,6 +69,8 @@ impl Question {
 struct Connection {
     wire: Wire<TcpStream>,
     session: Session,
+    /// The address that was dialled.
+    address: SocketAddr,
 }
 
 /// The link to one core of one node, or to one peering port.
@@ -192,12 +194,18 @@ impl Upstreams {
         upstream.region.map(|(_, region)| (region, fault))
     }
 
-    /// Returns the upstreams to remote regions that have not answered for too long. The kernel may
-    /// take minutes to detect such a dead connection.
+    /// Returns the upstreams that have not answered for too long, and lead to a remote region or to
+    /// an address that their node has left. The kernel may take minutes to detect such a dead
+    /// connection. A connection is also useless if another node has taken over the address.
     pub(crate) fn dead(&self, now: Time) -> Vec<usize> {
         let is_dead = |upstream: &Upstream| {
             let silent = upstream.silent_since;
-            upstream.region.is_some() && silent.is_some_and(|at| now.since(at) > limits::SILENT_NS)
+            let is_silent = silent.is_some_and(|at| now.since(at) > limits::SILENT_NS);
+            let left =
+                (upstream.connection.as_ref()).filter(|open| open.address != upstream.address);
+            let welcome = left.and_then(|open| open.session.welcome());
+            is_silent && (upstream.region.is_some() || left.is_some())
+                || welcome.is_some_and(|welcome| welcome.node != upstream.node.0)
         };
         let all = self.upstreams.iter().enumerate();
         all.filter(|(_, upstream)| is_dead(upstream))
@@ -487,7 +495,11 @@ impl Upstream {
         let Ok(wire) = wire else {
             return false;
         };
-        self.connection = Some(Connection { wire, session });
+        self.connection = Some(Connection {
+            wire,
+            session,
+            address: self.address,
+        });
         true
     }
 
@@ -653,4 +665,8 @@ fn questions_do_not_wait_for_a_node_that_only_listens() {
     assert!(upstreams.ask(0, Question { head, body, crc: 0 }, poll.registry(), Time(0)));
     let taken = [1, 2, 3].map(|times| upstreams.take_unsent(Time(times * limits::WELCOME_NS)));
     assert_eq!(taken, [vec![], vec![head.id], vec![]]);
+    let late = Time(2 * limits::SILENT_NS);
+    assert!(upstreams.dead(late).is_empty(), "the node may be starting");
+    upstreams.moved(NodeId(1), ([127, 0, 0, 2], address.port()).into());
+    assert_eq!(upstreams.dead(late), [0]);
 }

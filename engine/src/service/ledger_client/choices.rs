@@ -10,12 +10,14 @@ use std::time::Duration;
 
 use net::demand::{Demand, Durability, Freshness};
 
+use crate::client::discovery::Discovery;
 use crate::config::Layout;
+use crate::network::addresses::place::Place;
 use crate::network::tls::Tls;
 use crate::service::ledger_client::demands::Demands;
 use crate::service::ledger_client::gateways::Gateways;
 use crate::service::ledger_client::worker::{Route, Worker};
-use crate::service::ledger_client::{LedgerClient, LedgerClientError};
+use crate::service::ledger_client::{LedgerClient, LedgerClientError, places};
 
 /// How long connecting may take, for each gateway.
 const PATIENCE: Duration = Duration::from_secs(15);
@@ -53,11 +55,25 @@ impl LedgerClient {
         addresses: &[SocketAddr],
         tls: Option<Tls>,
     ) -> Result<Self, LedgerClientError> {
+        Self::connect_to_gateways_by_name(cluster, &places(addresses), tls)
+    }
+
+    /// Connects like [`LedgerClient::connect_to_gateways`], to gateways that are given by host name
+    /// or by address. A name is resolved again whenever a connection has failed.
+    ///
+    /// # Errors
+    /// Returns the errors of `connect_to_gateways`.
+    pub fn connect_to_gateways_by_name(
+        cluster: u64,
+        addresses: &[Place],
+        tls: Option<Tls>,
+    ) -> Result<Self, LedgerClientError> {
         if addresses.is_empty() {
             return Err(LedgerClientError::NoNode(None));
         }
         let route = Route::Gateways(Box::new(Gateways::new(cluster, addresses, tls)));
-        let worker = Worker::start(Layout::new(cluster, Vec::new(), 1, 1), None, route);
+        let no_nodes = Discovery::known(Layout::new(cluster, Vec::new(), 1, 1), None);
+        let worker = Worker::start(&no_nodes, route);
         let worker = Arc::new(worker.map_err(LedgerClientError::Thread)?);
         let client = Self {
             reader: Arc::clone(&worker),
@@ -98,15 +114,15 @@ impl LedgerClient {
     }
 
     fn demanding(&self, demand: Demand) -> Result<Arc<Worker>, DemandError> {
-        let (layout, tls) = self.cluster.as_deref().ok_or(DemandError::Gateways)?;
-        let nodes: Vec<u32> = layout.nodes.iter().map(|node| node.id).collect();
+        let discovery = self.cluster.as_deref().ok_or(DemandError::Gateways)?;
+        let nodes: Vec<u32> = discovery.layout.nodes.iter().map(|node| node.id).collect();
         if let Demand::Durable(durability) = demand
             && !durability.is_met_by(nodes.iter().copied())
         {
             return Err(DemandError::Impossible { durability, nodes });
         }
         let route = Route::Demanding(Demands::new(demand, nodes.len()));
-        let worker = Worker::start(layout.clone(), tls.clone(), route);
+        let worker = Worker::start(discovery, route);
         worker.map(Arc::new).map_err(DemandError::Thread)
     }
 }

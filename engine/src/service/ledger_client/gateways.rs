@@ -8,7 +8,6 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::SocketAddr;
 
 use bytes::{Buf, Bytes, BytesMut};
 use mio::net::TcpStream;
@@ -20,8 +19,10 @@ use net::tls::credentials::Protocol;
 use net::tls::stream::Wire;
 use raft::ids::Time;
 
+use crate::network::addresses::place::Place;
 use crate::network::tls::Tls;
 use crate::service::gateway::limits::{REDIAL_NS, SILENT_NS};
+use crate::service::region::host_name::HostName;
 
 const TOKEN: Token = Token(usize::MAX - 1);
 const PING_NS: u64 = SILENT_NS / 4;
@@ -49,7 +50,7 @@ pub(super) type Told = (u128, Message, Bytes);
 /// The gateway connection of one worker, with its unanswered requests.
 pub(super) struct Gateways {
     envelope: Envelope,
-    addresses: Vec<SocketAddr>,
+    addresses: Vec<HostName>,
     tls: Option<Tls>,
     connection: Option<Connection>,
     failures: usize,
@@ -61,7 +62,8 @@ pub(super) struct Gateways {
 }
 
 impl Gateways {
-    pub(super) fn new(cluster: u64, addresses: &[SocketAddr], tls: Option<Tls>) -> Self {
+    /// Resolves the gateways' names for the first time, which may block.
+    pub(super) fn new(cluster: u64, addresses: &[Place], tls: Option<Tls>) -> Self {
         Self {
             // The view stays 0, because a gateway serves a client with an outdated view itself and
             // does not leave it to the leader's gateway.
@@ -71,7 +73,7 @@ impl Gateways {
                 release: Release::MAX,
                 replica: 0,
             },
-            addresses: addresses.to_vec(),
+            addresses: addresses.iter().cloned().map(HostName::resolved).collect(),
             tls,
             connection: None,
             failures: 0,
@@ -109,7 +111,7 @@ impl Gateways {
     pub(super) fn turn(&mut self, registry: &Registry, now: Time) -> io::Result<Vec<Told>> {
         let mut told = Vec::new();
         if let Err(error) = self.exchange(registry, now, &mut told) {
-            let address = self.address();
+            let address = self.current().place().clone();
             self.failures += 1;
             self.redial_at = now.plus(REDIAL_NS);
             if !self.was_reached && self.failures >= self.addresses.len() {
@@ -122,8 +124,9 @@ impl Gateways {
         Ok(told)
     }
 
-    fn address(&self) -> SocketAddr {
-        self.addresses[self.failures % self.addresses.len()]
+    fn current(&mut self) -> &mut HostName {
+        let at = self.failures % self.addresses.len();
+        &mut self.addresses[at]
     }
 
     /// Connects if necessary, reads answers, checks timeouts and writes. An error drops the
@@ -166,7 +169,8 @@ impl Gateways {
     }
 
     fn dial(&mut self, registry: &Registry, now: Time) -> io::Result<Connection> {
-        let mut stream = TcpStream::connect(self.address())?;
+        let unknown = || io::Error::other("the name cannot be looked up");
+        let mut stream = TcpStream::connect(self.current().address(now).ok_or_else(unknown)?)?;
         stream.set_nodelay(true)?;
         registry.register(&mut stream, TOKEN, Interest::READABLE | Interest::WRITABLE)?;
         let wire = match &self.tls {

@@ -27,9 +27,9 @@ use net::tigerbeetle::operation::{BODY_BYTES_MAX, REGISTER, REGISTER_BYTES};
 use net::tls::stream::Reception;
 use raft::ids::Time;
 
-use crate::config::Layout;
+use crate::client::discovery::Discovery;
+use crate::client::search::{OVERDUE_NS, Search};
 use crate::config::clock::SystemClock;
-use crate::network::tls::Tls;
 use crate::service::gateway::coordinator::{ClientConnectionId, Coordinator, Effect};
 use crate::service::gateway::counters::Counters;
 use crate::service::gateway::shapes::shape_of;
@@ -109,12 +109,12 @@ pub(super) struct Worker {
 }
 
 impl Worker {
-    pub(super) fn start(layout: Layout, tls: Option<Tls>, route: Route) -> io::Result<Self> {
+    pub(super) fn start(discovery: &Discovery, route: Route) -> io::Result<Self> {
         let poll = Poll::new()?;
         let waker = Arc::new(Waker::new(poll.registry(), WAKER)?);
         let shared = Arc::new(Shared::default());
         let identity = identity()?;
-        let work = Work::new(poll, (layout, tls), route, identity, Arc::clone(&shared));
+        let work = Work::new(poll, discovery, route, identity, Arc::clone(&shared));
         let thread = thread::Builder::new().name("quorate-ledger".to_owned());
         Ok(Self {
             shared,
@@ -188,6 +188,8 @@ struct Lane {
     number: u32,
     asks: Vec<Ask>,
     busy: bool,
+    /// The time at which the request in flight was sent.
+    sent_at: Time,
 }
 
 /// The state that the worker thread owns.
@@ -202,20 +204,22 @@ struct Work {
     effects: Vec<Effect>,
     /// The counter from which a lane gets a new client id when it has to register again.
     identity: u128,
-    /// Keeps the certificate watcher alive, so that replaced certificates are reloaded.
-    _tls: Option<Tls>,
+    /// The search for nodes. It also keeps the certificate watcher alive, so that replaced
+    /// certificates are reloaded.
+    search: Search,
 }
 
 impl Work {
     fn new(
         poll: Poll,
-        (layout, tls): (Layout, Option<Tls>),
+        discovery: &Discovery,
         route: Route,
         identity: u128,
         shared: Arc<Shared>,
     ) -> Self {
+        let layout = discovery.layout.clone();
         let mut upstreams = Upstreams::new(&layout, 0);
-        if let Some(tls) = &tls {
+        if let Some(tls) = &discovery.tls {
             upstreams.secure(Reception {
                 credentials: Arc::clone(tls.credentials()),
                 takes_plain: false,
@@ -232,6 +236,7 @@ impl Work {
             number: 0,
             asks: Vec::new(),
             busy: false,
+            sent_at: Time(0),
         };
         Self {
             upstreams,
@@ -243,7 +248,7 @@ impl Work {
             shared,
             effects: Vec::new(),
             identity: identity.wrapping_add(LANES as u128),
-            _tls: tls,
+            search: discovery.search(),
         }
     }
 
@@ -267,7 +272,7 @@ impl Work {
                 self.coordinator.unreachable(id, now);
             }
             if !matches!(self.route, Route::Gateways(_)) {
-                self.coordinator.follow_nodes(now, &mut self.effects);
+                self.follow_nodes(now);
             }
             self.send(now);
             self.act(now);
@@ -277,6 +282,21 @@ impl Work {
             ask.slot.put(Err(LedgerClientError::Closed));
         }
         close(&self.shared);
+    }
+
+    /// Follows membership changes, and searches for the nodes while a request is overdue.
+    fn follow_nodes(&mut self, now: Time) {
+        self.coordinator.follow_nodes(now, &mut self.effects);
+        let is_overdue = |lane: &Lane| lane.busy && now.since(lane.sent_at) >= OVERDUE_NS;
+        if self.lanes.iter().any(is_overdue) {
+            self.search.begin(now);
+            for upstream in self.upstreams.dead(now) {
+                self.lose(upstream, now);
+            }
+        }
+        while let Some(node) = self.search.found() {
+            self.coordinator.node_found(&node);
+        }
     }
 
     /// Sends to the gateway and takes its answers, if one is used.
@@ -443,7 +463,7 @@ impl Work {
 
     fn request(&mut self, at: usize, operation: u8, body: Vec<u8>, now: Time) {
         let lane = &mut self.lanes[at];
-        lane.busy = true;
+        (lane.busy, lane.sent_at) = (true, now);
         let (session, number) = match operation {
             REGISTER => (0, 0),
             _ => {

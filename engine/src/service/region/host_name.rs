@@ -1,5 +1,5 @@
-//! Resolves the host name of a peering port in the background, so that the gateway never waits for
-//! a name server.
+//! Resolves the host name of a peering port or a gateway in the background, so that payments never
+//! wait for a name server.
 //!
 //! Each new connection triggers another lookup, because the port may have moved. The known
 //! addresses are used until the result arrives.
@@ -21,7 +21,7 @@ pub(crate) fn place(peering: &Peering) -> Place {
     peering.to_string().parse().expect("the map was checked")
 }
 
-/// The resolved addresses of one peering port, as one gateway knows them.
+/// The resolved addresses of one port, as one gateway or client knows them.
 #[derive(Debug)]
 pub(crate) struct HostName {
     place: Place,
@@ -30,6 +30,8 @@ pub(crate) struct HostName {
     lookup: Option<Receiver<io::Result<Vec<SocketAddr>>>>,
     next_lookup: Time,
     has_failed: bool,
+    /// True if failed lookups are not logged, because the caller reports them.
+    is_quiet: bool,
 }
 
 impl HostName {
@@ -41,7 +43,21 @@ impl HostName {
             lookup: None,
             next_lookup: Time(0),
             has_failed: false,
+            is_quiet: false,
         }
+    }
+
+    /// Creates the name of a client's gateway, and waits for its first lookup.
+    pub(crate) fn resolved(place: Place) -> Self {
+        Self {
+            found: place.resolve().unwrap_or_default(),
+            is_quiet: true,
+            ..Self::new(place)
+        }
+    }
+
+    pub(crate) const fn place(&self) -> &Place {
+        &self.place
     }
 
     /// The address for a new connection; several are used in turn. `None` until the name is known.
@@ -73,7 +89,7 @@ impl HostName {
         let had_failed = std::mem::replace(&mut self.has_failed, outcome.is_err());
         match outcome {
             Ok(found) => self.found = found,
-            Err(_) if had_failed => {}
+            Err(_) if had_failed || self.is_quiet => {}
             Err(error) => log::warn!("a region is not found: {error}; check `peering` in the map"),
         }
     }

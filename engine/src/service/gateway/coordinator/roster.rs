@@ -5,6 +5,8 @@
 //!   addresses.
 //! - The coordinator fetches the list periodically while requests are in flight, and sooner when an
 //!   unknown node is named as leader.
+//! - A client may be in a different network than the nodes, so it changes a node's address only when
+//!   its own search has found the node there.
 
 use std::net::SocketAddr;
 
@@ -15,8 +17,8 @@ use raft::ids::{NodeId, Time};
 use shard::shard::orders::{NODES, Nodes};
 
 use crate::client::members;
-use crate::config::Layout;
-use crate::service::gateway::coordinator::Effect;
+use crate::config::{Layout, NodeAddress};
+use crate::service::gateway::coordinator::{Coordinator, Effect};
 use crate::service::gateway::limits;
 
 /// The first node index for nodes that are not in the layout. It lies beyond the indexes of other
@@ -42,8 +44,7 @@ pub(crate) type Found = (usize, NodeId, SocketAddr);
 struct Known {
     id: u32,
     place: usize,
-    /// The node's address as the cores last reported it.
-    told: Option<SocketAddr>,
+    address: SocketAddr,
 }
 
 /// The nodes that one coordinator knows.
@@ -74,7 +75,7 @@ impl Roster {
                 .map(|(place, node)| Known {
                     id: node.id,
                     place,
-                    told: None,
+                    address: node.address,
                 })
                 .collect(),
             present: (0..layout.nodes.len()).collect(),
@@ -181,25 +182,49 @@ impl Roster {
         }
     }
 
+    /// Notes a member that a core has listed, and returns its index if it can be reached.
     fn learn(&mut self, id: u32, told: Option<SocketAddr>) -> Option<usize> {
-        let Some(known) = self.known.iter_mut().find(|known| known.id == id) else {
-            let place = LATER + self.known.len();
-            self.found.push((
-                place,
-                NodeId(id),
-                told.filter(|_| self.known.len() < limits::NODES_KNOWN_MAX)?,
-            ));
-            self.known.push(Known { id, place, told });
-            return Some(place);
-        };
-        if let Some(address) = told.filter(|_| told != known.told) {
-            // A client may be in a different network than the nodes, so it keeps its configured
-            // address until the node moves.
-            if known.told.replace(address).is_some() || self.own.is_some() {
-                self.found.push((known.place, NodeId(id), address));
-            }
+        let known = self.known.iter().find(|known| known.id == id);
+        match (known.map(|known| known.place), told) {
+            (Some(place), _) if self.own.is_none() => Some(place),
+            (place, None) => place,
+            (_, Some(address)) => self.locate(id, address),
         }
-        Some(known.place)
+    }
+
+    /// Sets the address of a node, which may be new, and returns the node's index.
+    fn locate(&mut self, id: u32, address: SocketAddr) -> Option<usize> {
+        let count = self.known.len();
+        let place = match self.known.iter_mut().find(|known| known.id == id) {
+            Some(known) if known.address == address => return Some(known.place),
+            Some(known) => {
+                known.address = address;
+                known.place
+            }
+            None if count >= limits::NODES_KNOWN_MAX => return None,
+            None => {
+                let place = LATER + count;
+                self.known.push(Known { id, place, address });
+                place
+            }
+        };
+        self.found.push((place, NodeId(id), address));
+        Some(place)
+    }
+
+    /// Notes that a node has answered at an address. A node that was unknown counts as a member
+    /// until a core lists the members.
+    fn node_found(&mut self, node: &NodeAddress) {
+        let is_new = self.known.iter().all(|known| known.id != node.id);
+        let place = self.locate(node.id, node.address);
+        self.present.extend(place.filter(|_| is_new));
+    }
+}
+
+impl Coordinator {
+    /// Notes that a client's search has found a node. The caller must then call `take_found`.
+    pub(crate) fn node_found(&mut self, node: &NodeAddress) {
+        self.roster.node_found(node);
     }
 }
 
@@ -207,7 +232,6 @@ impl Roster {
 mod tests {
     use super::*;
     use crate::client::members::Node;
-    use crate::config::NodeAddress;
 
     fn address(id: u32) -> SocketAddr {
         ([127, 0, 0, 1], 4_000 + id as u16).into()
@@ -261,6 +285,25 @@ mod tests {
         let tried = [0, 1, 2, 23, 24].map(|tries| roster.candidate(0, tries, Time(1)));
         assert_eq!(tried, [1, 2, 1, 2, 0]);
         assert_eq!(roster.candidate(0, 0, Time(LOST_NS)), 0, "and not for ever");
+    }
+
+    #[test]
+    fn a_client_moves_a_node_only_to_where_its_search_has_found_it() {
+        let mut roster = founded(2);
+        let at = |id, port| NodeAddress {
+            id,
+            address: address(port),
+        };
+        for node in [at(1, 1), at(2, 8), at(2, 8), at(3, 9)] {
+            roster.node_found(&node);
+        }
+        assert_eq!(roster.present, [0, 1, LATER + 2]);
+        tell(&mut roster, 1, &[1, 2, 3]);
+        let moves = [
+            (1, NodeId(2), address(8)),
+            (LATER + 2, NodeId(3), address(9)),
+        ];
+        assert_eq!(roster.found, moves);
     }
 
     #[test]

@@ -1,0 +1,252 @@
+//! Discovers a cluster's layout from the addresses of some of its nodes.
+//!
+//! - All addresses are queried in parallel, and any node that answers names the others. After the
+//!   first answer, the others get a short grace period.
+//! - The client keeps the addresses and host names that it was given and told, so that it can
+//!   search for nodes that have moved.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use net::client::{ClientConnection, ClientError};
+use net::inspect::{InspectHead, Topic};
+use serde::Deserialize;
+
+use crate::client::nanos;
+use crate::client::search::{PATIENCE, Reply, Search};
+use crate::config::clock::SystemClock;
+use crate::config::{Layout, NodeAddress};
+use crate::network::addresses::place::Place;
+use crate::network::tls::Tls;
+
+/// How long further nodes are waited for when one has answered.
+const PATIENCE_MORE: Duration = Duration::from_millis(500);
+
+/// A cluster as a client has found it: its layout, and where to look for its nodes again.
+#[derive(Clone, Debug)]
+pub struct Discovery {
+    pub(crate) layout: Layout,
+    pub(crate) tls: Option<Tls>,
+    /// The addresses and host names that the caller has given.
+    given: Vec<Place>,
+    /// The address or host name of each node, as the cluster has reported it.
+    reported: Vec<(u32, Place)>,
+}
+
+/// The error for a cluster of which no node answers.
+#[derive(Debug, thiserror::Error)]
+#[error("no node of the cluster answers")]
+#[non_exhaustive]
+pub struct Undiscovered {
+    /// Each given address, with the reason for its failure.
+    pub causes: Vec<(Place, ClientError)>,
+}
+
+/// A core's description of its cluster.
+#[derive(Clone, Debug, Deserialize)]
+pub(super) struct ClusterAnswer {
+    nodes: Vec<u32>,
+    /// The address of core 0 of each node; missing in answers of older versions.
+    #[serde(default)]
+    addresses: Vec<SocketAddr>,
+    /// The host and port of each node as they were configured; missing likewise.
+    #[serde(default)]
+    places: Vec<String>,
+    cores: u16,
+    groups_total: u64,
+}
+
+impl Discovery {
+    /// Asks the nodes at `places` for the layout of their cluster. One node that answers is enough.
+    /// `timeout` applies to connecting to a node, and again to its answer.
+    ///
+    /// # Errors
+    /// Fails if no node answers.
+    pub fn new(
+        cluster: u64,
+        places: &[Place],
+        tls: Option<Tls>,
+        timeout: Duration,
+    ) -> Result<Self, Undiscovered> {
+        let mut search = Search::new(cluster, places.to_vec(), tls.clone(), timeout);
+        search.begin(SystemClock.now());
+        let mut told: Option<ClusterAnswer> = None;
+        let (mut found, mut failures) = (Vec::new(), Vec::new());
+        let mut deadline = SystemClock.now().plus(nanos(timeout.saturating_mul(2)));
+        while let Some(reply) = search.next(Duration::from_nanos(deadline.since(SystemClock.now())))
+        {
+            match reply {
+                Reply::Found(node, answer) => {
+                    found.push(node);
+                    if !answer.addresses.is_empty() {
+                        deadline = deadline.min(SystemClock.now().plus(nanos(PATIENCE_MORE)));
+                    }
+                    // A node that is starting or was removed knows less than the others.
+                    if (told.as_ref())
+                        .is_none_or(|told| told.addresses.len() < answer.addresses.len())
+                    {
+                        told = Some(answer);
+                    }
+                }
+                Reply::Failed(place, cause) => failures.push((place, cause)),
+            }
+        }
+        let Some(told) = told else {
+            let cause = |place: &Place| match failures.iter().position(|(at, _)| at == place) {
+                Some(at) => failures.swap_remove(at),
+                None => (place.clone(), ClientError::TimedOut),
+            };
+            let causes = places.iter().map(cause).collect();
+            return Err(Undiscovered { causes });
+        };
+        Ok(Self {
+            layout: Layout::new(cluster, told.located(&found), told.cores, told.groups_total),
+            tls,
+            given: places.to_vec(),
+            reported: told.members(),
+        })
+    }
+
+    /// Returns the discovery of a caller that knows the layout already.
+    pub(crate) fn known(layout: Layout, tls: Option<Tls>) -> Self {
+        Self {
+            given: layout
+                .nodes
+                .iter()
+                .map(|node| node.address.into())
+                .collect(),
+            reported: Vec::new(),
+            layout,
+            tls,
+        }
+    }
+
+    /// Returns the cluster's layout. A node is missing if no address is known for it.
+    #[must_use]
+    pub const fn layout(&self) -> &Layout {
+        &self.layout
+    }
+
+    /// Returns the search with which a client finds these nodes again.
+    pub(crate) fn search(&self) -> Search {
+        let (given, tls) = (self.given.clone(), self.tls.clone());
+        Search::new(self.layout.cluster, given, tls, PATIENCE).knowing(self.reported.clone())
+    }
+}
+
+impl Undiscovered {
+    /// Returns the most specific cause. A refusal is more specific than a failed connection, which
+    /// is more specific than a timeout.
+    pub(crate) fn into_cause(self) -> Option<ClientError> {
+        let causes = self.causes.into_iter().map(|(_, cause)| cause);
+        causes.max_by_key(|cause| match cause {
+            ClientError::TimedOut => 0,
+            ClientError::Session(_) => 2,
+            _ => 1,
+        })
+    }
+}
+
+/// Asks a node for the id and the configured address of each node of its cluster, itself included.
+/// A node that may be a trial copy names none.
+///
+/// # Errors
+/// Fails if the node does not answer.
+pub fn members(
+    core: &mut ClientConnection,
+    timeout: Duration,
+) -> Result<Vec<(u32, Place)>, ClientError> {
+    Ok(ClusterAnswer::ask(core, timeout)?.members())
+}
+
+impl ClusterAnswer {
+    pub(super) fn ask(core: &mut ClientConnection, timeout: Duration) -> Result<Self, ClientError> {
+        core.ask(&InspectHead {
+            id: 1,
+            topic: Topic::Layout,
+            argument: 0,
+        })?;
+        serde_json::from_slice(&core.receive(timeout)?.bulk).map_err(|_| {
+            let cause =
+                "the answer cannot be read: the node and this client have different versions";
+            std::io::Error::other(cause).into()
+        })
+    }
+
+    /// Returns each node's host name if it has one, and otherwise its address if that is known.
+    pub(super) fn members(&self) -> Vec<(u32, Place)> {
+        let member = |(at, &id): (usize, &u32)| {
+            let named = self
+                .places
+                .get(at)
+                .and_then(|text| text.parse::<Place>().ok());
+            let named = named.filter(|place| place.fixed().is_none());
+            Some((id, named.or_else(|| self.address(at).map(Place::from))?))
+        };
+        self.nodes.iter().enumerate().filter_map(member).collect()
+    }
+
+    fn address(&self, at: usize) -> Option<SocketAddr> {
+        // A node that listens on all addresses does not know under which one it is reachable.
+        let address = self.addresses.get(at).copied();
+        address.filter(|address| !address.ip().is_unspecified())
+    }
+
+    /// Returns the nodes in the order of the groups' preferred leaders, each at the address where
+    /// it was last `found`, or else at the one that the cluster reports.
+    fn located(&self, found: &[NodeAddress]) -> Vec<NodeAddress> {
+        let locate = |(at, &id): (usize, &u32)| {
+            let asked = found.iter().rfind(|node| node.id == id);
+            let address = asked
+                .map(|node| node.address)
+                .or_else(|| self.address(at))?;
+            Some(NodeAddress { id, address })
+        };
+        self.nodes.iter().enumerate().filter_map(locate).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn answer(places: &[&str]) -> ClusterAnswer {
+        let at = |port| SocketAddr::from(([10, 0, 0, 1], port));
+        ClusterAnswer {
+            nodes: vec![3, 1, 2],
+            addresses: vec![at(30), at(10), SocketAddr::from(([0, 0, 0, 0], 20))],
+            places: places.iter().map(ToString::to_string).collect(),
+            cores: 1,
+            groups_total: 1,
+        }
+    }
+
+    #[test]
+    fn the_callers_addresses_count_before_the_nodes_own_word() {
+        let own = NodeAddress {
+            id: 1,
+            address: SocketAddr::from(([192, 168, 0, 1], 4000)),
+        };
+        let first = NodeAddress {
+            id: 3,
+            address: SocketAddr::from(([10, 0, 0, 1], 30)),
+        };
+        assert_eq!(
+            answer(&[]).located(std::slice::from_ref(&own)),
+            [first, own]
+        );
+    }
+
+    #[test]
+    fn members_go_by_their_names_and_those_of_older_versions_by_their_addresses() {
+        let listed = |places: &[&str]| {
+            let members = answer(places).members().into_iter();
+            Vec::from_iter(members.map(|(id, place)| format!("{id}={place}"))).join(",")
+        };
+        assert_eq!(listed(&[]), "3=10.0.0.1:30,1=10.0.0.1:10");
+        assert_eq!(
+            listed(&["", "db1:10", "db2:20"]),
+            "3=10.0.0.1:30,1=db1:10,2=db2:20"
+        );
+    }
+}

@@ -1,0 +1,220 @@
+//! A client's search for the nodes of its cluster, which runs in the background.
+//!
+//! A *round* resolves every address and host name that the client was given or told, and asks which
+//! node listens there. An address is therefore used for a node only after that node has answered at
+//! it, even if several nodes have exchanged their addresses.
+//!
+//! - Each place is asked by a thread of its own, so a slow name server or a dead machine delays
+//!   neither the client nor the other places. A place has at most one such thread.
+//! - An address that the caller has given wins over one that the cluster reports, because the caller
+//!   may be in a different network.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::{Mutex, PoisonError};
+use std::thread;
+use std::time::Duration;
+
+use net::client::{ClientError, ClientOptions};
+use raft::ids::Time;
+
+use crate::client::connect;
+use crate::client::discovery::ClusterAnswer;
+use crate::config::NodeAddress;
+use crate::config::clock::SystemClock;
+use crate::network::addresses::place::Place;
+use crate::network::tls::Tls;
+
+/// The timeout for connecting to one node, and again for its answer.
+pub(crate) const PATIENCE: Duration = Duration::from_secs(5);
+/// The time without a result after which a request makes its client search.
+pub(crate) const OVERDUE_NS: u64 = 1_000_000_000;
+/// The pause between two rounds. It doubles up to the maximum, so that waiting clients add little
+/// load to a slow cluster.
+const PAUSE_MIN_NS: u64 = 500_000_000;
+const PAUSE_MAX_NS: u64 = 4_000_000_000;
+/// The maximum number of nodes that a search remembers, including removed ones.
+const NODES_MAX: usize = 256;
+
+/// The result of asking one place.
+#[derive(Debug)]
+pub(super) enum Reply {
+    /// A node has answered. The address is that of its core 0.
+    Found(NodeAddress, ClusterAnswer),
+    Failed(Place, ClientError),
+}
+
+type Outcome = (Place, Result<(NodeAddress, ClusterAnswer), ClientError>);
+
+/// The places at which one client looks for nodes, and the state of its current round.
+#[derive(Debug)]
+pub(crate) struct Search {
+    cluster: u64,
+    pub(super) tls: Option<Tls>,
+    timeout: Duration,
+    given: Vec<Place>,
+    reported: BTreeMap<u32, Place>,
+    /// True if reported IP addresses are asked too. The first discovery takes them on trust, which
+    /// saves it the wait for nodes that are down.
+    verifies_addresses: bool,
+    /// The places that this round has asked, and those whose threads have not answered yet.
+    asked: Vec<Place>,
+    waiting: Vec<Place>,
+    /// The nodes that this round has found at a given place.
+    found_as_given: BTreeSet<u32>,
+    sender: Sender<Outcome>,
+    /// The mutex is never contended. It only keeps the clients that hold a search `Sync`.
+    outcomes: Mutex<Receiver<Outcome>>,
+    next_round: Time,
+    pause_ns: u64,
+}
+
+impl Search {
+    pub(super) fn new(
+        cluster: u64,
+        given: Vec<Place>,
+        tls: Option<Tls>,
+        timeout: Duration,
+    ) -> Self {
+        let (sender, outcomes) = channel();
+        Self {
+            cluster,
+            tls,
+            timeout,
+            given,
+            reported: BTreeMap::new(),
+            verifies_addresses: false,
+            asked: Vec::new(),
+            waiting: Vec::new(),
+            found_as_given: BTreeSet::new(),
+            sender,
+            outcomes: Mutex::new(outcomes),
+            next_round: Time(0),
+            pause_ns: PAUSE_MIN_NS,
+        }
+    }
+
+    /// Makes this the search of a running client, to which the cluster has reported these places.
+    pub(super) fn knowing(mut self, reported: Vec<(u32, Place)>) -> Self {
+        self.reported.extend(reported.into_iter().take(NODES_MAX));
+        self.verifies_addresses = true;
+        self
+    }
+
+    /// Begins a round, unless the last one was too recent.
+    pub(crate) fn begin(&mut self, now: Time) {
+        if now < self.next_round {
+            return;
+        }
+        self.pause_ns = match now.since(self.next_round) > PAUSE_MAX_NS {
+            true => PAUSE_MIN_NS,
+            false => (2 * self.pause_ns).min(PAUSE_MAX_NS),
+        };
+        self.next_round = now.plus(self.pause_ns);
+        self.asked.clone_from(&self.waiting);
+        self.found_as_given.clear();
+        let places = self.given.iter().chain(self.reported.values());
+        for place in places.cloned().collect::<Vec<_>>() {
+            self.ask(place);
+        }
+    }
+
+    /// Returns the next node that has answered, without waiting for one.
+    pub(crate) fn found(&mut self) -> Option<NodeAddress> {
+        loop {
+            if let Reply::Found(node, _) = self.next(Duration::ZERO)? {
+                return Some(node);
+            }
+        }
+    }
+
+    /// Returns the next reply, or `None` if all places have replied or none does within `wait`.
+    pub(super) fn next(&mut self, wait: Duration) -> Option<Reply> {
+        while !self.waiting.is_empty() {
+            let outcomes = self
+                .outcomes
+                .get_mut()
+                .unwrap_or_else(PoisonError::into_inner);
+            let (place, outcome) = outcomes.recv_timeout(wait).ok()?;
+            self.waiting.retain(|waiting| *waiting != place);
+            let (node, answer) = match outcome {
+                Ok(found) => found,
+                Err(cause) => return Some(Reply::Failed(place, cause)),
+            };
+            if self.given.contains(&place) {
+                self.found_as_given.insert(node.id);
+            } else if self.found_as_given.contains(&node.id) {
+                continue;
+            }
+            self.follow(&answer);
+            return Some(Reply::Found(node, answer));
+        }
+        None
+    }
+
+    /// Remembers the places that an answer names, and asks those that are new to this round.
+    fn follow(&mut self, answer: &ClusterAnswer) {
+        for (id, place) in answer.members() {
+            if self.reported.len() == NODES_MAX && !self.reported.contains_key(&id) {
+                continue;
+            }
+            self.reported.insert(id, place.clone());
+            let is_trusted = place.fixed().is_some() && !self.verifies_addresses;
+            if !is_trusted && !self.found_as_given.contains(&id) {
+                self.ask(place);
+            }
+        }
+    }
+
+    fn ask(&mut self, place: Place) {
+        if self.asked.contains(&place) {
+            return;
+        }
+        self.asked.push(place.clone());
+        self.waiting.push(place.clone());
+        let (cluster, tls, timeout) = (self.cluster, self.tls.clone(), self.timeout);
+        let (sender, asked) = (self.sender.clone(), place.clone());
+        let ask = move || {
+            let outcome = ask_place(cluster, &asked, tls.as_ref(), timeout);
+            // The client may have been closed meanwhile.
+            let _ = sender.send((asked, outcome));
+        };
+        let thread = thread::Builder::new().name("quorate-finding".to_owned());
+        if let Err(error) = thread.spawn(ask) {
+            // The receiver is a part of `self`, so sending cannot fail.
+            let _ = self.sender.send((place, Err(error.into())));
+        }
+    }
+}
+
+/// Tries each IP address of a place until a node answers. If none does, a node's refusal is returned
+/// in preference to a failed connection, because it is more informative.
+fn ask_place(
+    cluster: u64,
+    place: &Place,
+    tls: Option<&Tls>,
+    timeout: Duration,
+) -> Result<(NodeAddress, ClusterAnswer), ClientError> {
+    let ask = |mut address: SocketAddr| -> Result<_, ClientError> {
+        let options = ClientOptions {
+            timeout,
+            clock: || SystemClock.now().0,
+            ..ClientOptions::new(cluster)
+        };
+        let mut connection = connect(address, options, tls)?;
+        let answer = ClusterAnswer::ask(&mut connection, timeout)?;
+        let (id, core) = (connection.welcome().node, connection.welcome().core);
+        address.set_port(address.port().saturating_sub(core));
+        Ok((NodeAddress { id, address }, answer))
+    };
+    let mut failure = None;
+    for address in place.resolve()? {
+        match ask(address) {
+            Ok(found) => return Ok(found),
+            Err(refusal @ ClientError::Session(_)) => failure = Some(refusal),
+            Err(error) => failure = failure.or(Some(error)),
+        }
+    }
+    Err(failure.unwrap_or(ClientError::TimedOut))
+}
