@@ -9,9 +9,9 @@
 //!   core-001/ ..    one for each core
 //! ```
 //!
-//! - `quorate.toml`, the folder's *description*, is written atomically: it is written under another
-//!   name, synced and renamed, and then the folder is synced. A folder without it was never
-//!   formatted completely and is never started.
+//! - `quorate.toml` is the folder's *description*. A folder without it is never started.
+//! - `format` first writes the description as `quorate.toml.formatting`, and renames it last. A folder
+//!   with that file has never held data, so another `format` may discard what the first one left.
 //! - The description's first line is the format version, which is read before anything else. Its
 //!   last line is the CRC-32 of all bytes before that line.
 //! - At most one process has a folder open. The lock is released when that process ends.
@@ -19,6 +19,7 @@
 use std::ffi::OsStr;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use raft::ids::NodeId;
@@ -28,6 +29,8 @@ use shard::entry::LEVEL;
 use crate::config::error::EngineError;
 use crate::config::files::{replace_file, sync_dir};
 use crate::config::{ConfigError, Layout, within};
+use crate::network::addresses::place::Place;
+use crate::network::addresses::{self, Addresses};
 
 /// The format that `format` writes.
 pub const FORMAT_VERSION: u64 = 1;
@@ -35,6 +38,8 @@ pub const FORMAT_VERSION: u64 = 1;
 const FORMAT_ENCRYPTED: u64 = 2;
 
 const DESCRIPTION: &str = "quorate.toml";
+/// The name of the description until `format` has finished.
+const FORMATTING: &str = "quorate.toml.formatting";
 /// Folder of snapshots and chapters in a core's folder.
 pub(crate) const ARCHIVE: &str = "archive";
 const LOCK: &str = "LOCK";
@@ -85,7 +90,8 @@ pub struct Folder {
     _lock: Lock,
 }
 
-/// Makes `dir` the data folder of a node; creates it when it is missing.
+/// Makes `dir` the data folder of a node; creates it when it is missing, and discards the remains of
+/// an interrupted `format`.
 ///
 /// `make_log` is called with each core's new folder and prepares its log there.
 ///
@@ -107,24 +113,60 @@ pub(crate) fn format_with<E: From<EngineError>>(
         return Err(EngineError::from(ConfigError::UnknownNode { id: node }).into());
     }
     fs::create_dir_all(dir).map_err(EngineError::file("create", dir))?;
-    let entries = fs::read_dir(dir).map_err(EngineError::file("read", dir))?;
-    let is_empty = |entry: &fs::DirEntry| is_of_file_system(&entry.file_name());
-    let mut others = entries.filter(|entry| !entry.as_ref().is_ok_and(is_empty));
-    if others.next().is_some() {
-        return Err(EngineError::FolderNotEmpty {
-            dir: dir.to_owned(),
-        }
-        .into());
-    }
+    // The first check keeps the lock file out of other people's folders. Only the second one is
+    // safe against another `format`.
+    remains(dir)?;
     let _lock = lock(dir)?;
+    for path in remains(dir)? {
+        match path.is_dir() {
+            true => fs::remove_dir_all(&path),
+            false => fs::remove_file(&path),
+        }
+        .map_err(EngineError::file("remove", &path))?;
+    }
+    let formatting = dir.join(FORMATTING);
+    let mut file = File::create(&formatting).map_err(EngineError::file("create", &formatting))?;
+    file.write_all(describe(layout, node, founders).as_bytes())
+        .and_then(|()| file.sync_all())
+        .map_err(EngineError::file("write", &formatting))?;
+    sync_dir(dir)?;
     for core in 0..layout.cores {
         let path = core_dir(dir, core);
         fs::create_dir(&path).map_err(EngineError::file("create", &path))?;
         make_log(core, &path)?;
         sync_dir(&path)?;
     }
-    write_description(dir, &describe(layout, node, founders))?;
-    Ok(())
+    sync_dir(dir)?;
+    let path = dir.join(DESCRIPTION);
+    fs::rename(&formatting, &path).map_err(EngineError::file("rename", &path))?;
+    Ok(sync_dir(dir)?)
+}
+
+/// Returns what an interrupted `format` has left in a folder, besides the lock and the description.
+/// Fails with `FolderNotEmpty` if the folder contains anything else.
+fn remains(dir: &Path) -> Result<Vec<PathBuf>, EngineError> {
+    let is_interrupted = dir.join(FORMATTING).is_file();
+    let mut remains = Vec::new();
+    for entry in fs::read_dir(dir).map_err(EngineError::file("read", dir))? {
+        let entry = entry.map_err(EngineError::file("read", dir))?;
+        let name = entry.file_name();
+        if name == LOCK || name == FORMATTING || is_of_file_system(&name) {
+            continue;
+        }
+        let name = name.to_string_lossy();
+        let core = name
+            .strip_prefix("core-")
+            .and_then(|core| core.parse().ok());
+        let is_ours = core.is_some_and(|core| core_dir(dir, core) == entry.path())
+            || name.trim_end_matches(".partial") == addresses::FILE;
+        if !(is_interrupted && is_ours) {
+            return Err(EngineError::FolderNotEmpty {
+                dir: dir.to_owned(),
+            });
+        }
+        remains.push(entry.path());
+    }
+    Ok(remains)
 }
 
 impl Folder {
@@ -154,6 +196,38 @@ impl Folder {
     /// Returns the errors of `open`, except `FolderInUse`.
     pub fn peek(dir: &Path, cluster: Option<u64>) -> Result<Layout, EngineError> {
         Ok(Self::read(dir, cluster, |_| Ok(()))?.1)
+    }
+
+    /// Returns the cluster's number and the places at which a program on this machine looks for its
+    /// nodes, beginning with the folder's own node. `given` has the addresses with which that node is
+    /// started. The folder is not locked, so the node may be running.
+    ///
+    /// # Errors
+    /// Returns the errors of `peek`, and those of [`Addresses::read`].
+    pub fn contacts(
+        dir: &Path,
+        given: Addresses,
+        listen: Option<&Place>,
+    ) -> Result<(u64, Vec<Place>), EngineError> {
+        let (own, mut layout, ..) = Self::read(dir, None, |_| Ok(()))?;
+        let mut places = Vec::from_iter(listen.cloned());
+        if let Some(all) = listen
+            .and_then(Place::fixed)
+            .filter(|address| address.ip().is_unspecified())
+        {
+            places = vec![SocketAddr::from((Ipv4Addr::LOCALHOST, all.port())).into()];
+            places.extend(
+                all.is_ipv6()
+                    .then(|| Place::from(SocketAddr::from((Ipv6Addr::LOCALHOST, all.port())))),
+            );
+        }
+        let addresses = given.or(Addresses::read(dir)?);
+        layout.nodes.sort_by_key(|node| node.id != own.0);
+        for node in &layout.nodes {
+            let named = addresses.places().find(|(id, _)| id.0 == node.id);
+            places.push(named.map_or_else(|| node.address.into(), |(_, place)| place.clone()));
+        }
+        Ok((layout.cluster, places))
     }
 
     fn read<L>(
@@ -236,8 +310,9 @@ impl Folder {
         let text = read_description(&self.dir.join(DESCRIPTION))?;
         let (from, to) = (text.find('\n'), text.rfind(CHECKSUM_LINE));
         let body = &text[from.unwrap_or(0)..to.unwrap_or(text.len())];
-        write_description(
+        replace_file(
             &self.dir,
+            DESCRIPTION,
             &guarded(format!("{VERSION_LINE}{FORMAT_ENCRYPTED}{body}")),
         )
     }
@@ -357,10 +432,6 @@ fn guarded(mut text: String) -> String {
     let crc = crc32fast::hash(text.as_bytes());
     text.push_str(&format!("{CHECKSUM_LINE}{crc:08x}\n"));
     text
-}
-
-fn write_description(dir: &Path, text: &str) -> Result<(), EngineError> {
-    replace_file(dir, DESCRIPTION, text)
 }
 
 fn read_description(path: &Path) -> Result<String, EngineError> {
@@ -509,6 +580,30 @@ mod tests {
             matches!(again, Err(EngineError::FolderNotEmpty { .. })),
             "{again:?}"
         );
+    }
+
+    #[test]
+    fn only_the_remains_of_an_interrupted_format_are_discarded() {
+        let is_refused = |dir: &Path| {
+            let again = format_here(dir, &options());
+            matches!(again, Err(EngineError::FolderNotEmpty { .. }))
+                && dir.join("core-001/log").exists()
+        };
+        let dir = formatted();
+        let path = |name| dir.path().join(name);
+        fs::remove_file(path("quorate.toml")).expect("it was formatted");
+        assert!(
+            is_refused(dir.path()),
+            "a node that has lost its description has data"
+        );
+        for name in ["quorate.toml.formatting", "addresses.toml", "core-notes"] {
+            fs::write(path(name), "").expect("room for a file");
+        }
+        assert!(is_refused(dir.path()), "format has not written the notes");
+        fs::rename(path("core-notes"), path("core-002")).expect("it is there");
+        format_here(dir.path(), &options()).expect("only remains are left");
+        Folder::open(dir.path(), Some(42)).expect("it is complete");
+        assert_eq!(fs::read_dir(dir.path()).expect("it is there").count(), 4);
     }
 
     #[test]

@@ -23,7 +23,8 @@ const WRITERS: usize = 4;
 /// The minimum number of segments that `format` preallocates.
 const SEGMENTS_PREWRITTEN_MIN: u64 = 2;
 
-/// Formats `dir` as the data folder of a node, and creates the directory if it is missing.
+/// Formats `dir` as the data folder of a node, and creates the directory if it is missing. An
+/// interrupted call can be repeated.
 ///
 /// # Errors
 /// Returns `Config`, `FolderNotEmpty`, `FolderInUse`, `File`, or `Log` (for example if the disk is

@@ -9,16 +9,17 @@ entries! {
             creates a data folder. quorate start never does, because a disk that is not mounted would then look like an \
             empty node." }
     NOT_FORMATTED { code: "E3002", title: "the data folder is not formatted", exit: Environment,
-        fix: ["quorate format --data-dir <folder> prepares a new node",
+        fix: ["quorate format --data-dir <folder> prepares a new node, also after an interrupted format",
             "if the folder held data before, do not format it: the disk may not be mounted"],
         explanation: "The folder has no identity file (quorate.toml). A node that started without its log would have \
             forgotten its votes and the entries that it acknowledged, so quorate start never formats a folder by itself." }
     FOLDER_NOT_EMPTY { code: "E3003", title: "the folder to format is not empty", exit: Failed,
         fix: ["quorate start --data-dir <folder> runs the node in that folder",
-              "to make a new node choose another folder; format deletes nothing"],
-        explanation: "The folder contains files, perhaps a node and its log, so quorate format leaves it unchanged. If an \
-            earlier format was interrupted, empty the folder and run the command again. To replace a lost disk, format an \
-            empty folder with the node's old id." }
+              "to make a new node choose another folder; format deletes no data",
+              "if the folder has no quorate.toml and no node has ever run in it, remove its files and format it again"],
+        explanation: "The folder contains files, perhaps a node and its log, so quorate format leaves it unchanged. An \
+            interrupted format can simply be repeated, unless an older version ran it or other files have been added since. \
+            To replace a lost disk, format an empty folder with the node's old id." }
     FOLDER_IN_USE { code: "E3004", title: "another process uses the data folder", exit: Failed,
         fix: ["stop the other process (the message names it), or give this node a folder of its own"],
         explanation: "A running node holds a lock on its folder, because two processes that append to one log would destroy it. \
