@@ -1,19 +1,26 @@
 //! The HTTP server of the admin port. It runs on one thread, answers one request per connection,
 //! and limits every resource that a client can use.
 //!
-//! - Connections beyond the limit wait in the kernel's accept queue.
+//! - At the limit of connections, a new one replaces the oldest. A probe needs its place only for a
+//!   moment, so no number of silent connections keeps it waiting.
+//! - One file descriptor is kept in reserve, so that the port still answers, and can report the
+//!   cause, when the process has run out of them.
 //! - Pages and metrics may use 2 % of one processor, and further requests get status 429. `/live`
 //!   and `/ready` are exempt from that limit.
 
+use std::collections::VecDeque;
+use std::future::poll_fn;
 use std::io;
+use std::os::fd::AsFd;
 use std::sync::{Arc, Mutex};
+use std::task::Poll;
 use std::time::Duration;
 
 use engine::clock::SystemClock;
 use rustix::time::ClockId;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
+use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 use crate::access::{HEAD_BYTES_MAX, Request};
@@ -22,12 +29,18 @@ use crate::routes::{self, Response};
 use crate::service::{State, spawn};
 use crate::{SECOND, lock};
 
-const CONNECTIONS_MAX: usize = 64;
-/// The pause after each accepted connection, which limits the rate of connections.
+const CONNECTIONS_MAX: usize = 256;
+/// The length of the kernel's accept queue. A probe that finds it full loses at least a second.
+const BACKLOG: i32 = 4096;
+/// The server pauses after every `BURST` connections. That limits their rate, and lets it answer a
+/// request long before newer connections can replace it.
+const BURST: usize = 16;
 const PAUSE: Duration = Duration::from_millis(5);
 /// The timeouts for reading the head of a request and for writing the response.
 const READ_LIMIT: Duration = Duration::from_secs(5);
 const WRITE_LIMIT: Duration = Duration::from_secs(10);
+/// The time for which one connection may use the reserved descriptor.
+const RESERVE_LIMIT: Duration = Duration::from_secs(1);
 /// The rate limit: one nanosecond of processor time costs `PRICE` nanoseconds of elapsed time, and
 /// up to `CREDIT_NS` may be spent in advance.
 const PRICE: u64 = 50;
@@ -58,26 +71,42 @@ pub(crate) fn start(listener: std::net::TcpListener, state: Arc<State>) -> io::R
         .enable_all()
         .build()?;
     listener.set_nonblocking(true)?;
+    rustix::net::listen(&listener, BACKLOG)?;
     let listener = runtime.block_on(async { TcpListener::from_std(listener) })?;
-    let accept = async move {
-        let (places, budget) = (
-            Arc::new(Semaphore::new(CONNECTIONS_MAX)),
-            Arc::<Mutex<Budget>>::default(),
-        );
-        while let Ok(place) = Arc::clone(&places).acquire_owned().await {
-            // An error, such as a lack of file descriptors, may be gone after the pause.
-            if let Ok((stream, _)) = listener.accept().await {
-                let (state, budget) = (Arc::clone(&state), Arc::clone(&budget));
-                tokio::spawn(async move {
-                    // A client that is gone or too slow gets no answer.
-                    let _ = serve(stream, &state, &budget).await;
-                    drop(place);
-                });
+    spawn("admin", move || runtime.block_on(accept(listener, state)))
+}
+
+async fn accept(listener: TcpListener, state: Arc<State>) {
+    let budget = Arc::<Mutex<Budget>>::default();
+    let mut open = VecDeque::<JoinHandle<io::Result<()>>>::new();
+    let mut reserve = None;
+    loop {
+        for _ in 0..BURST {
+            reserve = reserve.or_else(|| listener.as_fd().try_clone_to_owned().ok());
+            let Ok((stream, _)) = listener.accept().await else {
+                // The descriptor must not stay free across a wait, or a core would take it.
+                drop(reserve.take());
+                let waiting = poll_fn(|context| Poll::Ready(listener.poll_accept(context))).await;
+                if let Poll::Ready(Ok((stream, _))) = waiting {
+                    let _ = timeout(RESERVE_LIMIT, serve(stream, &state, &budget)).await;
+                }
+                reserve = listener.as_fd().try_clone_to_owned().ok();
+                break;
+            };
+            open.retain(|task| !task.is_finished());
+            if open.len() == CONNECTIONS_MAX
+                && let Some(oldest) = open.pop_front()
+            {
+                oldest.abort();
             }
-            sleep(PAUSE).await;
+            let (state, budget) = (Arc::clone(&state), Arc::clone(&budget));
+            // A client that is gone or too slow gets no answer, so nobody reads the task's error.
+            open.push_back(tokio::spawn(
+                async move { serve(stream, &state, &budget).await },
+            ));
         }
-    };
-    spawn("admin", move || runtime.block_on(accept))
+        sleep(PAUSE).await;
+    }
 }
 
 async fn serve(mut stream: TcpStream, state: &State, budget: &Mutex<Budget>) -> io::Result<()> {
