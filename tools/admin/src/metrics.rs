@@ -7,6 +7,7 @@ use std::fmt::{Display, Write};
 use std::fs;
 
 use engine::monitor::{BUCKET_BOUNDS_NS, STAGES};
+use rustix::io::Errno;
 use rustix::process::{Resource, getrlimit};
 use rustix::time::{ClockId, clock_gettime};
 
@@ -258,9 +259,16 @@ fn resident_bytes() -> Option<u64> {
 
 /// Returns the number of open file descriptors. Since Linux 6.2 that is the size of
 /// `/proc/self/fd`, which avoids listing the folder, a slow step with many connections.
-fn open_files() -> Option<u64> {
+pub(crate) fn open_files() -> Option<u64> {
     match fs::metadata("/proc/self/fd").ok()?.len() {
-        0 => Some(fs::read_dir("/proc/self/fd").ok()?.count() as u64),
+        0 => match fs::read_dir("/proc/self/fd") {
+            Ok(files) => Some(files.count() as u64),
+            // Listing the folder needs a descriptor itself.
+            Err(error) if Errno::from_io_error(&error) == Some(Errno::MFILE) => {
+                getrlimit(Resource::Nofile).current
+            }
+            Err(_) => None,
+        },
         files => Some(files),
     }
 }

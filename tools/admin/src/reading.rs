@@ -5,10 +5,12 @@ use std::net::SocketAddr;
 
 use engine::addresses::place::Place;
 use engine::monitor::{CoreReport, GroupReport, Identity, Monitor, Stage};
+use rustix::process::{Resource, getrlimit};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::histogram::{self, Stages};
+use crate::metrics::open_files;
 use crate::summary::Trouble;
 use crate::words::ratio;
 
@@ -27,6 +29,9 @@ pub(crate) struct Reading {
     /// The number of files that are mapped into memory. `mappings_max` is `vm.max_map_count`.
     pub(crate) mappings: u64,
     pub(crate) mappings_max: Option<u64>,
+    /// The number of open file descriptors, and their limit.
+    #[serde(skip)]
+    pub(crate) descriptors: Option<(u64, u64)>,
     #[serde(skip)]
     pub(crate) files_fail: bool,
     pub(crate) counters: Counters,
@@ -170,6 +175,7 @@ impl Reading {
         reading.mappings_max = std::fs::read_to_string("/proc/sys/vm/max_map_count")
             .ok()
             .and_then(|text| text.trim().parse().ok());
+        reading.descriptors = open_files().zip(getrlimit(Resource::Nofile).current);
         if let Ok(disk) = rustix::fs::statvfs(&identity.log_dir) {
             let used = disk.f_blocks.saturating_sub(disk.f_bfree);
             reading.disk = Space {

@@ -46,6 +46,7 @@ pub(crate) fn find(watch: &Watch) -> Vec<(Trouble, u64)> {
         (disk(watch), 0),
         (files_fail(watch), 0),
         (mappings_fill(watch), 0),
+        (descriptors_fill(watch), 0),
         (log_fills(watch), 10),
         (core_busy(watch), 30),
         (requests_slow(watch), 30),
@@ -175,6 +176,21 @@ fn mappings_fill(watch: &Watch) -> Option<Trouble> {
     let fix = "run `sysctl -w vm.max_map_count=16777216`, and put that setting into /etc/sysctl.d";
     // Allocations and threads need mappings, too.
     (files >= most / 4 * 3).then(|| Trouble::warning(kinds::MAPPINGS_FILL, text, fix))
+}
+
+fn descriptors_fill(watch: &Watch) -> Option<Trouble> {
+    let (open, most) = watch.reading.descriptors?;
+    let text = format!(
+        "{} of at most {} files and connections are open; at the limit, the node accepts no clients and its log cannot grow",
+        thousands(open),
+        thousands(most)
+    );
+    let fix = "look for a client that leaks connections, or raise the limit (`LimitNOFILE=` under systemd) and restart";
+    match ratio(open, most) {
+        0.99.. => Some(Trouble::failure(kinds::DESCRIPTORS_FILL, text, fix)),
+        CROWDED.. => Some(Trouble::warning(kinds::DESCRIPTORS_FILL, text, fix)),
+        _ => None,
+    }
 }
 
 fn log_fills(watch: &Watch) -> Option<Trouble> {

@@ -4,10 +4,45 @@ rule_files: [quorate.rules.yml]
 tests:
   - interval: 1m
     input_series:
-      - { series: 'up{job="quorate"}', values: 1x30 0x30 }
+      - { series: 'up{job="quorate",instance="a"}', values: 1x30 0x30 }
+      - { series: 'up{job="quorate",instance="b"}', values: 1x60 }
     promql_expr_test:
       - { eval_time: 32m, expr: &firing 'count by (alertname) (ALERTS{alertstate="firing"})', exp_samples: [] }
       - { eval_time: 33m, expr: *firing, exp_samples: [{ labels: '{alertname="QuorateNodeDown"}', value: 1 }] }
+  - interval: 1m
+    input_series:
+      - { series: 'up{job="quorate",cluster="7",instance="a"}', values: 1x30 0x30 }
+      - { series: 'up{job="quorate",cluster="7",instance="b"}', values: 1x30 0x30 }
+      - { series: 'up{job="quorate",cluster="8"}', values: 1x60 }
+    promql_expr_test:
+      - { eval_time: 31m, expr: *firing, exp_samples: [] }
+      - { eval_time: 32m, expr: *firing, exp_samples: [{ labels: '{alertname="QuorateClusterDown"}', value: 1 }] }
+  - interval: 1m
+    input_series:
+      - { series: 'up{job="quorate",cluster="7"}', values: 1x30 stale }
+      - { series: 'up{job="quorate",cluster="8"}', values: 1x60 }
+    promql_expr_test:
+      - { eval_time: 31m, expr: *firing, exp_samples: [] }
+      - { eval_time: 32m, expr: *firing, exp_samples: [{ labels: '{alertname="QuorateClusterDown"}', value: 1 }] }
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_ready{instance="a"}', values: 0x60 }
+      - { series: 'quorate_ready{instance="b"}', values: 1x30 0x30 }
+    promql_expr_test:
+      - { eval_time: 35m, expr: *firing, exp_samples: [] }
+      - { eval_time: 36m, expr: *firing, exp_samples: [{ labels: '{alertname="QuorateNoNodeReady"}', value: 1 }] }
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_troubles{what="descriptors_fill"}', values: 0x30 2x30 }
+    promql_expr_test:
+      - { eval_time: 31m, expr: *firing, exp_samples: [] }
+      - { eval_time: 32m, expr: *firing, exp_samples: [{ labels: '{alertname="QuorateDescriptorsRunOut"}', value: 1 }] }
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_troubles{what="descriptors_fill"}', values: 0x30 1x30 }
+    promql_expr_test:
+      - { eval_time: 45m, expr: *firing, exp_samples: [] }
+      - { eval_time: 46m, expr: *firing, exp_samples: [{ labels: '{alertname="QuorateFills"}', value: 1 }] }
   - interval: 1m
     input_series:
       - { series: 'quorate_failures_tolerated{cluster="7"}', values: 1x30 0x30 }

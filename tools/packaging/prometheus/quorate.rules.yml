@@ -9,6 +9,24 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not answer"
           description: Start it again; journalctl -u quorate says why it ended.
+      # No node reports a total outage, so these two alerts cannot rely on quorate_troubles.
+      - alert: QuorateClusterDown
+        # The second line covers targets that service discovery has dropped.
+        expr: >-
+          max by (cluster) (up{job="quorate"}) == 0
+          or (max by (cluster) (max_over_time(up{job="quorate"}[1d])) unless max by (cluster) (up{job="quorate"}))
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "No node of cluster {{ $labels.cluster }} answers"
+          description: Payments have stopped, unless only Prometheus is cut off. Start the nodes.
+      - alert: QuorateNoNodeReady
+        expr: max by (cluster) (quorate_ready) == 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "No node of cluster {{ $labels.cluster }} is ready"
+          description: Payments wait. quorate status says why.
       - alert: QuorateNoSpareReplica
         expr: min by (cluster) (quorate_failures_tolerated) < 1 and max by (cluster) (quorate_nodes) > 2
         for: 10m
@@ -44,12 +62,19 @@ groups:
           summary: "{{ $labels.instance }} has no room for writes ({{ $labels.what }})"
           description: Its console says what is full and how to make room.
       - alert: QuorateFills
-        expr: quorate_troubles{what=~"disk_fills|log_fills|mappings_fill|table_fills"} > 0
+        expr: quorate_troubles{what=~"descriptors_fill|disk_fills|log_fills|mappings_fill|table_fills"} > 0
         for: 15m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} is running out of room ({{ $labels.what }})"
           description: Its console says what fills and how to make room.
+      - alert: QuorateDescriptorsRunOut
+        expr: quorate_troubles{what="descriptors_fill"} == 2
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has no file descriptors left"
+          description: Look for a client that leaks connections, or raise LimitNOFILE.
       - alert: QuorateDiskFillsFast
         expr: predict_linear(quorate_disk_free_bytes[6h], 86400) < 0
         for: 1h

@@ -38,8 +38,8 @@ entries! {
             was started without --io falls back to plain threads. With too little for the buffers, they stay unregistered \
             and every write is slower. Containers often set a limit of 64 KiB." }
     OPEN_FILES { code: "E2106", title: "too few files may be open", exit: Environment,
-        fix: ["in the systemd unit:  LimitNOFILE=65536",
-              "or in the shell, before the start:  ulimit -n 65536"],
+        fix: ["in the systemd unit:  LimitNOFILE=1048576",
+              "or in the shell, before the start:  ulimit -n 1048576"],
         explanation: "Every connection and every log segment needs a file descriptor. A node raises its limit \
             (RLIMIT_NOFILE) to the highest allowed value. At that limit, new connections wait until others are closed, and \
             the log cannot open its next segment." }

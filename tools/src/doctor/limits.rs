@@ -99,8 +99,8 @@ pub(super) fn judge_open_files(limit: Option<u64>) -> Check {
         Some(limit) if limit < OPEN_FILES_MIN => Check::warn(NAME, format!("limit {limit}"))
             .because("every connection and every log segment is an open file")
             .fix([
-                "ulimit -n 65536",
-                "# in the systemd unit:  LimitNOFILE=65536",
+                "ulimit -n 1048576",
+                "# in the systemd unit:  LimitNOFILE=1048576",
             ])
             .code(&environment::OPEN_FILES),
         Some(limit) => Check::ok(NAME, format!("limit {limit}")),

@@ -5,6 +5,7 @@ use std::io::{BufRead, BufReader};
 use std::net::TcpListener;
 use std::os::unix::fs::MetadataExt;
 
+use net::client::ClientConnection;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::*;
@@ -28,18 +29,21 @@ fn the_port_only_reads_and_has_bounds() {
     }
     assert!(ask("HEAD /live", "Host: localhost").ends_with("\r\n\r\n"));
 
-    let mut slow: Vec<TcpStream> = (0..64)
-        .map(|_| TcpStream::connect(node.admin).expect("it listens"))
-        .collect();
-    slow[0].write_all(b"GET / HT").expect("it is open");
-    let mut payer = client(&layout, 1);
-    create_accounts(&mut payer);
-    pay(&mut payer, 0);
+    let connect = |_| TcpStream::connect(node.admin).expect("it listens");
+    let mut slow: Vec<TcpStream> = (0..600).map(connect).collect();
+    slow[599].write_all(b"GET /live HT").expect("it is open");
     assert!(ask("GET /live", "Host: localhost").contains("200 OK"));
     let is_closed = |mut stream: &TcpStream| {
         stream.set_nonblocking(true).is_ok() && stream.read(&mut [0]).is_ok_and(|read| read == 0)
     };
-    assert!(slow.iter().any(is_closed), "the 65th waited for a place");
+    assert!(is_closed(&slow[0]), "the oldest has made room");
+    assert!(
+        !is_closed(&slow[590]),
+        "the probe has waited for no timeout"
+    );
+    let mut payer = client(&layout, 1);
+    create_accounts(&mut payer);
+    pay(&mut payer, 0);
     until_has(&["true"], || slow.iter().all(is_closed).to_string());
     node.shows("/metrics", &["\nquorate_transfers_total 1000\n"]);
 
@@ -52,6 +56,32 @@ fn the_port_only_reads_and_has_bounds() {
         ask("GET /node", &format!("Authorization: Bearer {TOKEN}"))
     });
     assert!(!(page + &node.log()).contains(TOKEN));
+}
+
+#[test]
+fn a_node_without_descriptors_still_answers_and_reports_them() {
+    let base = tempfile::tempdir().expect("a temporary folder");
+    let layout = cluster(base.path(), 1, 1, 1);
+    let mut limited = Command::new("sh");
+    limited.args([
+        "-c",
+        "ulimit -n 100 && exec \"$0\" \"$@\"",
+        env!("CARGO_BIN_EXE_quorate"),
+    ]);
+    let node = Node::start_as(limited, base.path(), 1, "", None);
+    node.shows("/ready", &["200 OK"]);
+    let trouble = |severity| format!("quorate_troubles{{what=\"descriptors_fill\"}} {severity}\n");
+    node.shows("/metrics", &[&trouble(0)]);
+    let address = layout.nodes[0].address;
+    let connect = || ClientConnection::connect(address, CLUSTER, Duration::from_secs(1)).ok();
+    let mut clients = Vec::new();
+    until_has(&[&trouble(2), "\nprocess_max_fds 100\n"], || {
+        clients.extend(std::iter::from_fn(connect));
+        node.send("GET /metrics HTTP/1.0\r\n\r\n")
+    });
+    node.shows("/live", &["200 OK"]);
+    drop(clients);
+    node.shows("/metrics", &[&trouble(0)]);
 }
 
 #[test]

@@ -48,6 +48,7 @@ kinds! {
     CERTIFICATE_NOT_TAKEN = "certificate_not_taken", Engine, "New certificate files do not match";
     DISK_FILLS = "disk_fills", Watch, "A disk is 90 % full, or full in 30 days";
     MAPPINGS_FILL = "mappings_fill", Watch, "Memory mappings are running out";
+    DESCRIPTORS_FILL = "descriptors_fill", Watch, "File descriptors are running out";
     LOG_FILLS = "log_fills", Watch, "A log is 90 % full";
     TABLE_FILLS = "table_fills", Engine, "A table of a group is 90 % full, or full in 30 days";
     DISK_SLOW = "disk_slow", Engine, "A disk write takes half a second";

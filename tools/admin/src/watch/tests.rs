@@ -144,7 +144,7 @@ fn each_trouble_is_found_beyond_its_threshold_and_not_before() {
         }
     }
     #[rustfmt::skip]
-    let samples: [Sample; 12] = [
+    let samples: [Sample; 13] = [
         ("core_stuck", |r, second, over| r.cores[0].heartbeats = second.min(57 - over)),
         ("disk_full", |r, _, over| r.disk = space(990 + over)),
         ("files_fail", |r, _, over| r.files_fail = over == 1),
@@ -152,6 +152,7 @@ fn each_trouble_is_found_beyond_its_threshold_and_not_before() {
         ("no_leader", |r, second, over| r.groups.leaderless = (second + over > 58).into()),
         ("disk_fills", |r, _, over| r.disk = space(899 + over)),
         ("mappings_fill", |r, _, over| (r.mappings, r.mappings_max) = (74 + over, Some(100))),
+        ("descriptors_fill", |r, _, over| r.descriptors = Some((899 + over, 1_000))),
         ("log_fills", |r, _, over| r.log = space(899 + over)),
         ("core_busy", |r, second, over| r.cores[1].busy_ns = (second - 1) * (89 + 2 * over) * SECOND / 100),
         ("requests_slow", |r, second, over| r.stages[Stage::Server as usize].counts[15 + over as usize] = second),
