@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::text::render;
 use self::troubles::Finding;
+use crate::kinds;
 use crate::summary::{Summary, Trouble};
 
 /// The reason why a node's state is not known.
@@ -101,6 +102,8 @@ impl Page {
 struct Peer {
     node: u32,
     connected: bool,
+    /// True if the peer's heartbeats arrive.
+    alive: bool,
     disconnected_ns: Option<u64>,
 }
 
@@ -149,11 +152,26 @@ impl Replica {
     }
 }
 
+/// The health of a cluster in one word.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+enum Verdict {
+    Healthy,
+    /// Every group can write, but something has failed.
+    Degraded,
+    /// At least one group cannot write.
+    Unavailable,
+    /// Too few nodes have answered to tell, and the others may be running.
+    #[default]
+    Unknown,
+}
+
 /// The health of a cluster, which is also the JSON document of `quorate status`.
 #[derive(Debug, Default, Serialize)]
 pub struct Cluster {
     schema_version: u32,
     healthy: bool,
+    verdict: Verdict,
     /// The number of further nodes that may fail before a group stops, or `None` if a group has
     /// already stopped.
     failures_tolerated: Option<u32>,
@@ -223,20 +241,13 @@ pub fn judge(answers: &[Answered]) -> Cluster {
         .max()
         .unwrap_or(0);
     let mut commit: BTreeMap<u64, u64> = BTreeMap::new();
-    let mut leader: BTreeMap<u64, (u64, u32)> = BTreeMap::new();
-    for page in pages() {
-        for replica in &page.groups {
-            let known = commit.entry(replica.group).or_default();
-            *known = replica.commit.max(*known);
-            let newest = leader
-                .get(&replica.group)
-                .is_none_or(|(term, _)| *term < replica.term);
-            if replica.role == "leader" && newest {
-                leader.insert(replica.group, (replica.term, page.node));
-            }
-        }
+    for replica in pages().flat_map(|page| &page.groups) {
+        let known = commit.entry(replica.group).or_default();
+        *known = replica.commit.max(*known);
     }
-    let elsewhere = led_elsewhere(answers);
+    let leader = newest_leaders(pages());
+    let unseen = unseen(answers);
+    let elsewhere = led_elsewhere(answers, &unseen, total);
     let without: Vec<u64> = (0..total)
         .filter(|group| !leader.contains_key(group) && !elsewhere.contains(group))
         .collect();
@@ -255,9 +266,23 @@ pub fn judge(answers: &[Answered]) -> Cluster {
         .all(|node| node.trouble.is_none() && node.storage.as_deref() != Some("full"));
     let troubles = troubles::find(answers, &commit, &without, members);
     let works = !troubles.iter().any(|found| found.trouble.is_failure);
+    let healthy = whole && works && tolerated.is_some() && fewest >= members;
+    let verdict = match tolerated {
+        _ if healthy => Verdict::Healthy,
+        _ if troubles
+            .iter()
+            .any(|found| kinds::halts(&found.trouble.what)) =>
+        {
+            Verdict::Unavailable
+        }
+        Some(_) => Verdict::Degraded,
+        None if unseen.is_empty() => Verdict::Unavailable,
+        None => Verdict::Unknown,
+    };
     Cluster {
         schema_version: 1,
-        healthy: whole && works && tolerated.is_some() && fewest >= members,
+        healthy,
+        verdict,
         failures_tolerated: tolerated,
         nodes,
         groups: total,
@@ -265,6 +290,23 @@ pub fn judge(answers: &[Answered]) -> Cluster {
         leaders,
         troubles,
     }
+}
+
+/// Returns the term and the node of each group's newest leader.
+fn newest_leaders<'a>(pages: impl Iterator<Item = &'a Page>) -> BTreeMap<u64, (u64, u32)> {
+    let mut leaders: BTreeMap<u64, (u64, u32)> = BTreeMap::new();
+    for page in pages {
+        for replica in page
+            .groups
+            .iter()
+            .filter(|replica| replica.role == "leader")
+        {
+            if (leaders.get(&replica.group)).is_none_or(|(term, _)| *term < replica.term) {
+                leaders.insert(replica.group, (replica.term, page.node));
+            }
+        }
+    }
+    leaders
 }
 
 /// Returns the lowest number of writable replicas in any group, and the lowest number of writable
@@ -305,18 +347,33 @@ fn redundancy<'a>(
     )
 }
 
-/// Returns the groups whose leader is, according to their followers, a node that was not queried.
-/// The set is empty if a queried node did not answer, because that node may be the leader.
-fn led_elsewhere(answers: &[Answered]) -> BTreeSet<u64> {
-    if answers.iter().any(|(_, answer)| answer.is_err()) {
+/// Returns the nodes that have not answered but may be running: their peers hear them, or they were
+/// not asked at all.
+fn unseen(answers: &[Answered]) -> BTreeSet<u32> {
+    let pages = || answers.iter().flat_map(|(_, answer)| answer).flatten();
+    let is_none_silent = answers.iter().all(|(_, answer)| answer.is_ok());
+    let peers = pages().flat_map(|page| &page.peers);
+    let running = peers.filter(|peer| is_none_silent || peer.connected && peer.alive);
+    let seen: BTreeSet<u32> = pages().map(|page| page.node).collect();
+    running
+        .map(|peer| peer.node)
+        .filter(|node| !seen.contains(node))
+        .collect()
+}
+
+/// Returns the groups that an unseen node may lead: their followers say so, or no answer mentions
+/// them.
+fn led_elsewhere(answers: &[Answered], unseen: &BTreeSet<u32>, groups: u64) -> BTreeSet<u64> {
+    if unseen.is_empty() {
         return BTreeSet::new();
     }
-    let pages = || answers.iter().flat_map(|(_, answer)| answer).flatten();
-    let asked: BTreeSet<u32> = pages().map(|page| page.node).collect();
-    let replicas = pages().flat_map(|page| &page.groups);
-    replicas
-        .filter(|replica| replica.leader != 0 && !asked.contains(&replica.leader))
-        .map(|replica| replica.group)
+    let pages = answers.iter().flat_map(|(_, answer)| answer).flatten();
+    let mut is_led = BTreeMap::<u64, bool>::new();
+    for replica in pages.flat_map(|page| &page.groups) {
+        *is_led.entry(replica.group).or_default() |= unseen.contains(&replica.leader);
+    }
+    (0..groups)
+        .filter(|group| is_led.get(group) != Some(&false))
         .collect()
 }
 
@@ -404,6 +461,7 @@ mod tests {
                 .map(|node| Peer {
                     node,
                     connected: true,
+                    alive: false,
                     disconnected_ns: None,
                 })
                 .collect(),
@@ -472,6 +530,7 @@ mod tests {
     fn two_of_three_are_degraded_and_tolerate_none() {
         let two = cluster([Some(("leader", "ok")), Some(("follower", "ok")), None]);
         assert_eq!((two.healthy, two.failures_tolerated), (false, Some(0)));
+        assert_eq!(two.verdict, Verdict::Degraded);
     }
 
     #[test]
@@ -546,7 +605,44 @@ mod tests {
         asked.groups[0].leader = 2;
         let told = judge(&[("a:1".to_owned(), Ok(vec![asked]))]);
         assert_eq!(told.groups_without_leader, [] as [u64; 0]);
-        assert!(!told.healthy, "nothing is known of two of three");
+        assert_eq!((told.healthy, told.verdict), (false, Verdict::Unknown));
+    }
+
+    #[test]
+    fn nodes_that_only_their_peers_reach_are_no_outage() {
+        let verdict = |are_heard| {
+            let mut first = page(1, "follower", "ok");
+            first.groups[0].leader = 2;
+            first
+                .peers
+                .iter_mut()
+                .for_each(|peer| peer.alive = are_heard);
+            let answers = [
+                Ok(vec![first]),
+                Err(Silence::default()),
+                Err(Silence::default()),
+            ];
+            let told = render(
+                &judge(&answers.map(|answer| (String::new(), answer))),
+                false,
+            );
+            told.lines().next().expect("a verdict").to_owned()
+        };
+        assert_eq!(
+            verdict(true),
+            "unknown: too few nodes answer this command, but the others may be running"
+        );
+        assert_eq!(verdict(false), "unavailable: some groups cannot write");
+    }
+
+    #[test]
+    fn stalled_writes_make_a_cluster_unavailable_although_it_has_a_quorum() {
+        let mut pages = [(1, "leader"), (2, "follower"), (3, "follower")]
+            .map(|(node, role)| page(node, role, "ok"));
+        pages[0].add_trouble(Trouble::failure(kinds::WRITES_STALL, String::new(), ""));
+        let told = judge(&pages.map(|page| (String::new(), Ok(vec![page]))));
+        assert!(render(&told, false).starts_with("unavailable: some groups cannot write\n"));
+        assert_eq!(serde_json::json!(told)["verdict"], "unavailable");
     }
 
     #[test]

@@ -15,6 +15,12 @@ pub fn finder(what: &str) -> Finder {
     KINDS.get(rank(what)).map_or(Finder::Engine, |kind| kind.1)
 }
 
+/// Returns whether a trouble of this kind means that a group cannot write, which makes the cluster
+/// unavailable.
+pub(crate) fn halts(what: &str) -> bool {
+    matches!(what, NO_LEADER | WRITES_STALL)
+}
+
 pub(crate) fn title(what: &str) -> &str {
     KINDS.get(rank(what)).map_or(what, |kind| kind.2)
 }

@@ -263,12 +263,7 @@ impl Watch {
 
     pub(crate) fn verdict(&self) -> Verdict {
         let has_failure = self.troubles.iter().any(|trouble| trouble.is_failure);
-        let is_halted = (self.troubles.iter()).any(|trouble| {
-            matches!(
-                trouble.what.as_str(),
-                kinds::NO_LEADER | kinds::WRITES_STALL
-            )
-        });
+        let is_halted = (self.troubles.iter()).any(|trouble| kinds::halts(&trouble.what));
         match has_failure {
             true if is_halted || self.failures_tolerated().is_some_and(i32::is_negative) => {
                 Verdict::Unavailable

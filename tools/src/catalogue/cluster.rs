@@ -24,9 +24,9 @@ entries! {
             request was sent. Both ends continue to serve others." }
     DEGRADED { code: "E4005", title: "the cluster is degraded", exit: Unhealthy,
         fix: ["bring the missing nodes back; quorate status names them and the groups they affect"],
-        explanation: "A group has no leader, or some replicas do not answer, so the cluster tolerates fewer failures than \
-            planned. While a group has a quorum, it keeps serving requests and every acknowledged transfer is safe. Without \
-            a quorum its requests wait." }
+        explanation: "Some replicas do not answer, so the cluster tolerates fewer failures than planned. While a group has a \
+            quorum, it keeps serving requests and every acknowledged transfer is safe. Without a quorum its requests wait, \
+            and quorate status calls the cluster unavailable." }
     BUSY { code: "E4006", title: "the node is busy", exit: Failed,
         fix: ["retry with exponential backoff, or reduce the load"],
         explanation: "A bounded queue is full, because requests arrive faster than they are carried out. The request was not \

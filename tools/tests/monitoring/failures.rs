@@ -68,6 +68,11 @@ fn killed_nodes_are_named_and_the_last_one_is_live_but_not_ready() {
         ],
     );
     assert_eq!(first.metric("quorate_failures_tolerated"), -1.0);
+    let (code, said) = run(&mut status(&layout, &[]));
+    assert!(
+        code == Some(3) && said.starts_with("unavailable: "),
+        "{said}"
+    );
     until_has(
         &[r#""level":"warn","event":"peer.lost","node":1,"core":0,"peer":2,"#],
         || first.log(),

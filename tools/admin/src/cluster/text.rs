@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use super::{Cluster, Node};
+use super::{Cluster, Node, Verdict};
 use crate::summary::Summary;
 use crate::words::{display_nanos, percent, printable, thousands};
 
@@ -11,20 +11,21 @@ use crate::words::{display_nanos, percent, printable, thousands};
 pub fn render(cluster: &Cluster, has_load: bool) -> String {
     let mut out = String::new();
     let safety = match (cluster.failures_tolerated, cluster.nodes.len()) {
+        (None, _) if cluster.verdict == Verdict::Unknown => {
+            "too few nodes answer this command, but the others may be running".to_owned()
+        }
         (Some(0), 1) if cluster.healthy => {
             "a single node: no other takes over if it fails".to_owned()
         }
         (Some(0), _) if cluster.healthy => {
             "no node may fail; that needs a cluster of three or more".to_owned()
         }
-        (Some(count), _) => format!("{count} more node(s) may fail"),
-        (None, _) => "some groups cannot write".to_owned(),
+        (Some(count), _) if cluster.verdict != Verdict::Unavailable => {
+            format!("{count} more node(s) may fail")
+        }
+        _ => "some groups cannot write".to_owned(),
     };
-    let verdict = if cluster.healthy {
-        "healthy"
-    } else {
-        "degraded"
-    };
+    let verdict = format!("{:?}", cluster.verdict).to_lowercase();
     let mut line = |text: String| {
         writeln!(out, "{}", printable(&text)).expect("memory takes every line");
     };

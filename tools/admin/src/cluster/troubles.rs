@@ -98,7 +98,7 @@ pub(super) fn find(
     }
     if (answers.len() as u32) < members && answered.count() == answers.len() {
         let text = format!("{} of {members} nodes were asked", answers.len());
-        let fix = "name all of them with --addresses: the state of the others is unknown";
+        let fix = "name the others with --addresses: a node names them only once it has started and joined its peers";
         found.push(Finding::failure(None, kinds::NOT_ASKED, text, fix));
     }
     if let Some(first) = without_leader.first() {
