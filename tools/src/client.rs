@@ -12,7 +12,6 @@ use zerocopy::{FromBytes, Immutable, KnownLayout, Unaligned};
 use crate::catalogue::cluster;
 use crate::failure::Failure;
 use crate::nodes::Nodes;
-use crate::verbs::history::layout;
 
 /// A ledger client with a timeout for each request.
 pub(crate) struct Ledger<'a> {
@@ -26,17 +25,14 @@ pub(crate) struct Ledger<'a> {
 impl<'a> Ledger<'a> {
     /// Fetches the cluster's layout from the given nodes, and connects a ledger client to them.
     pub(crate) fn connect(nodes: &'a Nodes, timeout: Duration) -> Result<Self, Failure> {
-        let layout = layout(nodes, timeout)?;
-        let addresses: Vec<_> = layout.nodes.iter().map(|node| node.address).collect();
-        let client = match nodes.tls() {
-            None => LedgerClient::connect(nodes.cluster, &addresses),
-            Some(tls) => LedgerClient::connect_with_tls(nodes.cluster, &addresses, tls.clone()),
-        };
+        let discovery = nodes.discover(timeout)?;
+        let groups = discovery.layout().groups;
+        let client = LedgerClient::discovered(discovery);
         Ok(Self {
             client: client.map_err(|error| failure(nodes, &error))?,
             nodes,
             timeout,
-            groups: layout.groups,
+            groups,
         })
     }
 

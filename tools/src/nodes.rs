@@ -1,21 +1,25 @@
 //! The flags that identify a running cluster, the connections to its nodes, and the errors for
 //! nodes that do not answer.
 
-use std::env;
+mod contact;
+
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::OnceLock;
 use std::time::Duration;
+use std::{env, thread};
 
 use clap::Args;
+use engine::Client;
 use engine::addresses::place::Place;
+use engine::client::discovery::Discovery;
 use engine::clock::SystemClock;
 use engine::tls::Tls;
-use engine::{Client, Layout};
 use net::client::{ClientConnection, ClientError, ClientOptions};
 use net::refusal::Refusal;
 use net::session::SessionError;
 
+pub(crate) use self::contact::Contact;
 use crate::catalogue::cluster;
 use crate::certificates;
 use crate::failure::Failure;
@@ -24,27 +28,33 @@ use crate::quantity::parse_cluster;
 /// The flags that name a cluster and the addresses of its nodes.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Nodes {
-    /// Number of the cluster
+    /// Number of the cluster; nodes of any other cluster refuse the command [default: the cluster
+    /// at the addresses]
     #[arg(long, value_name = "ID", env = "QUORATE_CLUSTER", value_parser = parse_cluster)]
-    pub(crate) cluster: u64,
+    cluster: Option<u64>,
 
-    /// Addresses of the nodes (the port of core 0), separated by commas
+    /// Addresses of nodes (the port of core 0), separated by commas. One is enough, because a node
+    /// names the others [default: from the settings file]
     #[arg(
         long,
         value_name = "HOST:PORT",
         value_delimiter = ',',
-        required = true,
         env = "QUORATE_ADDRESSES"
     )]
-    pub(crate) addresses: Vec<Place>,
+    addresses: Vec<Place>,
 
     /// Connect over TLS with the certificate in this folder, which `quorate cert` creates
     #[arg(long, value_name = "DIR", env = "QUORATE_TLS")]
-    pub(crate) tls: Option<PathBuf>,
+    tls: Option<PathBuf>,
 
-    /// The certificates from the `--tls` folder, once they are loaded.
+    /// Settings file of a node on this machine, which supplies the cluster, the addresses and the
+    /// certificates [default: without addresses, the file that `quorate start` reads]
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+
+    /// The cluster that the flags name, once it has been worked out.
     #[arg(skip)]
-    opened: OnceLock<Tls>,
+    contact: OnceLock<Contact>,
 }
 
 /// The reason why a node's state is unknown.
@@ -82,36 +92,44 @@ impl Silence {
 }
 
 impl Nodes {
-    pub(crate) fn new(cluster: u64, addresses: Vec<Place>, tls: Option<PathBuf>) -> Self {
+    pub(crate) fn new(cluster: Option<u64>, addresses: Vec<Place>, tls: Option<PathBuf>) -> Self {
         Self {
             cluster,
             addresses,
             tls,
-            opened: OnceLock::new(),
+            config: None,
+            contact: OnceLock::new(),
         }
     }
 
-    /// Loads the certificates that `--tls` names. Call it before any request.
-    pub(crate) fn open_certificates(&self) -> Result<(), Failure> {
-        if let (Some(dir), None) = (&self.tls, self.opened.get()) {
-            let tls = certificates::open_valid(dir)?;
-            self.opened.get_or_init(|| tls);
+    /// Returns the cluster's number, addresses and certificates.
+    pub(crate) fn contact(&self) -> Result<&Contact, Failure> {
+        if let Some(contact) = self.contact.get() {
+            return Ok(contact);
         }
-        Ok(())
+        let contact = Contact::of(self)?;
+        Ok(self.contact.get_or_init(|| contact))
     }
 
-    /// Returns the certificates, if `--tls` was given and they have been loaded.
-    pub(crate) fn tls(&self) -> Option<&Tls> {
-        self.opened.get()
+    /// Learns the cluster's layout and all its nodes from any node that answers.
+    pub(crate) fn discover(&self, timeout: Duration) -> Result<Discovery, Failure> {
+        let Contact {
+            cluster,
+            addresses,
+            tls,
+        } = self.contact()?;
+        Discovery::new(*cluster, addresses, tls.clone(), timeout).map_err(|error| {
+            let causes = error.causes.into_iter();
+            unanswered(causes.map(|(place, cause)| (place, cause.into())))
+        })
     }
 
-    /// Returns a client of the cluster that uses these certificates.
-    pub(crate) fn client(&self, layout: Layout) -> Client {
-        let client = Client::new(layout, u128::from(SystemClock.wall()));
-        match self.opened.get() {
-            Some(tls) => client.with_tls(tls.clone()),
-            None => client,
-        }
+    /// Returns a client of the cluster whose requests have this timeout.
+    pub(crate) fn client(&self, timeout: Duration) -> Result<Client, Failure> {
+        let mut client =
+            Client::discovered(self.discover(timeout)?, u128::from(SystemClock.wall()));
+        client.set_patience(timeout);
+        Ok(client)
     }
 
     /// Calls `ask` with each IP address of a host name until one succeeds. If all fail, a refusal
@@ -133,65 +151,94 @@ impl Nodes {
         Err(failure.expect("a name that was found has an address"))
     }
 
-    /// Returns the error for the case that none of the addresses answered as a node of the cluster,
-    /// with the reason for each.
-    pub(crate) fn unanswered<'a>(
-        &self,
-        silent: impl Iterator<Item = (&'a str, &'a Silence)>,
-    ) -> Failure {
-        let (mut causes, mut theirs, mut is_insecure) = (Vec::new(), None, false);
-        for (address, silence) in silent {
-            causes.push(format!("{address}: {silence}"));
-            theirs = theirs.or(silence.other_cluster());
-            is_insecure |= silence.is_insecure();
-        }
-        let cause = causes.join("\n");
-        if is_insecure {
-            return Failure::new(&cluster::CERTIFICATE_REFUSED, cause, self.places());
-        }
-        let Some(theirs) = theirs else {
-            return Failure::new(&cluster::NOBODY_ANSWERS, cause, self.places());
-        };
-        Failure::new(&cluster::WRONG_CLUSTER, cause, cluster_as_given()).with_fix(vec![
-            format!("if the addresses are right, use --cluster {theirs}"),
-            "if the cluster is right, give --addresses of its own nodes".to_owned(),
-        ])
+    /// Returns all addresses as text for error messages.
+    pub(crate) fn places(&self) -> String {
+        let addresses = self
+            .contact
+            .get()
+            .map_or(&self.addresses, |contact| &contact.addresses);
+        let places: Vec<String> = addresses.iter().map(ToString::to_string).collect();
+        places.join(", ")
     }
+}
 
+impl Contact {
     /// Connects to the core that listens at this address.
     pub(crate) fn connect(
         &self,
         address: SocketAddr,
         timeout: Duration,
     ) -> Result<ClientConnection, ClientError> {
-        let options = ClientOptions {
-            timeout,
-            clock: || SystemClock.now().0,
-            ..ClientOptions::new(self.cluster)
-        };
-        match self.opened.get() {
-            None => ClientConnection::connect_with(address, options),
-            Some(tls) => ClientConnection::connect_secured(address, options, tls.credentials()),
-        }
-    }
-
-    /// Returns all addresses as text for error messages.
-    pub(crate) fn places(&self) -> String {
-        let places: Vec<String> = self.addresses.iter().map(ToString::to_string).collect();
-        places.join(", ")
+        connect(self.cluster, self.tls.as_ref(), address, timeout)
     }
 }
 
-/// Describes where the cluster number came from: the command line, or else the environment.
-fn cluster_as_given() -> String {
+fn connect(
+    cluster: u64,
+    tls: Option<&Tls>,
+    address: SocketAddr,
+    timeout: Duration,
+) -> Result<ClientConnection, ClientError> {
+    let options = ClientOptions {
+        timeout,
+        clock: || SystemClock.now().0,
+        ..ClientOptions::new(cluster)
+    };
+    match tls {
+        None => ClientConnection::connect_with(address, options),
+        Some(tls) => ClientConnection::connect_secured(address, options, tls.credentials()),
+    }
+}
+
+/// Calls `ask` for all places at once, so that an unreachable node delays no other.
+pub(crate) fn in_parallel<T: Send>(places: &[Place], ask: impl Fn(&Place) -> T + Sync) -> Vec<T> {
+    thread::scope(|scope| {
+        let ask = &ask;
+        let threads: Vec<_> = places
+            .iter()
+            .map(|place| scope.spawn(move || ask(place)))
+            .collect();
+        let answers = threads.into_iter().map(thread::ScopedJoinHandle::join);
+        answers
+            .map(|answer| answer.expect("asking does not panic"))
+            .collect()
+    })
+}
+
+/// Returns the error for the case that none of the addresses answered as a node of the cluster,
+/// with the reason for each.
+pub(crate) fn unanswered(silent: impl IntoIterator<Item = (impl ToString, Silence)>) -> Failure {
+    let (mut places, mut causes, mut theirs, mut is_insecure) =
+        (Vec::new(), Vec::new(), None, false);
+    for (place, silence) in silent {
+        let place = place.to_string();
+        causes.push(format!("{place}: {silence}"));
+        places.push(place);
+        theirs = theirs.or(silence.other_cluster());
+        is_insecure |= silence.is_insecure();
+    }
+    let (cause, places) = (causes.join("\n"), places.join(", "));
+    if is_insecure {
+        return Failure::new(&cluster::CERTIFICATE_REFUSED, cause, places);
+    }
+    let Some(theirs) = theirs else {
+        return Failure::new(&cluster::NOBODY_ANSWERS, cause, places);
+    };
+    let variable = env::var("QUORATE_CLUSTER").ok();
+    let variable = variable.map(|value| format!("QUORATE_CLUSTER={value} in the environment"));
+    let origin = typed("--cluster").or(variable).unwrap_or(places);
+    Failure::new(&cluster::WRONG_CLUSTER, cause, origin).with_fix(vec![
+        format!("if the addresses are right, use --cluster {theirs}"),
+        "if the cluster is right, give --addresses of its own nodes".to_owned(),
+    ])
+}
+
+/// Returns a flag with its value, if it is on the command line and not taken from the environment.
+fn typed(flag: &str) -> Option<String> {
     let words = env::args_os().map(|word| word.to_string_lossy().into_owned());
-    let mut words = words.skip_while(|word| word != "--cluster" && !word.starts_with("--cluster="));
-    match (words.next(), words.next()) {
-        (Some(flag), _) if flag.contains('=') => flag,
-        (Some(flag), Some(value)) => format!("{flag} {value}"),
-        _ => format!(
-            "QUORATE_CLUSTER={} in the environment",
-            env::var("QUORATE_CLUSTER").unwrap_or_default()
-        ),
+    let mut words = words.skip_while(|word| word.split('=').next() != Some(flag));
+    match words.next()? {
+        joined if joined.contains('=') => Some(joined),
+        _ => Some(format!("{flag} {}", words.next()?)),
     }
 }

@@ -21,7 +21,7 @@ use net::session::SessionError;
 
 use crate::catalogue::cluster;
 use crate::failure::Failure;
-use crate::nodes::{Nodes, Silence};
+use crate::nodes::{Contact, Nodes, Silence, in_parallel, unanswered};
 
 /// The timeout for a request to one core.
 const PATIENCE: Duration = Duration::from_secs(3);
@@ -37,6 +37,7 @@ type Order<'a> = Option<(u64, &'a Target)>;
 /// The latest reports of a cluster's nodes about their membership.
 pub(crate) struct Survey<'a> {
     asked: &'a Nodes,
+    contact: &'a Contact,
     /// The addresses from the command line, which take precedence over those that the nodes report.
     given: BTreeMap<u32, Place>,
     /// The progress of each core that has groups, for each node that answered. The list is empty if
@@ -49,29 +50,31 @@ pub(crate) struct Survey<'a> {
 impl<'a> Survey<'a> {
     /// Queries the nodes on the command line, and then all members that they name.
     pub(crate) fn take(asked: &'a Nodes) -> Result<Self, Failure> {
-        asked.open_certificates()?;
+        let contact = asked.contact()?;
         let mut survey = Self {
             asked,
+            contact,
             given: BTreeMap::new(),
             answers: BTreeMap::new(),
             newest: Progress::default(),
         };
         let mut silent = Vec::new();
-        for (place, answer) in asked
-            .addresses
-            .iter()
-            .zip(ask_all(asked, &asked.addresses, None))
+        for (place, answer) in
+            contact
+                .addresses
+                .iter()
+                .zip(ask_all(contact, &contact.addresses, None))
         {
             match answer {
                 Ok((node, cores)) => {
                     survey.given.insert(node, place.clone());
                     survey.note(node, cores);
                 }
-                Err(silence) => silent.push((place.to_string(), silence)),
+                Err(silence) => silent.push((place, silence)),
             }
         }
         if survey.answers.is_empty() {
-            return Err(asked.unanswered(silent.iter().map(|(place, why)| (place.as_str(), why))));
+            return Err(unanswered(silent));
         }
         if survey.newest.groups == 0 {
             return Err(survey.failure(
@@ -243,7 +246,7 @@ impl<'a> Survey<'a> {
 
     /// Returns the id of the node that answers at an address.
     pub(crate) fn node_at(&self, place: &Place) -> Result<u32, Silence> {
-        let (_, (node, _)) = Nodes::ask_at(place, |address| ask(self.asked, address, None))?;
+        let (_, (node, _)) = Nodes::ask_at(place, |address| ask(self.contact, address, None))?;
         Ok(node)
     }
 
@@ -258,7 +261,7 @@ impl<'a> Survey<'a> {
         let places: Vec<Place> = nodes.iter().filter_map(place).collect();
         let members: BTreeSet<u32> = nodes.iter().map(|node| node.id).collect();
         self.answers.clear();
-        for (node, cores) in ask_all(self.asked, &places, order).into_iter().flatten() {
+        for (node, cores) in ask_all(self.contact, &places, order).into_iter().flatten() {
             if members.contains(&node) {
                 self.note(node, cores);
             }
@@ -277,25 +280,18 @@ impl<'a> Survey<'a> {
     }
 }
 
-/// Queries all nodes in parallel, so that an unreachable node delays no other.
 fn ask_all(
-    asked: &Nodes,
+    asked: &Contact,
     places: &[Place],
     order: Order<'_>,
 ) -> Vec<Result<(u32, Vec<Progress>), Silence>> {
-    thread::scope(|scope| {
-        let begin =
-            |place| scope.spawn(move || Nodes::ask_at(place, |address| ask(asked, address, order)));
-        let threads: Vec<_> = places.iter().map(begin).collect();
-        let answers = threads
-            .into_iter()
-            .map(|thread| thread.join().expect("asking does not panic"));
-        answers.map(|answer| answer.map(|(_, told)| told)).collect()
+    in_parallel(places, |place| {
+        Nodes::ask_at(place, |address| ask(asked, address, order)).map(|(_, told)| told)
     })
 }
 
 fn ask(
-    asked: &Nodes,
+    asked: &Contact,
     mut address: SocketAddr,
     order: Order<'_>,
 ) -> Result<(u32, Vec<Progress>), Silence> {

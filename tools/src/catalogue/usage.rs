@@ -35,4 +35,10 @@ entries! {
         explanation: "The admin port is read-only and shows no accounts, but it does show addresses, settings, load and log \
             lines. It therefore requires a token on any address other than the loopback. The port has no TLS, so use a \
             tunnel or a reverse proxy on a network that you do not trust." }
+    NO_CLUSTER_NAMED { code: "E1090", title: "the command does not know which cluster to ask", exit: Usage,
+        fix: ["give the address of any node:  --addresses 10.0.0.1:4000",
+              "or give a node's settings file, as a user who may read its data folder:  --config node.toml"],
+        explanation: "A command that talks to a cluster needs the address of one node, and learns the rest from that node. \
+            Without an address it reads the settings file that quorate start would read, and takes the cluster's number and \
+            the addresses from the data folder that the file names." }
 }

@@ -26,7 +26,6 @@ use crate::catalogue::{cluster, disk};
 use crate::failure::Failure;
 use crate::nodes::Nodes;
 use crate::quantity::parse_positive_duration;
-use crate::verbs::history::layout;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -77,10 +76,11 @@ pub(crate) struct Arguments {
 }
 
 pub(crate) fn run(arguments: &Arguments) -> Result<Answer, Failure> {
-    let layout = layout(&arguments.nodes, arguments.timeout)?;
-    let group = GroupId(group_of(arguments.ledger.unwrap_or(0), layout.groups));
-    let mut client = arguments.nodes.client(layout);
-    client.set_patience(arguments.timeout);
+    let client = arguments.nodes.client(arguments.timeout)?;
+    let group = GroupId(group_of(
+        arguments.ledger.unwrap_or(0),
+        client.layout().groups,
+    ));
     let mut feed = Feed {
         client,
         group,

@@ -30,7 +30,7 @@ Examples:
 Run the command once for each node, with the same flags except --node and --data-dir. Core 0 of a \
 node listens on the given port, and core k on that port + k. Host names are resolved at every \
 start. A missing folder is created, and a folder that is not empty is refused, so the command \
-never deletes data.";
+never deletes data. An interrupted command can be repeated.";
 
 /// Flags of `quorate format`.
 #[derive(Clone, Debug, Args)]
@@ -40,11 +40,13 @@ pub(crate) struct Arguments {
     #[arg(long, alias = "data", value_name = "DIR", env = "QUORATE_DATA_DIR")]
     pub(crate) data_dir: PathBuf,
 
-    /// Number of the cluster; nodes and clients of different clusters refuse each other
-    #[arg(long, value_name = "ID", value_parser = parse_cluster)]
-    pub(crate) cluster: u64,
+    /// Number of the cluster; nodes and clients of different clusters refuse each other [with --join:
+    /// the cluster at those addresses]
+    #[arg(long, value_name = "ID", required_unless_present = "join", value_parser = parse_cluster)]
+    pub(crate) cluster: Option<u64>,
 
-    /// Id of the node that will use this folder [with --join: the next free id]
+    /// Id of the node that will use this folder [with --join: the id of the member that the cluster
+    /// awaits at --address, or else the next free id]
     #[arg(long, value_name = "ID", required_unless_present = "join")]
     pub(crate) node: Option<u32>,
 
@@ -162,7 +164,13 @@ fn join(arguments: &Arguments, address: &Place) -> Result<u32, Failure> {
         .map(|node| node.id)
         .chain(told.removed.iter().copied());
     let free = used.max().unwrap_or(0).saturating_add(1);
-    let node = arguments.node.unwrap_or(free);
+    let awaited = awaited_at(told, address);
+    let node = arguments.node.or(awaited).unwrap_or(free);
+    if let Some(other) = awaited.filter(|other| *other != node) {
+        ::log::warn!(
+            "the cluster awaits node {other} at {address}, and will not take node {node} for it"
+        );
+    }
     let is_running = survey.answers.contains_key(&node);
     if is_running || told.removed.contains(&node) {
         let cause = format!(
@@ -187,6 +195,21 @@ fn join(arguments: &Arguments, address: &Place) -> Result<u32, Failure> {
     )
     .map_err(|error| refusal::of_engine(&error, &place))?;
     Ok(node)
+}
+
+/// Returns the node that `quorate members` has ordered at this place and that has not joined yet. A
+/// dead voter at the place does not count, because its replacement takes a new id.
+fn awaited_at(cluster: &members::Progress, place: &Place) -> Option<u32> {
+    let addresses = place.resolve().unwrap_or_default();
+    let is_there = |node: &&members::Node| {
+        node.place.parse::<Place>().is_ok_and(|ordered| {
+            let mut found = ordered.resolve().unwrap_or_default().into_iter();
+            ordered == *place || found.any(|address| addresses.contains(&address))
+        })
+    };
+    let wanted = cluster.nodes.nodes.iter().take(cluster.nodes.wanted);
+    let mut awaited = wanted.filter(|node| !cluster.voters.contains(&node.id));
+    awaited.find(is_there).map(|node| node.id)
 }
 
 fn options(arguments: &Arguments, mut layout: Layout, node: u32) -> FormatOptions {
@@ -214,7 +237,7 @@ fn found(arguments: &Arguments, node: u32) -> Result<u32, Failure> {
         address: Addresses::layout_address(&node.place, rank),
     });
     let mut layout = Layout::new(
-        arguments.cluster,
+        arguments.cluster.unwrap_or(0),
         nodes.collect(),
         arguments.cores,
         arguments.groups,

@@ -1,20 +1,18 @@
 //! `quorate history` prints the log entries of a group from any index on, whether they are in the
 //! nodes' logs, in sealed segments or in the object store.
 
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use clap::Args;
+use engine::GroupId;
 use engine::log_reader::{LogEntry, LogReadError};
-use engine::{GroupId, Layout, NodeAddress};
-use net::inspect::{InspectHead, Topic};
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
 use crate::answer::{Answer, SCHEMA_VERSION, formatted};
 use crate::catalogue::cluster;
 use crate::choices::Output;
 use crate::failure::Failure;
-use crate::nodes::{Nodes, Silence};
+use crate::nodes::Nodes;
 use crate::quantity::parse_positive_duration;
 
 const EXAMPLES: &str = "\
@@ -49,14 +47,6 @@ pub(crate) struct Arguments {
     pub(crate) timeout: Duration,
 }
 
-/// One node's description of the cluster.
-#[derive(Deserialize)]
-struct Told {
-    node: u32,
-    cores: u16,
-    groups_total: u64,
-}
-
 #[derive(Serialize)]
 struct Report {
     schema_version: u32,
@@ -89,9 +79,7 @@ struct Gap {
 }
 
 pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
-    let layout = layout(&arguments.nodes, arguments.timeout)?;
-    let mut client = arguments.nodes.client(layout);
-    client.set_patience(arguments.timeout);
+    let mut client = arguments.nodes.client(arguments.timeout)?;
     let mut report = Report {
         schema_version: SCHEMA_VERSION,
         group: arguments.group,
@@ -120,39 +108,6 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
         report.entries.truncate(most);
     }
     Ok(Answer::done(formatted(output, &report, render)))
-}
-
-/// Queries the given nodes, and builds the cluster's layout from those that answer.
-pub(crate) fn layout(asked: &Nodes, timeout: Duration) -> Result<Layout, Failure> {
-    asked.open_certificates()?;
-    let mut nodes = Vec::new();
-    let (mut shape, mut silent) = (None, Vec::new());
-    for place in &asked.addresses {
-        match Nodes::ask_at(place, |address| ask(asked, address, timeout)) {
-            Ok((address, told)) => {
-                let id = told.node;
-                nodes.push(NodeAddress { id, address });
-                shape = Some((told.cores, told.groups_total));
-            }
-            Err(silence) => silent.push((place.to_string(), silence)),
-        }
-    }
-    let Some((cores, groups)) = shape else {
-        let silent = silent.iter().map(|(place, why)| (place.as_str(), why));
-        return Err(asked.unanswered(silent));
-    };
-    Ok(Layout::new(asked.cluster, nodes, cores, groups))
-}
-
-fn ask(asked: &Nodes, address: SocketAddr, timeout: Duration) -> Result<Told, Silence> {
-    let mut connection = asked.connect(address, timeout)?;
-    connection.ask(&InspectHead {
-        id: 1,
-        topic: Topic::Layout,
-        argument: 0,
-    })?;
-    let frame = connection.receive(timeout)?;
-    serde_json::from_slice(&frame.bulk).map_err(|_| Silence::Report)
 }
 
 fn failure(arguments: &Arguments, error: &LogReadError) -> Failure {

@@ -20,7 +20,6 @@ use crate::choices::Output;
 use crate::failure::Failure;
 use crate::nodes::Nodes;
 use crate::quantity::parse_positive_duration;
-use crate::verbs::history::layout;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -73,10 +72,8 @@ struct Group {
 }
 
 pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
-    let layout = layout(&arguments.nodes, arguments.timeout)?;
-    let all = 0..layout.groups;
-    let mut client = arguments.nodes.client(layout);
-    client.set_patience(arguments.timeout);
+    let mut client = arguments.nodes.client(arguments.timeout)?;
+    let all = 0..client.layout().groups;
     let wanted = TableRows {
         accounts: arguments.accounts_max.unwrap_or(0).into(),
         transfers: arguments.transfers_max.unwrap_or(0).into(),

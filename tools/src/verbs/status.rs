@@ -1,5 +1,6 @@
 //! `quorate status`: shows whether a cluster is healthy, and which nodes lead.
 
+mod roll_call;
 mod watch;
 
 use std::net::SocketAddr;
@@ -8,24 +9,28 @@ use std::time::Duration;
 use admin::cluster::{self, Answered, Page};
 use admin::summary::Trouble;
 use clap::Args;
+use engine::client::discovery;
+use net::client::ClientConnection;
 use net::inspect::{InspectHead, Topic};
 
+use self::roll_call::{Present, RollCall};
 use crate::answer::{Answer, to_json};
 use crate::choices::Output;
 use crate::failure::Failure;
-use crate::nodes::{Nodes, Silence};
+use crate::nodes::{Contact, Nodes, Silence, unanswered};
 use crate::quantity::parse_positive_duration;
 
 const EXAMPLES: &str = "\
 Examples:
-  quorate status --cluster 7 --addresses 10.0.0.1:4000 --tls tls/operator-admin
+  quorate status --config node.toml
+  quorate status --addresses 10.0.0.1:4000 --tls tls/operator-admin
   quorate status --cluster 7 --addresses 10.0.0.1:4000,10.0.0.2:4000,10.0.0.3:4000
   quorate status --cluster 1 --addresses 127.0.0.1:4000 --timeout 500ms --output json
   quorate status --cluster 1 --addresses 127.0.0.1:4000 --watch
 
-The first line says how many more nodes may fail. Any problems follow, each with its duration and \
-remedy. The exit code is 0 if the cluster is healthy, 3 if it is degraded or no node answers, and \
-1 if the nodes belong to another cluster.";
+The first line says whether the cluster is healthy, degraded or unavailable, and how many more \
+nodes may fail. Any problems follow, each with its duration and remedy. The exit code is 0 if the \
+cluster is healthy, 3 if it is not or no node answers, and 1 if the nodes belong to another cluster.";
 
 /// The maximum number of status pages that are requested from one core.
 const PAGES_MAX: usize = 1024;
@@ -52,31 +57,36 @@ pub(crate) struct Arguments {
 }
 
 pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
-    arguments.nodes.open_certificates()?;
     match arguments.watch.is_some() || arguments.until.is_some() {
         true => watch::run(arguments, output),
-        false => look(arguments, output),
+        false => look(arguments, &mut RollCall::default(), output),
     }
 }
 
 /// Queries all nodes once, and returns the report.
-fn look(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
-    let mut answers = Vec::new();
-    for place in &arguments.nodes.addresses {
-        let answer = Nodes::ask_at(place, |address| ask_node(arguments, address));
-        answers.push((place.to_string(), answer.map(|(_, pages)| pages)));
-    }
-    if answers.iter().all(|(_, answer)| answer.is_err()) {
-        let silent = answers.iter().filter_map(|(address, answer)| {
-            let silence = answer.as_ref().err()?;
-            Some((address.as_str(), silence))
+fn look(arguments: &Arguments, call: &mut RollCall, output: Output) -> Result<Answer, Failure> {
+    let contact = arguments.nodes.contact()?;
+    let answers = call.take(&contact.addresses, |place| {
+        let answer = Nodes::ask_at(place, |address| {
+            ask_node(contact, address, arguments.timeout)
         });
-        return Err(arguments.nodes.unanswered(silent));
+        answer.map(|(_, present)| present)
+    });
+    if answers.iter().all(|(_, answer)| answer.is_err()) {
+        let silent = answers
+            .into_iter()
+            .filter_map(|(place, answer)| Some((place, answer.err()?)));
+        return Err(unanswered(silent));
     }
     let described =
         |silence: Silence| cluster::Silence::new(silence.to_string(), silence.other_cluster());
     let answers: Vec<Answered> = (answers.into_iter())
-        .map(|(address, answer)| (address, answer.map_err(described)))
+        .map(|(place, answer)| {
+            (
+                place.to_string(),
+                answer.map(|one| one.status).map_err(described),
+            )
+        })
         .collect();
     let cluster = cluster::judge(&answers);
     let text = match output {
@@ -89,34 +99,39 @@ fn look(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
 
 /// Fetches all status pages of all cores of a node. A silent core other than core 0 is reported as
 /// stuck.
-fn ask_node(arguments: &Arguments, address: SocketAddr) -> Result<Vec<Page>, Silence> {
+fn ask_node(
+    contact: &Contact,
+    address: SocketAddr,
+    timeout: Duration,
+) -> Result<Present<Vec<Page>>, Silence> {
+    let mut first = contact.connect(address, timeout)?;
     let mut pages: Vec<Page> = Vec::new();
-    let mut core = 0;
-    loop {
+    ask_core(&mut first, timeout, &mut pages)?;
+    let members = discovery::members(&mut first, timeout)?;
+    for core in 1..pages.first().map_or(0, Page::cores) {
         let mut at = address;
         at.set_port(address.port().saturating_add(core));
-        match (ask_core(arguments, at, &mut pages), pages.first_mut()) {
-            (Ok(()), _) => {}
-            (Err(silence), Some(page)) if core > 0 => {
-                page.add_trouble(Trouble::core_stuck(format!(
-                    "core {core} does not answer at {at}: {silence}"
-                )));
-            }
-            (Err(silence), _) => return Err(silence),
-        }
-        core += 1;
-        if pages.first().is_none_or(|page| core >= page.cores()) {
-            return Ok(pages);
+        let connection = contact.connect(at, timeout).map_err(Silence::from);
+        let asked =
+            connection.and_then(|mut connection| ask_core(&mut connection, timeout, &mut pages));
+        if let (Err(silence), Some(page)) = (asked, pages.first_mut()) {
+            page.add_trouble(Trouble::core_stuck(format!(
+                "core {core} does not answer at {at}: {silence}"
+            )));
         }
     }
+    Ok(Present {
+        node: first.welcome().node,
+        members,
+        status: pages,
+    })
 }
 
 fn ask_core(
-    arguments: &Arguments,
-    address: SocketAddr,
+    connection: &mut ClientConnection,
+    timeout: Duration,
     pages: &mut Vec<Page>,
 ) -> Result<(), Silence> {
-    let mut connection = arguments.nodes.connect(address, arguments.timeout)?;
     let mut from = 0;
     for id in 0..PAGES_MAX as u64 {
         connection.ask(&InspectHead {
@@ -124,7 +139,7 @@ fn ask_core(
             topic: Topic::Status,
             argument: from,
         })?;
-        let frame = connection.receive(arguments.timeout)?;
+        let frame = connection.receive(timeout)?;
         let page = Page::parse(&frame.bulk).ok_or(Silence::Report)?;
         let next = page.next();
         pages.push(page);

@@ -22,7 +22,6 @@ use crate::failure::Failure;
 use crate::moment::display_instant;
 use crate::nodes::Nodes;
 use crate::quantity::{parse_cluster, parse_positive_duration};
-use crate::verbs::history::layout;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -86,10 +85,8 @@ struct Missing {
 }
 
 pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
-    let layout = layout(&arguments.nodes, arguments.timeout)?;
-    let (home, groups) = (layout.cluster as u32, layout.groups);
-    let mut client = arguments.nodes.client(layout);
-    client.set_patience(arguments.timeout);
+    let mut client = arguments.nodes.client(arguments.timeout)?;
+    let (home, groups) = (client.layout().cluster as u32, client.layout().groups);
     let mut report = Report {
         schema_version: SCHEMA_VERSION,
         dismissed: arguments.dismiss.map(|_| 0),

@@ -8,7 +8,7 @@ use std::time::Duration;
 use admin::words::timestamp;
 use engine::clock::SystemClock;
 
-use super::{Arguments, look};
+use super::{Arguments, RollCall, look};
 use crate::answer::{Answer, Exit};
 use crate::choices::Output;
 use crate::failure::Failure;
@@ -17,8 +17,9 @@ use crate::failure::Failure;
 const PAUSE: Duration = Duration::from_millis(500);
 
 pub(super) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
+    let mut call = RollCall::default();
     loop {
-        let answer = match (look(arguments, output), output) {
+        let answer = match (look(arguments, &mut call, output), output) {
             (Ok(answer), _) => answer,
             // Waiting cannot fix a wrong cluster number or a refused certificate.
             (Err(failure), _) if failure.exit() != Exit::Unhealthy => return Err(failure),

@@ -1,0 +1,166 @@
+//! Works out which cluster a command talks to, from its flags or from a node's settings file.
+//!
+//! - Without addresses, or with `--config`, the settings file and its data folder supply the
+//!   cluster's number, the addresses and the certificates.
+//! - Without a cluster's number, the certificate or the nodes themselves supply it.
+
+use std::env;
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use engine::addresses::Addresses;
+use engine::addresses::place::Place;
+use engine::folder::Folder;
+use engine::tls::Tls;
+
+use super::{Nodes, Silence, connect, in_parallel, typed, unanswered};
+use crate::catalogue::usage;
+use crate::certificates;
+use crate::failure::Failure;
+use crate::settings::given::USUAL_FILE;
+use crate::verbs::start;
+
+/// The timeout for finding out who listens at an address.
+const PATIENCE: Duration = Duration::from_secs(3);
+
+/// The cluster that a command talks to.
+#[derive(Clone, Debug)]
+pub(crate) struct Contact {
+    pub(crate) cluster: u64,
+    pub(crate) addresses: Vec<Place>,
+    pub(crate) tls: Option<Tls>,
+}
+
+/// What a node's settings and its data folder say about its cluster.
+struct Settings {
+    cluster: u64,
+    /// The node's own addresses, followed by those that the other nodes had when it was formatted.
+    places: Vec<Place>,
+    tls: Option<PathBuf>,
+}
+
+impl Contact {
+    pub(super) fn of(flags: &Nodes) -> Result<Self, Failure> {
+        let is_read = flags.config.is_some() || flags.addresses.is_empty();
+        let settings = is_read
+            .then(|| Settings::read(flags.config.as_deref()))
+            .transpose()?;
+        let folder = flags
+            .tls
+            .as_ref()
+            .or_else(|| settings.as_ref()?.tls.as_ref());
+        let tls = folder
+            .map(|dir| certificates::open_valid(dir))
+            .transpose()?;
+        let known = (flags.cluster)
+            .or_else(|| Some(settings.as_ref()?.cluster))
+            .or_else(|| Some(tls.as_ref()?.certificate().name.cluster));
+        let cluster = known.map_or_else(|| cluster_at(&flags.addresses), Ok)?;
+        // A file that is named on the command line wins over addresses from the environment.
+        let is_typed = typed("--addresses").or_else(|| typed("--at")).is_some();
+        let addresses = match settings.filter(|_| !is_typed) {
+            Some(settings) => vec![first_to_answer(settings.places, cluster, tls.as_ref())?],
+            None => flags.addresses.clone(),
+        };
+        Ok(Self {
+            cluster,
+            addresses,
+            tls,
+        })
+    }
+}
+
+impl Settings {
+    /// Reads the settings as `quorate start` would, with the same variables and the same default file.
+    fn read(file: Option<&Path>) -> Result<Self, Failure> {
+        let is_set = |name| env::var_os(name).is_some();
+        let has_node = file.is_some() || is_set("QUORATE_CONFIG") || is_set("QUORATE_DATA_DIR");
+        if !has_node && !Path::new(USUAL_FILE).try_exists().unwrap_or(true) {
+            let cause = format!("no address is given, and there is no settings file {USUAL_FILE}");
+            return Err(Failure::new(
+                &usage::NO_CLUSTER_NAMED,
+                cause,
+                "the command line",
+            ));
+        }
+        let flag = file
+            .into_iter()
+            .flat_map(|file| ["--config".into(), file.into()]);
+        let line = ["quorate", "start"]
+            .map(OsString::from)
+            .into_iter()
+            .chain(flag);
+        let (node, _) = start::operation::read(line)?;
+        let given = (node.nodes.iter()).fold(Addresses::default(), |given, moved| {
+            given.with_node(moved.id, moved.place.clone())
+        });
+        let contacts = Folder::contacts(&node.data_dir, given, node.listen.as_ref());
+        let (cluster, places) = contacts.map_err(|error| {
+            let cause = format!("{error}, or this user may not read it");
+            Failure::new(
+                &usage::NO_CLUSTER_NAMED,
+                cause,
+                node.data_dir.display().to_string(),
+            )
+        })?;
+        Ok(Self {
+            cluster,
+            places,
+            tls: node.tls.clone(),
+        })
+    }
+}
+
+/// Returns the first of the places at which a node answers. The others may belong to former members,
+/// and the node that answers names the present ones.
+fn first_to_answer(
+    mut places: Vec<Place>,
+    cluster: u64,
+    tls: Option<&Tls>,
+) -> Result<Place, Failure> {
+    places.dedup();
+    let mut silent = Vec::new();
+    for place in places {
+        match Nodes::ask_at(&place, |address| {
+            Ok(connect(cluster, tls, address, PATIENCE)?)
+        }) {
+            Ok(_) => return Ok(place),
+            Err(silence) => silent.push((place, silence)),
+        }
+    }
+    Err(unanswered(silent))
+}
+
+/// Returns the number of the cluster at these places. A node names its cluster when it refuses a
+/// client of another one.
+fn cluster_at(places: &[Place]) -> Result<u64, Failure> {
+    const GUESS: u64 = 0;
+    let answers = in_parallel(places, |place| {
+        match Nodes::ask_at(place, |address| {
+            Ok(connect(GUESS, None, address, PATIENCE)?)
+        }) {
+            Ok(_) => Ok(GUESS),
+            Err(silence) => silence.other_cluster().ok_or(silence),
+        }
+    });
+    let (mut found, mut silent) = (Vec::<(&Place, u64)>::new(), Vec::<(&Place, Silence)>::new());
+    for (place, answer) in places.iter().zip(answers) {
+        match answer {
+            Ok(cluster) => found.push((place, cluster)),
+            Err(silence) => silent.push((place, silence)),
+        }
+    }
+    let Some(&(first, cluster)) = found.first() else {
+        return Err(unanswered(silent));
+    };
+    match found.iter().find(|(_, other)| *other != cluster) {
+        None => Ok(cluster),
+        Some((place, other)) => {
+            let cause =
+                format!("{first} belongs to cluster {cluster}, but {place} to cluster {other}");
+            let fix = "give the addresses of one cluster, or choose one with --cluster".to_owned();
+            Err(Failure::new(&usage::NO_CLUSTER_NAMED, cause, "--addresses").with_fix(vec![fix]))
+        }
+    }
+}

@@ -1,0 +1,130 @@
+//! Decides which nodes `quorate status` asks: those at the given addresses, and all members that
+//! they name.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use engine::addresses::place::Place;
+
+use crate::nodes::{Silence, in_parallel};
+
+/// The answer of a node.
+pub(super) struct Present<T> {
+    pub(super) node: u32,
+    /// The nodes of the cluster as this node knows them. It is empty while the node starts.
+    pub(super) members: Vec<(u32, Place)>,
+    pub(super) status: T,
+}
+
+/// The members that were named last. `--watch` keeps them, so that it goes on when the node at the
+/// only given address fails.
+#[derive(Default)]
+pub(super) struct RollCall {
+    members: BTreeMap<u32, Place>,
+}
+
+type Answers<T> = Vec<(Place, Result<Present<T>, Silence>)>;
+
+impl RollCall {
+    /// Asks every node, and returns one answer or silence for each.
+    pub(super) fn take<T: Send>(
+        &mut self,
+        given: &[Place],
+        ask: impl Fn(&Place) -> Result<Present<T>, Silence> + Sync,
+    ) -> Answers<T> {
+        let mut answers: Answers<T> = given
+            .iter()
+            .cloned()
+            .zip(in_parallel(given, &ask))
+            .collect();
+        self.learn(&answers);
+        let mut present = BTreeSet::new();
+        answers.retain(|(_, answer)| answer.as_ref().map_or(true, |one| present.insert(one.node)));
+        let others = self
+            .members
+            .iter()
+            .filter(|(node, place)| !present.contains(*node) && !given.contains(place));
+        let others: Vec<Place> = others.map(|(_, place)| place.clone()).collect();
+        let mut silent = Vec::new();
+        for (place, answer) in others.iter().zip(in_parallel(&others, &ask)) {
+            match &answer {
+                Ok(one) if !present.insert(one.node) => {}
+                Ok(_) => answers.push((place.clone(), answer)),
+                Err(_) => silent.push((place.clone(), answer)),
+            }
+        }
+        self.learn(&answers);
+        // A silent address that the user gave stands for one of the silent members, even if the
+        // cluster knows that member under another address.
+        let missing = self.members.len().saturating_sub(answers.len());
+        if missing < silent.len() {
+            let addresses = |place: &Place| place.resolve().unwrap_or_default();
+            let asked: Vec<_> = given.iter().flat_map(addresses).collect();
+            silent.sort_by_cached_key(|(place, _)| {
+                addresses(place).iter().any(|one| asked.contains(one))
+            });
+            silent.truncate(missing);
+        }
+        answers.extend(silent);
+        answers
+    }
+
+    fn learn<T>(&mut self, answers: &Answers<T>) {
+        let lists = answers
+            .iter()
+            .flat_map(|(_, answer)| answer)
+            .map(|one| &one.members);
+        if let Some(longest) = lists
+            .filter(|list| !list.is_empty())
+            .max_by_key(|list| list.len())
+        {
+            self.members = longest.iter().cloned().collect();
+        }
+    }
+}
+
+#[test]
+fn every_member_is_listed_once_whichever_addresses_are_given() {
+    let place = |port: u32| {
+        format!("127.0.0.1:{port}")
+            .parse::<Place>()
+            .expect("an address")
+    };
+    // Node n listens on port n, and a tunnel leads to it from port 10 + n.
+    let listed = |call: &mut RollCall, given: &[u32], running: &[u32]| {
+        let given: Vec<Place> = given.iter().copied().map(place).collect();
+        let answers = call.take(&given, |at| {
+            let (node, members) = (
+                u32::from(at.port()) % 10,
+                [1, 2, 3].map(|id| (id, place(id))).to_vec(),
+            );
+            let present = Present {
+                node,
+                members,
+                status: (),
+            };
+            running
+                .contains(&node)
+                .then_some(present)
+                .ok_or(Silence::Report)
+        });
+        Vec::from_iter(
+            answers
+                .iter()
+                .map(|(at, answer)| (at.port(), answer.is_ok())),
+        )
+    };
+    let once = |given: &[u32], running: &[u32]| listed(&mut RollCall::default(), given, running);
+    assert_eq!(once(&[12], &[1, 2, 3]), [(12, true), (1, true), (3, true)]);
+    assert_eq!(once(&[1, 11], &[1, 2]), [(1, true), (2, true), (3, false)]);
+    assert_eq!(
+        once(&[11, 12, 13], &[1, 2]),
+        [(11, true), (12, true), (13, false)]
+    );
+    assert_eq!(once(&[1], &[2, 3]), [(1, false)]);
+    let mut watch = RollCall::default();
+    listed(&mut watch, &[1], &[1, 2, 3]);
+    assert_eq!(
+        listed(&mut watch, &[1], &[2, 3]),
+        [(1, false), (2, true), (3, true)]
+    );
+}
