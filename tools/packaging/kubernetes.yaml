@@ -2,6 +2,12 @@
 #   kubectl create secret generic quorate-admin --from-literal=token="$(head -c 24 /dev/urandom | base64)"
 #   kubectl apply -f kubernetes.yaml
 #   kubectl port-forward quorate-0 9640      # the console; the token is the password
+#   kubectl exec quorate-0 -- quorate status
+#   kubectl get services -l quorate-gateway  # TigerBeetle's clients take the pods' CLUSTER-IP:3000, in this order
+# To add a fourth pod, which is node 4:
+#   kubectl scale statefulset quorate --replicas 4
+#   kubectl exec quorate-0 -- quorate members --add 4=quorate-3.quorate:4000
+# Remove a node with `quorate members --remove` before you scale down. Its number, and so its pod, cannot come back.
 # There are no certificates here: only the NetworkPolicy keeps others from moving money, and the console warns of that.
 apiVersion: v1
 kind: ConfigMap
@@ -29,6 +35,48 @@ spec:
     - { name: tigerbeetle, port: 3000 }
     - { name: core-0, port: 4000 }
     - { name: admin, port: 9640 }
+---
+# TigerBeetle's clients take only IP addresses, and a pod gets a new one whenever it is replaced. So each
+# pod has a Service, whose address stays. The last two are for a cluster that grows to five pods.
+apiVersion: v1
+kind: Service
+metadata: { name: quorate-0, labels: { quorate-gateway: "true" } }
+spec:
+  publishNotReadyAddresses: true
+  selector: { statefulset.kubernetes.io/pod-name: quorate-0 }
+  ports: [{ name: tigerbeetle, port: 3000 }]
+---
+apiVersion: v1
+kind: Service
+metadata: { name: quorate-1, labels: { quorate-gateway: "true" } }
+spec:
+  publishNotReadyAddresses: true
+  selector: { statefulset.kubernetes.io/pod-name: quorate-1 }
+  ports: [{ name: tigerbeetle, port: 3000 }]
+---
+apiVersion: v1
+kind: Service
+metadata: { name: quorate-2, labels: { quorate-gateway: "true" } }
+spec:
+  publishNotReadyAddresses: true
+  selector: { statefulset.kubernetes.io/pod-name: quorate-2 }
+  ports: [{ name: tigerbeetle, port: 3000 }]
+---
+apiVersion: v1
+kind: Service
+metadata: { name: quorate-3, labels: { quorate-gateway: "true" } }
+spec:
+  publishNotReadyAddresses: true
+  selector: { statefulset.kubernetes.io/pod-name: quorate-3 }
+  ports: [{ name: tigerbeetle, port: 3000 }]
+---
+apiVersion: v1
+kind: Service
+metadata: { name: quorate-4, labels: { quorate-gateway: "true" } }
+spec:
+  publishNotReadyAddresses: true
+  selector: { statefulset.kubernetes.io/pod-name: quorate-4 }
+  ports: [{ name: tigerbeetle, port: 3000 }]
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -66,11 +114,21 @@ spec:
             - -ec
             - |
               let "node = ${HOSTNAME##*-} + 1"
-              [ -e /var/lib/quorate/node ] || quorate format --data-dir /var/lib/quorate/node --cluster 7 --node $node \
-                --nodes 1=quorate-0.quorate:4000,2=quorate-1.quorate:4000,3=quorate-2.quorate:4000
+              data=/var/lib/quorate/node
+              one=quorate-0.quorate:4000 two=quorate-1.quorate:4000 three=quorate-2.quorate:4000
+              format() { quorate format --data-dir $data --cluster 7 --node $node "$@"; }
+              # A pod joins the running cluster. If there is none, the first three pods found it.
+              [ -e $data/quorate.toml ] ||
+                format --join $one,$two,$three --address $HOSTNAME.quorate:4000 ||
+                { [ $node -le 3 ] && format --nodes 1=$one,2=$two,3=$three; } || exit
               exec quorate start
           ports:
             - { name: admin, containerPort: 9640 }
+          # Formatting comes before the admin port opens.
+          startupProbe:
+            httpGet: { path: /live, port: admin }
+            timeoutSeconds: 10
+            failureThreshold: 60
           livenessProbe:
             httpGet: { path: /live, port: admin }
             timeoutSeconds: 10

@@ -13,6 +13,7 @@ mod command_line;
 mod corruption;
 mod crossing;
 mod damaged;
+mod deployment;
 mod expiry;
 mod faults;
 mod history;
