@@ -101,7 +101,7 @@ pub enum DeviceError {
         expected: u64,
     },
     /// Fewer bytes were read or written than requested.
-    #[error("{action:?} of log file {slot:?} transferred fewer bytes than requested")]
+    #[error("{} transferred fewer bytes than requested", attempt(*action, *slot))]
     Short {
         /// The operation that ended early.
         action: Action,
@@ -109,7 +109,7 @@ pub enum DeviceError {
         slot: Option<u32>,
     },
     /// The operating system reported an error.
-    #[error("{action:?} of file {slot:?} failed")]
+    #[error("{} failed", attempt(*action, *slot))]
     Io {
         /// The operation that failed.
         action: Action,
@@ -119,6 +119,30 @@ pub enum DeviceError {
         #[source]
         errno: Errno,
     },
+}
+
+/// Describes an operation for a message, as in `reading log file 3`.
+fn attempt(action: Action, slot: Option<u32>) -> String {
+    let doing = match action {
+        Action::Open => "opening",
+        Action::List => "listing",
+        Action::Create => "creating",
+        Action::Read => "reading",
+        Action::Write => "writing",
+        Action::Sync => "syncing",
+        Action::Ring => "setting up io_uring for",
+    };
+    match slot {
+        Some(slot) => format!("{doing} log file {slot}"),
+        None => format!("{doing} the log's files"),
+    }
+}
+
+#[test]
+fn an_error_names_its_file_in_words() {
+    let said = |slot| DeviceError::from_errno(Action::Read, slot, 5).to_string();
+    assert_eq!(said(Some(3)), "reading log file 3 failed");
+    assert_eq!(said(None), "reading the log's files failed");
 }
 
 const ENOSPC: i32 = 28;

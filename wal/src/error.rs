@@ -21,7 +21,7 @@ pub enum WalError {
     #[error("the disk could not be used")]
     Device(#[from] DeviceError),
     /// The folder holds a log with another identity.
-    #[error("the log belongs to {found:?}, not to {expected:?}")]
+    #[error("the log belongs to {found}, not to {expected}")]
     WrongIdentity {
         /// The identity that is stored in the log.
         found: Identity,

@@ -18,6 +18,13 @@ pub struct Identity {
     pub log: u32,
 }
 
+impl std::fmt::Display for Identity {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self { cluster, node, log } = self;
+        write!(f, "core {log} of node {node} of cluster {cluster}")
+    }
+}
+
 /// One particular instance of a log: its identity and its creation time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Life {
