@@ -108,7 +108,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         let group = GroupId(head.group);
         let wrong =
             is_planted(Mutant::WrongGroup) && self.metrics.counts.requests.is_multiple_of(29);
-        let neighbour = group.0 + u64::from(self.setup.cores);
+        let neighbour = group.0.wrapping_add(self.setup.cores.into());
         let group = if wrong && self.groups.slots.contains_key(&GroupId(neighbour)) {
             GroupId(neighbour)
         } else {
