@@ -131,7 +131,8 @@ pub(super) fn begin_snapshot<M: StateMachine>(
 ) -> Option<InProgress> {
     let index = replica.applied;
     let known = recorded.or(replica.files.manifest.as_ref());
-    let is_news = known.is_none_or(|manifest| manifest.last.index < index);
+    // A manifest cannot describe the state before the first entry, although votes fill the log by then.
+    let is_news = known.map_or(0, |manifest| manifest.last.index.0) < index.0;
     let is_refilled = replica.raft.is_refilled() && !replica.is_void;
     if !(replica.is_sound() || is_refilled) || replica.files.is_fetching || !is_news {
         return None;
