@@ -35,6 +35,7 @@ mod part;
 pub mod regions;
 pub mod resolver;
 mod running;
+pub mod syntax;
 pub mod waves;
 
 use ledger::transaction::{Answer, Resolve, State};

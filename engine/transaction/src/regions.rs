@@ -28,7 +28,6 @@ mod between;
 pub mod fault;
 pub mod peering;
 mod read;
-mod text;
 
 use std::collections::BTreeMap;
 

@@ -75,6 +75,46 @@ fn editors_may_save_it_as_they_like() {
 }
 
 #[test]
+fn patience_is_written_like_every_other_time() {
+    for (text, millis) in [
+        ("\"1m30s\"", 90_000),
+        ("\"1h\"", 3_600_000),
+        ("\"1.5s\"", 1_500),
+        ("\"60min\"", 3_600_000),
+        ("10", 10_000),
+        ("2.5", 2_500),
+    ] {
+        let map = Regions::parse(GOOD.replace("\"5s\"", text).as_bytes()).expect(text);
+        assert_eq!(map.patience_ns, millis * 1_000_000, "{text}");
+    }
+}
+
+#[test]
+fn mistakes_that_an_editor_does_not_show_are_named() {
+    let check = |text: String, parts: &[&str]| {
+        let error = Regions::parse(text.as_bytes()).expect_err("a mistake");
+        let said = format!("{error}; {}", error.fault.remedy());
+        assert!(parts.iter().all(|part| said.contains(part)), "{said}");
+    };
+    let no_break = "line 2: column 11 has a no-break space (U+00A0)";
+    check(GOOD.replacen("= ", "=\u{a0}", 1), &[no_break]);
+    check(
+        GOOD.replacen("\"de", "\"\u{200b}de", 1),
+        &["line 5", "U+200B"],
+    );
+    let move_up = "above the first [[region]]";
+    check(
+        format!("{GOOD}\nlost = [3]"),
+        &["line 24", "whole map", move_up],
+    );
+    for last in ["rate = 5", "lost = [3]"] {
+        let text = GOOD.replace("decides = true", "ledgers = [9]");
+        check(format!("{text}[region.accounts_of]\n{last}"), &[move_up]);
+    }
+    check(format!("cluster = 49{GOOD}"), &["below its [[region]]"]);
+}
+
+#[test]
 fn a_map_has_room_for_as_many_regions_as_it_says() {
     let map = |regions: usize| {
         let region = |at: usize| {
@@ -102,9 +142,9 @@ fn what_is_wrong_is_told_with_line_value_and_remedy() {
     for (old, new, line, told, remedy) in [
         (
             "\"5s\"",
-            "5",
+            "true",
             2,
-            "patience is 5",
+            "patience is true",
             "write patience = \"10s\"",
         ),
         ("\"5s\"", "\"1ms\"", 2, "patience is \"1ms\"", "\"1s\""),

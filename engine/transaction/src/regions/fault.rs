@@ -1,5 +1,10 @@
 //! The errors in a region map, each with the offending value and a suggested fix.
 
+/// The keys of the whole map, and those of one region.
+pub(super) const KEYS: &str = "patience, rate, lost, region";
+pub(super) const KEYS_OF_REGION: &str =
+    "name, cluster, groups, ledgers, peering, accounts_of, decides";
+
 /// The first error in a map.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}: {fault}")]
@@ -26,7 +31,7 @@ pub enum Fault {
     #[error("{0}")]
     Syntax(String),
     /// The file has a key that is not allowed at this position.
-    #[error("unknown key `{key}`")]
+    #[error("{}", not_allowed(key))]
     UnknownKey {
         /// The unknown key.
         key: String,
@@ -104,6 +109,22 @@ pub enum Fault {
     },
 }
 
+pub(super) fn is_among(keys: &str, key: &str) -> bool {
+    keys.split(", ").any(|known| known == key)
+}
+
+/// Says why a key is not allowed. A known key is in the wrong place: TOML gives every key to the
+/// last section above it, however many empty lines lie between them.
+fn not_allowed(key: &str) -> String {
+    if is_among(KEYS, key) {
+        format!("`{key}` applies to the whole map, but here it belongs to the [[region]] above it")
+    } else if is_among(KEYS_OF_REGION, key) {
+        format!("`{key}` applies to one region, but no [[region]] comes before it")
+    } else {
+        format!("unknown key `{}`", key.escape_debug())
+    }
+}
+
 impl Fault {
     /// Returns advice on how to fix the error.
     #[must_use]
@@ -113,6 +134,15 @@ impl Fault {
             Self::TooLong(_) => "check that it is the right file".to_owned(),
             Self::CurlyQuotes => "use straight quotation marks, as in \"de\"".to_owned(),
             Self::Syntax(_) => "write it as TOML, as in  name = \"de\"".to_owned(),
+            Self::UnknownKey { key, .. } if is_among(KEYS, key) => {
+                "move the line above the first [[region]]".to_owned()
+            }
+            Self::UnknownKey { key, .. } if is_among(KEYS_OF_REGION, key) => {
+                "move the line below its [[region]]".to_owned()
+            }
+            Self::UnknownRegion { name } if is_among(KEYS, name) => {
+                "move the line above the first [[region]]".to_owned()
+            }
             Self::UnknownKey { known, .. } => format!("use one of these keys: {known}"),
             Self::WrongValue { key, expected, .. } => format!("write {key} = {expected}"),
             Self::Missing { key, .. } => match *key {

@@ -6,10 +6,10 @@ use std::ops::Range;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-use crate::regions::fault::{Fault, MapError};
+use crate::regions::fault::{Fault, KEYS, KEYS_OF_REGION, MapError, is_among};
 use crate::regions::peering::Peering;
-use crate::regions::text::decode;
-use crate::regions::{PATIENCE_NS_DEFAULT, REGIONS_MAX, Regions};
+use crate::regions::{MAP_BYTES_MAX, PATIENCE_NS_DEFAULT, REGIONS_MAX, Regions};
+use crate::syntax;
 
 /// The maximum number of entries in a list. Lists of accounts have the larger limit below, because
 /// a region may need an account for each currency.
@@ -21,8 +21,6 @@ const NAME_BYTES_MAX: usize = 40;
 /// The maximum value of `rate`, which is one transfer per nanosecond.
 const RATE_MAX: u64 = 1_000_000_000;
 const SECOND: u64 = 1_000_000_000;
-const KEYS: &str = "patience, rate, lost, region";
-const KEYS_OF_REGION: &str = "name, cluster, groups, ledgers, peering, accounts_of, decides";
 
 type Value<'i> = Spanned<DeValue<'i>>;
 /// The entries of a list, each with its byte offset in the text.
@@ -47,16 +45,21 @@ pub(super) struct Draft {
 }
 
 pub(super) fn regions(bytes: &[u8]) -> Result<Regions, MapError> {
-    let text = decode(bytes)?;
+    let fail = |line, fault| MapError { line, fault };
+    if bytes.len() > MAP_BYTES_MAX {
+        return Err(fail(1, Fault::TooLong(MAP_BYTES_MAX)));
+    }
+    let text = syntax::decode(bytes).map_err(|line| fail(line, Fault::NotText))?;
     let source = Source { text: &text };
     let table = DeTable::parse(&text).map_err(|error| {
         let line = source.line(error.span().unwrap_or(0..0));
         let written = text.lines().nth(line - 1).unwrap_or_default();
         let is_curly =
             written.contains(['\u{201c}', '\u{201d}', '\u{201e}', '\u{2018}', '\u{2019}']);
-        let fault = match is_curly {
-            true => Fault::CurlyQuotes,
-            false => Fault::Syntax(error.message().to_owned()),
+        let fault = match syntax::invisible_character(written) {
+            _ if is_curly => Fault::CurlyQuotes,
+            Some(cause) => Fault::Syntax(cause),
+            None => Fault::Syntax(error.message().to_owned()),
         };
         MapError { line, fault }
     })?;
@@ -84,9 +87,8 @@ pub(super) fn regions(bytes: &[u8]) -> Result<Regions, MapError> {
             _ => return Err(source.unknown(key.get_ref(), key.span(), KEYS)),
         }
     }
-    let fail = |fault| MapError { line: 1, fault };
     if drafts.is_empty() {
-        return Err(fail(Fault::Empty));
+        return Err(fail(1, Fault::Empty));
     }
     let mut map = source.finish(patience_ns, drafts)?;
     map.rate = rate;
@@ -126,6 +128,12 @@ impl Source<'_> {
     /// Builds the error for an invalid value, and quotes the value as it appears in the file.
     fn wrong(&self, value: &Value<'_>, key: &'static str, expected: &'static str) -> MapError {
         let written = self.text.get(value.span()).unwrap_or_default();
+        let line = self.text.lines().nth(self.line(value.span()) - 1);
+        if syntax::invisible_character(written).is_some()
+            && let Some(cause) = line.and_then(syntax::invisible_character)
+        {
+            return self.fail(value.span().start, Fault::Syntax(cause));
+        }
         let short: String = written
             .lines()
             .next()
@@ -165,25 +173,18 @@ impl Source<'_> {
     }
 
     fn patience(&self, value: &Value<'_>) -> Result<u64, MapError> {
-        let parse = |text: &str| {
-            let digits = text.find(|c: char| !c.is_ascii_digit())?;
-            let (number, unit) = text.split_at(digits);
-            let factor = match unit.trim() {
-                "ms" => 1_000_000,
-                "s" => SECOND,
-                "m" | "min" => 60 * SECOND,
-                _ => return None,
-            };
-            number.parse::<u64>().ok()?.checked_mul(factor)
+        let text = match value.get_ref() {
+            DeValue::String(text) => Some(text.to_string()),
+            DeValue::Float(number) => Some(number.as_str().to_owned()),
+            _ => self.number(value).map(|number| number.to_string()),
         };
-        let found = match value.get_ref() {
-            DeValue::String(text) => parse(text.trim()),
-            _ => None,
-        };
+        let found = text.and_then(|text| syntax::duration(&text, "s"));
+        let millis = found.and_then(|found| u64::try_from(found.as_millis()).ok());
+        let found = millis.and_then(|millis| millis.checked_mul(1_000_000));
         // The minimum is one second, because a timeout shorter than a round trip around the world
         // would cancel payments in progress.
         let fits = found.filter(|patience| (SECOND..=3_600 * SECOND).contains(patience));
-        fits.ok_or_else(|| self.wrong(value, "patience", "\"10s\", from \"1s\" to \"60min\""))
+        fits.ok_or_else(|| self.wrong(value, "patience", "\"10s\", from \"1s\" to \"1h\""))
     }
 
     fn number(&self, value: &Value<'_>) -> Option<u128> {
@@ -313,6 +314,9 @@ impl Source<'_> {
         };
         let mut all = BTreeMap::new();
         for (name, accounts) in table {
+            if is_among(KEYS, name.get_ref()) && !accounts.get_ref().is_array() {
+                return Err(self.unknown(name.get_ref(), name.span(), KEYS_OF_REGION));
+            }
             let one = |item: &Value<'_>| {
                 let id = self.number(item).filter(|id| (1..u128::MAX).contains(id));
                 id.ok_or_else(|| self.wrong(item, "accounts_of", EXPECTED))
