@@ -19,6 +19,7 @@ pub(crate) mod gateway;
 pub(crate) mod keys;
 pub mod losses;
 pub mod size;
+pub mod text;
 
 use std::net::SocketAddr;
 

@@ -12,6 +12,7 @@ mod floors;
 mod folders;
 mod links;
 mod names;
+mod reads;
 mod sizes;
 mod tokens;
 mod tree;
@@ -48,6 +49,11 @@ fn every_file_opens_with_its_caption() {
 #[test]
 fn unsafe_lives_in_named_files_and_says_why_it_is_sound() {
     assert_tidy(&unsafety::check(&Tree::read(), &exceptions()));
+}
+
+#[test]
+fn no_file_is_read_without_a_limit() {
+    assert_tidy(&reads::check(&Tree::read(), &exceptions()));
 }
 
 #[test]

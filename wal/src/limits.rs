@@ -35,6 +35,9 @@ pub const SEGMENT_BYTES: u64 = 64 << 20;
 /// The largest segment size in bytes. Offsets within a segment must fit into 32 bits.
 pub const SEGMENT_BYTES_MAX: u64 = 1 << 31;
 
+/// The maximum size of a manifest in the archive. The chapters of a full group take less than half.
+pub const MANIFEST_BYTES_MAX: u64 = 1 << 30;
+
 /// The number of write latencies that are kept between two calls of
 /// [`crate::Wal::take_write_latencies`]. Further ones are counted as dropped.
 pub const LATENCY_SAMPLES_MAX: usize = 4096;

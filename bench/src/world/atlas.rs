@@ -7,6 +7,9 @@ use crate::error::BenchError;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+/// The size limit of each of the two files.
+const FILE_BYTES_MAX: u64 = 64 << 20;
+
 /// Sites, and the round trips between them.
 #[derive(Clone, Debug)]
 pub struct Atlas {
@@ -23,7 +26,7 @@ impl Atlas {
     pub fn read(prefix: &Path) -> Result<Self, BenchError> {
         let read = |kind: &str| {
             let path = PathBuf::from(format!("{}_{kind}.csv", prefix.display()));
-            let text = std::fs::read_to_string(&path);
+            let text = engine::config::text::read(&path, FILE_BYTES_MAX);
             text.map_err(|error| BenchError::Option {
                 option: "--world",
                 given: format!("{} ({}: {error})", prefix.display(), path.display()),

@@ -6,6 +6,7 @@ use serde::de::DeserializeOwned;
 use toml::de::{DeTable, DeValue};
 
 use crate::config::ConfigError;
+use crate::config::text::invisible_character;
 
 /// An allowed key, with the keys allowed inside it if its value is a table or an array of tables.
 #[derive(Clone, Copy, Debug)]
@@ -59,10 +60,11 @@ fn check(text: &str, table: &DeTable<'_>, known: &[Key]) -> Result<(), ConfigErr
 
 fn syntax(text: &str, error: &toml::de::Error) -> ConfigError {
     let (line, column) = position(text, error.span().unwrap_or(0..0));
+    let hidden = text.lines().nth(line - 1).and_then(invisible_character);
     ConfigError::Syntax {
         line,
         column,
-        message: error.message().to_owned(),
+        message: hidden.unwrap_or_else(|| error.message().to_owned()),
     }
 }
 

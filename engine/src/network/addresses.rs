@@ -15,7 +15,6 @@ pub(crate) mod lookup;
 pub mod place;
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
@@ -94,19 +93,9 @@ impl Addresses {
     /// Returns `File` if the file cannot be read, and `Addresses` if it cannot be parsed.
     pub fn read(dir: &Path) -> Result<Self, EngineError> {
         let path = dir.join(FILE);
-        let text = match fs::metadata(&path) {
+        let text = match crate::config::text::read(&path, FILE_BYTES_MAX) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Self::default()),
-            Ok(found) if found.len() > FILE_BYTES_MAX => {
-                let source = io::Error::other("it is too large for a list of node addresses");
-                return Err(EngineError::file("read", &path)(source));
-            }
-            _ => fs::read_to_string(&path).map_err(|error| match error.kind() {
-                io::ErrorKind::InvalidData => {
-                    let source = io::Error::other("it is not UTF-8 text");
-                    EngineError::file("read", &path)(source)
-                }
-                _ => EngineError::file("read", &path)(error),
-            })?,
+            read => read.map_err(EngineError::file("read", &path))?,
         };
         let text: Text =
             keys::read(&text, KEYS).map_err(|source| EngineError::Addresses { path, source })?;

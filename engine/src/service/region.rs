@@ -21,7 +21,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use net::tls::name::{Holder, Label};
 use net::tls::stream::Reception;
 use raft::ids::NodeId;
-use transaction::regions::Regions;
+use transaction::regions::{MAP_BYTES_MAX, Regions};
 use transaction::resolver::Home;
 
 use crate::config::Layout;
@@ -51,7 +51,8 @@ impl Region {
             path: path.to_owned(),
             source,
         };
-        let bytes = std::fs::read(path).map_err(|error| told(RegionError::File(error)))?;
+        let bytes = wal::whole_file::read(path, MAP_BYTES_MAX as u64);
+        let bytes = bytes.map_err(|error| told(RegionError::File(error)))?;
         let map = Regions::parse(&bytes).map_err(|error| told(error.into()))?;
         Ok(Self {
             path: path.to_owned(),

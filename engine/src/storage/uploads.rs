@@ -16,6 +16,8 @@ use serde::{Deserialize, Serialize};
 
 /// The file's name in the data folder.
 pub(crate) const NAME: &str = "cold-uploads";
+/// A longer file is ignored.
+const BYTES_MAX: u64 = 16 << 20;
 
 /// The record of one unfinished upload, stored as one line of JSON.
 #[derive(Serialize, Deserialize)]
@@ -30,7 +32,7 @@ struct Line {
 
 /// Reads the recorded uploads, and ignores lines that cannot be parsed.
 pub(crate) fn read(path: &Path) -> Vec<(Segment, Resume)> {
-    let text = fs::read_to_string(path).unwrap_or_default();
+    let text = crate::config::text::read(path, BYTES_MAX).unwrap_or_default();
     let line = |line: &str| {
         let line: Line = serde_json::from_str(line).ok()?;
         let resume = Resume {

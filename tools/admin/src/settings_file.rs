@@ -4,14 +4,19 @@
 //!   and `level` stand for the table's name alone, so `address` in `[cold]` becomes `cold`.
 //! - A table with numbers as keys is a list: `{ 1 = "a:4000" }` means `["1=a:4000"]`.
 
-use std::fs::File;
-use std::io::{self, Read};
+use std::io;
 use std::path::Path;
 
+use engine::config::text;
 use toml::de::{DeTable, DeValue};
 
 /// The maximum size of a settings file.
 const BYTES_MAX: u64 = 1 << 20;
+/// The maximum size of its lines that are not comments. Parsing them takes up to a thousand times as
+/// much memory.
+const SETTINGS_BYTES_MAX: usize = 64 << 10;
+/// The maximum length of a key with the names of its tables, which each entry repeats.
+const KEY_BYTES_MAX: usize = 100;
 
 /// One setting in the file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,32 +34,9 @@ pub struct Entry {
 /// Reads a text file of at most 1 MiB in UTF-8 or UTF-16, and normalizes its line endings.
 ///
 /// # Errors
-/// Returns the system's I/O error, or `InvalidData` if the file is too long or has another
-/// encoding.
+/// Returns the errors of [`text::read`].
 pub fn read_text(path: &Path) -> io::Result<String> {
-    let mut bytes = Vec::new();
-    File::open(path)?
-        .take(BYTES_MAX + 1)
-        .read_to_end(&mut bytes)?;
-    let invalid = |why| io::Error::new(io::ErrorKind::InvalidData, why);
-    if bytes.len() as u64 > BYTES_MAX {
-        return Err(invalid("it is longer than 1 MiB"));
-    }
-    let wide = |unit: fn([u8; 2]) -> u16| {
-        char::decode_utf16(bytes.as_chunks().0.iter().copied().map(unit))
-            .map(Result::ok)
-            .collect()
-    };
-    let text: Option<String> = match bytes.first_chunk() {
-        Some([0xff, 0xfe]) => wide(u16::from_le_bytes),
-        Some([0xfe, 0xff]) => wide(u16::from_be_bytes),
-        _ => String::from_utf8(bytes).ok(),
-    };
-    let text = text.ok_or_else(|| invalid("it is neither UTF-8 nor UTF-16"))?;
-    Ok(text
-        .trim_start_matches('\u{feff}')
-        .replace("\r\n", "\n")
-        .replace('\r', "\n"))
+    text::read(path, BYTES_MAX)
 }
 
 /// Parses the text and returns its settings in the order of their lines.
@@ -62,11 +44,25 @@ pub fn read_text(path: &Path) -> io::Result<String> {
 /// # Errors
 /// Returns the number of the invalid line and a description of the mistake.
 pub fn parse(text: &str) -> Result<Vec<Entry>, (usize, String)> {
+    let mut bytes = 0;
+    for (line, number) in text.split('\n').zip(1..) {
+        if !line.trim_start().starts_with('#') {
+            bytes += line.len();
+        }
+        if bytes > SETTINGS_BYTES_MAX {
+            let cause = "the settings are longer than 64 KiB, without the lines of comments";
+            return Err((number, cause.to_owned()));
+        }
+    }
     let ends: Vec<usize> = text.match_indices('\n').map(|(at, _)| at).collect();
     let line_of = |offset: usize| ends.partition_point(|end| *end < offset) + 1;
     let table = DeTable::parse(text).map_err(|error| {
         let line = line_of(error.span().unwrap_or_default().start);
-        (line, error.message().to_owned())
+        let hidden = text
+            .lines()
+            .nth(line - 1)
+            .and_then(text::invisible_character);
+        (line, hidden.unwrap_or_else(|| error.message().to_owned()))
     })?;
     let mut entries = Vec::new();
     collect(table.get_ref(), "", &line_of, &mut entries)?;
@@ -87,6 +83,12 @@ fn collect(
             (_, "address" | "level") => prefix.to_owned(),
             _ => format!("{prefix}_{name}"),
         };
+        if key.len() > KEY_BYTES_MAX {
+            return Err((
+                line,
+                format!("the key is longer than {KEY_BYTES_MAX} bytes"),
+            ));
+        }
         let items: Option<Vec<String>> = match value.get_ref() {
             DeValue::Table(inner)
                 if inner.is_empty()

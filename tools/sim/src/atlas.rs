@@ -9,7 +9,6 @@
 //! - A line that cannot be parsed is an error that names the line. Nothing is guessed.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use thiserror::Error;
@@ -107,10 +106,12 @@ struct Map {
 impl Map {
     /// Reads a file with the columns `from,to,p50_ms`. Further columns are ignored.
     fn read(path: &Path) -> Result<Self, AtlasError> {
-        let text = fs::read_to_string(path).map_err(|source| AtlasError::Read {
-            path: path.to_owned(),
-            source,
-        })?;
+        const BYTES_MAX: u64 = 64 << 20;
+        let text =
+            engine::config::text::read(path, BYTES_MAX).map_err(|source| AtlasError::Read {
+                path: path.to_owned(),
+                source,
+            })?;
         let mut numbers: BTreeMap<String, usize> = BTreeMap::new();
         let mut sites = Vec::new();
         let mut pairs = Vec::new();

@@ -14,7 +14,7 @@ fn config(base: &Path, action: &str, file: impl AsRef<[u8]>) -> Command {
 /// Invalid settings that follow `data_dir` in a file, each with a part of the expected error. The
 /// error must also name the file's last line.
 #[rustfmt::skip]
-const BAD: [(&str, &str); 42] = [
+const BAD: [(&str, &str); 43] = [
     ("log_mxa = '1GiB'", "write log_max"),
     ("QUORATE_LOG_MAX = '1GiB'", "write log_max"),
     ("colour = 'red'", "there is no setting colour"),
@@ -25,6 +25,7 @@ const BAD: [(&str, &str); 42] = [
     ("log_max: '16GiB'", "write TOML"),
     ("location = “Oslo”", "straight quotes"),
     ("location = 'Oslo", "write TOML"),
+    ("location =\u{a0}'Oslo'", "column 11 has a no-break space"),
     ("[cold", "write TOML"),
     ("io =", "write TOML"),
     ("data_dir = 'b'", "duplicate key"),

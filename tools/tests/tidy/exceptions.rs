@@ -3,6 +3,7 @@
 //! ```text
 //! function  <path> <name>: <reason>       the function may exceed the maximum length
 //! unsafe    <path>: <reason>              the file may contain unsafe code
+//! read      <path>: <reason>              the file may read other files without a limit
 //! ```
 
 use std::collections::BTreeMap;
@@ -11,11 +12,13 @@ use super::tree::Finding;
 
 pub(crate) const PATH: &str = "tools/tests/tidy/exceptions.txt";
 
-/// The item that a row exempts: a long function (path and name), or a file with unsafe code (path).
+/// The item that a row exempts: a long function (path and name), or a file with unsafe code or
+/// unlimited reads (path).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Subject {
     Function(String, String),
     Unsafe(String),
+    Read(String),
 }
 
 /// The exempted items, each with the number of its line in the list.
@@ -77,6 +80,7 @@ fn parse_row(line: &str) -> Option<Subject> {
     match words.as_slice() {
         ["function", path, name] => Some(Subject::Function((*path).to_owned(), (*name).to_owned())),
         ["unsafe", path] => Some(Subject::Unsafe((*path).to_owned())),
+        ["read", path] => Some(Subject::Read((*path).to_owned())),
         _ => None,
     }
 }

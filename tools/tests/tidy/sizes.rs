@@ -37,7 +37,7 @@ pub(crate) fn check(tree: &Tree, exceptions: &Exceptions) -> Vec<Finding> {
         .into_iter()
         .filter(|(subject, _)| !exceptions.allows(subject));
     findings.extend(unlisted.map(|(_, finding)| finding));
-    findings.extend(exceptions.stale(&needed, |row| !matches!(row, Subject::Unsafe(_))));
+    findings.extend(exceptions.stale(&needed, |row| matches!(row, Subject::Function(..))));
     findings
 }
 

@@ -48,6 +48,7 @@ use crate::cipher::DataKeys;
 use crate::cipher::file::{Decryptor, EncryptedFile, Encryptor, clear_bytes};
 use crate::device::Errno;
 use crate::device::file::Waker;
+use crate::limits::MANIFEST_BYTES_MAX;
 use crate::mapping::{self, Mapping, Watch};
 use crate::shortage::Shortage;
 
@@ -398,8 +399,11 @@ impl Archive for FolderArchive {
         if name.kind == FileKind::Manifest {
             // A manifest is small and is read only once, so it is not mapped.
             let bytes = match self.state.decryptor(name).map_err(failed)? {
+                Some(file) if file.bytes() > MANIFEST_BYTES_MAX => {
+                    Err(io::ErrorKind::FileTooLarge.into())
+                }
                 Some(file) => file.read(0, file.bytes() as usize),
-                None => fs::read(self.state.path_of(name)),
+                None => crate::whole_file::read(&self.state.path_of(name), MANIFEST_BYTES_MAX),
             };
             return Ok(Arc::new(bytes.map_err(failed)?));
         }

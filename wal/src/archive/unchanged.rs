@@ -27,6 +27,8 @@ use crate::archive::{FileKind, Name};
 const FILE: &str = "unchanged";
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 const RECORD: usize = 48;
+/// A longer file is discarded. This is room for more than ten million chapters.
+const FILE_BYTES_MAX: u64 = 1 << 30;
 /// An upper bound on the bytes that a disk may lose in a power failure although it reported them as
 /// durable.
 const FORGOTTEN_BYTES: u64 = 1 << 30;
@@ -78,7 +80,11 @@ impl Unchanged {
             order: 0,
             records: 0,
         };
-        let bytes = fs::read(&unchanged.path).unwrap_or_default();
+        let bytes = crate::whole_file::read(&unchanged.path, FILE_BYTES_MAX);
+        if matches!(&bytes, Err(error) if error.kind() == io::ErrorKind::FileTooLarge) {
+            unchanged.write_anew();
+        }
+        let bytes = bytes.unwrap_or_default();
         let (records, rest) = bytes.as_chunks::<RECORD>();
         let (before, records) = records.split_first().unzip();
         let records = records.unwrap_or_default();

@@ -8,6 +8,8 @@ use engine::folder::Folder;
 use engine::manifest::{FileId, Manifest};
 use serde::Serialize;
 use wal::archive::{FileKind, Name};
+use wal::limits::MANIFEST_BYTES_MAX;
+use wal::whole_file;
 
 use super::encrypted;
 use super::log::{self, Arguments};
@@ -183,7 +185,7 @@ fn read(archive: &Path, core: u16, name: Name, encrypted: Option<&[Name]>) -> Li
         what,
         what_to_do: REMEDY,
     };
-    let parsed = fs::read(&path).map_err(|error| error.to_string());
+    let parsed = whole_file::read(&path, MANIFEST_BYTES_MAX).map_err(|error| error.to_string());
     let parsed = parsed.and_then(|bytes| {
         let parsed = Manifest::parse(&bytes).map_err(|error| error.to_string())?;
         Ok(parsed.0)
@@ -209,7 +211,11 @@ fn read(archive: &Path, core: u16, name: Name, encrypted: Option<&[Name]>) -> Li
     line.chapter_bytes = manifest.chapters.iter().map(|file| file.length).sum();
     for (name, expected) in manifest.files() {
         let path = archive.join(name.to_string());
-        let what = match fs::read(&path) {
+        let what = match whole_file::read(&path, expected.length) {
+            Err(error) if error.kind() == std::io::ErrorKind::FileTooLarge => {
+                let bytes = fs::metadata(&path).map_or(0, |about| about.len());
+                format!("{bytes} bytes, {} expected", expected.length)
+            }
             Err(error) => error.to_string(),
             Ok(bytes) if bytes.len() as u64 != expected.length => {
                 format!("{} bytes, {} expected", bytes.len(), expected.length)

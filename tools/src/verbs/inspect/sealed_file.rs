@@ -4,8 +4,7 @@
 //! it can be identified.
 
 use std::fmt::Write as _;
-use std::fs::File;
-use std::io::{self, Read};
+use std::io;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -167,8 +166,9 @@ impl Report {
 
 /// Reads and verifies a file. Returns `None` if it is not a sealed segment.
 pub(super) fn look(path: &Path) -> io::Result<Option<Report>> {
-    let mut bytes = Vec::new();
-    File::open(path)?.read_to_end(&mut bytes)?;
+    // A node ends a segment at 32 MiB.
+    const BYTES_MAX: u64 = 256 << 20;
+    let bytes = wal::whole_file::read(path, BYTES_MAX)?;
     if !is_sealed(&bytes, &bytes) {
         return Ok(encrypted::is_sealed(path).then(|| look_at_encrypted(path, bytes.len() as u64)));
     }

@@ -3,7 +3,9 @@
 //!
 //! Options in the bucket's address override the environment. An empty variable counts as unset.
 
-use std::path::PathBuf;
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use object_store::ClientOptions;
@@ -27,6 +29,23 @@ pub(super) struct Settings {
 /// their own endpoints and sessions, and return unsorted listings.
 pub(super) fn is_directory(bucket: &str) -> bool {
     bucket.ends_with("--x-s3")
+}
+
+/// Reads a file of certificates, which may have 16 MiB. A system's complete bundle has far less.
+fn read_bundle(path: &Path) -> io::Result<Vec<u8>> {
+    const BYTES_MAX: u64 = 16 << 20;
+    // Opening a named pipe would wait for a writer.
+    if !path.metadata()?.is_file() {
+        return Err(io::Error::other("it is not a regular file"));
+    }
+    let mut pem = Vec::new();
+    File::open(path)?
+        .take(BYTES_MAX + 1)
+        .read_to_end(&mut pem)?;
+    if pem.len() as u64 > BYTES_MAX {
+        return Err(io::Error::other("it is longer than 16 MiB"));
+    }
+    Ok(pem)
 }
 
 impl Settings {
@@ -79,7 +98,7 @@ impl Settings {
     fn with(mut self, name: &str, value: String) -> Result<Self, OpenError> {
         if name == "AWS_CA_BUNDLE" {
             let path = PathBuf::from(value);
-            let pem = std::fs::read(&path).map_err(|error| OpenError::Certificates(path, error))?;
+            let pem = read_bundle(&path).map_err(|error| OpenError::Certificates(path, error))?;
             for certificate in Certificate::from_pem_bundle(&pem)? {
                 self.options = self.options.with_root_certificate(certificate);
             }
