@@ -1,23 +1,32 @@
 //! Parses and formats points in time, such as `2026-06-30`, `2026-06`, `2026-06-30 14:05`,
-//! `2026-06-30T14:05:00+02:00`, `2h ago` and `now`.
+//! `2026-06-30T14:05:00+02:00`, `2026-06-30 14:05 Europe/Berlin`, `2h ago` and `now`.
 //!
-//! - A time without an offset is in UTC.
-//! - A day or a month stands for its whole interval. The start of a period uses its first
-//!   nanosecond, and the end of a period its last.
+//! - Parsing gives a [`Typed`] time. It becomes a [`Moment`] once the time zone for texts without
+//!   one is known.
+//! - A day or a month stands for its whole interval, and so do the last second of a minute and the
+//!   last minute of a day. The start of a period uses its first nanosecond, and the end its last.
 //! - A large number is a timestamp as other commands print it, in nanoseconds since 1970.
+//! - Nothing is guessed: a time that a zone's clocks skip or show twice is refused.
 
-use engine::clock::SystemClock;
+use std::time::Duration;
 
-use crate::quantity::parse_duration;
+use jiff::civil::{Date, DateTime, Time};
+use jiff::fmt::rfc2822;
+use jiff::fmt::temporal::DateTimeParser;
+use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
+use jiff::{Span, Timestamp, ToSpan};
 
-/// One second and one day in nanoseconds.
-const SECOND: u64 = 1_000_000_000;
-pub(crate) const DAY: u64 = 86_400 * SECOND;
+use crate::quantity::parse_duration_in;
+
+pub(crate) const SECOND: u64 = 1_000_000_000;
+/// The last timestamp that a ledger can have. Later times count as this one, and times before 1970
+/// count as 0, which no account or transfer has.
+const INSTANT_MAX: u64 = i64::MAX as u64;
 /// The smallest number that is accepted as a timestamp. A smaller one is probably a year or a
 /// number of seconds, and is rejected.
 const TIMESTAMP_MIN: u64 = 100_000_000_000_000_000;
-const EXPECTED: &str = "expected a date or a time in UTC, as in 2026-06-30, 2026-06-30T14:05:00, 2026-06-30T14:05:00+02:00, 2026-06, \
-                        \"2h ago\" or now";
+const EXPECTED: &str = "expected a date or a time, as in 2026-06-30, 2026-06, 2026-06-30T14:05:00+02:00, \
+                        \"2026-06-30 14:05 Europe/Berlin\", @1782864000, \"2h ago\", yesterday or now";
 
 /// The first and the last nanosecond since 1970 that the user's text covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,228 +35,407 @@ pub(crate) struct Moment {
     pub(crate) last: u64,
 }
 
-impl Moment {
-    const fn at(instant: u64) -> Self {
-        Self {
-            first: instant,
-            last: instant,
+/// A point in time as it was typed.
+#[derive(Clone, Debug)]
+pub(crate) struct Typed {
+    form: Form,
+    /// The time zone or the offset that the text names.
+    zone: Option<TimeZone>,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Form {
+    Timestamp(u64),
+    /// A time before now, in units that depend on the calendar.
+    CalendarAgo(Span),
+    Ago(Duration),
+    /// The whole day that lies this many days before today.
+    DaysAgo(i32),
+    /// The days from a date on.
+    Days(Date, Span),
+    /// What a clock shows, its offset if the text has one, and the nanoseconds that it stands for.
+    Clock(DateTime, Option<Offset>, u64),
+}
+
+/// Parses a time zone: a name such as `Europe/Berlin`, an offset such as `+09:00`, or `local`.
+pub(crate) fn parse_zone(text: &str) -> Result<TimeZone, String> {
+    let zone = match text.trim() {
+        "local" => TimeZone::try_system().ok(),
+        text if text.starts_with(['+', '-']) => offset(text).map(TimeZone::fixed),
+        text => TimeZone::get(text).ok(),
+    };
+    zone.ok_or_else(|| {
+        "expected a time zone, as in Europe/Berlin, UTC, +09:00, or local for this machine's"
+            .to_owned()
+    })
+}
+
+/// Parses a point in time.
+pub(crate) fn parse_moment(text: &str) -> Result<Typed, String> {
+    // This also replaces no-break spaces.
+    let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
+    if let Ok(mail) = rfc2822::parse(&text) {
+        let form = Form::Clock(
+            mail.datetime(),
+            Some(mail.offset()),
+            covered(mail.time(), true),
+        );
+        let zone = Some(TimeZone::fixed(mail.offset()));
+        return Ok(Typed { form, zone });
+    }
+    let (text, named) = split_zone(&text)?;
+    let (form, offset) = match relative(text) {
+        Some(form) => (form, None),
+        None => calendar(text).ok_or(EXPECTED)?,
+    };
+    let zone = named.or(offset.map(TimeZone::fixed));
+    Ok(Typed { form, zone })
+}
+
+/// Splits off the name of a time zone, which is in brackets or is the last word.
+fn split_zone(text: &str) -> Result<(&str, Option<TimeZone>), String> {
+    if let Some((before, name)) = text.strip_suffix(']').and_then(|text| text.split_once('[')) {
+        return Ok((before.trim_end(), Some(parse_zone(name)?)));
+    }
+    let is_name =
+        |word: &str| word.starts_with(char::is_alphabetic) && !matches!(word, "ago" | "Z");
+    let Some((before, name)) = text.rsplit_once(' ').filter(|(_, last)| is_name(last)) else {
+        return Ok((text, None));
+    };
+    if name.contains('/') {
+        return Ok((before, Some(parse_zone(name)?)));
+    }
+    // Some programs print an abbreviation after the offset.
+    let is_offset = |word: &str| word.starts_with(['+', '-']);
+    match (calendar(before), name.to_ascii_uppercase().as_str()) {
+        (Some((_, Some(_))), _) if before.rsplit(' ').next().is_some_and(is_offset) => {
+            Ok((before, None))
         }
+        (_, "UTC" | "GMT") => Ok((before, Some(TimeZone::UTC))),
+        (_, "AM" | "PM") => Err("expected a time with 24 hours, as in 14:05".to_owned()),
+        (Some(_), _) => Err(format!(
+            "{name} does not tell the time zone for certain; write its name, as in Europe/Berlin, or an offset, as in +02:00"
+        )),
+        (None, _) => Err(EXPECTED.to_owned()),
     }
 }
 
-/// Parses a point in time. `now` and `ago` refer to this machine's clock.
-pub(crate) fn parse_moment(text: &str) -> Result<Moment, String> {
-    parse_moment_at(text, SystemClock.wall())
-}
-
-fn parse_moment_at(text: &str, now: u64) -> Result<Moment, String> {
-    let text = text.trim();
-    if text == "now" {
-        return Ok(Moment::at(now));
-    }
-    if let Some(ago) = text.strip_suffix("ago") {
-        let ago = parse_duration(ago)?.as_nanos();
-        let instant = u64::try_from(ago).ok().and_then(|ago| now.checked_sub(ago));
-        let instant = instant.ok_or("that was before 1970")?;
-        return Ok(Moment::at(instant));
-    }
-    if let Ok(number) = text.parse::<u64>() {
-        return match number >= TIMESTAMP_MIN && i64::try_from(number).is_ok() {
-            true => Ok(Moment::at(number)),
-            false => Err(EXPECTED.to_owned()),
+/// Parses the forms without a date.
+fn relative(text: &str) -> Option<Form> {
+    if let Some(length) = text.strip_suffix("ago") {
+        let span = length.trim().parse::<Span>().ok();
+        let is_calendar = |span: &Span| {
+            let long = [
+                span.get_years().into(),
+                span.get_months(),
+                span.get_weeks(),
+                span.get_days(),
+            ];
+            long.iter().any(|count: &i32| *count > 0)
         };
+        let fixed = || parse_duration_in(length, "s").ok().map(Form::Ago);
+        return span
+            .filter(is_calendar)
+            .map(Form::CalendarAgo)
+            .or_else(fixed);
     }
-    calendar(text).ok_or_else(|| EXPECTED.to_owned())
-}
-
-/// Parses a month, a date, or a date with a time.
-fn calendar(text: &str) -> Option<Moment> {
-    let (date, time) = match text.split_once(['T', 't', ' ']) {
-        Some((date, time)) => (date, Some(time)),
-        None => (text, None),
-    };
-    let mut parts = date.split('-');
-    let year = number(parts.next()?, 4).filter(|year| (1970..2262).contains(year))?;
-    let month = number(parts.next()?, 2).filter(|month| (1..=12).contains(month))?;
-    let day = parts.next().map(|day| number(day, 2));
-    if parts.next().is_some() {
-        return None;
+    if let Some(seconds) = text.strip_prefix('@') {
+        let instant = seconds.parse::<u64>().ok()?.checked_mul(SECOND)?;
+        return (instant <= INSTANT_MAX).then_some(Form::Timestamp(instant));
     }
-    let Some(day) = day else {
-        let (next_year, next_month) = (year + month / 12, month % 12 + 1);
-        let first = days(year, month, 1) * DAY;
-        let last = days(next_year, next_month, 1) * DAY - 1;
-        return time.is_none().then_some(Moment { first, last });
-    };
-    let day = day.filter(|&day| day > 0)?;
-    let first = days(year, month, day) * DAY;
-    // A day that does not exist, such as 31 June, rolls over into the next month and is rejected
-    // here.
-    if date_of(first / DAY) != (year, month, day) {
-        return None;
-    }
-    match time {
-        None => Some(Moment {
-            first,
-            last: first + DAY - 1,
-        }),
-        Some(time) => time_of_day(time, first).map(Moment::at),
+    match text {
+        "now" => Some(Form::Ago(Duration::ZERO)),
+        "today" => Some(Form::DaysAgo(0)),
+        "yesterday" => Some(Form::DaysAgo(1)),
+        _ => {
+            let is_timestamp = |number: &u64| (TIMESTAMP_MIN..=INSTANT_MAX).contains(number);
+            text.parse().ok().filter(is_timestamp).map(Form::Timestamp)
+        }
     }
 }
 
-/// Parses a time such as `14:05` or `14:05:30.25`, optionally followed by `Z` or an offset like
-/// `+02:00`, and adds it to `day`.
-fn time_of_day(text: &str, day: u64) -> Option<u64> {
-    let zone = text.find(['Z', 'z', '+', '-']).unwrap_or(text.len());
-    let (time, zone) = text.split_at(zone);
-    let mut parts = time.trim_end().split(':');
-    let hour = number(parts.next()?, 2).filter(|&hour| hour < 24)?;
-    let minute = number(parts.next()?, 2).filter(|&minute| minute < 60)?;
-    let (second, nanos) = match parts.next() {
-        None => (0, 0),
-        Some(second) => {
-            let (second, fraction) = second.split_once('.').unwrap_or((second, "0"));
-            let digits = fraction.len();
-            let nanos = number(fraction, digits).filter(|_| (1..=9).contains(&digits))?;
-            (number(second, 2)?, nanos * 10_u64.pow(9 - digits as u32))
+/// Parses a month, a date, or a date with a time, each with an optional offset.
+fn calendar(text: &str) -> Option<(Form, Option<Offset>)> {
+    let date = |text: &str| text.replace('/', "-").parse::<Date>().ok();
+    let day = text.split_at_checked("2026-06-30".len());
+    let day = day.filter(|(day, _)| day.matches(['-', '/']).count() == 2);
+    let (first, days, rest) = match day {
+        Some((day, rest)) => (date(day)?, 1.day(), rest),
+        None => {
+            let (month, rest) = text.split_at_checked("2026-06".len())?;
+            (date(&format!("{month}-01"))?, 1.month(), rest)
         }
     };
-    if parts.next().is_some() || second > 59 {
-        return None;
-    }
-    let local = day + ((hour * 60 + minute) * 60 + second) * SECOND + nanos;
-    let Some(offset) = zone.strip_prefix(['+', '-']) else {
-        return matches!(zone, "" | "Z" | "z").then_some(local);
+    let (time, zone) = rest.split_at(rest.find(['Z', 'z', '+', '-']).unwrap_or(rest.len()));
+    let offset = match zone {
+        "" => None,
+        "Z" | "z" => Some(Offset::UTC),
+        zone => Some(offset(zone)?),
     };
-    let (hours, minutes) = match offset.split_once(':') {
-        Some((hours, minutes)) => (number(hours, 2)?, number(minutes, 2)?),
-        None if offset.len() == 4 => (number(offset.get(..2)?, 2)?, number(offset.get(2..)?, 2)?),
-        None => (number(offset, 2)?, 0),
-    };
-    let offset = (hours * 60 + minutes) * 60 * SECOND;
-    let is_possible = hours < 24 && minutes < 60;
-    match zone.starts_with('+') {
-        _ if !is_possible => None,
-        true => local.checked_sub(offset),
-        false => Some(local + offset),
+    if time.trim().is_empty() {
+        // A short offset after a date is more probably a mistake, as in 2026-06-30-01.
+        return (zone.len() != "-01".len()).then_some((Form::Days(first, days), offset));
+    }
+    let time = time.strip_prefix(['T', 't', ' '])?.trim_end();
+    let colons = time.matches(':').count();
+    let is_time = day.is_some() && colons > 0 && !time.contains('[');
+    let time: Time = time.parse().ok().filter(|_| is_time)?;
+    let form = Form::Clock(first.to_datetime(time), offset, covered(time, colons > 1));
+    Some((form, offset))
+}
+
+/// Returns the nanoseconds for which a time stands. People end a period with `23:59`, `14:59:59` or
+/// `23:59:59.999`, and begin the next one on the full hour. Nothing may fall between the two.
+fn covered(time: Time, has_seconds: bool) -> u64 {
+    let left = SECOND - u64::from(time.subsec_nanosecond().unsigned_abs());
+    match (time.hour(), time.minute(), time.second()) {
+        (23, 59, _) if !has_seconds => 60 * SECOND,
+        (_, _, 59) if 10_u64.pow(left.ilog10()) == left => left,
+        _ => 1,
     }
 }
 
-/// Parses a decimal number with exactly this many digits.
-fn number(text: &str, digits: usize) -> Option<u64> {
-    let is_number = text.len() == digits && text.bytes().all(|byte| byte.is_ascii_digit());
-    is_number.then(|| text.parse().ok())?
+fn offset(text: &str) -> Option<Offset> {
+    let zone = DateTimeParser::new().parse_time_zone(text).ok()?;
+    let offset = zone.to_fixed_offset().ok()?;
+    (offset.seconds().abs() < 24 * 3_600).then_some(offset)
 }
 
-/// Returns the number of days from 1970-01-01 to a date. The formula starts each year in March, so
-/// that the leap day comes last.
-pub(crate) const fn days(year: u64, month: u64, day: u64) -> u64 {
-    let year = if month <= 2 { year - 1 } else { year };
-    let month = (month + 9) % 12;
-    let of_year = (153 * month + 2) / 5 + day - 1;
-    let leap_days = year / 4 - year / 100 + year / 400;
-    year * 365 + leap_days + of_year - 719_468
+impl Typed {
+    /// Returns the time zone in which the text is read, if it is a date or a time of day. `usual`
+    /// is the zone for a text that names none.
+    pub(crate) fn zone<'a>(&'a self, usual: &'a TimeZone) -> Option<&'a TimeZone> {
+        let is_local = matches!(
+            self.form,
+            Form::DaysAgo(_) | Form::Days(..) | Form::Clock(..)
+        );
+        self.zone.as_ref().or(is_local.then_some(usual))
+    }
+
+    /// Returns the nanoseconds that the text covers. The error says why it names no single time.
+    pub(crate) fn resolve(&self, usual: &TimeZone, now: u64) -> Result<Moment, String> {
+        let zone = self.zone.as_ref().unwrap_or(usual);
+        let today = || timestamp(now).to_zoned_datetime(zone.clone());
+        let days = |first: Date, length: Span| Moment {
+            first: start_of(first, zone),
+            last: start_of(first.saturating_add(length), zone).saturating_sub(1),
+        };
+        let (first, length) = match self.form {
+            Form::Timestamp(instant) => (instant.into(), 1),
+            Form::Ago(length) => (i128::from(now) - length.as_nanos().cast_signed(), 1),
+            Form::CalendarAgo(span) => {
+                (today().saturating_sub(span).timestamp().as_nanosecond(), 1)
+            }
+            Form::DaysAgo(ago) => {
+                return Ok(days(today().date().saturating_sub(ago.days()), 1.day()));
+            }
+            Form::Days(first, length) => return Ok(days(first, length)),
+            Form::Clock(time, offset, length) => {
+                let offset = offset_at(time, offset, zone)?;
+                (nanos_of(time, offset), i128::from(length))
+            }
+        };
+        Ok(Moment {
+            first: clamp(first),
+            last: clamp(first + length - 1),
+        })
+    }
 }
 
-/// Converts a number of days since 1970-01-01 into year, month and day.
-pub(crate) const fn date_of(days: u64) -> (u64, u64, u64) {
-    let days = days + 719_468;
-    let (era, of_era) = (days / 146_097, days % 146_097);
-    let year = (of_era - of_era / 1_460 + of_era / 36_524 - of_era / 146_096) / 365;
-    let of_year = of_era - (365 * year + year / 4 - year / 100);
-    let month = (5 * of_year + 2) / 153;
-    let day = of_year - (153 * month + 2) / 5 + 1;
-    let is_next = month >= 10;
-    let month = if is_next { month - 9 } else { month + 3 };
-    (era * 400 + year + is_next as u64, month, day)
+/// Returns the offset of a zone while its clocks show `time`, and checks it against a typed offset.
+fn offset_at(time: DateTime, typed: Option<Offset>, zone: &TimeZone) -> Result<Offset, String> {
+    let name = display_zone(zone);
+    match (zone.to_ambiguous_timestamp(time).offset(), typed) {
+        (AmbiguousOffset::Unambiguous { offset }, None) => Ok(offset),
+        (AmbiguousOffset::Gap { before, after }, None) => Err(format!(
+            "the clocks of {name} skip {time}, when they change from {before} to {after}"
+        )),
+        (AmbiguousOffset::Fold { before, after }, None) => Err(format!(
+            "the clocks of {name} show {time} twice, at {before} and again at {after}"
+        )),
+        (_, Some(typed)) => {
+            let found = typed
+                .to_timestamp(time)
+                .map_or(typed, |at| zone.to_offset(at));
+            match typed == found || typed.is_zero() {
+                true => Ok(typed),
+                false => Err(format!(
+                    "at {time} the offset of {name} is {found}, not {typed}"
+                )),
+            }
+        }
+    }
+}
+
+fn nanos_of(time: DateTime, offset: Offset) -> i128 {
+    let local = time.duration_since(DateTime::constant(1970, 1, 1, 0, 0, 0, 0));
+    local.as_nanos() - i128::from(offset.seconds()) * i128::from(SECOND)
+}
+
+/// Returns the nearest time that a ledger can have.
+pub(crate) fn clamp(nanos: i128) -> u64 {
+    nanos.clamp(0, INSTANT_MAX.into()) as u64
+}
+
+/// Returns the first instant of a day, which is not midnight if the clocks skip midnight.
+pub(crate) fn start_of(date: Date, zone: &TimeZone) -> u64 {
+    let start = zone.to_zoned_datetime(date.to_datetime(Time::midnight()));
+    match start.and_then(|start| start.start_of_day()) {
+        Ok(start) => clamp(start.timestamp().as_nanosecond()),
+        Err(_) if date.year() < 1970 => 0,
+        Err(_) => INSTANT_MAX,
+    }
+}
+
+pub(crate) fn timestamp(instant: u64) -> Timestamp {
+    Timestamp::from_nanosecond(instant.into()).expect("64 bits end before the year 9999")
 }
 
 /// Formats nanoseconds since 1970 as `2026-06-30T14:05:00Z`, with a fraction of a second if needed.
 pub(crate) fn display_instant(instant: u64) -> String {
-    let (year, month, day) = date_of(instant / DAY);
-    let (second, nanos) = (instant % DAY / SECOND, instant % SECOND);
-    let (hour, minute, second) = (second / 3600, second / 60 % 60, second % 60);
-    let fraction = match nanos {
-        0 => String::new(),
-        nanos => format!(".{nanos:09}").trim_end_matches('0').to_owned(),
-    };
-    format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}{fraction}Z")
+    timestamp(instant).to_string()
+}
+
+/// Formats an instant like `display_instant`, but as the clocks of a zone show it, with its offset.
+pub(crate) fn display_local(instant: u64, zone: &TimeZone) -> String {
+    let at = timestamp(instant);
+    match zone.to_offset(at) {
+        offset if offset.is_zero() => at.to_string(),
+        offset => at.display_with_offset(offset).to_string(),
+    }
+}
+
+/// Returns the name of a zone, or its offset.
+pub(crate) fn display_zone(zone: &TimeZone) -> String {
+    let printed = jiff::fmt::temporal::DateTimePrinter::new().time_zone_to_string(zone);
+    printed.unwrap_or_else(|_| "local".to_owned())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    const DAY: u64 = 86_400 * SECOND;
+    const HOUR: u64 = 3_600 * SECOND;
     /// The timestamp of 2026-07-01T00:00:00Z.
     const JULY: u64 = 1_782_864_000 * SECOND;
 
+    fn read(text: &str) -> Result<Moment, String> {
+        parse_moment(text)?.resolve(&TimeZone::UTC, JULY)
+    }
+
     fn check(text: &str, first: u64, last: u64) {
-        assert_eq!(
-            parse_moment_at(text, JULY),
-            Ok(Moment { first, last }),
-            "{text}"
-        );
+        assert_eq!(read(text), Ok(Moment { first, last }), "{text}");
     }
 
     #[test]
-    fn moments_are_read_as_people_type_them() {
-        check("2026-06-30", JULY - DAY, JULY - 1);
-        check("2026-06", JULY - 30 * DAY, JULY - 1);
+    fn moments_are_read_as_people_and_programs_write_them() {
         for text in [
             "2026-07-01T00:00:00Z",
+            "2026-07-01t00:00z",
             "2026-07-01 00:00",
+            "2026/07/01\u{a0}00:00",
             "2026-07-01T02:00+02:00",
             "2026-07-01 02:00:00 +0200",
             "2026-06-30T19:00:00.000-05",
+            "2026-07-01 00:00:00 UTC",
+            "2026-07-01 09:00:00 +0900 JST",
+            "2026-07-01T00:00:00,000000000+00:00",
+            "2026-07-01 02:00 Europe/Berlin",
+            "2026-07-01T02:00+02:00[Europe/Berlin]",
+            "2026-07-01T00:00Z[Europe/Berlin]",
+            "Wed, 01 Jul 2026 05:30:00 +0530",
             "now",
             "1782864000000000000",
+            "@1782864000",
         ] {
             check(text, JULY, JULY);
         }
-        let before = JULY - 90 * 60 * SECOND;
-        check("1h30m ago", before, before);
+        for (text, ago) in [
+            ("1h30m ago", 3 * HOUR / 2),
+            ("1 day ago", DAY),
+            ("1.5d ago", 36 * HOUR),
+            ("1 month ago", 30 * DAY),
+            ("100 years ago", JULY),
+        ] {
+            check(text, JULY - ago, JULY - ago);
+        }
         check("2026-07-01T00:00:00.000000001Z", JULY + 1, JULY + 1);
-        check("1970-01-01", 0, DAY - 1);
-        check("2024-02-29", JULY - 853 * DAY, JULY - 852 * DAY - 1);
     }
 
     #[test]
-    fn what_is_no_moment_is_refused() {
-        for text in [
-            "",
-            "2026",
-            "1782864000",
-            "2026-13-01",
-            "2026-06-31",
-            "2025-02-29",
-            "2026-6-3",
-            "2026-06-30T24:00",
-            "2026-06-30T12",
-            "2026-06-30T12:00:60",
-            "2026-06-30T12:00+25:00",
-            "2026-06-30T12:00+1é1",
-            "2026-06T12:00",
-            "30.06.2026",
-            "yesterday",
-            "1969-12-31",
-            "18446744073709551615",
-            "2026-06-30-01",
-            "99999h99999999999w ago",
+    fn a_day_a_month_and_the_end_of_a_minute_stand_for_all_their_nanoseconds() {
+        check("2026-06-30", JULY - DAY, JULY - 1);
+        check("yesterday", JULY - DAY, JULY - 1);
+        check("2026-06", JULY - 30 * DAY, JULY - 1);
+        check("2026-06-30+09:00", JULY - 33 * HOUR, JULY - 9 * HOUR - 1);
+        check(
+            "2026-06 Asia/Tokyo",
+            JULY - 30 * DAY - 9 * HOUR,
+            JULY - 9 * HOUR - 1,
+        );
+        check("2026-06-30 23:59", JULY - 60 * SECOND, JULY - 1);
+        check("2026-06-30 23:59:59", JULY - SECOND, JULY - 1);
+        check("2026-06-30 23:59:59.999", JULY - 1_000_000, JULY - 1);
+        check(
+            "2026-06-30 23:59:59.5",
+            JULY - SECOND / 2,
+            JULY - SECOND / 2,
+        );
+        check("1970-01-01", 0, DAY - 1);
+        check("1970-01-01 Asia/Tokyo", 0, 15 * HOUR - 1);
+        check("1969-12-31", 0, 0);
+        assert_eq!(read("9999-12-31").map(|end| end.first), Ok(INSTANT_MAX));
+        for (day, hours) in [
+            ("2026-03-29 Europe/Berlin", 23),
+            ("2026-10-25 Europe/Berlin", 25),
+            ("2018-11-04 America/Sao_Paulo", 23),
         ] {
-            assert!(parse_moment_at(text, JULY).is_err(), "{text}");
+            let day = read(day).expect("a day");
+            assert_eq!(day.last + 1 - day.first, hours * HOUR);
         }
     }
 
     #[test]
-    fn every_day_is_displayed_as_it_is_read() {
-        for day in 0..106_000 {
-            let (year, month, of_month) = date_of(day);
-            assert_eq!(days(year, month, of_month), day);
-            let shown = display_instant(day * DAY);
-            check(&shown, day * DAY, day * DAY);
+    fn what_is_no_single_moment_is_refused() {
+        for (text, cause) in [
+            ("2026-03-29 02:30 Europe/Berlin", "skip"),
+            ("2026-10-25 02:30 Europe/Berlin", "twice"),
+            ("2026-07-01T02:00+01:00[Europe/Berlin]", "is +02, not +01"),
+            ("2026-07-01 02:00 IST", "for certain"),
+            ("2026-07-01 02:00 PM", "24 hours"),
+            ("2026-07-01 Europe/Bonn", "expected a time zone"),
+        ] {
+            assert!(read(text).expect_err(text).contains(cause), "{text}");
+        }
+        let wrong = "|2026|1782864000|2026-13-01|2026-06-31|2025-02-29|2026-6-3|2026-06-30T24:00|\
+            2026-06-30T12|2026-06-30T12:00+25:00|2026-06-30T12:00+1é1|2026-06T12:00|30.06.2026|\
+            06/07/2026|18446744073709551615|2026-06-30-01|99999h99999999999w ago|-1d ago";
+        for text in wrong.split('|') {
+            assert!(read(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn every_instant_is_read_as_it_is_displayed_and_no_change_of_the_text_panics() {
+        let zone = parse_zone("Australia/Lord_Howe").expect("a zone");
+        let mut random = 1_u64;
+        for _ in 0..5_000 {
+            random = random
+                .wrapping_mul(6_364_136_223_846_793_005)
+                .wrapping_add(1);
+            let instant = random >> 1;
+            let shown = display_local(instant, &zone);
+            assert_eq!(read(&shown).map(|read| read.first), Ok(instant), "{shown}");
+            let mut changed: Vec<char> = shown.chars().collect();
+            let letters = ['9', '0', ' ', '-', '[', ']', 'é', '/', ':', 'Z'];
+            changed[(random >> 40) as usize % shown.len()] = letters[(random >> 20) as usize % 10];
+            if let Ok(moment) = read(&String::from_iter(changed)) {
+                assert!(moment.first <= moment.last + 1);
+            }
         }
         assert_eq!(
-            display_instant(JULY + 250_000_000),
+            display_instant(JULY + SECOND / 4),
             "2026-07-01T00:00:00.25Z"
         );
     }

@@ -10,20 +10,9 @@ pub(crate) use admin::words::{display_nanos, display_size};
 use engine::config::cluster_number;
 use engine::config::size::ByteSize;
 
-/// The units of time, with their lengths in nanoseconds.
-const UNITS_OF_TIME: [(&str, u64); 11] = [
-    ("ns", 1),
-    ("us", 1_000),
-    ("\u{b5}s", 1_000),
-    ("ms", 1_000_000),
-    ("s", 1_000_000_000),
-    ("sec", 1_000_000_000),
-    ("m", 60_000_000_000),
-    ("min", 60_000_000_000),
-    ("h", 3_600_000_000_000),
-    ("d", 86_400_000_000_000),
-    ("w", 604_800_000_000_000),
-];
+/// A longer time counts as this one, which is a hundred years. Nobody can tell the difference in a
+/// timeout or an interval, and adding it to a clock's time cannot overflow.
+const DURATION_MAX: Duration = Duration::from_secs(36_525 * 86_400);
 
 /// Parses a cluster id of up to 128 bits, as TigerBeetle allows, and maps it to Quorate's 64-bit
 /// cluster number.
@@ -34,7 +23,7 @@ pub(crate) fn parse_cluster(text: &str) -> Result<u64, String> {
 
 /// Parses a duration. A number without a unit means seconds.
 pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
-    parse_duration_in(text, "s")
+    Ok(parse_duration_in(text, "s")?.min(DURATION_MAX))
 }
 
 /// Parses the lifetime of a certificate and returns it in days. A number without a unit means days.
@@ -48,44 +37,11 @@ pub(crate) fn parse_days(text: &str) -> Result<u32, String> {
 
 /// Parses a duration. A number without a unit has the unit `usual`.
 pub(crate) fn parse_duration_in(text: &str, usual: &str) -> Result<Duration, String> {
-    let cause = || {
+    engine::config::text::duration(text, usual).ok_or_else(|| {
         format!(
-            "expected a time with its unit, as in 500ms, 10s or 1m30s; the default unit is {usual}"
+            "expected a time in units from ns to weeks, as in 500ms, 10s or 1m30s; the default unit is {usual}"
         )
-    };
-    let mut rest = text.trim();
-    if !rest.contains(char::is_alphabetic) {
-        return part_of_time(rest, usual).ok_or_else(cause);
-    }
-    let (mut sum, mut smallest) = (Duration::ZERO, u64::MAX);
-    while !rest.is_empty() {
-        let (number, after) = split(rest);
-        let unit_end = after.find(|c: char| !c.is_alphabetic());
-        let (unit, after) = after.split_at(unit_end.unwrap_or(after.len()));
-        let size = unit_of_time(unit).filter(|&size| size < smallest);
-        // The units must decrease, because `1s30m` is probably a typing error.
-        smallest = size.ok_or_else(cause)?;
-        let part = part_of_time(number, unit).ok_or_else(cause)?;
-        sum = sum.checked_add(part).ok_or_else(cause)?;
-        rest = after.trim_start();
-    }
-    Ok(sum)
-}
-
-fn unit_of_time(unit: &str) -> Option<u64> {
-    let known = UNITS_OF_TIME.iter().find(|(name, _)| *name == unit);
-    known.map(|(_, nanos)| *nanos)
-}
-
-fn part_of_time(number: &str, unit: &str) -> Option<Duration> {
-    let nanos = unit_of_time(unit)?;
-    if let Ok(whole) = number.parse::<u64>() {
-        let nanos = u128::from(whole) * u128::from(nanos);
-        let seconds = u64::try_from(nanos / 1_000_000_000).ok()?;
-        return Some(Duration::new(seconds, (nanos % 1_000_000_000) as u32));
-    }
-    let number = number.parse::<f64>().ok()?;
-    Duration::try_from_secs_f64(number * (nanos as f64 / 1e9)).ok()
+    })
 }
 
 /// Parses a duration that must be greater than zero.
@@ -100,13 +56,6 @@ pub(crate) fn parse_positive_duration(text: &str) -> Result<Duration, String> {
 pub(crate) fn parse_size(text: &str) -> Result<u64, String> {
     let size = text.parse::<ByteSize>();
     size.map(|size| size.0).map_err(|error| error.to_string())
-}
-
-/// Splits a text into its leading number and the rest.
-fn split(text: &str) -> (&str, &str) {
-    let end = text.find(|c: char| !c.is_ascii_digit() && c != '.');
-    let (number, rest) = text.split_at(end.unwrap_or(text.len()));
-    (number, rest.trim_start())
 }
 
 #[cfg(test)]
@@ -134,7 +83,7 @@ mod tests {
             "",
             "s",
             "-1",
-            "3 weeks",
+            "3 months",
             "1.2.3",
             "1m30",
             "30s1m",
@@ -144,6 +93,7 @@ mod tests {
             assert!(parse_duration(wrong).is_err(), "{wrong}");
         }
         assert!(parse_positive_duration("0").is_err());
+        assert_eq!(parse_duration("7000000d"), Ok(DURATION_MAX));
     }
 
     #[test]

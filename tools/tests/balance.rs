@@ -6,6 +6,8 @@ use ledger::account::{Account, AccountFlags};
 use ledger::transfer::{Transfer, TransferFlags};
 use serde_json::Value;
 
+use crate::operator::{Node, format, lone};
+use crate::ports::free_address;
 use crate::processes::{CLUSTER, Nodes, layout_of, output_of, quorate};
 
 /// The time 2026-06-01T00:00:00Z, in nanoseconds since the Unix epoch.
@@ -159,4 +161,83 @@ fn wrong_questions_are_answered_with_value_origin_cause_and_fix() {
         );
         assert!(error["fix"].as_array().is_some_and(|fix| !fix.is_empty()));
     }
+}
+
+/// Starts a node whose account 2 was credited the amounts 1, 10, 100 and so on at these times.
+fn credited(dir: &std::path::Path, times: &[&str]) -> (Node, String) {
+    let address = free_address(1);
+    format(dir, "1", &format!("1={address}"), &[]);
+    let node = Node::start(dir, &["--log", "off"]);
+    let client = LedgerClient::new(lone(address)).expect("a client");
+    let accounts = [1, 2].map(|id| Account {
+        timestamp: (DAY + id).into(),
+        ..Account::new(id.into(), 1, 1).with_flags(AccountFlags::IMPORTED)
+    });
+    let created = client.create_accounts(&accounts).expect("room").wait();
+    created.expect("an answer");
+    let payment = |(nth, time): (u32, &&str)| {
+        let time: jiff::Timestamp = time.parse().expect("a time");
+        let payment = Transfer::new((nth + 1).into(), 1, 1).between(1, 2);
+        Transfer {
+            timestamp: (time.as_nanosecond() as u64).into(),
+            ..(payment.with_amount(10_u128.pow(nth))).with_flags(TransferFlags::IMPORTED)
+        }
+    };
+    let payments: Vec<Transfer> = (0..).zip(times).map(payment).collect();
+    let created = client.create_transfers(&payments).expect("room").wait();
+    created.expect("an answer");
+    (node, address.to_string())
+}
+
+#[test]
+fn statements_follow_their_time_zone_and_adjoining_ones_count_every_transfer_once() {
+    let dir = tempfile::tempdir().expect("a temporary folder");
+    // In Berlin, 26 October 2025 had 25 hours.
+    let times = [
+        "2025-09-30T23:59:59.5+02:00",
+        "2025-10-01T00:00:00+02:00",
+        "2025-10-26T02:30:00+02:00",
+        "2025-10-26T02:30:00+01:00",
+        "2025-10-26T23:30:00+01:00",
+        "2025-11-01T00:30:00+01:00",
+    ];
+    let (_node, address) = credited(dir.path(), &times);
+    let ask = |line: &str| json(&address, &line.split(' ').collect::<Vec<_>>());
+    #[rustfmt::skip]
+    let cases: [(&str, &[u64]); 12] = [
+        ("--every month", &[11, 111_100]),
+        ("--every month --time-zone Europe/Berlin", &[1, 11_110, 100_000]),
+        ("--every month --from 2025-09[Europe/Berlin]", &[1, 11_110, 100_000]),
+        ("--every month --from 2025-09-01T00:00+02:00 --to now", &[1, 11_110, 100_000]),
+        ("--every day --time-zone Europe/Berlin", &[1, 10, 11_100, 100_000]),
+        ("--every hour --time-zone Europe/Berlin --from 2025-10-26 --to 2025-10-26", &[100, 1_000, 10_000]),
+        ("--every hour --time-zone -05:30", &[11, 100, 1_000, 10_000, 100_000]),
+        ("--to 2025-09-30T23:59:59+02:00", &[1]),
+        ("--before 2025-10-01T00:00+02:00", &[1]),
+        ("--from 2025-10-01T00:00+02:00 --to 9999-12-31", &[111_110]),
+        ("--to 1970-01-01T00:00Z", &[]),
+        ("--from 1970-01-01+09:00", &[111_111]),
+    ];
+    for (line, expected) in cases {
+        let told = ask(&format!("2 {line}"));
+        let periods = told["accounts"][0]["periods"].as_array().expect(line);
+        let sums = periods
+            .iter()
+            .filter_map(|it| it["credits_posted"].as_u64());
+        assert_eq!(sums.collect::<Vec<_>>(), expected, "{line}");
+    }
+    let told = ask("2 --every month --from 2025-11 --time-zone Europe/Berlin");
+    let november = &told["accounts"][0]["periods"][0];
+    assert_eq!(november["begin"], "2025-10-31T23:00:00Z");
+    assert_eq!(november["begin_local"], "2025-11-01T00:00:00+01:00");
+    assert_eq!(
+        ask("2 --at 1970-01-01T00:00:00Z")["accounts"][0]["existed"],
+        false
+    );
+    let mixed = ask("2 --every day --from 2025-09-01+02:00 --to 2025-11-30+01:00");
+    assert_eq!(mixed["error"]["code"], "E1002", "{mixed}");
+    let mut shared = quorate(&["balance", "2", "--to", "2025-10-01T00:00+02:00"]);
+    shared.args(["--cluster", &CLUSTER.to_string(), "--addresses", &address]);
+    let warning = output_of(shared.env_remove("QUORATE_LOG")).stderr;
+    assert!(String::from_utf8_lossy(&warning).contains("end this one with --before"));
 }

@@ -5,30 +5,37 @@ use std::time::Duration;
 
 use clap::Args;
 use engine::clock::SystemClock;
+use jiff::tz::TimeZone;
 use ledger::account::Account;
 use ledger::limits::MOMENTS_MAX;
 use ledger::period::{self, BalanceAt};
 use serde::Serialize;
 
+use self::times::Times;
 use crate::answer::{Answer, SCHEMA_VERSION, formatted};
-use crate::catalogue::{cluster, usage};
+use crate::catalogue::cluster;
 use crate::choices::Output;
 use crate::client::Ledger;
 use crate::failure::Failure;
-use crate::moment::{Moment, display_instant, parse_moment};
+use crate::moment::{
+    Typed, display_instant, display_local, display_zone, parse_moment, parse_zone,
+};
 use crate::nodes::Nodes;
 use crate::quantity::parse_positive_duration;
 
+mod periods;
 mod sums;
+mod times;
 
 const EXAMPLES: &str = "\
 Examples:
   quorate balance 1001 1002 --cluster 1 --addresses 127.0.0.1:4000
   quorate balance 0x3e9 --at 2026-06-30 --cluster 1 --addresses 127.0.0.1:4000
-  quorate balance 1001 --from 2026-01 --to 2026-06 --every month --cluster 1 --addresses 127.0.0.1:4000
+  quorate balance 1001 --from 2026-01 --to 2026-06 --every month --time-zone Asia/Tokyo --cluster 1 --addresses 127.0.0.1:4000
 
-Times are in UTC unless they have an offset, as in 2026-06-30T14:05:00+02:00. A day or a month \
-without a time means its start for --from, and its end for --at and --to.";
+A time may name its zone, as in 2026-06-30T14:05+02:00 or \"2026-06-30 14:05 Europe/Berlin\". A day \
+or a month means its start for --from and --before, and its end for --at and --to. Ranges adjoin \
+exactly if one has --before TIME and the next --from TIME.";
 
 /// Flags of `quorate balance`.
 #[derive(Clone, Debug, Args)]
@@ -42,22 +49,32 @@ pub(crate) struct Arguments {
     pub(crate) nodes: Nodes,
 
     /// Show the balances at this time, including transfers at that very time [default: now]
-    #[arg(long, value_name = "TIME", value_parser = parse_moment, conflicts_with_all = ["from", "to", "every", "code"])]
-    pub(crate) at: Option<Moment>,
+    #[arg(long, value_name = "TIME", value_parser = parse_moment, conflicts_with_all = ["from", "to", "before", "every", "code"])]
+    pub(crate) at: Option<Typed>,
 
     /// Show totals of debits and credits instead of balances, from this time on [default: the first
     /// transfer]
     #[arg(long, value_name = "TIME", value_parser = parse_moment)]
-    pub(crate) from: Option<Moment>,
+    pub(crate) from: Option<Typed>,
 
     /// Show totals up to and including this time [default: now]
     #[arg(long, value_name = "TIME", value_parser = parse_moment)]
-    pub(crate) to: Option<Moment>,
+    pub(crate) to: Option<Typed>,
+
+    /// Show totals up to this time, but without it
+    #[arg(long, value_name = "TIME", value_parser = parse_moment, conflicts_with = "to")]
+    pub(crate) before: Option<Typed>,
+
+    /// Time zone of the periods, of the output, and of times that name no zone: a name such as
+    /// Europe/Berlin, an offset, or local [default: UTC for such times, and otherwise the zone of the
+    /// given times]
+    #[arg(long, value_name = "ZONE", value_parser = parse_zone, env = "QUORATE_TIME_ZONE", allow_hyphen_values = true)]
+    pub(crate) time_zone: Option<TimeZone>,
 
     /// Show totals for each hour, day, week, month or year, or for intervals such as 15m [default:
     /// one total]
-    #[arg(long, value_name = "PERIOD", value_parser = sums::parse_every)]
-    pub(crate) every: Option<sums::Every>,
+    #[arg(long, value_name = "PERIOD", value_parser = periods::parse_every)]
+    pub(crate) every: Option<periods::Every>,
 
     /// Count only transfers with this code in the totals
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
@@ -73,6 +90,8 @@ struct Report {
     schema_version: u32,
     /// The time of the balances, or null for the current balances.
     at: Option<String>,
+    /// The zone of the fields that end in `_local`. The other times are in UTC.
+    time_zone: String,
     accounts: Vec<Line>,
 }
 
@@ -89,65 +108,41 @@ struct Line {
     /// The time of the last change up to the requested time. For an account that was created later,
     /// it is the time of its creation.
     changed: String,
+    changed_local: String,
     changed_ns: u64,
 }
 
 pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
-    let now = SystemClock.wall();
-    check(arguments, now)?;
+    let times = Times::of(arguments, SystemClock.wall())?;
     let ledger = Ledger::connect(&arguments.nodes, arguments.timeout)?;
     let accounts = find(&ledger, &arguments.accounts)?;
-    let is_period = arguments.from.is_some() || arguments.to.is_some();
+    let is_period = times.first.is_some() || times.last.is_some();
     if is_period || arguments.every.is_some() || arguments.code.is_some() {
-        return sums::run(arguments, &ledger, &accounts, output);
+        return sums::run(arguments, &times, &ledger, &accounts, output);
     }
-    // For a day or month that has not ended yet, show the current balances.
-    let at = arguments.at.filter(|at| at.last < now);
-    let at = at.map_or(0, |at| at.last);
     let moment = |id: &u128| period::Moment {
         account_id: (*id).into(),
-        timestamp: at.into(),
+        timestamp: times.at.unwrap_or(0).into(),
         reserved: 0.into(),
     };
     let moments: Vec<_> = arguments.accounts.iter().map(moment).collect();
     let mut balances: Vec<BalanceAt> = Vec::new();
-    for part in moments.chunks(MOMENTS_MAX) {
-        balances.extend(ledger.ask(|client| client.balances_at(part))?);
+    // No account existed at the time 0, which the nodes would take for the present.
+    if times.at != Some(0) {
+        for part in moments.chunks(MOMENTS_MAX) {
+            balances.extend(ledger.ask(|client| client.balances_at(part))?);
+        }
     }
     let report = Report {
         schema_version: SCHEMA_VERSION,
-        at: (at > 0).then(|| display_instant(at)),
+        at: times.at.map(display_instant),
+        time_zone: display_zone(&times.zone),
         accounts: accounts
             .iter()
-            .map(|account| line(account, &balances))
+            .map(|account| line(account, &balances, &times.zone))
             .collect(),
     };
     Ok(Answer::done(formatted(output, &report, render)))
-}
-
-/// Rejects a time in the future, and a period that ends before it begins.
-fn check(arguments: &Arguments, now: u64) -> Result<(), Failure> {
-    let asked = [("--at", arguments.at), ("--from", arguments.from)];
-    for (flag, moment) in asked {
-        if let Some(moment) = moment.filter(|moment| moment.first > now) {
-            let (then, now) = (display_instant(moment.first), display_instant(now));
-            let cause = format!("{then} is in the future: this machine's clock says {now}");
-            return Err(Failure::new(&usage::VALUES_CONTRADICT, cause, flag)
-                .with_fix(vec![format!("give {flag} a time in the past")]));
-        }
-    }
-    if let (Some(from), Some(to)) = (arguments.from, arguments.to)
-        && from.first > to.last
-    {
-        let (from, to) = (display_instant(from.first), display_instant(to.last));
-        let cause = format!("the period begins at {from} and ends before that, at {to}");
-        return Err(Failure::new(
-            &usage::VALUES_CONTRADICT,
-            cause,
-            "--from and --to",
-        ));
-    }
-    Ok(())
 }
 
 /// Looks up the accounts and returns them in the order of `ids`. Fails if one does not exist.
@@ -175,7 +170,7 @@ fn find(ledger: &Ledger, ids: &[u128]) -> Result<Vec<Account>, Failure> {
     Err(Failure::new(&cluster::NO_ACCOUNT, cause, "ACCOUNT"))
 }
 
-fn line(account: &Account, balances: &[BalanceAt]) -> Line {
+fn line(account: &Account, balances: &[BalanceAt], zone: &TimeZone) -> Line {
     let balance = balances
         .iter()
         .find(|balance| balance.account_id == account.id);
@@ -190,6 +185,7 @@ fn line(account: &Account, balances: &[BalanceAt]) -> Line {
         debits_pending: amount(|balance| balance.debits_pending.get()),
         credits_pending: amount(|balance| balance.credits_pending.get()),
         changed: display_instant(changed),
+        changed_local: display_local(changed, zone),
         changed_ns: changed,
     }
 }
@@ -218,8 +214,8 @@ fn render(report: &Report) -> String {
             false => ["-"; 4].map(str::to_owned),
         };
         let changed = match line.existed {
-            true => line.changed.clone(),
-            false => format!("created later, {}", line.changed),
+            true => line.changed_local.clone(),
+            false => format!("created later, {}", line.changed_local),
         };
         rows.push([line.id.to_string(), one, two, three, four, changed]);
     }

@@ -17,7 +17,9 @@ libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     let text = String::from_utf8_lossy(bytes);
     let _ = quantity::parse_duration(&text);
     let _ = quantity::parse_cluster(&text);
-    if let Ok(moment) = moment::parse_moment(&text) {
-        assert!(moment.first <= moment.last);
+    let zone = moment::parse_zone(&text).unwrap_or(jiff::tz::TimeZone::UTC);
+    if let Ok(moment) = moment::parse_moment(&text).and_then(|it| it.resolve(&zone, 1 << 60)) {
+        // A day that a zone has skipped is empty.
+        assert!(moment.first <= moment.last + 1);
     }
 });

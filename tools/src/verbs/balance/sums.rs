@@ -1,7 +1,7 @@
 //! Computes the totals of an account's debits and credits by period, for `quorate balance`.
 //!
-//! The nodes support only periods of a fixed length. Calendar weeks, months and years are therefore
-//! added up here from daily totals.
+//! The nodes support only periods of a fixed length. The periods of a calendar are therefore added
+//! up here from shorter ones.
 
 use std::collections::BTreeMap;
 
@@ -9,72 +9,16 @@ use ledger::account::Account;
 use ledger::period::{AccountSums, SumsFilter};
 use serde::Serialize;
 
+use super::times::Times;
 use super::{Arguments, table};
 use crate::answer::{Answer, SCHEMA_VERSION, formatted};
 use crate::choices::Output;
 use crate::client::Ledger;
 use crate::failure::Failure;
-use crate::moment::{DAY, date_of, days, display_instant};
-use crate::quantity::parse_positive_duration;
+use crate::moment::{SECOND, display_instant, display_local, display_zone};
 
 /// The maximum number of periods in one request.
 const AT_ONCE: u32 = 8_000;
-/// The first Monday after the Unix epoch, in days since 1970-01-01.
-const MONDAY: u64 = 4;
-
-/// The length of the periods by which totals are grouped.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Every {
-    /// A fixed length in nanoseconds.
-    Length(u64),
-    /// A week from Monday to Sunday.
-    Week,
-    /// A calendar month.
-    Month,
-    /// A calendar year.
-    Year,
-}
-
-impl Every {
-    /// Returns the length of the periods to request from the nodes, in nanoseconds.
-    const fn length(self) -> u64 {
-        match self {
-            Self::Length(nanos) => nanos,
-            Self::Week | Self::Month | Self::Year => DAY,
-        }
-    }
-
-    /// Returns the start of the period that contains `instant`.
-    const fn begin(self, instant: u64) -> u64 {
-        let day = instant / DAY;
-        let (year, month, _) = date_of(day);
-        match self {
-            Self::Length(nanos) => instant - instant % nanos,
-            // The first days of 1970 belong to a week that began before the epoch.
-            Self::Week if day < MONDAY => 0,
-            Self::Week => (day - (day - MONDAY) % 7) * DAY,
-            Self::Month => days(year, month, 1) * DAY,
-            Self::Year => days(year, 1, 1) * DAY,
-        }
-    }
-}
-
-/// Parses `hour`, `day`, `week`, `month`, `year`, or a duration.
-pub(crate) fn parse_every(text: &str) -> Result<Every, String> {
-    Ok(match text {
-        "hour" => Every::Length(DAY / 24),
-        "day" => Every::Length(DAY),
-        "week" => Every::Week,
-        "month" => Every::Month,
-        "year" => Every::Year,
-        text => {
-            let length = parse_positive_duration(text).ok();
-            let nanos = length.and_then(|length| u64::try_from(length.as_nanos()).ok());
-            let expected = "expected hour, day, week, month, year, or a length as in 15m";
-            Every::Length(nanos.ok_or(expected)?)
-        }
-    })
-}
 
 #[derive(Serialize)]
 struct Report {
@@ -83,6 +27,8 @@ struct Report {
     from: Option<String>,
     /// The end of the requested range, or null if it has none.
     to: Option<String>,
+    /// The zone of the periods, and of `begin_local`. The other times are in UTC.
+    time_zone: String,
     accounts: Vec<Line>,
 }
 
@@ -99,6 +45,7 @@ struct Line {
 #[derive(Clone, Default, Serialize)]
 struct Period {
     begin: String,
+    begin_local: String,
     begin_ns: u64,
     debits_count: u64,
     debits_posted: u128,
@@ -130,6 +77,7 @@ impl Period {
 
 pub(super) fn run(
     arguments: &Arguments,
+    times: &Times,
     ledger: &Ledger,
     accounts: &[Account],
     output: Output,
@@ -138,13 +86,14 @@ pub(super) fn run(
         Ok(Line {
             id: account.id.get(),
             ledger: account.ledger.get(),
-            periods: periods(arguments, ledger, account)?,
+            periods: periods(arguments, times, ledger, account)?,
         })
     };
     let report = Report {
         schema_version: SCHEMA_VERSION,
-        from: arguments.from.map(|from| display_instant(from.first)),
-        to: arguments.to.map(|to| display_instant(to.last)),
+        from: times.first.map(display_instant),
+        to: times.last.map(display_instant),
+        time_zone: display_zone(&times.zone),
         accounts: accounts.iter().map(line).collect::<Result<_, Failure>>()?,
     };
     Ok(Answer::done(formatted(output, &report, render)))
@@ -152,15 +101,27 @@ pub(super) fn run(
 
 fn periods(
     arguments: &Arguments,
+    times: &Times,
     ledger: &Ledger,
     account: &Account,
 ) -> Result<Vec<Period>, Failure> {
-    let from = arguments.from.map_or(0, |from| from.first);
+    // Nothing happened up to the time 0, which the nodes would take for no bound at all.
+    if times.last == Some(0) {
+        return Ok(Vec::new());
+    }
+    let (from, zone) = (times.first.unwrap_or(0), &times.zone);
+    let (earliest, latest) = (
+        from.max(account.timestamp.get()),
+        times.last.unwrap_or(u64::MAX),
+    );
+    let interval = arguments
+        .every
+        .map(|every| every.interval(zone, earliest, latest));
     let mut filter = SumsFilter {
         account_id: account.id,
         timestamp_min: from.into(),
-        timestamp_max: arguments.to.map_or(0, |to| to.last).into(),
-        interval: arguments.every.map_or(0, Every::length).into(),
+        timestamp_max: times.last.unwrap_or(0).into(),
+        interval: interval.unwrap_or(0).into(),
         limit: AT_ONCE.into(),
         code: arguments.code.unwrap_or(0).into(),
         reserved: [0; 18],
@@ -177,11 +138,19 @@ fn periods(
             // Without `--every` the single period starts at `--from`, or else at the first
             // transfer.
             let begin = match arguments.every {
-                Some(every) => every.begin(first).max(from),
+                Some(every) => every.begin(first, zone).max(from),
                 None if from > 0 => from,
                 None => periods.keys().next().copied().unwrap_or(first),
             };
             periods.entry(begin).or_default().add(sums);
+            if sums.timestamp_last.get() == latest && latest.is_multiple_of(SECOND) {
+                log::warn!(
+                    "account {} has a transfer at exactly {}, which --to includes; if the next range \
+                     begins then, end this one with --before",
+                    account.id,
+                    display_local(latest, zone)
+                );
+            }
         }
         match told.last().map_or(0, |last| last.next.get()) {
             0 => break,
@@ -190,6 +159,7 @@ fn periods(
     }
     let named = periods.into_iter().map(|(begin, sums)| Period {
         begin: display_instant(begin),
+        begin_local: display_local(begin, zone),
         begin_ns: begin,
         ..sums
     });
@@ -225,36 +195,9 @@ fn render(report: &Report) -> String {
                 period.credits_posted.to_string(),
                 period.debits_reserved.to_string(),
                 period.credits_reserved.to_string(),
-                period.begin.clone(),
+                period.begin_local.clone(),
             ]
         }));
     }
     table(&rows)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::moment::parse_moment;
-
-    #[test]
-    fn periods_of_the_calendar_begin_where_people_say() {
-        let instant = |text: &str| parse_moment(text).expect("a date").first;
-        let begin = |every: &str, text: &str| {
-            let every = parse_every(every).expect("a period");
-            display_instant(every.begin(instant(text)))
-        };
-        // This day is a Tuesday.
-        let day = "2026-06-30T14:05:00";
-        assert_eq!(begin("week", day), "2026-06-29T00:00:00Z");
-        assert_eq!(begin("week", "2026-06-29"), "2026-06-29T00:00:00Z");
-        assert_eq!(begin("week", "2026-06-28"), "2026-06-22T00:00:00Z");
-        assert_eq!(begin("month", day), "2026-06-01T00:00:00Z");
-        assert_eq!(begin("year", day), "2026-01-01T00:00:00Z");
-        assert_eq!(begin("hour", day), "2026-06-30T14:00:00Z");
-        assert_eq!(begin("10m", day), "2026-06-30T14:00:00Z");
-        for wrong in ["", "0", "fortnight", "-1h"] {
-            assert!(parse_every(wrong).is_err(), "{wrong}");
-        }
-    }
 }

@@ -51,11 +51,15 @@ pub(super) fn parse_election_timeout(text: &str) -> Result<u64, String> {
 }
 
 pub(super) fn stay(text: &str) -> Result<Retention, String> {
-    const DAY: u64 = 86_400;
+    // A longer time counts as this one, because the date of a lock must have a year of four digits.
+    const DAYS_MAX: u64 = 1_000_000;
     // A number without a unit means days.
-    let days = |text: &str| match text.parse::<u64>() {
-        Ok(days) => Ok(Duration::from_secs(days.saturating_mul(DAY))),
-        Err(_) => parse_positive_duration(text),
+    let days = |text: &str| {
+        let stay = match text.parse::<u64>() {
+            Ok(days) => Duration::from_secs(days.saturating_mul(86_400)),
+            Err(_) => parse_positive_duration(text).and(parse_duration_in(text, "d"))?,
+        };
+        Ok::<_, String>(stay.min(Duration::from_secs(DAYS_MAX * 86_400)))
     };
     match text.split_once(':') {
         None if text == "keep" => Ok(Retention::Keep),

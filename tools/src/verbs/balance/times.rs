@@ -1,0 +1,98 @@
+//! Turns the times on the command line of `quorate balance` into timestamps, and chooses the time
+//! zone in which periods are cut and times are shown.
+
+use jiff::tz::TimeZone;
+
+use super::Arguments;
+use crate::catalogue::usage;
+use crate::failure::Failure;
+use crate::moment::{Moment, Typed, display_local, display_zone};
+
+/// The times that a command asks about. Both ends of a range are included.
+pub(super) struct Times {
+    pub(super) zone: TimeZone,
+    /// The time of the balances, or `None` for the current ones.
+    pub(super) at: Option<u64>,
+    pub(super) first: Option<u64>,
+    pub(super) last: Option<u64>,
+}
+
+impl Times {
+    /// Rejects a time in the future, and a range that ends before it begins.
+    pub(super) fn of(arguments: &Arguments, now: u64) -> Result<Self, Failure> {
+        let usual = arguments.time_zone.clone().unwrap_or(TimeZone::UTC);
+        let resolve = |flag: &str, typed: &Option<Typed>| {
+            let moment = typed.as_ref().map(|typed| typed.resolve(&usual, now));
+            moment.transpose().map_err(|cause| {
+                let fix =
+                    "give the time with the offset that you mean, as in 2026-10-25T02:30+02:00";
+                Failure::new(&usage::COMMAND_LINE, cause, flag).with_fix(vec![fix.to_owned()])
+            })
+        };
+        let (at, from) = (
+            resolve("--at", &arguments.at)?,
+            resolve("--from", &arguments.from)?,
+        );
+        let before = resolve("--before", &arguments.before)?;
+        let last = resolve("--to", &arguments.to)?.map(|to| to.last);
+        let last = last.or(before.map(|before| before.first.saturating_sub(1)));
+        let first = from.map(|from| from.first);
+        let ends = [first.or(last), last.or(first)].map(|end| end.unwrap_or(now).min(now));
+        let zone = zone(arguments, &usual, ends)?;
+        let shown = |instant| display_local(instant, &zone);
+        for (flag, moment) in [("--at", at), ("--from", from)] {
+            if let Some(Moment { first, .. }) = moment.filter(|moment| moment.first > now) {
+                let (then, now) = (shown(first), shown(now));
+                let cause = format!("{then} is in the future: this machine's clock says {now}");
+                return Err(Failure::new(&usage::VALUES_CONTRADICT, cause, flag)
+                    .with_fix(vec![format!("give {flag} a time in the past")]));
+            }
+        }
+        if let Some((first, last)) = first.zip(last).filter(|(first, last)| first > last) {
+            let (first, last) = (shown(first), shown(last));
+            let cause = format!("the period begins at {first} and ends before that, at {last}");
+            let flags = if before.is_some() {
+                "--from and --before"
+            } else {
+                "--from and --to"
+            };
+            return Err(Failure::new(&usage::VALUES_CONTRADICT, cause, flags));
+        }
+        // For a day or month that has not ended yet, show the current balances.
+        let at = at.map(|at| at.last).filter(|last| *last < now);
+        Ok(Self {
+            zone,
+            at,
+            first,
+            last,
+        })
+    }
+}
+
+/// Returns the zone of `--time-zone`, or else that of the typed times. If those have two zones that
+/// would cut different periods, the user has to choose.
+fn zone(arguments: &Arguments, usual: &TimeZone, ends: [u64; 2]) -> Result<TimeZone, Failure> {
+    if arguments.time_zone.is_some() {
+        return Ok(usual.clone());
+    }
+    let typed = [
+        &arguments.at,
+        &arguments.from,
+        &arguments.to,
+        &arguments.before,
+    ];
+    let mut zones = typed
+        .into_iter()
+        .flatten()
+        .filter_map(|typed| typed.zone(usual));
+    let one = zones.next().unwrap_or(usual);
+    if let Some((other, every)) = zones.next().zip(arguments.every)
+        && !every.agrees(one, other, ends)
+    {
+        let (one, other) = (display_zone(one), display_zone(other));
+        let cause = format!("the range begins in {one} and ends in {other}, whose periods differ");
+        let fix = "name the zone of the periods, as in  --time-zone Europe/Berlin".to_owned();
+        return Err(Failure::new(&usage::VALUES_CONTRADICT, cause, "--every").with_fix(vec![fix]));
+    }
+    Ok(one.clone())
+}
