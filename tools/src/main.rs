@@ -32,7 +32,8 @@ use std::env;
 use std::io::{self, Write};
 use std::process::ExitCode;
 
-use admin::events::{self, Format};
+use admin::events;
+use admin::words::printable_lines;
 
 use crate::answer::{Answer, Exit};
 use crate::arguments::{Cli, Reading};
@@ -44,7 +45,10 @@ fn main() -> ExitCode {
     panics::install();
     let (output, result) = match Cli::read(env::args_os()) {
         Reading::Asked(text) => (Output::Text, Ok(Answer::done(text))),
-        Reading::Refused(output, failure) => (output, Err(failure)),
+        Reading::Refused(output, failure) => {
+            events::set_format(settings::log_format::of_refused(env::args_os()));
+            (output, Err(failure))
+        }
         Reading::Verb(cli) => {
             logger::install(cli.log.unwrap_or(cli.verb.usual_log()));
             (cli.output, verbs::run(&cli.verb, cli.output))
@@ -52,7 +56,9 @@ fn main() -> ExitCode {
     };
     events::flush();
     let answer = result.unwrap_or_else(|failure| report(output, &failure));
-    match io::stdout().lock().write_all(answer.text.as_bytes()) {
+    // The text may quote paths, values and the words of peers.
+    let text = printable_lines(&answer.text);
+    match io::stdout().lock().write_all(text.as_bytes()) {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Exit::Failed.into(),
         // If the reader has closed the pipe, the output is not needed.
         Ok(()) | Err(_) => answer.exit.into(),
@@ -62,13 +68,7 @@ fn main() -> ExitCode {
 /// Writes an error to standard error for people. With JSON output it also returns the error as a
 /// document for standard output.
 fn report(output: Output, failure: &Failure) -> Answer {
-    if events::format() == Format::Json && log::log_enabled!(log::Level::Error) {
-        events::say(log::Level::Error, "node.failed", failure.to_string());
-        events::flush();
-    } else {
-        // If standard error is closed, the text is lost.
-        let _ = write!(io::stderr().lock(), "{failure}");
-    }
+    events::say_last(&failure.to_string());
     let text = match output {
         Output::Text => String::new(),
         Output::Json => failure.to_json(),

@@ -1,7 +1,6 @@
 //! Reports a panic in the same format as every other error.
 
 use std::any::Any;
-use std::io::{self, Write};
 use std::panic::{self, Location};
 
 use crate::catalogue::internal;
@@ -10,12 +9,7 @@ use crate::failure::Failure;
 /// Installs a hook that reports the panics of all threads on standard error. `main` calls it once.
 pub(crate) fn install() {
     panic::set_hook(Box::new(|info| {
-        // If standard error is closed, the text is lost.
-        let _ = write!(
-            io::stderr().lock(),
-            "{}",
-            describe(info.payload(), info.location())
-        );
+        admin::events::say_last(&describe(info.payload(), info.location()).to_string());
     }));
 }
 

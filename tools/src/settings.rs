@@ -9,6 +9,7 @@
 )]
 
 pub(crate) mod given;
+pub(crate) mod log_format;
 pub(crate) mod table;
 
 use std::env;

@@ -17,7 +17,7 @@ use log::Level;
 use serde::Serialize;
 
 use crate::lock;
-use crate::words::{printable, timestamp};
+use crate::words::{printable, printable_json, printable_lines, timestamp};
 
 /// The capacity, in lines, of the write queue and of the history in memory.
 const LINES_MAX: usize = 1_000;
@@ -114,7 +114,8 @@ impl Line {
                 message()
             ),
             Format::Json => {
-                serde_json::to_string(self).expect("numbers and texts always serialize") + "\n"
+                let json = serde_json::to_string(self).expect("numbers and texts always serialize");
+                printable_json(&json) + "\n"
             }
             Format::Journal => {
                 let priority = match self.level {
@@ -169,6 +170,24 @@ pub fn format() -> Format {
 pub fn say(level: Level, event: &'static str, message: String) {
     debug_assert!(NAMES.contains(&event), "{event} is not listed");
     take(Line::new(level, event, message));
+}
+
+/// Writes the report of an error that ends the process or one of its threads, at once and whatever
+/// the log level is. In JSON it is one event, and otherwise it keeps its lines.
+pub fn say_last(report: &str) {
+    let (format, node) = {
+        let state = lock(&STATE);
+        (state.format, state.node)
+    };
+    let line = |text: &str| {
+        let line = Line::new(Level::Error, "node.failed", text.to_owned());
+        Line { node, ..line }.render(format)
+    };
+    write(&match format {
+        Format::Text => printable_lines(report),
+        Format::Journal => report.lines().map(line).collect(),
+        Format::Json => line(report),
+    });
 }
 
 /// Logs a line that came through the crate `log`.

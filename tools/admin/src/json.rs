@@ -28,7 +28,7 @@ pub fn write(document: &impl Serialize) -> String {
         .serialize(&mut serializer)
         .expect("documents have string keys and no failing fields");
     bytes.push(b'\n');
-    String::from_utf8(bytes).expect("JSON is text")
+    crate::words::printable_json(str::from_utf8(&bytes).expect("JSON is text"))
 }
 
 /// An object or a list that the writer has opened and not yet closed.

@@ -69,15 +69,42 @@ pub fn timestamp(wall_ns: u64) -> String {
     humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_nanos(wall_ns)).to_string()
 }
 
+/// Returns whether a character can start a new line, control a terminal, or reorder the text
+/// around it.
+fn is_active(letter: char) -> bool {
+    letter.is_control()
+        || matches!(letter, '\u{61c}' | '\u{200e}' | '\u{200f}')
+        || matches!(letter, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
 /// Escapes control characters, so that the text can neither start a new line nor control a
 /// terminal.
 pub fn printable(text: &str) -> String {
-    let mut line = String::with_capacity(text.len());
+    escaped(text, &[], |letter| letter.escape_default().to_string())
+}
+
+/// Escapes control characters like [`printable`], but keeps line breaks and tabs.
+pub fn printable_lines(text: &str) -> String {
+    escaped(text, &['\n', '\t'], |letter| {
+        letter.escape_default().to_string()
+    })
+}
+
+/// Escapes the control characters that JSON allows in its strings. The document's value stays the
+/// same.
+pub(crate) fn printable_json(json: &str) -> String {
+    escaped(json, &['\n'], |letter| {
+        format!("\\u{:04x}", u32::from(letter))
+    })
+}
+
+fn escaped(text: &str, kept: &[char], escape: fn(char) -> String) -> String {
+    let mut result = String::with_capacity(text.len());
     for letter in text.chars() {
-        match letter.is_control() || matches!(letter, '\u{2028}'..='\u{202e}') {
-            true => line.extend(letter.escape_default()),
-            false => line.push(letter),
+        match is_active(letter) && !kept.contains(&letter) {
+            true => result += &escape(letter),
+            false => result.push(letter),
         }
     }
-    line
+    result
 }
