@@ -6,6 +6,7 @@
 mod builder;
 mod host;
 pub mod monitor;
+mod plan;
 pub mod security;
 
 use std::net::SocketAddr;
@@ -24,6 +25,8 @@ use crate::config::{Layout, Limits, Options};
 use crate::network::addresses::Addresses;
 use crate::network::addresses::lookup::Lookup;
 pub use crate::node::builder::NodeBuilder;
+use crate::node::plan::Plan;
+pub use crate::node::plan::try_port;
 use crate::node::security::{Report, Security};
 use crate::runtime::core::{Cores, Stopper};
 use crate::runtime::cpus::{self, claims::Claims};
@@ -180,20 +183,16 @@ impl Start<'_> {
             counters,
             writer,
         } = self;
-        let of_gateway = security.of_gateway(options.tigerbeetle.as_ref())?;
         descriptors::raise_limit();
         let folder = Folder::open(dir, options.cluster)?;
         let (node, notices) = (folder.node(), writer.notices());
         counters.tell_to(notices.clone());
         writer.is_of(node);
-        let addresses = addresses.or(Addresses::read(dir)?);
-        let layout = &addresses.apply(folder.layout())?;
-        options.check(layout)?;
+        let plan = Plan::new(dir, (folder.layout(), node), options, addresses, &security)?;
+        let (addresses, layout, listen) = (plan.addresses, &plan.layout, plan.listen);
         security.check(dir, layout, node)?;
-        let listen = addresses.listen(layout, node)?;
         tell_start(&notices, layout, listen, options, dir);
         let gateway = options.tigerbeetle.as_ref();
-        let abroad = security.abroad(layout)?;
         let report = Report::new(&security, layout, listen, gateway, &counters);
         report.tell(&notices);
         let lookup = look_up(&addresses, node, notices)?;
@@ -220,7 +219,7 @@ impl Start<'_> {
         let gateway = options.tigerbeetle.as_ref().map(|gateway| {
             let (stopper, layout) = (cores.stopper(), (layout, Some(lookup)));
             Gateway::open_among(
-                (gateway, of_gateway, abroad),
+                (gateway, plan.of_gateway, plan.abroad),
                 layout,
                 node,
                 awake_ns,

@@ -5,7 +5,7 @@
 use std::ffi::OsString;
 
 use clap::error::ErrorKind;
-use clap::{Command, CommandFactory, FromArgMatches, Parser, Subcommand};
+use clap::{Arg, Command, CommandFactory, FromArgMatches, Parser, Subcommand};
 use log::LevelFilter;
 
 use crate::catalogue::usage;
@@ -149,7 +149,8 @@ impl Cli {
             Err(failure) => return Reading::Refused(wanted_output(&line), failure),
         };
         let words = line.iter().cloned().chain(settings.words());
-        let matches = lay_out_help(Self::command()).try_get_matches_from(words);
+        let command = Self::command().mut_args(|flag| without_overridden_variable(flag, &line));
+        let matches = lay_out_help(command).try_get_matches_from(words);
         match matches.and_then(|matches| Self::from_arg_matches(&matches)) {
             Ok(mut cli) => {
                 if let Verb::Start(start) = &mut cli.verb {
@@ -172,6 +173,17 @@ impl Cli {
                 Reading::Refused(wanted_output(&line), failure)
             }
         }
+    }
+}
+
+/// Removes the environment variable of a global flag that was typed. Otherwise clap would refuse an
+/// invalid variable before it sees the flag that follows the subcommand.
+fn without_overridden_variable(flag: Arg, line: &[OsString]) -> Arg {
+    let long = format!("--{}", flag.get_long().unwrap_or_default());
+    let mut words = line.iter().filter_map(|word| word.to_str());
+    match words.any(|word| word.split('=').next() == Some(&long)) {
+        true => flag.env(None),
+        false => flag,
     }
 }
 

@@ -341,13 +341,10 @@ fn folders_of_an_older_program_keep_their_level_until_the_upgrade() {
 }
 
 #[test]
-fn an_address_for_a_node_that_the_cluster_never_had_is_refused() {
+fn an_address_for_a_node_that_the_cluster_never_had_is_warned_of() {
     let site = Site::found(1);
-    let start = format!(
-        "start --io threads --reserve-transfers 0 --nodes {} --data-dir",
-        site.named(4)
-    );
-    refused(run(&start, &[&site.dir(1)]), "node 4 is not in the layout");
+    let flags = ["--nodes", &site.named(4)];
+    crate::operator::Node::start(site.dir(1).as_ref(), &flags).says("node 4 is not in the layout");
 }
 
 fn roll(more: &[&str], last: &str) {

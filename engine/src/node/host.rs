@@ -21,7 +21,7 @@ use wal::device::uring::UringDevice;
 use crate::config::clock::SystemClock;
 use crate::config::error::EngineError;
 use crate::config::losses::Losses;
-use crate::config::{ConfigError, Io, Layout, Limits, Options};
+use crate::config::{Io, Layout, Limits, Options};
 use crate::network::addresses::Addresses;
 use crate::network::addresses::lookup::Lookup;
 use crate::node::monitor::{self, Reporter};
@@ -365,7 +365,8 @@ where
             && first.is_some_and(|first| first.raft.membership().target().is_none());
         for (node, place) in self.addresses.places() {
             if core == 0 && is_as_founded && self.layout.address_of(node, 0).is_none() {
-                return Err(ConfigError::UnknownNode { id: node.0 }.into());
+                let text = super::plan::not_in_layout(node);
+                self.notices.say(Severity::Warning, "peers", 0, text);
             }
             shard.pin_address(node, &place.to_string());
         }

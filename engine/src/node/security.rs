@@ -149,6 +149,17 @@ impl Security {
         node: NodeId,
     ) -> Result<(), EngineError> {
         FolderKeys::check(self.keys(), dir)?;
+        self.check_certificate(dir, layout, node)?;
+        self.tls.as_ref().map_or(Ok(()), |_| Self::mark(dir))
+    }
+
+    /// Checks the certificates like `check`, and changes nothing.
+    pub(crate) fn check_certificate(
+        &self,
+        dir: &Path,
+        layout: &Layout,
+        node: NodeId,
+    ) -> Result<(), EngineError> {
         let path = dir.join(MARK);
         let Some(tls) = &self.tls else {
             return match path.exists() && !self.trusts_network {
@@ -167,6 +178,11 @@ impl Security {
                 node: node.0,
             });
         }
+        Ok(())
+    }
+
+    fn mark(dir: &Path) -> Result<(), EngineError> {
+        let path = dir.join(MARK);
         if path.exists() {
             return Ok(());
         }

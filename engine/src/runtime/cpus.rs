@@ -30,15 +30,9 @@ pub(crate) fn choose(
     options: &Options,
     folder: &Path,
 ) -> Result<(Vec<Option<usize>>, Claims), EngineError> {
-    let usable = core_affinity::get_core_ids().unwrap_or_default();
-    let usable: Vec<usize> = usable.into_iter().map(|core| core.id).collect();
-    let named = options.cpus.as_deref();
     let near = || interrupts::processor_of(folder);
     let mut claims = Claims::default();
-    let may_run_on = |cpu| usable.contains(&cpu) || can_run_on(cpu);
-    if let Some(named) = named {
-        let named = checked(layout.cores, named, may_run_on);
-        let named = named.map_err(|(core, cpu)| EngineError::Pin { core, cpu })?;
+    if let Some(named) = listed(layout, options)? {
         // Claim each listed CPU so that other nodes avoid it. The CPU is used even if the claim
         // fails.
         for &cpu in named.iter().flatten() {
@@ -46,16 +40,43 @@ pub(crate) fn choose(
         }
         return Ok((named, claims));
     }
-    let chosen = choose_from(&usable, near, layout, node, |cpu| claims.take(cpu));
+    let chosen = choose_from(&usable(), near, layout, node, |cpu| claims.take(cpu));
     if chosen.contains(&None) {
         claims.clear();
     }
     Ok((chosen, claims))
 }
 
+/// Returns the CPUs that the options list, if they list any.
+///
+/// # Errors
+/// Returns `Pin` for a CPU that this process may not use.
+pub(crate) fn listed(
+    layout: &Layout,
+    options: &Options,
+) -> Result<Option<Vec<Option<usize>>>, EngineError> {
+    let may_run_on = |cpu| usable().contains(&cpu) || can_run_on(cpu);
+    let named = options.cpus.as_deref();
+    let named = named.map(|named| checked(layout.cores, named, may_run_on));
+    named
+        .transpose()
+        .map_err(|(core, cpu)| EngineError::Pin { core, cpu })
+}
+
+/// Returns the CPUs in this thread's affinity mask.
+fn usable() -> Vec<usize> {
+    let usable = core_affinity::get_core_ids().unwrap_or_default();
+    usable.into_iter().map(|core| core.id).collect()
+}
+
 /// Returns whether a thread can be pinned to `cpu`, by trying it. The affinity mask cannot show
 /// this, because it omits isolated CPUs.
 fn can_run_on(cpu: usize) -> bool {
+    // The number of bits in an affinity mask. Setting a bit beyond them aborts the process.
+    const CPU_SETSIZE: usize = 1024;
+    if cpu >= CPU_SETSIZE {
+        return false;
+    }
     let id = core_affinity::CoreId { id: cpu };
     let tried = thread::Builder::new().spawn(move || core_affinity::set_for_current(id));
     tried.is_ok_and(|tried| tried.join().unwrap_or(false))
@@ -193,7 +214,7 @@ mod tests {
             core_affinity::get_core_ids().expect("every Linux tells")[0].id
         ));
         assert!(
-            !super::can_run_on(1000),
+            ![1000, 1024, usize::MAX].into_iter().any(super::can_run_on),
             "no test runs on so large a machine"
         );
     }

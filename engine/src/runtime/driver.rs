@@ -160,14 +160,20 @@ pub struct CoreConfig {
 /// Listens on an address without `SO_REUSEPORT`, so that a second process on the same port gets an
 /// error and cannot take connections.
 pub(crate) fn listen(address: SocketAddr) -> io::Result<TcpListener> {
+    let socket = bind(address)?;
+    socket.listen(BACKLOG)?;
+    Ok(socket.into())
+}
+
+/// Binds a socket. As long as it does not listen, it keeps nobody else from binding the address.
+pub(crate) fn bind(address: SocketAddr) -> io::Result<Socket> {
     let (socket, address) = socket_for(address)?;
     // A restart may listen while connections of the former process linger.
     socket.set_reuse_address(true)?;
     // Accepted sockets inherit the listener's options.
     socket_options(&socket)?;
     socket.bind(&address.into())?;
-    socket.listen(BACKLOG)?;
-    Ok(socket.into())
+    Ok(socket)
 }
 
 /// Creates a socket for an address. `[::]` means all IPv6 and IPv4 addresses, and falls back to

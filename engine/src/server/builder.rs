@@ -1,5 +1,6 @@
 //! The builder of a server, and the loop that restarts its node after a repairable error.
 
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 use std::{fmt, io, thread};
@@ -19,6 +20,7 @@ use crate::service::region::peering_port::PeeringPort;
 use crate::service::resolver::TransactionResolver;
 use crate::service::spill;
 use crate::storage::folder::{Folder, FormatOptions};
+use crate::storage::keys::{KeysError, Provider};
 use crate::telemetry::notices::TARGET;
 
 /// The settings with which a [`Server`] is started. [`Server::builder`] creates it.
@@ -114,6 +116,23 @@ impl ServerBuilder {
     /// Returns the handle that will stop the server, for signal handlers and other threads.
     pub fn stopper(&self) -> ServerStopper {
         self.stopper.clone()
+    }
+
+    /// Checks the settings as [`start`](Self::start) would, without starting anything, and returns
+    /// the cluster's layout. The folder must be formatted, and its node may be running.
+    ///
+    /// `keys` is the provider with which the folder's keys will be opened, if they are not open yet.
+    /// `more_ports` are the addresses on which the program itself will listen. The check does not
+    /// read the log, and contacts neither peers nor an object store.
+    ///
+    /// # Errors
+    /// Returns the error of the key provider, or `Engine` with the error that a start would return.
+    pub fn check(
+        &self,
+        keys: Option<Provider>,
+        more_ports: &[SocketAddr],
+    ) -> Result<Layout, KeysError> {
+        self.node.check(keys, more_ports)
     }
 
     /// Starts the server, and returns when it has recovered its state and accepts connections.

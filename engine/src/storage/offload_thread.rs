@@ -26,7 +26,7 @@ use cold::location::Location;
 use cold::lookup::{Answer, Question};
 use cold::offload::{Offloads, Policy, UPLOADS_MAX};
 use cold::scheduler::{Scheduler, SchedulerCounts};
-use cold::store::remote::Remote;
+use cold::store::remote::{OpenError, Remote};
 use cold::tier::Tier;
 use rustc_hash::FxHashMap;
 use sealed::{Damage, SegmentReader};
@@ -145,21 +145,8 @@ impl OffloadThread {
         dir: &Path,
         notices: Notices,
     ) -> Result<Self, EngineError> {
-        let address = options.address.clone();
-        let location: Location = address.parse().map_err(|source| EngineError::ColdAddress {
-            address: address.clone(),
-            source,
-        })?;
-        let keeper = options.keys.as_ref().map(|path| {
-            let keeper = FileKeeper::open(path).map_err(|source| EngineError::ColdKeys {
-                path: path.clone(),
-                source,
-            })?;
-            Ok::<_, EngineError>(Box::new(keeper) as Box<dyn KeyKeeper>)
-        });
-        let keeper = keeper
-            .transpose()?
-            .or_else(|| Some(Box::new(keys?.provider())));
+        let (location, keeper) = settings(options)?;
+        let keeper = keeper.or_else(|| Some(Box::new(keys?.provider())));
         let is_secret = keeper.is_some();
         let (orders, inbox) = channel();
         let woken = orders.clone();
@@ -167,8 +154,7 @@ impl OffloadThread {
             // The send fails only if the offload thread has ended.
             let _ = woken.send(Order::Woken);
         });
-        let store = Remote::open(&location, keeper, wake)
-            .map_err(|source| EngineError::ColdStore { address, source })?;
+        let store = Remote::open(&location, keeper, wake).map_err(unusable(options))?;
         let policy = match options.stay {
             Retention::Keep => Policy::Keep,
             Retention::Expire(stay) => Policy::Expire(stay.as_secs()),
@@ -223,6 +209,44 @@ impl OffloadThread {
             finding: 0,
         })
     }
+}
+
+/// Parses the store's address, and reads its key file if it has one.
+fn settings(options: &ColdOptions) -> Result<(Location, Option<Box<dyn KeyKeeper>>), EngineError> {
+    let location = (options.address.parse()).map_err(|source| EngineError::ColdAddress {
+        address: options.address.clone(),
+        source,
+    })?;
+    let Some(path) = &options.keys else {
+        return Ok((location, None));
+    };
+    let keeper = FileKeeper::open(path).map_err(|source| EngineError::ColdKeys {
+        path: path.clone(),
+        source,
+    })?;
+    Ok((location, Some(Box::new(keeper))))
+}
+
+fn unusable(options: &ColdOptions) -> impl FnOnce(OpenError) -> EngineError + use<> {
+    let address = options.address.clone();
+    move |source| EngineError::ColdStore { address, source }
+}
+
+/// Returns the error with which a start would refuse these options. It contacts and creates
+/// nothing.
+pub(crate) fn check(options: &ColdOptions) -> Result<(), EngineError> {
+    let opened = match settings(options)? {
+        (Location::Folder(folder), _) if !folder.is_dir() => {
+            // A start creates the folder, below the part of its path that exists.
+            let mut above = folder.ancestors();
+            let above = above.find(|above| above.symlink_metadata().is_ok());
+            let above = above.unwrap_or(&folder).join(".");
+            rustix::fs::access(above, rustix::fs::Access::WRITE_OK)
+                .map_err(|errno| OpenError::Folder(folder.display().to_string(), errno.into()))
+        }
+        (location, keeper) => Remote::open(&location, keeper, Arc::new(|| {})).map(drop),
+    };
+    opened.map_err(unusable(options))
 }
 
 impl Drop for Coordinator {

@@ -41,4 +41,14 @@ entries! {
         explanation: "A command that talks to a cluster needs the address of one node, and learns the rest from that node. \
             Without an address it reads the settings file that quorate start would read, and takes the cluster's number and \
             the addresses from the data folder that the file names." }
+    NOTHING_TO_CHECK { code: "E1095", title: "there are no settings to check", exit: Usage,
+        fix: ["name the node's settings file with --config",
+              "or remove the # before the settings that should count"],
+        explanation: "The settings file is empty or has only comments, so a successful check would say nothing about it. \
+            This usually means that the path is wrong, or that the program which writes the file has failed." }
+    NO_ROOM { code: "E1096", title: "the logs would fill the disk", exit: Failed,
+        fix: ["give quorate format a smaller --preallocate or --segment, or fewer --cores",
+              "or free space on the disk, or choose another one"],
+        explanation: "Each core has its own log, of at least two segments or the size given with --preallocate. Together \
+            the logs may take nine tenths of the free space, because snapshots and chapters need room too. Nothing was written." }
 }

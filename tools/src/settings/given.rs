@@ -39,6 +39,8 @@ pub(crate) struct Setting {
 pub(crate) struct Settings {
     pub(crate) given: Vec<Setting>,
     pub(crate) file: Option<PathBuf>,
+    /// The number of settings in the file, including those that are overridden.
+    pub(crate) in_file: usize,
 }
 
 impl Setting {
@@ -91,7 +93,10 @@ impl Settings {
         let Some(given) = typed(line, &table) else {
             return Ok(Self::default());
         };
-        let mut settings = Self { given, file: None };
+        let mut settings = Self {
+            given,
+            ..Self::default()
+        };
         for definition in &table {
             if let (None, Some(name)) = (settings.get(&definition.key), definition.variable())
                 && let Some(value) = env::var_os(&name)
@@ -121,6 +126,7 @@ impl Settings {
             .into_iter()
             .flatten()
         {
+            settings.in_file += 1;
             if settings.get(&setting.definition.key).is_none() {
                 settings.given.push(setting);
             }
@@ -276,6 +282,7 @@ fn read(file: &Path, table: &[Definition]) -> Result<Vec<Setting>, Failure> {
             // An empty value means the default, as in the environment.
             _ if entry.value.is_empty() => continue,
             Some("DIR" | "FILE") => file.with_file_name(&entry.value).into_os_string(),
+            Some("PROVIDER") => provider_beside(file, &entry.value),
             _ => entry.value.into(),
         };
         let fix = || format!("correct the value. {}", definition.help());
@@ -285,6 +292,17 @@ fn read(file: &Path, table: &[Definition]) -> Result<Vec<Setting>, Failure> {
         );
     }
     Ok(settings)
+}
+
+/// Makes the path of a key provider relative to the folder of the settings file. A program without
+/// a folder is still searched in `PATH`.
+fn provider_beside(file: &Path, provider: &str) -> OsString {
+    match provider.split_once(':') {
+        Some((kind, path)) if !path.is_empty() && (kind == "file" || path.contains('/')) => {
+            [kind.as_ref(), file.with_file_name(path).as_os_str()].join(":".as_ref())
+        }
+        _ => provider.into(),
+    }
 }
 
 /// Finds the definition of an entry in the file. On failure it returns a cause and a fix, such as

@@ -128,6 +128,12 @@ impl Definition {
         let alone = Command::new("quorate")
             .no_binary_name(true)
             .arg(flag.value_delimiter(self.flag.get_value_delimiter()));
+        // The items of a list may have spaces between them, as on the command line.
+        let list = value
+            .to_str()
+            .filter(|_| self.flag.get_value_delimiter().is_some());
+        let list = list.map(|list| list.split(',').map(str::trim).collect::<Vec<_>>().join(","));
+        let value = list.as_ref().map_or(value, OsStr::new);
         let with = |long: &str| [OsStr::new(long), value].join(OsStr::new("="));
         let Err(error) = alone.try_get_matches_from([with("--value")]) else {
             return Ok(Some(with(&self.long())));

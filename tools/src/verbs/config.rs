@@ -7,6 +7,7 @@ use clap::{Args, ValueEnum};
 use serde_json::json;
 
 use crate::answer::{Answer, SCHEMA_VERSION, to_json};
+use crate::catalogue::usage;
 use crate::choices::Output;
 use crate::failure::Failure;
 use crate::settings::given::{Setting, USUAL_FILE};
@@ -34,7 +35,7 @@ pub(crate) struct Arguments {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Action {
-    /// Validate the file and the environment against the data folder; the node may be running
+    /// Check the file and the environment as a start would; the node may be running
     Check,
     /// List the given settings and where each comes from
     Show,
@@ -69,8 +70,7 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
             .iter()
             .filter(|setting| setting.definition.is_in_file());
         let text = if arguments.action == Action::Check {
-            start::operation::check(&node)?;
-            "the settings are valid\n".to_owned()
+            check(&node)?
         } else {
             given
                 .clone()
@@ -87,6 +87,24 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
         Output::Text => text,
         Output::Json => to_json(&document),
     }))
+}
+
+/// Checks the settings as a start would, and says what was examined.
+fn check(node: &start::Arguments) -> Result<String, Failure> {
+    let settings = &node.operation.settings;
+    let file = match &settings.file {
+        None => "the environment, without a settings file".to_owned(),
+        Some(file) if settings.in_file == 0 => {
+            let (cause, place) = ("the file sets nothing", file.display().to_string());
+            return Err(Failure::new(&usage::NOTHING_TO_CHECK, cause, place));
+        }
+        Some(file) => format!("{} and the environment", file.display()),
+    };
+    let cluster = start::check(node)?.cluster;
+    let dir = node.data_dir.display();
+    Ok(format!(
+        "the settings are valid\nchecked: {file}, against the data folder {dir} of cluster {cluster}\n"
+    ))
 }
 
 fn default_file() -> String {

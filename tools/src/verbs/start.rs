@@ -9,11 +9,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use engine::Server;
 use engine::addresses::place::Place;
 use engine::archive::{Compression, Retention};
 use engine::config::size::ByteSize;
 use engine::losses::{Accepted, Losses};
+use engine::security::Security;
+use engine::{Layout, Options, Server, ServerBuilder};
 use serde::Serialize;
 
 pub(crate) use self::options::driver;
@@ -24,6 +25,7 @@ use crate::catalogue::environment;
 use crate::choices::{Io, Output};
 use crate::ending;
 use crate::failure::Failure;
+use crate::keys;
 use crate::quantity::{parse_cluster, parse_positive_duration};
 use crate::refusal;
 use crate::verbs::format::{Node, parse_node};
@@ -261,16 +263,10 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
     serve(arguments, output).map_err(|failure| arguments.operation.settings.blame(failure))
 }
 
-/// Starts the server and waits until it stops.
-fn serve(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
-    let place = arguments.data_dir.display().to_string();
-    let builder = Server::builder(&arguments.data_dir);
-    let stopper = builder.stopper();
-    ending::listen(move || stopper.stop(), ended(output)).map_err(|error| {
-        Failure::new(&environment::OPEN_FILES, error.to_string(), place.as_str())
-    })?;
+/// Translates the settings into the builder of a server, for a start and for a check. The keys are
+/// not in it, because opening them changes the data folder.
+fn builder(arguments: &Arguments, builder: ServerBuilder) -> Result<Prepared, Failure> {
     let (options, security) = (options(arguments)?, security(arguments)?);
-    let operated = reload::Operated::start(arguments, &options, security.tls().cloned())?;
     let builder = match &arguments.accounts_dir {
         None => builder,
         Some(folder) => builder.accounts_in(folder).map_err(|error| {
@@ -278,17 +274,55 @@ fn serve(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
             Failure::new(&environment::NO_UNNAMED_FILES, error.to_string(), place)
         })?,
     };
+    if let Some(dir) = arguments.keys.as_ref().and(arguments.accounts_dir.as_ref()) {
+        keys::check_accounts_dir(dir)?;
+    }
     let losses = Losses::default()
         .with_lost_disk(arguments.lost_disk)
         .accepting(arguments.accept_loss.clone().unwrap_or_default());
-    let admin = operated.admin.clone();
-    let server = builder
-        .configure(|defaults| *defaults = options)
-        .security(options::with_keys(arguments, security)?)
+    let builder = builder
+        .configure(|defaults| *defaults = options.clone())
+        .security(security.clone())
         .addresses(addresses(arguments))
         .losses(losses)
         .transfer_memory(arguments.transfer_memory)
-        .reserve_transfers(arguments.reserve_transfers)
+        .reserve_transfers(arguments.reserve_transfers);
+    Ok((builder, options, security))
+}
+
+/// The builder of a server, and the options and security settings that it has.
+type Prepared = (ServerBuilder, Options, Security);
+
+/// Returns the error with which a start would refuse the settings, or else the cluster's layout. It
+/// changes nothing, and the node may be running.
+pub(crate) fn check(arguments: &Arguments) -> Result<Layout, Failure> {
+    let (dir, operation) = (&arguments.data_dir, &arguments.operation);
+    let check = || {
+        let (builder, ..) = builder(arguments, Server::builder(dir))?;
+        let admin = operation.address()?;
+        operation.profile(admin)?;
+        let provider = arguments.keys.as_deref().map(keys::provider).transpose()?;
+        let layout = builder.check(provider, admin.as_slice());
+        let layout = layout.map_err(|error| keys::failure(&error, &dir.display().to_string()))?;
+        admin.map_or(Ok(()), |admin| operation.try_port(dir, admin))?;
+        Ok(layout)
+    };
+    check().map_err(|failure| operation.settings.blame(failure))
+}
+
+/// Starts the server and waits until it stops.
+fn serve(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
+    let place = arguments.data_dir.display().to_string();
+    let server = Server::builder(&arguments.data_dir);
+    let stopper = server.stopper();
+    ending::listen(move || stopper.stop(), ended(output)).map_err(|error| {
+        Failure::new(&environment::OPEN_FILES, error.to_string(), place.as_str())
+    })?;
+    let (builder, options, security) = builder(arguments, server)?;
+    let operated = reload::Operated::start(arguments, &options, security.tls().cloned())?;
+    let admin = operated.admin.clone();
+    let server = builder
+        .security(options::with_keys(arguments, security)?)
         .monitor(move || operated.monitor())
         .start();
     let result = server.inspect(|_| admin.serves()).and_then(Server::wait);

@@ -34,6 +34,15 @@ impl Io {
             && missing_operations().is_ok_and(|missing| missing.is_empty());
         if works { Self::Glommio } else { Self::Threads }
     }
+
+    /// Fails if this driver cannot run in this process.
+    pub(crate) fn check(self) -> Result<(), EngineError> {
+        if self == Self::Glommio {
+            ensure_locked_memory(0)?;
+            missing_operations().map_err(|source| EngineError::Ring { core: 0, source })?;
+        }
+        Ok(())
+    }
 }
 
 /// Creates a ring, and returns the names of the needed operations that the kernel lacks.

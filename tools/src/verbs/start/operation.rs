@@ -16,7 +16,7 @@ use engine::folder::Folder;
 use log::{Level, LevelFilter};
 
 use super::Arguments;
-use super::options::{options, security};
+use super::options::options;
 use crate::arguments::{Cli, Reading, Verb};
 use crate::catalogue::{cluster, usage};
 use crate::failure::Failure;
@@ -136,21 +136,6 @@ pub(crate) fn read(
     Ok((arguments, level))
 }
 
-/// Runs the startup checks that need neither the lock on the data folder nor a listening port.
-pub(crate) fn check(arguments: &Arguments) -> Result<(), Failure> {
-    let check = || {
-        arguments
-            .operation
-            .profile(arguments.operation.address()?)?;
-        let has_tls = security(arguments)?.tls().is_some();
-        let gateway = fitting_options(arguments)?.tigerbeetle.filter(|_| !has_tls);
-        gateway
-            .map_or(Ok(()), |gateway| gateway.check())
-            .map_err(|error| refusal::of_engine(&error, "--tigerbeetle"))
-    };
-    check().map_err(|failure| arguments.operation.settings.blame(failure))
-}
-
 /// Returns the engine's options after validating them against the layout in the data folder.
 pub(super) fn fitting_options(arguments: &Arguments) -> Result<Options, Failure> {
     let (options, place) = (
@@ -209,6 +194,15 @@ impl Operation {
                 Ok(None)
             }
             Err(error) => Err(cannot_listen(&error, &address.into())),
+        }
+    }
+
+    /// Fails if `listen` would fail for the node of the folder `dir`.
+    pub(super) fn try_port(&self, dir: &Path, address: SocketAddr) -> Result<(), Failure> {
+        match self.admin {
+            None => Ok(()),
+            Some(_) => engine::node::try_port(dir, address)
+                .map_err(|error| cannot_listen(&error, &address.into())),
         }
     }
 

@@ -79,9 +79,6 @@ pub(super) fn with_keys(arguments: &Arguments, security: Security) -> Result<Sec
     let Some(provider) = &arguments.keys else {
         return Ok(security);
     };
-    if let Some(dir) = &arguments.accounts_dir {
-        keys::check_accounts_dir(dir)?;
-    }
     let keys = keys::open(provider, &arguments.data_dir, arguments.cluster)?;
     Ok(security.with_keys(keys))
 }

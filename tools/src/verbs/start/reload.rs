@@ -104,6 +104,7 @@ impl Operated {
             .operation
             .profile(self.address)
             .map_err(|failure| new.blame(failure))?;
+        self.check_for_restart(&arguments)?;
         let mut in_force = self.in_force();
         let turns_snapshots =
             (options.image_after_bytes.0 == 0) != (in_force.options.image_after_bytes.0 == 0);
@@ -157,6 +158,23 @@ impl Operated {
             events::say(Level::Warn, "config.needs_restart", text);
         }
         Ok(())
+    }
+
+    /// Checks the settings as a start would, if one that needs a restart has changed. Other reloads
+    /// skip this, so that they do not depend on a key service, for example.
+    fn check_for_restart(&self, arguments: &Arguments) -> Result<(), Failure> {
+        let (old, new) = (
+            self.in_force().settings.clone(),
+            &arguments.operation.settings,
+        );
+        let waits = |setting: &table::Definition| {
+            let value = |of: &Settings| of.get(&setting.key).map(|given| given.value.clone());
+            !setting.is_reloaded() && value(&old) != value(new)
+        };
+        match table::all().iter().any(waits) {
+            true => super::check(arguments).map(drop),
+            false => Ok(()),
+        }
     }
 
     /// Reports a refused reload in the log and the console. The report omits the cause, which could

@@ -1,0 +1,174 @@
+//! What follows from a node's settings and its data folder, and the check of settings that starts
+//! nothing.
+//!
+//! A start and a check both make a [`Plan`], so a rule that is added there holds for both. Where a
+//! start takes a port or writes to a folder, the check tries whether it could.
+
+use std::io;
+use std::net::SocketAddr;
+use std::path::Path;
+
+use raft::ids::NodeId;
+use rustix::fs::Access;
+
+use crate::config::error::EngineError;
+use crate::config::{Layout, Options};
+use crate::network::addresses::Addresses;
+use crate::node::NodeBuilder;
+use crate::node::security::Security;
+use crate::runtime::{cpus, driver};
+use crate::service::gateway::GatewaySecurity;
+use crate::service::region::abroad::Abroad;
+use crate::storage::folder::{self, Folder};
+use crate::storage::keys::{self, FolderKeys, KeysError, Provider};
+use crate::storage::offload_thread;
+use crate::telemetry::notices::TARGET;
+
+/// The validated settings of one start.
+pub(super) struct Plan {
+    /// The given addresses, together with those in the data folder.
+    pub(super) addresses: Addresses,
+    /// The layout with these addresses.
+    pub(super) layout: Layout,
+    pub(super) listen: SocketAddr,
+    pub(super) of_gateway: Option<GatewaySecurity>,
+    pub(super) abroad: Option<Abroad>,
+}
+
+impl Plan {
+    /// Validates the settings against the folder's layout, and changes nothing.
+    pub(super) fn new(
+        dir: &Path,
+        (layout, node): (&Layout, NodeId),
+        options: &Options,
+        addresses: Addresses,
+        security: &Security,
+    ) -> Result<Self, EngineError> {
+        let of_gateway = security.of_gateway(options.tigerbeetle.as_ref())?;
+        let addresses = addresses.or(Addresses::read(dir)?);
+        let layout = addresses.apply(layout)?;
+        options.check(&layout)?;
+        Ok(Self {
+            listen: addresses.listen(&layout, node)?,
+            abroad: security.abroad(&layout)?,
+            of_gateway,
+            addresses,
+            layout,
+        })
+    }
+}
+
+impl NodeBuilder {
+    /// Returns the error with which a start would refuse these settings. See
+    /// [`crate::ServerBuilder::check`].
+    pub(crate) fn check(
+        &self,
+        provider: Option<Provider>,
+        more_ports: &[SocketAddr],
+    ) -> Result<Layout, KeysError> {
+        let (dir, options, security) = (&*self.dir, &self.options, &self.security);
+        let formatted = Folder::peek(dir, options.cluster)?;
+        let node = NodeId(folder::owner(dir)?.1);
+        let addresses = self.addresses.clone();
+        let plan = Plan::new(dir, (&formatted, node), options, addresses, security)?;
+        let layout = plan.layout;
+        security.check_certificate(dir, &layout, node)?;
+        match provider {
+            None => FolderKeys::check(security.keys(), dir)?,
+            Some(mut provider) => {
+                provider.check_apart(dir)?;
+                match keys::is_encrypted(dir) {
+                    true => keys::check(dir, &mut provider)?,
+                    false => drop(provider.new_key()?),
+                }
+            }
+        }
+        options.io.check()?;
+        cpus::listed(&layout, options)?;
+        if let Some(cold) = options.history.as_ref().and_then(|it| it.cold.as_ref()) {
+            offload_thread::check(cold)?;
+        }
+        let writable = rustix::fs::access(dir, Access::READ_OK | Access::WRITE_OK);
+        writable.map_err(|errno| EngineError::file("write", dir)(errno.into()))?;
+        let mut ports = Ports::new(dir, more_ports);
+        for core in 0..layout.cores {
+            let mut address = plan.listen;
+            address.set_port(address.port().saturating_add(core));
+            ports.try_for_core(core, address)?;
+        }
+        if let Some(address) = options.tigerbeetle.map(|gateway| gateway.address) {
+            let tried = ports.try_one(address);
+            tried.map_err(|source| EngineError::Door { address, source })?;
+        }
+        if let Some(region) = security.region() {
+            ports.try_for_core(0, region.address_of(&layout, node)?)?;
+        }
+        for (named, _) in plan.addresses.places() {
+            if layout.address_of(named, 0).is_none() {
+                log::warn!(target: TARGET, "{}", not_in_layout(named));
+            }
+        }
+        Ok(layout)
+    }
+}
+
+/// Returns the warning about an address for a node that the layout lacks. It is no error, because
+/// operators hand out the address of a new node before or after they add it.
+pub(super) fn not_in_layout(node: NodeId) -> String {
+    format!(
+        "node {node} is not in the layout, so its address counts only if `quorate members` adds or has added that node"
+    )
+}
+
+/// Tries the addresses on which a node will listen.
+struct Ports<'a> {
+    dir: &'a Path,
+    planned: Vec<SocketAddr>,
+}
+
+impl<'a> Ports<'a> {
+    fn new(dir: &'a Path, planned: &[SocketAddr]) -> Self {
+        let planned = planned.to_vec();
+        Self { dir, planned }
+    }
+
+    fn try_for_core(&mut self, core: u16, address: SocketAddr) -> Result<(), EngineError> {
+        self.try_one(address).map_err(|source| EngineError::Listen {
+            core,
+            address,
+            source,
+        })
+    }
+
+    fn try_one(&mut self, address: SocketAddr) -> io::Result<()> {
+        let is_same = |other: &SocketAddr| {
+            let (one, two) = (address.ip(), other.ip());
+            other.port() == address.port()
+                && (one == two || one.is_unspecified() || two.is_unspecified())
+        };
+        if address.port() != 0 && self.planned.iter().any(is_same) {
+            let cause = "another setting of this node names the same port";
+            return Err(io::Error::new(io::ErrorKind::AddrInUse, cause));
+        }
+        self.planned.push(address);
+        try_port(self.dir, address)
+    }
+}
+
+/// Checks whether the node of the folder `dir` could listen on an address. A port that is in use
+/// passes while that node runs, because the port is probably its own.
+///
+/// # Errors
+/// Returns the error that binding the address gives.
+pub fn try_port(dir: &Path, address: SocketAddr) -> io::Result<()> {
+    let is_running = || {
+        matches!(
+            Folder::open(dir, None),
+            Err(EngineError::FolderInUse { .. })
+        )
+    };
+    match driver::bind(address) {
+        Err(error) if error.kind() == io::ErrorKind::AddrInUse && is_running() => Ok(()),
+        bound => bound.map(drop),
+    }
+}
