@@ -5,4 +5,5 @@ pub mod keys;
 pub mod log;
 pub(crate) mod offload_thread;
 pub(crate) mod set_aside;
+mod space;
 pub(crate) mod uploads;

@@ -83,6 +83,7 @@ fn of_io(error: &io::Error) -> &'static Entry {
     }
     match error.raw_os_error() {
         Some(ENOSPC) => &disk::DISK_FULL,
+        None if error.kind() == io::ErrorKind::StorageFull => &usage::NO_ROOM,
         _ => &disk::FOLDER_UNUSABLE,
     }
 }

@@ -1,6 +1,8 @@
 //! Tests the command line as users see it: exit codes, standard output and standard error, JSON,
 //! and the help with its defaults and examples.
 
+mod extremes;
+
 use std::io::Read;
 use std::process::{Command, Stdio};
 

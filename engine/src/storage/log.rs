@@ -56,6 +56,7 @@ pub(crate) fn format_among(
     let layout = &options.layout;
     let segments = options.prewrite_bytes.div_ceil(layout.segment_bytes.max(1));
     let segments = u32::try_from(segments.max(SEGMENTS_PREWRITTEN_MIN)).unwrap_or(u32::MAX);
+    super::space::check(dir, layout, segments)?;
     folder::format_with(dir, options, founders, |core, path| {
         if core == 0 && !names.is_empty() {
             names.write(dir)?;

@@ -194,6 +194,9 @@ fn check(arguments: &Arguments) -> Result<(), Failure> {
         );
         return refuse(cause, "--replicas");
     }
+    if arguments.warmup > Duration::from_secs(86_400) {
+        return refuse("a warm-up may last a day at most".to_owned(), "--warmup");
+    }
     if arguments.across > 0 && arguments.groups < 2 {
         let cause = "cross-group transactions need at least two groups, and there is only one";
         return refuse(cause.to_owned(), "--across and --groups");
@@ -246,7 +249,7 @@ fn measure(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
         start_flags: start_flags(arguments)?,
         preallocate: arguments.preallocate,
         unprepared_too: arguments.unprepared_too,
-        argv: std::env::args().collect(),
+        argv: (std::env::args_os().map(|word| word.to_string_lossy().into_owned())).collect(),
         commit: option_env!("QUORATE_COMMIT").map(str::to_owned),
         ..Options::default()
     };
