@@ -5,6 +5,8 @@
 //!
 //! - A request that gets no reply is sent again with the same request number, so the cluster
 //!   executes it at most once.
+//! - The client speaks release 0.17.0, which all later replicas accept. A replica ignores the pings
+//!   of a client that is newer than itself, so the client could not ask for the cluster's release.
 //! - If a call fails, the request may or may not have been executed. Open a new session then.
 
 use std::io::{self, ErrorKind, Read, Write};
@@ -142,7 +144,7 @@ impl Client {
             envelope: Envelope {
                 cluster: options.cluster,
                 view: 0,
-                release: Release::MAX,
+                release: Release::MIN,
                 replica: 0,
             },
             skipped: 0,
@@ -265,7 +267,7 @@ impl Client {
         Ok(frame.body)
     }
 
-    /// Pings all replicas, to learn the newest view and the release of the cluster.
+    /// Pings all replicas, to learn the newest view.
     fn find_leader(&mut self) {
         if !self.options.follows_leader {
             return;
@@ -274,14 +276,10 @@ impl Client {
             let ping = Message::Ping(Ping {
                 client: self.next.client,
                 sent_at: (self.options.clock)(),
-                session: self.next.session,
+                // Replicas before release 0.17.6 drop a ping that names its session.
+                session: 0,
             });
-            if let Ok(pong) = self.call(index, ping, &[], CONNECT_TIMEOUT) {
-                // A cluster refuses clients that are newer than itself.
-                let release = pong.announced.envelope.release;
-                if self.next.session == 0 && release >= Release::MIN {
-                    self.envelope.release = self.envelope.release.min(release);
-                }
+            if self.call(index, ping, &[], CONNECT_TIMEOUT).is_ok() {
                 "it answers pings, but no requests".clone_into(&mut self.replicas[index].failure);
             }
         }
@@ -387,7 +385,7 @@ fn receive(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tigerbeetle::message::Reply;
+    use crate::tigerbeetle::message::{Pong, Reply};
     use crate::tigerbeetle::operation::LOOKUP_ACCOUNTS;
     use std::net::TcpListener;
 
@@ -438,5 +436,59 @@ mod tests {
         client.options.stopped.store(true, Ordering::Relaxed);
         let stopped = client.create(LOOKUP_ACCOUNTS, &[1_u128]);
         assert!(matches!(stopped, Err(ClientError::Stopped)));
+    }
+
+    /// Answers one connection by the rules of a replica of release 0.17.0, and returns the numbers
+    /// of the pings that it answered and that it dropped.
+    fn serve_as_first_release(listener: &TcpListener, options: &Options) -> (u32, u32) {
+        let (mut stream, _) = listener.accept().expect("the client connects");
+        let (mut reader, mut answered, mut dropped) = (Reader::default(), 0, 0);
+        while let Ok(Some(frame)) = receive(&mut stream, &mut reader, options, Duration::MAX) {
+            let envelope = frame.announced.envelope;
+            let is_known = envelope.release <= Release::new(0, 17, 0);
+            let answer = match frame.announced.message {
+                Message::Ping(ping) if is_known && ping.session == 0 => {
+                    answered += 1;
+                    let sent_at = ping.sent_at;
+                    Message::Pong(Pong { sent_at })
+                        .encode(&envelope, &[])
+                        .to_vec()
+                }
+                Message::Request(request) if is_known => {
+                    let reply = Reply {
+                        request_checksum: 1,
+                        context: 0,
+                        client: request.client,
+                        commit: 5,
+                        timestamp: 1,
+                        number: 0,
+                        operation: REGISTER,
+                    };
+                    let body = [&1024_u32.to_le_bytes()[..], &[0; 60]].concat();
+                    [&Message::encode_reply(reply, &envelope, &body)[..], &body].concat()
+                }
+                _ => {
+                    dropped += 1;
+                    break;
+                }
+            };
+            stream.write_all(&answer).expect("it is open");
+        }
+        (answered, dropped)
+    }
+
+    #[test]
+    fn the_first_release_answers_pings_before_and_within_a_session() {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+        let address = listener.local_addr().expect("it is bound");
+        let mut options = Options::new(7, 9, || 0);
+        options.attempts_max = 1;
+        let own = options.clone();
+        let replica = std::thread::spawn(move || serve_as_first_release(&listener, &own));
+        let mut client = Client::connect(&[address], options).expect("it is registered");
+        assert_eq!(client.next.session, 5);
+        client.find_leader();
+        drop(client);
+        assert_eq!(replica.join().expect("it does not panic"), (2, 0));
     }
 }
