@@ -128,11 +128,10 @@ fn create(caller: &mut Caller, transfers: &[Transfer]) {
     }
 }
 
-/// Creates a history with all kinds of transfers, flags, timeouts, chains and closed accounts.
-/// Returns the accounts and the transfers as they were sent, except for the plain payments.
-fn live(caller: &mut Caller) -> (Vec<Account>, Vec<Transfer>) {
+/// Creates accounts with all kinds of flags, and returns them as they were sent.
+fn open_accounts(caller: &mut Caller) -> Vec<Account> {
     let mut accounts: Vec<Account> = (1..=8).map(|id| account(id, 1)).collect();
-    accounts.extend((11..=12).map(|id| account(id, 2)));
+    accounts.extend((11..=14).map(|id| account(id, 2)));
     accounts[2].flags = AccountFlags::HISTORY.0.into();
     accounts[3].flags = AccountFlags::DEBITS_MUST_NOT_EXCEED_CREDITS.0.into();
     accounts[7].flags = AccountFlags::CLOSED.0.into();
@@ -143,7 +142,13 @@ fn live(caller: &mut Caller) -> (Vec<Account>, Vec<Transfer>) {
         caller.create_accounts(&accounts),
         vec![created; accounts.len()]
     );
+    accounts
+}
 
+/// Creates a history with all kinds of transfers, flags, timeouts, chains and closed accounts.
+/// Returns the accounts and the transfers as they were sent, except for the plain payments.
+fn live(caller: &mut Caller) -> (Vec<Account>, Vec<Transfer>) {
+    let accounts = open_accounts(caller);
     let mut payments: Vec<Transfer> = (1_000..1_000 + PAYMENTS)
         .map(|id| transfer(id, 1, 1 + id % 3, 1 + (id + 1) % 3))
         .collect();
@@ -167,6 +172,12 @@ fn live(caller: &mut Caller) -> (Vec<Account>, Vec<Transfer>) {
         timeout: 86_400.into(),
         ..flagged(transfer(45, 2, 11, 12), Flags::PENDING | Flags::LINKED)
     };
+    // Each of these reserves the one unit that its account has, and the account then spends more.
+    let balancing = |id, side| Transfer {
+        timeout: 86_400.into(),
+        amount: 1_000.into(),
+        ..flagged(transfer(id, 2, 13, 14), Flags::PENDING | side)
+    };
     let sent = vec![
         linked(20, 1, 1, 2),
         linked(21, 2, 11, 12),
@@ -188,6 +199,11 @@ fn live(caller: &mut Caller) -> (Vec<Account>, Vec<Transfer>) {
         transfer(44, 1, 7, 1),
         open,
         transfer(46, 2, 11, 12),
+        transfer(60, 2, 14, 13),
+        balancing(61, Flags::BALANCING_DEBIT),
+        transfer(62, 2, 14, 13),
+        balancing(63, Flags::BALANCING_CREDIT),
+        transfer(64, 2, 13, 14),
     ];
     create(caller, &sent);
     (accounts, sent)
@@ -263,7 +279,7 @@ fn a_cluster_moves_in_with_its_history_however_often_it_is_interrupted() {
     let plan = told(&mut dry);
     assert_eq!(
         (plan["expired"].as_u64(), plan["open"].as_u64()),
-        (Some(1), Some(2)),
+        (Some(1), Some(4)),
         "{plan}"
     );
     assert!(newest(&client, 1).is_empty(), "nothing was done yet");
@@ -288,7 +304,7 @@ fn a_cluster_moves_in_with_its_history_however_often_it_is_interrupted() {
         assert_eq!(whole["complete"], true, "{whole}");
         assert_eq!(
             (whole["accounts"].as_u64(), whole["open"].as_u64()),
-            (Some(10), Some(2))
+            (Some(12), Some(4))
         );
     }
 
@@ -358,14 +374,16 @@ fn check(client: &LedgerClient, caller: &mut Caller) {
 fn what_is_no_source_and_what_is_no_place_to_move_in_is_told() {
     let base = tempfile::tempdir().expect("a temporary folder");
     let source = Source::start(base.path());
-    let mut caller = source.caller(7);
-    caller.create_accounts(&[account(1, 1), account(2, 1)]);
-    create(&mut caller, &[transfer(1, 1, 1, 2)]);
     let (layout, folders) = layout_of(base.path(), 1);
     let _nodes = Nodes::start(&folders, "threads", &[]);
     let address = layout.nodes[0].address.to_string();
     let client = LedgerClient::new(layout).expect("a client");
     assert!(newest(&client, 1).is_empty(), "the nodes have started");
+    let empty = told(&mut import(&source, &address, &[]));
+    assert_eq!(empty["error"]["code"], "E4085", "{empty}");
+    let mut caller = source.caller(7);
+    caller.create_accounts(&[account(1, 1), account(2, 1)]);
+    create(&mut caller, &[transfer(1, 1, 1, 2)]);
     let told_other = told(&mut import_from(
         78,
         &source,

@@ -173,3 +173,27 @@ fn an_open_pending_transfer_exists_with_the_timeout_that_its_witness_records() {
          transfer 8 1->2 5 pending timeout=60        => exists_with_different_timeout"
     ));
 }
+
+#[test]
+fn an_open_balancing_transfer_exists_although_it_was_stored_with_a_fixed_amount() {
+    let witness = witness_id(&Transfer {
+        id: 8.into(),
+        timeout: 60.into(),
+        flags: (TransferFlags::PENDING | TransferFlags::BALANCING_DEBIT)
+            .0
+            .into(),
+        ..Transfer::default()
+    });
+    check(&format!(
+        "{IMPORTED}
+         transfer {witness} 0->0 0 void pending_id=99 => pending_transfer_not_found
+         transfer 8 1->2 5 pending timeout=10
+         upgrade
+         transfer 8 1->2 5 pending timeout=60 balancing_debit  => exists
+         transfer 8 1->2 9 pending timeout=60 balancing_debit  => exists
+         transfer 8 1->2 4 pending timeout=60 balancing_debit  => exists_with_different_amount
+         transfer 8 1->2 5 pending timeout=60 balancing_credit => exists_with_different_flags
+         transfer 8 1->2 5 pending timeout=60                  => exists_with_different_timeout
+         transfer 1 1->2 5 balancing_debit                     => exists_with_different_flags"
+    ));
+}

@@ -624,13 +624,17 @@ fn has_same_account_flags(a: &Account, e: &Account, state: &State) -> bool {
 fn has_same_flags_and_timeout(t: &Transfer, e: &Transfer, state: &State) -> (bool, bool) {
     let witness = t.id.get()
         ^ 0x7175_6f72_6174_6520_7769_746e_6573_7301
+        ^ (u128::from(t.flags.get() & TransferFlags::BALANCING.0) << 97)
         ^ (u128::from(t.timeout.get()) << 65)
         ^ (u128::from(t.linked()) << 64);
     let was_open = e.timeout.get() > 0 && state.failed.contains(&witness);
     if !state.has_safe_retries || t.imported() || !(e.imported() || was_open) {
         return (t.flags == e.flags, t.timeout == e.timeout);
     }
-    let stored = e.flags.get() & !TransferFlags::IMPORTED.0;
+    let mut stored = e.flags.get() & !TransferFlags::IMPORTED.0;
+    if !e.imported() {
+        stored |= t.flags.get() & TransferFlags::BALANCING.0;
+    }
     (
         [stored, stored | TransferFlags::LINKED.0].contains(&t.flags.get()),
         e.flags().has(TransferFlags::PENDING) || t.timeout == e.timeout,

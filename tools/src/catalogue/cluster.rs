@@ -120,4 +120,8 @@ entries! {
         explanation: "The time given with --timeout has passed. Groups that have already received the change continue with \
             it by themselves. Running the same command again sends it to the other groups and waits again. Do not stop a \
             node that is being removed before the command has succeeded." }
+    SOURCE_EMPTY { code: "E4085", title: "the source of the import is empty", exit: Unhealthy,
+        fix: ["check that --from and --from-cluster name the TigerBeetle cluster that your applications use"],
+        explanation: "The source answers, but it has no account. An import would copy nothing, and its comparison of \
+            the balances would prove nothing, so it does not report success. Nothing was changed in either cluster." }
 }

@@ -100,7 +100,6 @@ struct Import<'a> {
 
 pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
     let target = Ledger::connect(&arguments.nodes, arguments.timeout)?;
-    // A dry run prints the notes in its report instead.
     let client = u128::from(SystemClock.wall()) << 32 | u128::from(std::process::id());
     let mut options = Options::new(arguments.from_cluster, client, || SystemClock.now().0);
     options.timeout = arguments.timeout;
@@ -112,6 +111,10 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
         said_at: None,
         total: 0,
     };
+    if accounts::page(&mut import, 0)?.is_empty() {
+        let cause = format!("cluster {} has no account", arguments.from_cluster);
+        return Err(Failure::new(&cluster::SOURCE_EMPTY, cause, import.places()));
+    }
     let stands = (
         stand::of_accounts(&mut import)?,
         stand::of_transfers(&mut import)?,
@@ -123,7 +126,7 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
         notes: report::notes(&history, import.target.groups, arguments.ahead),
         ..Report::default()
     };
-    // Copy the accounts first. They include those of every transfer that was read so far.
+    // A dry run prints the notes in its report instead.
     for note in report.notes.iter().filter(|_| !arguments.dry_run) {
         log::info!(target: "quorate", "{note}");
     }
@@ -158,7 +161,7 @@ fn take_over(
 ) -> Result<(), Failure> {
     let mut replay = Replay::from(transfers.next, transfers.known);
     for round in 0.. {
-        // Returns the group of the new cluster that holds a ledger.
+        // Copy the accounts first. They include those of every transfer that was read so far.
         accounts::take_over(import, &mut accounts.next, accounts.known)?;
         replay.run(import, history.horizon(), &BTreeMap::new())?;
         (report.until_ns, report.unlinked) = (history.horizon(), replay.unlinked);
@@ -218,12 +221,12 @@ fn take_over(
 }
 
 impl Import<'_> {
-    /// Returns the addresses of the TigerBeetle replicas as text for error messages.
+    /// Returns the group of the new cluster that holds a ledger.
     fn group_of(&self, ledger: u32) -> u64 {
         group_of(ledger, self.target.groups)
     }
 
-    /// Reads the source's history to its end, and returns the number of new transfers.
+    /// Returns the addresses of the TigerBeetle replicas as text for error messages.
     fn places(&self) -> String {
         places(self.from)
     }
@@ -232,7 +235,7 @@ impl Import<'_> {
         silent(self.from, error)
     }
 
-    /// Returns an explanation to append to the status with which the new cluster rejected an event.
+    /// Reads the source's history to its end, and returns the number of new transfers.
     fn read(&mut self, history: &mut History) -> Result<u64, Failure> {
         let said_at = &mut self.said_at;
         let read = history.read(&mut self.source, |count| {

@@ -7,7 +7,7 @@
 //! - If the stored event has the flag `imported`, the request may lack that flag, may have
 //!   `linked`, and may have a different timeout for a pending transfer.
 //! - If the stored event is a pending transfer that was still open, the request may differ in
-//!   `linked` and in the timeout, provided that [`witness_id`] confirms both.
+//!   `linked`, in the balancing flags and in the timeout, provided that [`witness_id`] confirms them.
 
 use crate::records::account::AccountFlags;
 use crate::records::mutants::{Mutant, is_planted};
@@ -18,15 +18,16 @@ use crate::tables::transfer_table::Known;
 /// The bits that set the ids of witnesses apart from those that applications choose.
 const WITNESS_BITS: u128 = 0x7175_6f72_6174_6520_7769_746e_6573_7301;
 
-/// Returns the id that an import spends to record the timeout and the flag `linked` with which a
-/// pending transfer was first sent.
+/// Returns the id that an import spends to record the timeout, the flag `linked` and the balancing
+/// flags with which a pending transfer was first sent.
 ///
 /// An open pending transfer is created again with the time that it has left, and without the flag
 /// `imported`. Nothing else tells it apart from a transfer that was created after the import.
 #[must_use]
 pub fn witness_id(original: &Transfer) -> u128 {
     let is_linked = original.flags().has(TransferFlags::LINKED);
-    let sent = u128::from(original.timeout.get()) << 1 | u128::from(is_linked);
+    let balancing = u128::from(original.flags().0 & TransferFlags::BALANCING.0);
+    let sent = balancing << 33 | u128::from(original.timeout.get()) << 1 | u128::from(is_linked);
     original.id.get() ^ WITNESS_BITS ^ sent << 64
 }
 
@@ -46,10 +47,18 @@ pub(crate) fn transfer_as_stored(books: &Books, event: &Transfer, existing: &Tra
         return *event;
     }
     let added = stored.0 & TransferFlags::IMPORTED.0;
-    let removed = !stored.0 & TransferFlags::LINKED.0;
+    let removable = match stored.has(TransferFlags::IMPORTED) {
+        true => TransferFlags::LINKED,
+        false => TransferFlags::LINKED | TransferFlags::BALANCING,
+    };
+    let removed = !stored.0 & removable.0;
+    // The amount of a balancing request is only an upper bound.
+    let was_balanced = sent.has(TransferFlags(removed & TransferFlags::BALANCING.0))
+        && event.amount.get() > existing.amount.get();
     let is_pending = stored.has(TransferFlags::PENDING);
     Transfer {
         flags: (sent.0 & !removed | added).into(),
+        amount: if was_balanced { existing } else { event }.amount,
         timeout: if is_pending { existing } else { event }.timeout,
         ..*event
     }

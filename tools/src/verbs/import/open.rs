@@ -76,7 +76,10 @@ pub(super) fn make_anew(import: &mut Import, mut open: Vec<ChangeEvent>) -> Resu
         let anew = |change: &ChangeEvent| {
             let left = history::expires_at(change).saturating_sub(now);
             let seconds = left.div_ceil(NANOS_PER_SECOND).max(1);
-            let others = !(TransferFlags::LINKED | TransferFlags::IMPORTED).0;
+            // The amount is the one that was reserved. Balancing it again would reduce it by what
+            // the account has paid since.
+            let others =
+                !(TransferFlags::LINKED | TransferFlags::IMPORTED | TransferFlags::BALANCING).0;
             Transfer {
                 timeout: u32::try_from(seconds).unwrap_or(u32::MAX).into(),
                 flags: (change.transfer_flags.get() & others).into(),
