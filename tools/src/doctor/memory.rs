@@ -20,7 +20,7 @@ fn judge_pages(chosen: Option<&str>) -> Check {
             .because("the kernel stops threads for milliseconds to build huge pages")
             .fix(["echo madvise | sudo tee /sys/kernel/mm/transparent_hugepage/enabled"]),
         Some(chosen) => Check::ok(NAME, format!("transparent huge pages: {chosen}")),
-        None => Check::ok(NAME, "no transparent huge pages"),
+        None => Check::info(NAME, "not reported by the kernel"),
     }
 }
 
@@ -53,7 +53,7 @@ mod tests {
     fn pages_made_behind_the_back_are_warned_of() {
         assert_verdict(&judge_pages(Some("always")), Verdict::Warn);
         assert_verdict(&judge_pages(Some("madvise")), Verdict::Ok);
-        assert_verdict(&judge_pages(None), Verdict::Ok);
+        assert_verdict(&judge_pages(None), Verdict::Info);
     }
 
     #[test]

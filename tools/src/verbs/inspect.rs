@@ -26,7 +26,7 @@ Examples:
 
 Without a subcommand it prints the folder's identity, its log segments, the last record of each \
 group, and any damage to the log. The exit code is 0 if the log is intact or only has a torn tail \
-from a crash, and 3 if it is damaged.";
+from a crash, and 3 if it is damaged. A check that finds nothing to verify also ends with 3.";
 
 /// Flags of `quorate inspect`.
 #[derive(Clone, Debug, Args)]
@@ -61,6 +61,15 @@ enum What {
     Segment(sealed_file::Arguments),
     /// Verify every byte of a stopped node's folder, or of all sealed segments below any folder
     Integrity(integrity::Arguments),
+}
+
+/// Returns the word for the result of a check. A check that has examined nothing does not pass.
+const fn verdict(is_empty: bool, is_intact: bool) -> &'static str {
+    match (is_empty, is_intact) {
+        (true, _) => "NOTHING to verify",
+        (false, true) => "intact",
+        (false, false) => "DAMAGED",
+    }
 }
 
 pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {

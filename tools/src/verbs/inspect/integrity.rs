@@ -30,7 +30,8 @@ Examples:
 
 Sealed segments are recognized by their content, whatever their names are. In the data folder of \
 a stopped node, the logs, manifests, snapshots and chapters are verified too. The exit code is 3 \
-if any file is damaged or unreadable, and each such file is listed.";
+if any file is damaged or unreadable, and each such file is listed. It is also 3 if the folder \
+holds nothing to verify.";
 
 /// The number of bytes at each end of a file that are read to recognize a sealed segment.
 const ENDS: usize = 128;
@@ -53,6 +54,8 @@ struct Report {
     schema_version: u32,
     folder: String,
     intact: bool,
+    /// True if a node's core has no file of its log, or if another folder has no sealed segment.
+    empty: bool,
     /// The number of sealed segments. `bytes` is their total size.
     files: u64,
     bytes: u64,
@@ -105,6 +108,7 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
     if let Some(node) = &node {
         for core in 0..node.layout().cores {
             let found = log::look_at_core(node, core)?;
+            report.empty |= found.is_empty();
             report.records += found.records;
             report.log_damage.extend(found.damage);
             report
@@ -112,7 +116,9 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
                 .extend(manifest::of_core(node, core, is_encrypted)?);
         }
     }
-    report.intact = report.damaged.is_empty()
+    report.empty |= !is_node && report.files == 0;
+    report.intact = !report.empty
+        && report.damaged.is_empty()
         && report.unreadable.is_empty()
         && report.log_damage.is_empty()
         && report.manifests.iter().all(|line| line.damage.is_empty());
@@ -182,13 +188,10 @@ fn is_sealed(path: &Path) -> io::Result<Option<u64>> {
 }
 
 fn render(report: &Report) -> String {
-    let state = if report.intact {
-        "all intact"
-    } else {
-        "DAMAGED"
-    };
+    let all = if report.intact { "all " } else { "" };
+    let state = super::verdict(report.empty, report.intact);
     let mut lines = vec![format!(
-        "{}: {} sealed segments with {} bytes, {state}; {} files of other kinds",
+        "{}: {} sealed segments with {} bytes, {all}{state}; {} files of other kinds",
         report.folder, report.files, report.bytes, report.others
     )];
     for file in &report.damaged {

@@ -11,7 +11,7 @@ use wal::inspect::{self, FileInfo, FileStatus, InspectError};
 use wal::{Damage, Identity, Kind};
 
 use crate::answer::{Answer, SCHEMA_VERSION, formatted};
-use crate::catalogue::disk;
+use crate::catalogue::{disk, usage};
 use crate::choices::Output;
 use crate::failure::Failure;
 use crate::refusal;
@@ -42,21 +42,37 @@ pub(super) fn open(data_dir: &Path) -> Result<Folder, Failure> {
     Folder::open(data_dir, None).map_err(|error| refusal::of_engine(&error, &place))
 }
 
+/// Returns all cores of a folder, or the core `only`, which must be one of them.
+pub(super) fn cores(folder: &Folder, only: Option<u16>) -> Result<Vec<u16>, Failure> {
+    let count = folder.layout().cores;
+    match only {
+        None => Ok((0..count).collect()),
+        Some(core) if core < count => Ok(vec![core]),
+        Some(core) => {
+            let cause = format!("the node has {count} core(s), counted from 0");
+            let failure = Failure::new(&usage::COMMAND_LINE, cause, format!("--core {core}"));
+            Err(failure.with_fix(vec!["leave --core out to examine all cores".to_owned()]))
+        }
+    }
+}
+
 /// Reads the logs of all cores, or of the core `only`, and formats the report.
 pub(super) fn look(data_dir: &Path, only: Option<u16>, output: Output) -> Result<Answer, Failure> {
     let folder = open(data_dir)?;
     let layout = folder.layout();
     let mut cores = Vec::new();
-    for core in (0..layout.cores).filter(|core| only.is_none_or(|only| only == *core)) {
+    for core in self::cores(&folder, only)? {
         cores.push(look_at_core(&folder, core)?);
     }
+    let empty = cores.iter().any(CoreLog::is_empty);
     let report = Report {
         schema_version: SCHEMA_VERSION,
         cluster: layout.cluster,
         node: folder.node().0,
         format_cores: layout.cores,
         format_groups: layout.groups,
-        intact: cores.iter().all(|core| core.damage.is_empty()),
+        empty,
+        intact: !empty && cores.iter().all(|core| core.damage.is_empty()),
         cores,
     };
     let text = formatted(output, &report, render);
@@ -72,6 +88,8 @@ struct Report {
     format_cores: u16,
     format_groups: u64,
     intact: bool,
+    /// True if a core has no file of its log, so that nothing was verified there.
+    empty: bool,
     cores: Vec<CoreLog>,
 }
 
@@ -86,6 +104,13 @@ pub(super) struct CoreLog {
     torn_tail: Option<String>,
     pub(super) damage: Vec<DamageLine>,
     groups: BTreeMap<u64, GroupLine>,
+}
+
+impl CoreLog {
+    /// Returns whether the log has no file, and no damage that would explain that.
+    pub(super) fn is_empty(&self) -> bool {
+        self.files.is_empty() && self.damage.is_empty()
+    }
 }
 
 #[derive(Debug, Serialize)]
@@ -243,7 +268,7 @@ fn render(report: &Report) -> String {
         report.cluster,
         report.format_cores,
         report.format_groups,
-        if report.intact { "intact" } else { "DAMAGED" }
+        super::verdict(report.empty, report.intact)
     )];
     for core in &report.cores {
         lines.push(format!(

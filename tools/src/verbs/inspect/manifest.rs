@@ -23,6 +23,8 @@ struct Report {
     schema_version: u32,
     node: u32,
     intact: bool,
+    /// True if there is no manifest, so that nothing was verified.
+    empty: bool,
     manifests: Vec<Line>,
 }
 
@@ -73,16 +75,16 @@ const REMEDY: &str = "start the node: it uses an older intact state, or gets the
 
 pub(super) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
     let folder = log::open(&arguments.data_dir)?;
-    let cores = 0..folder.layout().cores;
     let is_encrypted = engine::keys::is_encrypted(&arguments.data_dir);
     let mut manifests = Vec::new();
-    for core in cores.filter(|core| arguments.core.is_none_or(|only| only == *core)) {
+    for core in log::cores(&folder, arguments.core)? {
         manifests.extend(of_core(&folder, core, is_encrypted)?);
     }
     let report = Report {
         schema_version: SCHEMA_VERSION,
         node: folder.node().0,
-        intact: manifests.iter().all(|line| line.damage.is_empty()),
+        empty: manifests.is_empty(),
+        intact: !manifests.is_empty() && manifests.iter().all(|line| line.damage.is_empty()),
         manifests,
     };
     let text = formatted(output, &report, render);
@@ -229,7 +231,7 @@ fn read(archive: &Path, core: u16, name: Name, encrypted: Option<&[Name]>) -> Li
 }
 
 fn render(report: &Report) -> String {
-    let state = if report.intact { "intact" } else { "DAMAGED" };
+    let state = super::verdict(report.empty, report.intact);
     let count = report.manifests.len();
     let mut lines = vec![format!(
         "node {}: {count} manifest(s), {state}",
