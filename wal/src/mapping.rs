@@ -10,23 +10,22 @@
 //!   the data has its own checksum, callers must check for this ([`Watch::has_lost`]) before a
 //!   result based on mapped data leaves the node.
 //! - The same handler decrypts the pages of encrypted files on demand ([`decrypted`]).
-//! - A SIGBUS for any other address is passed to the previously installed handler.
+//! - The process may have other uses for SIGBUS. [`handler`] describes how the signal is shared.
 //!
 //! Only Linux reports the cause and the address reliably. On other systems a failed page ends the
 //! process.
 #![expect(unsafe_code, reason = "mappings and signal handlers have no safe form")]
 
 pub mod decrypted;
+pub mod handler;
 
 use std::fs::File;
 use std::io;
-use std::mem::zeroed;
-use std::ptr::null_mut;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex, Once, OnceLock, PoisonError};
 
-use libc::{c_int, c_void, siginfo_t};
+use libc::c_void;
 use memmap2::{Mmap, MmapMut};
 
 use crate::cipher::file::Decryptor;
@@ -57,8 +56,6 @@ struct Row {
 
 static REGISTER: Row = Row::new();
 static FREE: Mutex<Vec<&'static MappedRange>> = Mutex::new(Vec::new());
-/// The SIGBUS action that was installed before ours.
-static BEFORE: OnceLock<libc::sigaction> = OnceLock::new();
 static PAGE_BYTES: AtomicUsize = AtomicUsize::new(4096);
 /// The descriptor of the in-memory file that holds copied pages. The next two statics are the
 /// file's allocated size and its number of pages.
@@ -222,6 +219,9 @@ impl Mapping {
 
 impl AsRef<[u8]> for Mapping {
     fn as_ref(&self) -> &[u8] {
+        if self.encrypted.is_some() {
+            handler::unblock();
+        }
         &self.map[..self.bytes]
     }
 }
@@ -342,13 +342,11 @@ pub fn pages_moved() -> u64 {
     MOVED.load(SeqCst)
 }
 
-/// Installs the SIGBUS handler, once per process.
+/// Makes sure that the SIGBUS handler is installed, and that this thread can run it.
 fn install() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
-        // SAFETY: a structure of integers and a set of signals, for which zeros are valid; the
-        // calls below fill them and get memory that outlives them. The handler has the signature
-        // that SA_SIGINFO requires.
+        // SAFETY: the calls get only constants.
         unsafe {
             if let Ok(bytes) = usize::try_from(libc::sysconf(libc::_SC_PAGESIZE)) {
                 PAGE_BYTES.store(bytes, SeqCst);
@@ -358,48 +356,18 @@ fn install() {
                 libc::memfd_create(c"quorate-pages".as_ptr(), libc::MFD_CLOEXEC),
                 SeqCst,
             );
-            let mut before: libc::sigaction = zeroed();
-            if libc::sigaction(libc::SIGBUS, null_mut(), &raw mut before) != 0 {
-                return;
-            }
-            // This cannot fail, because only this closure sets `BEFORE`, and it runs once.
-            let _ = BEFORE.set(before);
-            let mut action: libc::sigaction = zeroed();
-            action.sa_sigaction =
-                on_bus_error as extern "C" fn(c_int, *mut siginfo_t, *mut c_void) as usize;
-            // The handler runs on the thread's own stack, because the signal stack is too small for
-            // decryption.
-            action.sa_flags = libc::SA_SIGINFO;
-            libc::sigemptyset(&raw mut action.sa_mask);
-            // If the system refuses, everything works except that a failing disk ends the process.
-            libc::sigaction(libc::SIGBUS, &raw const action, null_mut());
         }
     });
+    handler::install();
+    handler::unblock();
 }
 
-/// Handles SIGBUS on the thread that touched the page. It can interrupt any code, so it allocates
-/// nothing and takes no lock except that of [`decrypted`].
-extern "C" fn on_bus_error(signal: c_int, info: *mut siginfo_t, context: *mut c_void) {
-    // SAFETY: the kernel hands over a valid description of the signal, with an address when it
-    // comes from the kernel itself.
-    let address = unsafe {
-        if (*info).si_code > 0 {
-            (*info).si_addr() as usize
-        } else {
-            0
-        }
-    };
-    let failed_before = io::Error::last_os_error().raw_os_error();
-    let is_brought = address != 0 && decrypted::bring(address).is_some();
+/// Provides the page at an address that has faulted. Returns false if the address is in none of our
+/// mappings. The signal handler calls it, so it allocates nothing and takes no lock except that of
+/// [`decrypted`].
+fn provide(address: usize) -> bool {
     let place = || places().find(|place| place.holds(address));
-    if !is_brought && !place().is_some_and(|place| put_memory(place, address)) {
-        pass_on(signal, info, context);
-    }
-    #[cfg(target_os = "linux")]
-    // SAFETY: the address of the calling thread's own error number is always valid.
-    unsafe {
-        *libc::__errno_location() = failed_before.unwrap_or(0);
-    }
+    decrypted::bring(address).is_some() || place().is_some_and(|place| put_memory(place, address))
 }
 
 /// Replaces a faulting page of this mapping by a page of memory. Returns whether that succeeded.
@@ -445,33 +413,6 @@ fn put_memory(place: &MappedRange, address: usize) -> bool {
     // SAFETY: the page is in a registered mapping that this thread is using, and none of its bytes
     // were readable.
     unsafe { libc::mmap(page, bytes, protection, flags, -1, 0) != libc::MAP_FAILED }
-}
-
-/// Calls the previously installed handler. If there was none, it restores the default action, so
-/// that the instruction faults again and ends the process.
-fn pass_on(signal: c_int, info: *mut siginfo_t, context: *mut c_void) {
-    let before = BEFORE.get().filter(|before| {
-        before.sa_sigaction != libc::SIG_DFL && before.sa_sigaction != libc::SIG_IGN
-    });
-    // SAFETY: the kernel reported this function as the handler, and by the flag which of the two
-    // signatures it has; a zeroed action is the default one.
-    unsafe {
-        match before {
-            Some(before) if before.sa_flags & libc::SA_SIGINFO != 0 => {
-                let handler: extern "C" fn(c_int, *mut siginfo_t, *mut c_void) =
-                    std::mem::transmute(before.sa_sigaction);
-                handler(signal, info, context);
-            }
-            Some(before) => {
-                let handler: extern "C" fn(c_int) = std::mem::transmute(before.sa_sigaction);
-                handler(signal);
-            }
-            None => {
-                let default: libc::sigaction = zeroed();
-                libc::sigaction(signal, &raw const default, null_mut());
-            }
-        }
-    }
 }
 
 #[cfg(all(test, target_os = "linux"))]

@@ -59,6 +59,11 @@ pub fn limit_memory(bytes: usize) {
     BYTES_MAX.store(bytes, Ordering::Relaxed);
 }
 
+/// Returns whether this process has ever mapped an encrypted file.
+pub(super) fn is_used() -> bool {
+    CACHE.get().is_some()
+}
+
 fn cache() -> Option<MutexGuard<'static, Cache>> {
     Some(CACHE.get()?.lock().unwrap_or_else(PoisonError::into_inner))
 }
