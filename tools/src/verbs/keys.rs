@@ -30,7 +30,10 @@ Examples:
   quorate keys check --keys file:newest-only --data-dir /var/lib/quorate --cold s3://ledger/eu
 
 The nodes may keep running during these commands. The exit code is 3 if some stored objects \
-cannot be decrypted.";
+cannot be decrypted, or if check finds no encrypted object in the store.";
+
+/// The hint for a store in which no object is encrypted.
+const NOTHING: &str = "  NOTHING was opened with these keys. If the nodes have stored encrypted objects, the address is wrong: compare it with their --cold";
 
 /// Flags of `quorate keys`.
 #[derive(Clone, Debug, Args)]
@@ -107,7 +110,8 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
     }
 }
 
-/// Appends a random key to a key file, in the file's text encoding, and returns the key's name.
+/// Appends a random key to a key file, in the file's text encoding, and returns the key's name. The
+/// file stays locked against other writers and readers until the key is durable.
 fn add_key(path: &Path) -> io::Result<String> {
     let mut options = File::options();
     let mut file = options
@@ -116,10 +120,16 @@ fn add_key(path: &Path) -> io::Result<String> {
         .create(true)
         .mode(0o600)
         .open(path)?;
+    if !file.metadata()?.is_file() {
+        return Err(io::Error::other("it is not a regular file"));
+    }
+    file.lock()?;
     let mut before = Vec::new();
-    if file.metadata()?.len() > 0 {
-        FileKeeper::open(path).map_err(io::Error::other)?;
-        file.read_to_end(&mut before)?;
+    (&file)
+        .take(FileKeeper::FILE_BYTES_MAX)
+        .read_to_end(&mut before)?;
+    if !before.is_empty() {
+        FileKeeper::decode(before.clone()).map_err(io::Error::other)?;
     }
     let (now, random) = (
         Date(SystemClock.wall() / 1_000_000_000),
@@ -138,6 +148,11 @@ fn add_key(path: &Path) -> io::Result<String> {
         [0xfe, 0xff, ..] => wide(u16::to_be_bytes),
         _ => line.into_bytes(),
     };
+    if (before.len() + bytes.len()) as u64 >= FileKeeper::FILE_BYTES_MAX {
+        let cause =
+            "with another key it would have 16 MiB or more: remove keys that are no longer needed";
+        return Err(io::Error::other(cause));
+    }
     // Undo a partial write, as on a full disk, because half a line would make the older keys
     // unreadable too.
     file.write_all(&bytes)
@@ -190,8 +205,13 @@ fn visit(
         for line in &unreadable {
             let _ = writeln!(text, "  UNREADABLE {line}");
         }
-        is_whole = unreadable.is_empty();
-        report["objects"] = json!({"opened": opened, "clear": clear, "unreadable": unreadable});
+        let empty = opened == 0 && unreadable.is_empty();
+        if empty {
+            let _ = writeln!(text, "{NOTHING}");
+        }
+        is_whole = unreadable.is_empty() && (rotates || !empty);
+        report["objects"] =
+            json!({"opened": opened, "clear": clear, "unreadable": unreadable, "empty": empty});
     }
     if output == Output::Json {
         text = to_json(&report);

@@ -98,19 +98,32 @@ impl fmt::Debug for FileKeeper {
     }
 }
 
-/// The size in bytes from which a file is refused as a key file.
-const FILE_BYTES_MAX: u64 = 16 << 20;
-
 impl FileKeeper {
-    /// Reads a key file.
+    /// The size in bytes from which a file is refused as a key file.
+    pub const FILE_BYTES_MAX: u64 = 16 << 20;
+
+    /// Reads a key file. It waits while a writer holds the file's lock, so that it returns no key
+    /// that is incomplete or not yet durable.
     ///
     /// # Errors
     /// Fails if the file cannot be read or is not a valid key file.
     pub fn open(path: &Path) -> Result<Self, KeyError> {
         let mut bytes = Vec::new();
-        let read =
-            File::open(path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes));
-        if read.map_err(|error| KeyError::File(error.to_string()))? as u64 == FILE_BYTES_MAX {
+        let read = File::open(path).and_then(|file| {
+            // Where the file system has no locks, no writer can take one either.
+            let _ = file.lock_shared();
+            file.take(Self::FILE_BYTES_MAX).read_to_end(&mut bytes)
+        });
+        read.map_err(|error| KeyError::File(error.to_string()))?;
+        Self::decode(bytes)
+    }
+
+    /// Parses the content of a key file, which is text in UTF-8 or UTF-16.
+    ///
+    /// # Errors
+    /// Fails if the content is too long or is not that of a valid key file.
+    pub fn decode(bytes: Vec<u8>) -> Result<Self, KeyError> {
+        if bytes.len() as u64 >= Self::FILE_BYTES_MAX {
             return Err(KeyError::File("it has 16 MiB or more".into()));
         }
         let text = text_of(bytes);

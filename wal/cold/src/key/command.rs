@@ -27,6 +27,7 @@ use crate::limits::WRAPPED_KEY_BYTES_MAX;
 
 /// The exit code for a key that can never be unwrapped: `EX_DATAERR` of `sysexits.h`.
 const REFUSED: i32 = 65;
+/// The limit of the program's output. A program that prints more is killed.
 const OUTPUT_BYTES_MAX: u64 = 64 << 10;
 
 /// The reason why the key program returned no key.
@@ -150,7 +151,11 @@ impl KeyCommand {
         let wait = move || {
             let mut output = Vec::new();
             let stdout = child.stdout.take().expect("it is piped");
-            let read = stdout.take(OUTPUT_BYTES_MAX).read_to_end(&mut output);
+            let read = stdout.take(OUTPUT_BYTES_MAX + 1).read_to_end(&mut output);
+            if output.len() as u64 > OUTPUT_BYTES_MAX {
+                // The call fails if the program has just ended.
+                let _ = kill_process_group(group, Signal::KILL);
+            }
             // The send fails only if the caller has timed out.
             let _ = sender.send(read.and(child.wait()).map(|status| (status, output)));
         };
@@ -163,6 +168,9 @@ impl KeyCommand {
             return Err(CommandError::Silent(self.patience));
         };
         match ended? {
+            (_, output) if output.len() as u64 > OUTPUT_BYTES_MAX => {
+                Err(CommandError::Answer("the program printed more than 64 KiB"))
+            }
             (status, output) if status.success() => Ok(output),
             (status, _) if status.code() == Some(REFUSED) => Err(CommandError::Refused),
             (status, _) => Err(CommandError::Failed(status)),
