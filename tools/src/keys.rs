@@ -4,11 +4,13 @@ use std::path::Path;
 use std::time::Duration;
 
 use engine::keys::{FolderKeys, KeysError, Provider};
-use rustix::process::{Resource, Rlimit, setrlimit};
 
 use crate::catalogue::disk;
 use crate::failure::Failure;
 use crate::refusal;
+
+/// The value of `--keys` with which a node stays unencrypted on purpose.
+pub(crate) const NONE: &str = "none";
 
 /// The first and the longest pause of the exponential backoff for an unavailable key provider.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(10));
@@ -21,14 +23,8 @@ pub(crate) fn failure(error: &KeysError, place: &str) -> Failure {
     }
 }
 
-/// Opens the key provider. It first disables core dumps, which would write keys to a disk.
+/// Opens the key provider.
 pub(crate) fn provider(text: &str) -> Result<Provider, Failure> {
-    let none = Rlimit {
-        current: Some(0),
-        maximum: Some(0),
-    };
-    // Lowering a limit is always allowed.
-    let _ = setrlimit(Resource::Core, none);
     Provider::new(text).map_err(|error| failure(&error, "--keys"))
 }
 

@@ -71,6 +71,7 @@ pub(crate) fn of_engine(error: &EngineError, place: &str) -> Failure {
 pub(crate) fn of_keys(error: &KeysError) -> &'static Entry {
     match error {
         KeysError::Forgotten => &disk::KEYS_FORGOTTEN,
+        KeysError::ClusterEncrypted(_) => &disk::CLUSTER_ENCRYPTED,
         KeysError::Keyring(_) | KeysError::UnknownKey(_) => &disk::KEYRING_UNUSABLE,
         _ if error.is_passing() => &disk::KEY_PROVIDER_AWAY,
         _ => &disk::KEYS_WRONG,

@@ -32,6 +32,11 @@ use crate::failure::Failure;
 
 /// Runs the subcommand.
 pub(crate) fn run(verb: &Verb, output: Output) -> Result<Answer, Failure> {
+    // Most commands can hold a private key or credentials. A node without any stays open to
+    // debuggers, and the engine closes it when it gets keys for its data.
+    if !matches!(verb, Verb::Start(arguments) if arguments.tls.is_none()) {
+        engine::keys::forbid_core_dumps();
+    }
     match verb {
         Verb::Balance(arguments) => balance::run(arguments, output),
         Verb::Bench(arguments) => bench::run(arguments, output),

@@ -2,7 +2,10 @@
 //! destruction, and an unavailable key service.
 
 mod bank;
+mod cluster;
+mod handling;
 mod refusals;
+mod signals;
 
 use std::fs;
 use std::path::Path;

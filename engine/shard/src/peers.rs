@@ -13,6 +13,7 @@ pub(crate) mod cluster;
 pub(crate) mod cluster_time;
 pub(crate) mod directory;
 pub(crate) mod distances;
+pub mod encryption;
 pub(crate) mod inquiry;
 pub mod packet;
 pub(crate) mod peer_fetch;

@@ -12,6 +12,7 @@ mod between_turns;
 pub(crate) mod comparison;
 mod condition;
 mod demands;
+mod encryption;
 mod heartbeat;
 mod inbox;
 pub(crate) mod inspect;

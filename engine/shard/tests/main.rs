@@ -21,6 +21,8 @@ mod damage;
 mod demands;
 #[path = "main/disks.rs"]
 mod disks;
+#[path = "main/encryption.rs"]
+mod encryption;
 #[path = "main/every_crash.rs"]
 mod every_crash;
 #[path = "main/every_region.rs"]

@@ -17,6 +17,7 @@ use crate::node::security::Security;
 use crate::node::{Node, Start};
 use crate::runtime::driver::slice;
 use crate::service::gateway::counters::Counters;
+use crate::storage::keys::{NodeEncryption, forbid_core_dumps};
 use crate::storage::offload_thread::OffloadThread;
 use crate::telemetry::notices::NoticeWriter;
 
@@ -84,6 +85,11 @@ impl NodeBuilder {
         let cold = options.history.as_ref();
         let cold = cold.and_then(|history| Some((history, history.cold.as_ref()?)));
         let keys = security.keys().cloned();
+        if security.tls().is_some() || security.region().is_some() {
+            forbid_core_dumps();
+        }
+        let store = cold.map(|(_, cold)| cold);
+        let encryption = NodeEncryption::start(keys.as_ref(), store, security.stores_clear)?;
         let offload_thread = cold.map(|(history, cold)| {
             OffloadThread::start(history, cold, keys.as_ref(), dir, notices.clone())
         });
@@ -102,6 +108,7 @@ impl NodeBuilder {
             archive_thread: archive_thread.clone(),
             offload_thread: offload_thread.clone(),
             keys: keys.clone(),
+            encryption: encryption.clone(),
             node: folder.node(),
             core,
             layout: folder.layout().clone(),

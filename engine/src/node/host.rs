@@ -31,7 +31,7 @@ use crate::runtime::driver::wake::Wake;
 use crate::runtime::driver::{Build, CoreIo, Turn};
 use crate::service::gateway::counters::Counters;
 use crate::storage::folder::ARCHIVE;
-use crate::storage::keys::FolderKeys;
+use crate::storage::keys::{FolderKeys, KeysError, NodeEncryption};
 use crate::storage::log;
 use crate::storage::offload_thread::OffloadThread;
 use crate::storage::set_aside::set_aside;
@@ -58,6 +58,7 @@ pub(crate) struct Host<F> {
     pub(crate) archive_thread: ArchiveThread,
     /// The keys that encrypt the log and the archive files, if encryption is on.
     pub(crate) keys: Option<FolderKeys>,
+    pub(crate) encryption: NodeEncryption,
     /// The thread that uploads sealed segments to the object store.
     pub(crate) offload_thread: Option<OffloadThread>,
     /// Makes the empty state machine of a group.
@@ -127,6 +128,14 @@ impl<T: Transport, M: StateMachine> Turn for Hosted<T, M> {
         }
     }
 
+    fn refusal(&self) -> Option<std::io::Error> {
+        let peer = match &self.shard {
+            OnDisk::Ring(shard) => shard.lacks_keys_of(),
+            OnDisk::Threads(shard) => shard.lacks_keys_of(),
+        };
+        Some(std::io::Error::other(KeysError::ClusterEncrypted(peer?.0)))
+    }
+
     fn leave(&mut self, clock: SystemClock) -> Option<Time> {
         match &mut self.shard {
             OnDisk::Ring(shard) => shard.leave(clock.now()),
@@ -142,7 +151,11 @@ fn turn<D: Device, T: Transport, M: StateMachine>(
     (own, core, notices, gateway): (NodeId, u16, &Notices, &Counters),
 ) -> NextTurn {
     lookup.moved(|node, address| shard.name_found(node, address));
+    wal::mapping::handler::keep();
     let next = shard.turn(&clock);
+    if shard.lacks_keys_of().is_some() {
+        return NextTurn::Stop;
+    }
     shard.take_notices(|notice| {
         lookup.hear(&notice);
         notices.core(core, notice);
@@ -194,6 +207,7 @@ fn report(incident: Incident, notices: &Notices, gateway: &Counters) {
             (Severity::Info, "admission")
         }
         Incident::Diverged { .. } => (Severity::Error, "diverged"),
+        Incident::NotEncrypted { .. } | Incident::KeysDiffer { .. } => (Severity::Warning, "keys"),
         _ => (Severity::Warning, "loss accepted"),
     };
     notices.say(severity, kind, 0, incident.to_string());
@@ -357,6 +371,7 @@ where
         // The gateway opens when all cores have started, which may be before this one's first turn.
         shard.take_incidents(|incident| report(incident, &self.notices, &self.gateway));
         shard.hold_level(self.level);
+        shard.set_encryption(self.encryption.of_core(core));
         shard.share_time(self.newest_time);
         shard.set_founding(self.founding.to_toml());
         let first = shard.replicas().first();

@@ -43,6 +43,7 @@ pub struct Security {
     trusts_network: bool,
     region: Option<Region>,
     keys: Option<FolderKeys>,
+    pub(super) stores_clear: bool,
 }
 
 impl Security {
@@ -80,6 +81,14 @@ impl Security {
     #[must_use]
     pub fn with_keys(mut self, keys: FolderKeys) -> Self {
         self.keys = Some(keys);
+        self
+    }
+
+    /// States that the node stores its data without encryption on purpose. Otherwise a node without
+    /// keys neither joins encrypted peers nor uploads to their object store.
+    #[must_use]
+    pub fn storing_clear(mut self, stores_clear: bool) -> Self {
+        self.stores_clear = stores_clear;
         self
     }
 

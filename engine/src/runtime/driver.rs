@@ -64,6 +64,11 @@ pub trait Turn {
         false
     }
 
+    /// Returns the reason why the shard stopped, if it must not store the data of its cluster.
+    fn refusal(&self) -> Option<io::Error> {
+        None
+    }
+
     /// Prepares a graceful shutdown. The driver calls this before every turn once it has been asked
     /// to stop. Returns `None` when the core may end, and otherwise the deadline for the next turn.
     fn leave(&mut self, _clock: SystemClock) -> Option<Time> {
@@ -74,6 +79,9 @@ pub trait Turn {
 /// Returns the error for a core whose turn has returned `NextTurn::Stop`.
 fn stopped(turn: &mut impl Turn, core: u16) -> EngineError {
     const EIO: i32 = 5;
+    if let Some(refusal) = turn.refusal() {
+        return EngineError::file("write", format!("core-{core:03}"))(refusal);
+    }
     if turn.has_lost_file() {
         let path = format!("core-{core:03}/archive");
         return EngineError::file("read", path)(io::Error::from_raw_os_error(EIO));

@@ -1,13 +1,15 @@
 //! Encryption at rest: opens the keys of a data folder, encrypts a folder for the first time, and
 //! rotates keys.
 //!
-//! - The key provider is called before a start and for objects in the object store, but never on
-//!   the path of a request.
+//! - The key provider is called before a start, for objects in the object store and to compare keys
+//!   with the peers, but never on the path of a request.
 //! - Before anything is encrypted, the keyring is made durable and the folder gets a format version
 //!   that binaries without encryption refuse. Every step may be interrupted safely.
 //! - A node does not start with wrong keys, because it would mistake its files for damaged and
 //!   replace them.
 
+mod comparison;
+mod core_dumps;
 mod error;
 mod keyring_files;
 mod provider;
@@ -17,6 +19,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
+use std::thread;
+use std::time::Duration;
 
 use wal::archive::encrypting;
 use wal::cipher::DataKeys;
@@ -24,6 +29,8 @@ use wal::cipher::file::EncryptedFile;
 use wal::cipher::keyring::{Keyring, Stage};
 use wal::cipher::log::LogKeys;
 
+pub(crate) use self::comparison::NodeEncryption;
+pub use self::core_dumps::forbid_core_dumps;
 pub use self::error::KeysError;
 use self::keyring_files::KeyringFiles;
 pub use self::keyring_files::damaged_keyrings;
@@ -34,6 +41,8 @@ use crate::storage::folder::{self, Folder};
 
 /// Decrypted parts of files use at most `1 / MEMORY_SHARE` of the memory.
 const MEMORY_SHARE: u64 = 8;
+/// The interval at which a thread checks that the handler which decrypts files is still installed.
+const HANDLER_CHECK: Duration = Duration::from_millis(100);
 
 /// The open keys of one data folder, for [`crate::security::Security::with_keys`].
 #[derive(Clone, Debug)]
@@ -43,6 +52,8 @@ pub struct FolderKeys {
     keyring: Keyring,
     /// The number of unencrypted records that the logs contained when they were opened.
     clear_records: Arc<AtomicU64>,
+    /// Dropping the last clone of this sender ends the thread that keeps the SIGBUS handler.
+    _alive: Sender<()>,
 }
 
 impl FolderKeys {
@@ -88,6 +99,7 @@ impl FolderKeys {
             provider,
             keyring,
             clear_records: Arc::default(),
+            _alive: keep_handler()?,
         })
     }
 
@@ -139,6 +151,21 @@ impl FolderKeys {
             let _ = files.write(&keyring);
         }
     }
+}
+
+/// Starts the thread that frees a core which faults under a SIGBUS handler of the host program. Such
+/// a core cannot reach its next turn, before which it would install our handler again itself.
+fn keep_handler() -> Result<Sender<()>, EngineError> {
+    let (alive, end) = channel();
+    let keep = move || {
+        while end.recv_timeout(HANDLER_CHECK) == Err(RecvTimeoutError::Timeout) {
+            wal::mapping::handler::keep();
+        }
+    };
+    let thread = thread::Builder::new().name("quorate-sigbus".to_owned());
+    let spawned = thread.spawn(keep);
+    spawned.map_err(|source| EngineError::Start { core: 0, source })?;
+    Ok(alive)
 }
 
 /// Returns whether a data folder was ever started with keys.

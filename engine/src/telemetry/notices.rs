@@ -30,6 +30,7 @@ use crate::config::clock::SystemClock;
 use crate::telemetry::notices::event::Event;
 use crate::telemetry::notices::limit::{Key, Limit};
 use crate::telemetry::notices::progress::Progress;
+pub(crate) use crate::telemetry::notices::progress::keep_read_count_open;
 
 /// The maximum number of events that may wait to be written.
 const QUEUE_MAX: usize = 1024;

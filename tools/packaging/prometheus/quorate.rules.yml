@@ -145,7 +145,7 @@ groups:
           summary: "A certificate of {{ $labels.instance }} is about to end"
           description: Run quorate cert renew, and copy the files to the node.
       - alert: QuorateNeedsAttention
-        expr: quorate_troubles{what=~"certificate_ends|certificate_not_taken|copy_elsewhere|node_twice|open_port|plain_taken|settings_not_taken|other"} > 0
+        expr: quorate_troubles{what=~"certificate_ends|certificate_not_taken|copy_elsewhere|keys_differ|keys_missing|node_twice|open_port|plain_taken|settings_not_taken|other"} > 0
         for: 15m
         labels: { severity: warning }
         annotations:

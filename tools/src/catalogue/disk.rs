@@ -89,7 +89,8 @@ entries! {
     KEYS_FORGOTTEN { code: "E3051", title: "the data folder is encrypted", exit: Usage,
         fix: ["start the node with the keys that it had:  --keys file:<path>  or  --keys command:<program>"],
         explanation: "A folder that was once started with --keys stays encrypted. To turn encryption off, replace the \
-            folders one node at a time: format an empty folder with the node's id, and let the node recover from its peers." }
+            folders one node at a time: format an empty folder with the node's id, start it with --keys none, and let \
+            it recover from its peers." }
     KEY_PROVIDER_AWAY { code: "E3052", title: "the key provider does not answer", exit: Failed,
         fix: ["test the program as the node's user:  head -c 32 /dev/urandom | base64 | <program> wrap"],
         explanation: "The program given as --keys command:<program> failed, or took more than ten seconds. Its output is not \
@@ -108,4 +109,10 @@ entries! {
         explanation: "The kernel writes the pages of the files in --accounts-dir directly, as it does with swap, so --keys \
             cannot encrypt them. These files are not needed after a restart, so the key of the volume does not have to be \
             kept." }
+    CLUSTER_ENCRYPTED { code: "E3085", title: "the cluster is encrypted, and this node has no keys", exit: Usage,
+        fix: ["start the node with the keys of the other nodes:  --keys file:<path>  or  --keys command:<program>",
+              "or, to turn encryption off one node at a time:  --keys none"],
+        explanation: "This node has no data yet, and would store what its encrypted peers send it without encryption, on \
+            its disk and in the object store. It has stopped before it accepted any of their data, and its folder can be \
+            used as it is." }
 }

@@ -192,7 +192,8 @@ pub(crate) struct Arguments {
     pub(crate) tls: Option<PathBuf>,
 
     /// Encrypt the log, the files and the stored objects with the keys from file:PATH or
-    /// command:PROGRAM. Encryption cannot be turned off again
+    /// command:PROGRAM. Encryption cannot be turned off again. With none, a new node stays
+    /// unencrypted although its peers are encrypted
     #[arg(
         long,
         value_name = "PROVIDER",

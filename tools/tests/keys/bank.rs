@@ -145,7 +145,7 @@ impl Bank {
         self.shell(&format!("rm -r n && tar -xzf '{packed}' --no-same-owner"));
     }
 
-    fn command(&self, line: &str) -> Command {
+    pub(super) fn command(&self, line: &str) -> Command {
         let mut command = quorate(&line.split_whitespace().collect::<Vec<_>>());
         command.current_dir(self.path()).args(["--log", "trace"]);
         command
@@ -282,8 +282,8 @@ impl Bank {
         });
     }
 
-    /// Checks that transfers of all ages can be looked up, and that the history has no gap.
-    pub(super) fn check(&self) {
+    /// Checks that transfers of all ages can be looked up.
+    pub(super) fn look_up(&self) {
         let (mut client, ids): (_, Vec<u128>) =
             (self.client(), (1..=self.transfers).step_by(997).collect());
         let found = client.request(
@@ -292,7 +292,12 @@ impl Bank {
             ids.as_bytes().to_vec(),
         );
         assert_eq!(found.expect("a read").len(), ids.len() * 128);
-        let mut next = 1;
+    }
+
+    /// Checks the transfers like `look_up`, and that the history has no gap.
+    pub(super) fn check(&self) {
+        self.look_up();
+        let (mut client, mut next) = (self.client(), 1);
         loop {
             let told = client.history(GroupId(0), next).expect("it is kept");
             if told.entries.is_empty() {

@@ -16,9 +16,14 @@ fn encrypted() -> Bank {
 fn wrong_providers_are_refused_with_their_cause_and_change_nothing() {
     let bank = Bank::new();
     bank.shell("cp k open; chmod 644 open; cp -p k n/inside; head -c 70 k > short");
+    bank.shell("cp k shared; chmod 660 shared; truncate -s 1T huge");
     bank.program("same", "cat");
     bank.program("silent", "true");
     bank.program("endless", "head -c 9999 /dev/zero");
+    bank.program(
+        "flood",
+        "trap '' PIPE; while :; do head -c 9999 /dev/zero; done",
+    );
     bank.program("lossy", "head -c 32 /dev/urandom | base64");
     bank.program("refuses", "exit 65");
     let (before, mut said) = (files(&bank.path().join("n")), String::new());
@@ -35,6 +40,8 @@ fn wrong_providers_are_refused_with_their_cause_and_change_nothing() {
         ("command:./same", "printed the key itself"),
         ("command:./silent", "did not print one line"),
         ("command:./endless", "did not print one line"),
+        ("command:./flood", "more than 64 KiB"),
+        ("file:shared", "mode 660"),
         ("command:./lossy", "another key"),
         ("command:./refuses", "refuses the key"),
     ] {
@@ -44,6 +51,8 @@ fn wrong_providers_are_refused_with_their_cause_and_change_nothing() {
         );
     }
     said += &bank.fails("keys new short", &["E3050", "line 1"]);
+    bank.fails("keys new /dev/null", &["E3050", "not a regular file"]);
+    bank.fails("keys new huge", &["E3050", "16 MiB"]);
     bank.fails(
         "keys rotate --keys file:k --data-dir n",
         &["is not encrypted"],

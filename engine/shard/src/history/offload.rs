@@ -7,6 +7,7 @@
 //! ```
 //!
 //! - Only leaders upload. A new leader reads from the store how far its predecessor got.
+//! - A leader without keys uploads nothing while a peer encrypts its objects.
 //! - A receipt is an ordinary log entry. A replica may delete its local copies only after it has
 //!   applied the receipt.
 //! - A step that fails or whose reply is lost is repeated. That is idempotent, because the names of
@@ -311,6 +312,7 @@ impl Histories {
         if replica.files.sealed.files().is_empty()
             || replica.raft.role() != Role::Leader
             || !replica.is_sound()
+            || context.cluster.encryption.withholds_uploads()
             || self.offloading.under_way.contains_key(&slot)
         {
             return;

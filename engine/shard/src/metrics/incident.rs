@@ -1,5 +1,5 @@
-//! Incidents, which are rare events that follow from an operator's repairs and are written to the
-//! node's log output.
+//! Incidents, which are rare events that follow from an operator's repairs or settings, and are
+//! written to the node's log output.
 
 use std::fmt;
 
@@ -33,6 +33,16 @@ pub enum Incident {
     /// The node has seen a leader, which shows that it belongs to the cluster, and may forward
     /// client requests again.
     Admitted,
+    /// This node stores data without encryption that a peer encrypts.
+    NotEncrypted {
+        /// The peer that encrypts.
+        peer: NodeId,
+    },
+    /// This node's key provider cannot unwrap what a peer's has wrapped.
+    KeysDiffer {
+        /// The peer with the other keys.
+        peer: NodeId,
+    },
 }
 
 impl fmt::Display for Incident {
@@ -55,6 +65,14 @@ impl fmt::Display for Incident {
                 "the data folder may be a copy, so this node serves no clients until the cluster has admitted it",
             ),
             Self::Admitted => f.write_str("the cluster has admitted this node"),
+            Self::NotEncrypted { peer } => write!(
+                f,
+                "this node has no keys, and stores data in clear that node {peer} encrypts"
+            ),
+            Self::KeysDiffer { peer } => write!(
+                f,
+                "this node lacks the newest key of node {peer}, and cannot read the objects that that node stores"
+            ),
         }
     }
 }

@@ -9,6 +9,7 @@ use crate::peers::balance::Balance;
 use crate::peers::catch_up::CatchUp;
 use crate::peers::cluster_time::ClusterTime;
 use crate::peers::directory::Directory;
+use crate::peers::encryption::Encryptions;
 use crate::peers::peer_fetch::PeerFetch;
 
 /// One shard's state about the other nodes.
@@ -19,6 +20,7 @@ pub(crate) struct Cluster {
     pub(crate) balance: Balance,
     pub(crate) catch_up: CatchUp,
     pub(crate) peer_fetch: PeerFetch,
+    pub(crate) encryption: Encryptions,
     /// The wall-clock time according to a majority of the nodes.
     pub(crate) time: ClusterTime,
     /// The address of each node's core 0, in the order of the layout. The list is empty if the

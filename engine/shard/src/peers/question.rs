@@ -41,6 +41,9 @@ pub(crate) const DISTANCES: u8 = 17;
 /// lists.
 pub(crate) const STANDINGS: u8 = 24;
 
+/// The request kind that announces what the sender encrypts. It gets no reply.
+pub(crate) const ENCRYPTION: u8 = 32;
+
 /// Returns the kind of file that a request kind fetches, if it fetches a file.
 pub(crate) fn kind_of(number: u8) -> Option<FileKind> {
     FileKind::ALL

@@ -37,6 +37,7 @@ use crate::peers::catch_up::CatchUp;
 use crate::peers::cluster::Cluster;
 use crate::peers::cluster_time::ClusterTime;
 use crate::peers::directory::Directory;
+use crate::peers::encryption::Encryptions;
 use crate::peers::peer_fetch::PeerFetch;
 use crate::recovery::recover::RecoverError;
 use crate::setup::{Accepted, Accepting};
@@ -191,6 +192,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                 balance: Balance::default(),
                 catch_up: CatchUp::default(),
                 peer_fetch: PeerFetch::new(retention.fetch_bytes_per_second, now),
+                encryption: Encryptions::default(),
                 addresses: Vec::new(),
                 time: ClusterTime::new(others),
             },

@@ -87,6 +87,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         self.free_receive_buffers();
         self.tend_members(now);
         self.exchange_positions(now);
+        self.tend_encryption(now);
         let (mut context, _, _, log_space) = self.lend();
         log_space.repair_gaps(&mut context, now);
         self.ask_again(now);

@@ -18,7 +18,7 @@ use crate::metrics::notice::Notice;
 use crate::mutants::{Mutant, is_planted};
 use crate::peers::cluster_time::AgreedClock;
 use crate::peers::packet::{self, PacketError};
-use crate::peers::question::{CLOCK, DISTANCES, LOG_END, POSITION, STANDINGS};
+use crate::peers::question::{CLOCK, DISTANCES, ENCRYPTION, LOG_END, POSITION, STANDINGS};
 use crate::peers::relay::Label;
 use crate::shard::Shard;
 use crate::shard::inspect;
@@ -175,6 +175,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             POSITION => self.peer_told_position(connection, &head),
             CLOCK => self.tell_clock(connection, &head, clock.own_wall()),
             DISTANCES => self.tell_distances(connection, &head, clock.now()),
+            ENCRYPTION => return self.heard_encryption(node, &head, &frame.bulk),
             LOG_END => self.tell_log_end(connection, &head),
             STANDINGS => return self.tell_standings(node, &head, &frame.bulk, clock.now()),
             _ => self.snapshots.asked_for(connection, node, head),
@@ -302,6 +303,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         self.cluster.liveness.heard(node, incarnation, now);
         self.snapshots.fetches.peer_reset(node, now);
         self.comparisons.forget_answers_of(node);
+        self.announce_encryption(node);
         self.tell_position(node);
         self.ask_clock(node, now);
         for slot in 0..self.groups.replicas.len() as u32 {

@@ -24,8 +24,10 @@ pub enum KeysError {
     /// provider wrapped the keyring.
     #[error("{0}: none of its keys opens the node's keyring")]
     WrongKey(PathBuf),
-    /// Other users may read or write the key file.
-    #[error("{0} is accessible to other users (mode {1:03o}): chmod 600 it")]
+    /// Everybody may use the key file, or its group may do more than read it.
+    #[error(
+        "{0} is accessible to other users (mode {1:03o}): chmod 600 it, or give a Kubernetes secret volume defaultMode: 0440 and its pod an fsGroup"
+    )]
     OpenFile(PathBuf, u32),
     /// The key file lies in the folder that it is to protect.
     #[error("{0} is in the data folder, so it would be stolen with it: move it to another disk")]
@@ -36,6 +38,9 @@ pub enum KeysError {
     /// The folder is encrypted, and its keys were not given.
     #[error("the folder is encrypted, and --keys is missing")]
     Forgotten,
+    /// A node without keys would join a cluster in which the node with this id encrypts.
+    #[error("node {0} encrypts the cluster's data, and this node has no keys")]
+    ClusterEncrypted(u32),
     /// The folder was never started with keys.
     #[error("{0} is not encrypted: start its node with --keys")]
     NotEncrypted(PathBuf),

@@ -8,10 +8,15 @@ use std::time::Duration;
 use cold::key::command::KeyCommand;
 use cold::key::{DataKey, FileKeeper, KeyError, KeyKeeper, WrappedKey};
 
+use crate::storage::keys::core_dumps::forbid_core_dumps;
 use crate::storage::keys::error::KeysError;
 
 /// The timeout for one call of the provider's program.
 const PATIENCE: Duration = Duration::from_secs(10);
+
+/// The permission bits that a key file must not have. Its group may read it, because that is how
+/// Kubernetes and systemd give a file that root owns to a service.
+const FORBIDDEN_BITS: u32 = 0o037;
 
 /// A key provider.
 #[derive(Clone, Debug)]
@@ -29,10 +34,12 @@ enum Source {
 
 impl Provider {
     /// Creates a provider from `file:PATH` or `command:PROGRAM`. A key file is read immediately.
+    /// The process writes no core dump from then on ([`forbid_core_dumps`]).
     ///
     /// # Errors
     /// Returns `Provider`, `File` or `OpenFile`.
     pub fn new(text: &str) -> Result<Self, KeysError> {
+        forbid_core_dumps();
         let parts = text.split_once(':').filter(|(_, path)| !path.is_empty());
         let (kind, path) = parts.ok_or(KeysError::Provider)?;
         let path = PathBuf::from(path);
@@ -54,6 +61,11 @@ impl Provider {
     pub fn replacing(mut self, former: Self) -> Self {
         self.former = Some(Box::new(former));
         self
+    }
+
+    /// Returns whether the keys are in a file, which is cheap to use and may change at any time.
+    pub(crate) const fn is_file(&self) -> bool {
+        matches!(self.source, Source::File(_))
     }
 
     /// Refuses a key file within this folder.
@@ -113,7 +125,7 @@ impl Provider {
 fn read(path: &Path) -> Result<FileKeeper, KeysError> {
     let keeper = FileKeeper::open(path).map_err(|why| KeysError::File(path.to_owned(), why))?;
     match fs::metadata(path).map(|about| about.permissions().mode() & 0o777) {
-        Ok(mode) if mode & 0o077 != 0 => Err(KeysError::OpenFile(path.to_owned(), mode)),
+        Ok(mode) if mode & FORBIDDEN_BITS != 0 => Err(KeysError::OpenFile(path.to_owned(), mode)),
         _ => Ok(keeper),
     }
 }

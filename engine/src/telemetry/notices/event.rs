@@ -35,6 +35,7 @@ const KINDS: &[(&str, &[&str])] = &[
         &[
             "open_port",
             "plain_taken",
+            "keys",
             "certificate_ends",
             "certificate_not_taken",
         ],

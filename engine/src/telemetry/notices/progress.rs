@@ -1,7 +1,9 @@
 //! Progress of a start: logs now and then that a core is still reading its log, so that the node
 //! does not seem to hang.
 
-use std::fs;
+use std::fs::File;
+use std::os::unix::fs::FileExt;
+use std::sync::LazyLock;
 
 use raft::ids::Time;
 use shard::notice::Severity;
@@ -10,6 +12,9 @@ use crate::telemetry::notices::event::Event;
 
 /// Interval of the progress lines.
 const EVERY_NS: u64 = 10_000_000_000;
+
+/// The kernel's counts of this process's I/O.
+static COUNTS: LazyLock<Option<File>> = LazyLock::new(|| File::open("/proc/self/io").ok());
 
 /// Tracks the cores that are still reading their logs.
 #[derive(Debug, Default)]
@@ -54,10 +59,17 @@ impl Progress {
     }
 }
 
+/// Opens the file of the I/O counts, which only root can do once the process is not dumpable.
+pub(crate) fn keep_read_count_open() {
+    LazyLock::force(&COUNTS);
+}
+
 /// Bytes that this process has read from disks, if the system reports them.
 pub(super) fn bytes_read() -> Option<u64> {
-    let counts = fs::read_to_string("/proc/self/io").ok()?;
-    let read = counts
+    let mut counts = [0; 512];
+    let length = COUNTS.as_ref()?.read_at(&mut counts, 0).ok()?;
+    let read = str::from_utf8(&counts[..length])
+        .ok()?
         .lines()
         .find_map(|line| line.strip_prefix("read_bytes:"))?;
     read.trim().parse().ok()

@@ -79,6 +79,9 @@ pub(super) fn with_keys(arguments: &Arguments, security: Security) -> Result<Sec
     let Some(provider) = &arguments.keys else {
         return Ok(security);
     };
+    if provider == keys::NONE {
+        return Ok(security.storing_clear(true));
+    }
     let keys = keys::open(provider, &arguments.data_dir, arguments.cluster)?;
     Ok(security.with_keys(keys))
 }

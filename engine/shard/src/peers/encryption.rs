@@ -1,0 +1,82 @@
+//! What a core knows about the encryption at rest of its own node and of its peers.
+//!
+//! Each node encrypts with keys of its own, and Raft works whatever they are. So nothing would show
+//! that a node lacks keys, or that it cannot read the objects that the others store.
+//!
+//! - A node that encrypts announces that to each peer, before anything else on a connection.
+//! - Its later announcements carry a *sample*, which is a random key that its key provider has
+//!   wrapped. A peer that cannot unwrap the sample has different keys.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use raft::ids::{NodeId, Time};
+
+/// The flag of an announcement that says that the sender encrypts its disk.
+pub(crate) const DISK: u64 = 1;
+/// The flag of an announcement that says that the sender encrypts the objects that it stores.
+pub(crate) const OBJECTS: u64 = 2;
+/// The maximum size of a sample in bytes, which is that of a wrapped key.
+pub(crate) const SAMPLE_BYTES_MAX: usize = 512;
+
+/// The samples of some peers.
+pub type Samples = BTreeMap<NodeId, Vec<u8>>;
+
+/// A function that never blocks. It submits the peers' samples to the key provider, and returns
+/// this node's own sample and the peers whose samples the provider has refused, if it has news.
+pub type CompareKeys = Box<dyn FnMut(Samples) -> Option<(Vec<u8>, BTreeSet<NodeId>)>>;
+
+/// The way in which a node encrypts its data, for [`crate::Shard::set_encryption`].
+#[derive(Default)]
+#[non_exhaustive]
+pub struct Encryption {
+    /// True if the log and the files on the node's disk are encrypted.
+    pub of_disk: bool,
+    /// True if the objects that the node stores are encrypted.
+    pub of_objects: bool,
+    /// True if the operator wants the node to encrypt less than its peers.
+    pub is_optional: bool,
+    /// The comparison of keys. One core of a node is enough to run it.
+    pub compare: Option<CompareKeys>,
+}
+
+/// The last announcement of a peer.
+pub(crate) struct Announcement {
+    pub(crate) flags: u64,
+    pub(crate) sample: Vec<u8>,
+    /// The incarnation of the process that sent it.
+    pub(crate) incarnation: u64,
+}
+
+/// One shard's state about encryption.
+#[derive(Default)]
+pub(crate) struct Encryptions {
+    pub(crate) own: Encryption,
+    pub(crate) sample: Vec<u8>,
+    pub(crate) peers: BTreeMap<NodeId, Announcement>,
+    /// The peers whose samples this node cannot unwrap.
+    pub(crate) differing: BTreeSet<NodeId>,
+    /// The encrypted peer because of which this node must stop.
+    pub(crate) refused_by: Option<NodeId>,
+    pub(crate) next_at: Time,
+}
+
+impl Encryptions {
+    /// Returns the flags of this node's announcement.
+    pub(crate) fn flags(&self) -> u64 {
+        (u64::from(self.own.of_disk) * DISK) | (u64::from(self.own.of_objects) * OBJECTS)
+    }
+
+    /// Returns a peer that encrypts something of `what` that this node does not.
+    pub(crate) fn stricter_peer(&self, what: u64) -> Option<NodeId> {
+        let lacking = what & !self.flags();
+        let mut peers = self.peers.iter();
+        let found = peers.find(|(_, peer)| peer.flags & lacking != 0);
+        found.map(|(node, _)| *node)
+    }
+
+    /// Returns whether this node must upload nothing, because it would put unencrypted objects into
+    /// a store that its peers encrypt.
+    pub(crate) fn withholds_uploads(&self) -> bool {
+        !self.own.is_optional && self.stricter_peer(OBJECTS).is_some()
+    }
+}

@@ -1,0 +1,171 @@
+//! Exchanges announcements of encryption with the peers, and acts on the differences.
+//!
+//! - A node without data and without keys stops when it meets an encrypted peer, before it stores
+//!   anything of that peer.
+//! - A node that has unencrypted data already keeps running, because that is how a cluster turns
+//!   encryption on one node at a time. It reports a trouble, and uploads nothing.
+//! - Different keys are only reported, because they also occur while a new key is handed out.
+
+use bytes::Bytes;
+use net::fetch::FetchHead;
+use net::transport::{Outgoing, Transport};
+use raft::ids::{Index, NodeId, Time};
+use raft::levels::COMPARISONS_LEVEL;
+use raft::state_machine::StateMachine;
+use wal::Device;
+
+use crate::metrics::incident::Incident;
+use crate::metrics::kinds;
+use crate::metrics::report::Trouble;
+use crate::peers::encryption::{
+    Announcement, DISK, Encryption, OBJECTS, SAMPLE_BYTES_MAX, Samples,
+};
+use crate::peers::inquiry;
+use crate::peers::question::ENCRYPTION;
+use crate::shard::Shard;
+
+/// The interval of the announcements and of the comparisons of keys, in nanoseconds.
+const EVERY_NS: u64 = 1_000_000_000;
+
+const GIVE_KEYS: &str = "restart this node with the --keys or --cold-keys of its peers";
+const SHARE_KEYS: &str = "give all nodes the same key file or key service. If their files have different keys, \
+    put all of these keys into one file, and copy it to every node";
+
+impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
+    /// Sets the way in which this node encrypts. Call it before the first turn.
+    pub fn set_encryption(&mut self, encryption: Encryption) {
+        self.cluster.encryption.own = encryption;
+    }
+
+    /// Returns the encrypted peer that this node, which has neither keys nor data, has met. The
+    /// driver must then stop the node.
+    #[must_use]
+    pub const fn lacks_keys_of(&self) -> Option<NodeId> {
+        self.cluster.encryption.refused_by
+    }
+
+    /// Tells a peer what this node encrypts, if it encrypts anything.
+    pub(crate) fn announce_encryption(&mut self, node: NodeId) {
+        let flags = self.cluster.encryption.flags();
+        let Some(peer) = self.cluster.peers.get(node).filter(|_| flags != 0) else {
+            return;
+        };
+        let Some(connection) = peer.connection else {
+            return;
+        };
+        let mut frame = inquiry::ask(ENCRYPTION, self.cluster.peer_fetch.next_id(), flags);
+        let sample = &self.cluster.encryption.sample;
+        // Older versions expect no bulk in a request.
+        if peer.level >= COMPARISONS_LEVEL && !sample.is_empty() {
+            frame = Outgoing {
+                bulk_crc: crc32fast::hash(sample),
+                bulk: vec![Bytes::copy_from_slice(sample)],
+                ..frame
+            };
+        }
+        // A new connection has room for the frame, and later ones are repeated anyway.
+        let _ = self.io.transport.send(connection, frame);
+    }
+
+    /// Records a peer's announcement. Returns false if the connection must be closed, so that
+    /// nothing else is accepted from it.
+    pub(crate) fn heard_encryption(
+        &mut self,
+        node: NodeId,
+        head: &FetchHead,
+        sample: &[u8],
+    ) -> bool {
+        let (Some(peer), known) = (
+            self.cluster.peers.get_mut(node),
+            &mut self.cluster.encryption,
+        ) else {
+            return false;
+        };
+        if sample.len() > SAMPLE_BYTES_MAX {
+            return false;
+        }
+        let was_known = known.stricter_peer(DISK | OBJECTS).is_some();
+        let announcement = Announcement {
+            flags: head.number,
+            sample: sample.to_vec(),
+            incarnation: peer.incarnation,
+        };
+        known.peers.insert(node, announcement);
+        let Some(stricter) = known.stricter_peer(DISK | OBJECTS) else {
+            return true;
+        };
+        let replicas = &self.groups.replicas;
+        let is_empty = || replicas.iter().all(|one| one.raft.last_index() == Index(0));
+        // A core without groups is always empty, so it leaves the decision to the other cores.
+        if !known.own.is_optional && !replicas.is_empty() && is_empty() {
+            known.refused_by = Some(stricter);
+            // This also drops the frames of the connection that have arrived already.
+            peer.closed();
+            return false;
+        }
+        if !was_known && self.setup.core == 0 {
+            self.metrics
+                .report(Incident::NotEncrypted { peer: stricter });
+        }
+        true
+    }
+
+    /// Forgets outdated announcements, compares keys, and repeats this node's announcement. Call it
+    /// at every heartbeat.
+    pub(super) fn tend_encryption(&mut self, now: Time) {
+        let (peers, known) = (&self.cluster.peers, &mut self.cluster.encryption);
+        // A restarted peer that still encrypts announces that before its first envelope.
+        known.peers.retain(|node, announced| {
+            peers.get(*node).is_some_and(|peer| {
+                peer.incarnation == announced.incarnation || peer.heard <= Some(peer.alive_since)
+            })
+        });
+        known
+            .differing
+            .retain(|node| known.peers.contains_key(node));
+        let is_due = now >= known.next_at && !known.peers.is_empty();
+        let Some(compare) = known.own.compare.as_mut().filter(|_| is_due) else {
+            return;
+        };
+        known.next_at = now.plus(EVERY_NS);
+        let sampled = known.peers.iter().filter(|(_, one)| !one.sample.is_empty());
+        let samples: Samples = sampled
+            .map(|(node, one)| (*node, one.sample.clone()))
+            .collect();
+        if let Some((sample, mut differing)) = compare(samples) {
+            differing.retain(|node| known.peers.contains_key(node));
+            for &peer in differing.difference(&known.differing) {
+                self.metrics.report(Incident::KeysDiffer { peer });
+            }
+            (known.sample, known.differing) = (sample, differing);
+        }
+        for node in Vec::from_iter(known.peers.keys().copied()) {
+            self.announce_encryption(node);
+        }
+    }
+
+    /// Returns the warnings about the differences between this node's encryption and its peers'.
+    pub(super) fn encryption_troubles(&self) -> impl Iterator<Item = Trouble> {
+        let known = &self.cluster.encryption;
+        let warning = |what, text, what_to_do| Trouble {
+            what,
+            is_failure: false,
+            group: None,
+            since_ns: None,
+            text,
+            what_to_do,
+        };
+        let lacking = known.stricter_peer(DISK | OBJECTS).map(|peer| {
+            let mut text = Incident::NotEncrypted { peer }.to_string();
+            if known.withholds_uploads() && self.history.offloading.has_store() {
+                text += "; it uploads nothing, so its groups refuse writes once its log is full";
+            }
+            warning(kinds::KEYS_MISSING, text, GIVE_KEYS)
+        });
+        let differing = known.differing.first().map(|&peer| {
+            let text = Incident::KeysDiffer { peer }.to_string();
+            warning(kinds::KEYS_DIFFER, text, SHARE_KEYS)
+        });
+        lacking.into_iter().chain(differing)
+    }
+}
