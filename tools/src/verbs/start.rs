@@ -275,7 +275,7 @@ fn builder(arguments: &Arguments, builder: ServerBuilder) -> Result<Prepared, Fa
             Failure::new(&environment::NO_UNNAMED_FILES, error.to_string(), place)
         })?,
     };
-    if let Some(dir) = arguments.keys.as_ref().and(arguments.accounts_dir.as_ref()) {
+    if let Some(dir) = arguments.key_provider().and(arguments.accounts_dir.as_ref()) {
         keys::check_accounts_dir(dir)?;
     }
     let losses = Losses::default()
@@ -291,6 +291,13 @@ fn builder(arguments: &Arguments, builder: ServerBuilder) -> Result<Prepared, Fa
     Ok((builder, options, security))
 }
 
+impl Arguments {
+    /// Returns the value of `--keys`, unless it turns encryption off.
+    fn key_provider(&self) -> Option<&str> {
+        self.keys.as_deref().filter(|text| *text != keys::NONE)
+    }
+}
+
 /// The builder of a server, and the options and security settings that it has.
 type Prepared = (ServerBuilder, Options, Security);
 
@@ -302,7 +309,7 @@ pub(crate) fn check(arguments: &Arguments) -> Result<Layout, Failure> {
         let (builder, ..) = builder(arguments, Server::builder(dir))?;
         let admin = operation.address()?;
         operation.profile(admin)?;
-        let provider = arguments.keys.as_deref().map(keys::provider).transpose()?;
+        let provider = arguments.key_provider().map(keys::provider).transpose()?;
         let layout = builder.check(provider, admin.as_slice());
         let layout = layout.map_err(|error| keys::failure(&error, &dir.display().to_string()))?;
         admin.map_or(Ok(()), |admin| operation.try_port(dir, admin))?;
