@@ -75,8 +75,8 @@ impl From<LedgerClientError> for QuorateStatus {
 }
 
 /// Connects to the cluster with this number and writes the client to `*client`. `addresses` lists
-/// nodes as `HOST:PORT`, separated by commas; one reachable node is enough, because the client learns
-/// the other addresses from it. The client follows a host name to a new address.
+/// nodes as `HOST:PORT`, separated by commas; one reachable node is enough, because the client
+/// learns the other addresses from it. The client follows a host name to a new address.
 ///
 /// # Safety
 /// `addresses` is null or a string that ends with a zero; `client` is null or valid for writing a
