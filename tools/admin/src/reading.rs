@@ -146,6 +146,7 @@ counters! { core:
     requests_refused saturating_add core.replies[2],
     requests_waiting saturating_add core.waiting,
     leader_changes saturating_add core.leader_changes,
+    ledger_ahead_ns max core.ahead_ns,
     log_writes saturating_add core.log.syncs,
     log_written_bytes saturating_add core.log.written_bytes,
     snapshots saturating_add core.maintenance.snapshots,

@@ -118,7 +118,7 @@ groups:
           summary: "Leaders keep changing at {{ $labels.instance }}"
           description: Look in its events for a node that comes and goes.
       - alert: QuorateClockOff
-        expr: quorate_troubles{what=~"clock_behind|clock_wrong"} > 0
+        expr: quorate_troubles{what=~"clock_behind|clock_wrong|ledger_ahead"} > 0
         for: 15m
         labels: { severity: warning }
         annotations:

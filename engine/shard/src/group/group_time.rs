@@ -8,6 +8,9 @@
 //! - The group's time never goes back. While it is ahead, it is slewed to nine tenths of real
 //!   speed, so that the clocks catch up. A pending transfer is then held a ninth longer, and never
 //!   shorter.
+//! - It follows the times that leaders wrote into entries. A request may move a state machine's
+//!   time a little beyond that of its entry. If the next entry continued from there, such steps
+//!   would add up without bound.
 //! - Like the wall clock, it is only a hint to the state machine, which decides by the times in the
 //!   log.
 
@@ -15,6 +18,9 @@ use raft::ids::Time;
 
 /// The speed of a group's time while it is ahead of the wall clock, in tenths of real speed.
 const TENTHS: u64 = 9;
+/// The nanoseconds by which a state machine's time may be beyond that of its entries before the
+/// group follows it. This exceeds the second by which a request can move the ledger's time.
+const BEYOND_NS: u64 = 1_100_000_000;
 
 /// One replica's estimate of its group's time.
 #[derive(Clone, Copy, Debug, Default)]
@@ -22,11 +28,30 @@ pub(crate) struct GroupTime {
     /// The group's time in nanoseconds since the Unix epoch, as of the monotonic time `at`.
     shown: u64,
     at: Time,
+    /// The latest time of the entries that were applied since the start of the process.
+    applied: u64,
 }
 
 impl GroupTime {
-    /// Advances the group's time to at least `newest`, which is the time of an applied entry.
-    pub(crate) fn saw(&mut self, newest: u64, now: Time) {
+    /// Records the time of an entry that is applied.
+    #[inline]
+    pub(crate) fn applies(&mut self, time: u64) {
+        self.applied = self.applied.max(time);
+    }
+
+    /// Returns the state machine's time without the part that requests have added to it. That part
+    /// is unknown after a restart or a restore, so the most that it can be is subtracted.
+    pub(crate) fn written(&self, of_machine: u64) -> u64 {
+        (self.applied).clamp(of_machine.saturating_sub(BEYOND_NS), of_machine)
+    }
+
+    /// Advances the group's time to that of its state machine, as far as leaders wrote it.
+    pub(crate) fn saw(&mut self, of_machine: u64, now: Time) {
+        self.adopt(self.written(of_machine), now);
+    }
+
+    /// Advances the group's time to at least `newest`, which a leader of some group has written.
+    pub(crate) fn adopt(&mut self, newest: u64, now: Time) {
         if newest > self.passed(now) {
             (self.shown, self.at) = (newest, now);
         }
@@ -64,7 +89,7 @@ mod tests {
     fn it_is_the_wall_clock_unless_the_group_is_ahead() {
         let mut time = GroupTime::default();
         assert_eq!(time.now(Time(5), WALL), WALL);
-        time.saw(WALL, Time(5));
+        time.adopt(WALL, Time(5));
         assert_eq!(time.now(Time(6), WALL + 1), WALL + 1);
         assert_eq!(time.to_wall(WALL + 9, Time(6), WALL + 1), WALL + 9);
     }
@@ -72,16 +97,33 @@ mod tests {
     #[test]
     fn time_that_is_ahead_passes_and_is_caught_up() {
         let mut time = GroupTime::default();
-        time.saw(WALL + 30 * DAY, Time(0));
+        time.adopt(WALL + 30 * DAY, Time(0));
         let after = |time: GroupTime, passed: u64| time.now(Time(passed), WALL + passed);
         let ahead = WALL + 30 * DAY;
         assert_eq!(after(time, 0), ahead);
         assert_eq!(after(time, 10 * SECOND), ahead + 9 * SECOND);
         // Entries that are applied meanwhile do not advance the group's time any further.
-        time.saw(ahead + 9 * SECOND, Time(10 * SECOND));
+        time.adopt(ahead + 9 * SECOND, Time(10 * SECOND));
         assert_eq!(after(time, 20 * SECOND), ahead + 18 * SECOND);
         assert_eq!(after(time, 400 * DAY), WALL + 400 * DAY);
         let due = time.to_wall(ahead + 60 * SECOND, Time(0), WALL);
         assert_eq!(due, WALL + 60 * SECOND);
+    }
+
+    #[test]
+    fn the_steps_of_requests_do_not_add_up_even_across_restarts() {
+        for start in [WALL, WALL + 30 * DAY] {
+            let (mut time, mut of_machine) = (GroupTime::default(), start);
+            for request in 0..1_000 {
+                if request % 10 == 0 {
+                    time = GroupTime::default();
+                }
+                time.saw(of_machine, Time(0));
+                let of_entry = time.now(Time(0), WALL);
+                time.applies(of_entry);
+                of_machine = of_machine.max(of_entry + SECOND);
+            }
+            assert!(of_machine <= start + SECOND, "{}", of_machine - start);
+        }
     }
 }

@@ -53,6 +53,7 @@ kinds! {
     TABLE_FILLS = "table_fills", Engine, "A table of a group is 90 % full, or full in 30 days";
     DISK_SLOW = "disk_slow", Engine, "A disk write takes half a second";
     CLOCK_WRONG = "clock_wrong", Engine, "A clock is over a second off";
+    LEDGER_AHEAD = "ledger_ahead", Engine, "The ledger's time is over two seconds ahead of the clocks";
     CORE_BUSY = "core_busy", Watch, "A core is 90 % busy";
     REQUESTS_SLOW = "requests_slow", Watch, "1 % of requests take over a second";
     REQUESTS_REFUSED = "requests_refused", Watch, "1 % of requests are refused as busy";

@@ -49,6 +49,8 @@ pub struct CoreReport {
     /// The number of times that a group was seen with a leader in a new term, not counting its
     /// first leader.
     pub leader_changes: u64,
+    /// The nanoseconds by which the latest timestamp of any group is ahead of the nodes' clocks.
+    pub ahead_ns: u64,
     /// The reports on the other nodes.
     pub peers: Vec<PeerReport>,
     /// The reports on the core's groups, sorted by id. Each heartbeat refreshes only some of them,

@@ -40,6 +40,9 @@ const KNOWN_NS: u64 = 600_000_000_000;
 /// again. The delay is needed because all clocks may have been set at once while the readings of
 /// the peers are still old.
 const LOOKS: u32 = 16;
+/// The nanoseconds by which the groups' time may be ahead of the agreed time before that is a
+/// trouble. A leader whose clock still agrees with this node's accounts for half of it.
+const LEAD_NS: u64 = 2_000_000_000;
 
 /// One measurement of a peer's wall clock, which is between `low` and `high` nanoseconds ahead of
 /// this node's monotonic clock.
@@ -87,6 +90,11 @@ pub(crate) struct ClusterTime {
     /// The latest timestamp that is known from any group of the cluster. All cores of a node share
     /// this value.
     pub(crate) newest: Arc<AtomicU64>,
+    /// The nanoseconds by which the latest timestamp was ahead of the agreed time at the last
+    /// check.
+    pub(crate) lead: u64,
+    /// The time since which `lead` has been large enough to be a trouble.
+    pub(crate) leads_since: Option<Time>,
 }
 
 impl ClusterTime {
@@ -106,6 +114,8 @@ impl ClusterTime {
             away_since: None,
             away_by: 0,
             newest: Arc::default(),
+            lead: 0,
+            leads_since: None,
         }
     }
 
@@ -113,6 +123,24 @@ impl ClusterTime {
     /// any group.
     pub(crate) fn heard_of(&self, time: u64) -> u64 {
         self.newest.fetch_max(time, Ordering::Relaxed).max(time)
+    }
+
+    /// Measures how far `newest`, the latest timestamp of any group, is ahead of the agreed time.
+    /// `wall` is the reading of this node's own clock.
+    pub(crate) fn measure_lead(&mut self, newest: u64, now: Time, wall: u64) {
+        let agreed = self.bounds(now);
+        let wall = agreed.map_or(wall, |(low, high)| wall.clamp(low, high));
+        self.lead = newest.saturating_sub(wall);
+        self.leads_since = (self.lead > LEAD_NS).then(|| self.leads_since.unwrap_or(now));
+    }
+
+    /// Returns the nanoseconds by which the fastest clock of a peer may be ahead of `wall`.
+    pub(crate) fn fastest_peer(&self, now: Time, wall: u64) -> u64 {
+        let own = i128::from(wall) - i128::from(now.0);
+        let known = self.peers.iter().filter_map(|peer| peer.sample);
+        let known = known.filter(|sample| now.since(sample.at) < KNOWN_NS);
+        let ahead = known.map(|sample| sample.range(now).1 - own).max();
+        ahead.unwrap_or(0).clamp(0, 2 * TOLERANCE_NS) as u64
     }
 
     /// Adds a node whose clock is included in the comparison from now on.
@@ -232,12 +260,17 @@ impl ClusterTime {
     /// Returns the clock for a turn that began at `now`. Its wall-clock time is clamped to the
     /// agreed range.
     pub(crate) fn clock<'a, C: Clock>(&self, clock: &'a C, now: Time) -> AgreedClock<'a, C> {
+        let bounds = self.bounds(now);
+        AgreedClock { clock, bounds }
+    }
+
+    /// Returns the agreed range of the wall-clock time at `now`.
+    fn bounds(&self, now: Time) -> Option<(u64, u64)> {
         let shown = |ahead: i128| {
             let wall = ahead + i128::from(now.0);
             u64::try_from(wall).unwrap_or(if wall < 0 { 0 } else { u64::MAX })
         };
-        let bounds = self.agreed.map(|(low, high)| (shown(low), shown(high)));
-        AgreedClock { clock, bounds }
+        self.agreed.map(|(low, high)| (shown(low), shown(high)))
     }
 }
 

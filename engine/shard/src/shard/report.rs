@@ -59,6 +59,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                 did.downloaded_bytes,
             ];
         }
+        report.ahead_ns = self.cluster.time.lead;
         report.peers.clear();
         report.peers.extend(self.cluster.peers.iter().map(|peer| {
             let rank = self.setup.nodes.iter().position(|node| *node == peer.node);

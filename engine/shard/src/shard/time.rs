@@ -3,7 +3,8 @@
 //! - A node whose clock differs from the majority's writes the majority's time into entries,
 //!   reports the problem, and hands over its leaderships.
 //! - If the clocks were once ahead, only the groups that were written to then have future
-//!   timestamps. The other groups adopt that time, so that the cluster has one time.
+//!   timestamps. The other groups adopt that time, so that the cluster has one time. It is
+//!   reported as a trouble until the clocks have caught up with it.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -15,6 +16,7 @@ use raft::ids::{NodeId, Time};
 use raft::state_machine::StateMachine;
 use wal::Device;
 
+use crate::group::replica::Replica;
 use crate::metrics::notice::Notice;
 use crate::mutants::{Mutant, is_planted};
 use crate::peers::question::CLOCK;
@@ -38,8 +40,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             return;
         }
         let replicas = &mut self.groups.replicas;
-        let times = || replicas.iter().map(|one| one.machine.time());
-        let newest = || times().max().unwrap_or(0);
+        let written = |one: &Replica<M>| one.time.written(one.machine.time());
+        let newest = || replicas.iter().map(written).max().unwrap_or(0);
         if self.cluster.time.look(now, wall, newest) {
             let away = self.cluster.time.away();
             self.metrics.health.is_clock_wrong = away.is_some();
@@ -51,9 +53,10 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             let newest = self.cluster.time.heard_of(newest());
             if newest > wall.saturating_add(APART_NS) {
                 for replica in replicas {
-                    replica.time.saw(newest, now);
+                    replica.time.adopt(newest, now);
                 }
             }
+            self.cluster.time.measure_lead(newest, now, wall);
             for at in 0..self.setup.nodes.len() {
                 let node = self.setup.nodes[at];
                 if self.cluster.time.may_ask(node, now) {

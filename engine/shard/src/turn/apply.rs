@@ -91,6 +91,7 @@ pub fn apply<M: StateMachine>(
             break;
         }
         scratch.clear();
+        replica.time.applies(entry.head.time.get());
         raise(&mut replica.machine, &mut replica.level, entry.head.level);
         if entry.head.kind() == EntryKind::Command {
             replica.machine.apply_for(

@@ -124,3 +124,28 @@ fn reservations_grow_old_by_their_groups_time_whatever_a_clock_shows() {
     let age = resolvers_time(&mut world, follower) - since;
     assert!((3 * SECOND..6 * SECOND).contains(&age), "{age}");
 }
+
+#[test]
+fn a_time_that_is_ahead_of_the_clocks_is_a_trouble_until_they_catch_up() {
+    let mut world = World::new(3, 1);
+    let follower = 1 + world.elect() % 3;
+    let reported = |world: &World| {
+        let mut report = shard::metrics::report::CoreReport::default();
+        let now = raft::ids::Time(world.now());
+        world.shard(follower).report(&mut report, now, 1);
+        let is_told = report.troubles.iter().any(|it| it.what == "ledger_ahead");
+        (is_told, report.ahead_ns / SECOND)
+    };
+    world.ahead.fill(20 * SECOND);
+    world.run_for(5 * SECOND);
+    world.ahead[follower as usize - 1] = 0;
+    hold(&mut world, 0);
+    world.run_for(3 * SECOND);
+    assert_eq!(reported(&world), (false, 0), "only its own clock is behind");
+    hold(&mut world, 0);
+    world.ahead.fill(0);
+    world.run_for(5 * SECOND);
+    assert!(matches!(reported(&world), (true, 14..=16)));
+    world.run_for(20 * SECOND);
+    assert_eq!(reported(&world), (false, 0));
+}

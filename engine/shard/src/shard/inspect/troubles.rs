@@ -14,6 +14,7 @@ use crate::metrics::incident::Incident;
 use crate::metrics::kinds;
 use crate::metrics::notice::{Notice, Severity};
 use crate::metrics::report::Trouble;
+use crate::peers::cluster_time::ClusterTime;
 use crate::shard::Shard;
 use crate::shard::comparison::can_compare;
 
@@ -23,6 +24,8 @@ const STORE_REMEDY: &str =
 const LOOK_AT_DISK: &str =
     "look for the device in the kernel's log (dmesg), and for other programs that use it";
 const SET_CLOCK: &str = "set the machine's clock: check the time server with timedatectl, and the offset with chronyc tracking";
+const AWAIT_CLOCKS: &str = "check the nodes' clocks with timedatectl, and set them if they are behind. If they are right, wait: \
+    timestamps never go back, so the ledger's time runs a tenth slower until the clocks have caught up";
 const LARGER_LIMITS: &str = "raise the limit while the cluster runs: quorate limits --accounts-max, --transfers-max or --pendings-max";
 const KEEP_PEERS: &str = "start all nodes of the cluster: they restore what is missing. If they all run and the group still has no leader, \
     `quorate status` names the node to start with --accept-loss";
@@ -76,6 +79,7 @@ pub(crate) fn troubles<D: Device, T: Transport, M: StateMachine>(
         let notice = Notice::ClockWrong(by);
         found.push(of(kinds::CLOCK_WRONG, &notice, since(at), SET_CLOCK));
     }
+    found.extend(of_lead(&shard.cluster.time, &since));
     if let Some(at) = condition.store.fails_since {
         let mut fails = of(
             kinds::STORE_FAILS,
@@ -129,6 +133,19 @@ const fn failure(
         text,
         what_to_do,
     }
+}
+
+/// Reports that the groups' time is ahead of the clocks.
+fn of_lead(time: &ClusterTime, since: &impl Fn(Time) -> Option<u64>) -> Option<Trouble> {
+    let since_ns = since(time.leads_since?);
+    let text = format!(
+        "the ledger's time is {} s ahead of the clocks: new transfers get timestamps in the future",
+        time.lead / 1_000_000_000
+    );
+    Some(Trouble {
+        is_failure: false,
+        ..failure(kinds::LEDGER_AHEAD, text, since_ns, AWAIT_CLOCKS)
+    })
 }
 
 /// Lists the troubles that follow from an operator's repairs, such as duplicate processes, copied
