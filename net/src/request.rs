@@ -17,6 +17,10 @@ use crate::frame::BadHead;
 /// The size in bytes of the head of a request or a reply.
 pub const REQUEST_HEAD_BYTES: usize = 64;
 
+/// The group number that addresses the core itself. No real group has such a high number. A request
+/// to it that has no body only reports the state of the cluster.
+pub const CORE: u64 = 0xFF_FFFF;
+
 /// The consistency level of a read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(u8)]

@@ -2,38 +2,37 @@
 
 use ledger::operations::{OPERATIONS, Operation, Role};
 use net::tls::name::Holder;
-use shard::operations::{ENTRIES, NODES, ORDER, REGISTER, SESSION_OF};
+pub use shard::operations as core_operations;
 
 /// Returns true if a connection with this certificate may send this operation to a core.
 ///
-/// The table of operations has the rights to the ledger's operations.
+/// The ledger's table of operations and that of the shard have the rights to their operations.
 #[must_use]
 pub fn allows(holder: &Holder, operation: u8) -> bool {
-    let (role, otherwise) = match holder {
+    if let Some(is_allowed) = core_operations::allows(holder, operation) {
+        return is_allowed;
+    }
+    let role = match holder {
         // The sending node's gateway has already checked the rights of its clients.
         Holder::Node(_) => return true,
         Holder::Region(_) => return false,
-        // A client may not administer the cluster, nor read the log, which contains other clients'
-        // requests. It may send the operations of any other state machine.
-        Holder::Client(_) => (Role::Client, !matches!(operation, ENTRIES | ORDER)),
-        // A reader needs a session to retry safely.
-        Holder::Auditor(_) => (
-            Role::Auditor,
-            matches!(operation, REGISTER | SESSION_OF | ENTRIES | NODES),
-        ),
-        Holder::Operator(_) => (Role::Operator, matches!(operation, NODES | ORDER)),
+        Holder::Client(_) => Role::Client,
+        Holder::Auditor(_) => Role::Auditor,
+        Holder::Operator(_) => Role::Operator,
     };
     let in_session = |row: &&Operation| {
         row.session_numbers()
             .is_some_and(|both| both.contains(&operation))
     };
     let row = Operation::find(operation).or_else(|| OPERATIONS.iter().find(in_session));
-    row.map_or(otherwise, |row| row.is_allowed_for(role))
+    // A client may send the operations of any other state machine.
+    row.map_or(role == Role::Client, |row| row.is_allowed_for(role))
 }
 
 #[test]
 fn nobody_but_clients_and_nodes_moves_money() {
     use ledger::instruction::operation;
+    use shard::operations::{ENTRIES, ORDER};
 
     let label = net::tls::name::Label::new("x").expect("a name");
     for moves in [

@@ -15,6 +15,7 @@
 use std::net::SocketAddr;
 
 use net::handshake::LEVEL_OF_MEMBERS;
+pub use net::request::CORE;
 use net::request::{RequestHead, Status};
 use net::transport::{ConnectionId, Transport};
 use raft::config::Damage;
@@ -32,9 +33,6 @@ pub use crate::operations::{NODES, ORDER};
 use crate::shard::Shard;
 use crate::shard::members::newest_target;
 use crate::turn::reply::Position;
-
-/// The group number that addresses the core itself. No real group has such a high number.
-pub const CORE: u64 = 0xFF_FFFF;
 
 /// The nodes of a cluster, as one core knows them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
