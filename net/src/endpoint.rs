@@ -29,6 +29,7 @@ use crate::config::{ConfigError, TransportConfig};
 use crate::connection::{Arrival, Connection, End, EndpointContext, levels_from};
 use crate::counters::Counters;
 use crate::crowd::{Crowd, Origin};
+use crate::departed::Departed;
 use crate::dialer::{Dialer, PeerReport};
 use crate::ended::Ended;
 use crate::handshake::{Demands, Identity, LEVEL_OF_MEMBERS};
@@ -89,6 +90,7 @@ pub struct Endpoint {
     /// The connections that `strangers` counts, by remote address.
     greeters: Crowd,
     events: Vec<Event>,
+    departed: Departed,
     orders: VecDeque<Order>,
     counters: Counters,
     ended: VecDeque<Ended>,
@@ -172,6 +174,7 @@ impl Endpoint {
             strangers: 0,
             greeters: Crowd::default(),
             events: Vec::new(),
+            departed: Departed::default(),
             orders: VecDeque::new(),
             counters: Counters::default(),
             ended: VecDeque::new(),
@@ -259,7 +262,10 @@ impl Endpoint {
 
     /// Returns the identity in the verified certificate of a connection's other side.
     pub fn holder(&self, id: ConnectionId) -> Option<Holder> {
-        self.slots.get(id)?.connection.holder()
+        match self.slots.get(id) {
+            Some(entry) => entry.connection.holder(),
+            None => self.departed.holder(id),
+        }
     }
 
     /// Ends a connection because TLS has failed. The other side gets time to read the TLS alert.
@@ -626,6 +632,7 @@ impl Endpoint {
     /// Moves the events since the last call to `events`.
     pub fn drain_events(&mut self, events: &mut Vec<Event>) {
         events.append(&mut self.events);
+        self.departed.drained();
     }
 
     /// Returns whether there are events to drain.
@@ -712,6 +719,7 @@ impl Endpoint {
         let Some(entry) = self.slots.remove(id) else {
             return;
         };
+        self.departed.add(id, entry.connection.holder());
         match entry.dialled {
             // Schedule the next attempt only once the old socket is gone, so that dialling a peer
             // never takes more than one slot.

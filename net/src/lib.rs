@@ -35,6 +35,7 @@ pub mod connection;
 pub mod counters;
 mod crowd;
 pub mod demand;
+mod departed;
 pub mod dialer;
 pub mod dice;
 pub mod ended;

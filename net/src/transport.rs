@@ -15,6 +15,7 @@ use bytes::Bytes;
 
 use crate::counters::Counters;
 use crate::ended::Ended;
+use crate::tls::name::Holder;
 
 /// The id of one connection of a core, to a peer or a client. The core never reuses it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -166,6 +167,13 @@ pub trait Transport {
 
     /// Closes a connection; `Event::Closed` follows.
     fn close(&mut self, connection: ConnectionId);
+
+    /// Returns the identity in the verified certificate of a connection's other side, or `None`
+    /// without TLS. It is known for every event of the last `poll`, even if the connection has
+    /// ended since.
+    fn holder(&self, _connection: ConnectionId) -> Option<Holder> {
+        None
+    }
 
     /// Sets the address at which a node is dialled from the next attempt on.
     fn moved(&mut self, _node: u32, _address: SocketAddr) {}

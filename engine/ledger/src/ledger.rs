@@ -12,6 +12,7 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock};
 
+use raft::sender::Sender;
 use raft::state_machine::{
     Admission, ChapterBytes, ChapterWork, Command, Handover, Refusal, RestoreError, StateMachine,
     TableFill,
@@ -491,6 +492,10 @@ impl StateMachine for Ledger {
             return Err(Refusal::Busy);
         }
         Ok(Admission::Write)
+    }
+
+    fn confine(&self, sender: Sender, operation: u8, payload: &[u8]) -> Option<(u8, Vec<u8>)> {
+        crate::seen::confine(sender, self.lane(), operation, payload).map(|body| (operation, body))
     }
 
     fn has_room(&self, operation: u8, events: &[u8]) -> bool {

@@ -28,6 +28,7 @@ pub mod operations;
 mod persist;
 mod query;
 mod records;
+mod seen;
 mod tables;
 
 pub use crate::execute::{capacity, imported};

@@ -30,6 +30,8 @@ pub const SPARSE_LEVEL: u8 = 4;
 pub const SAFE_RETRIES_LEVEL: u8 = 5;
 /// The first level whose nodes can compare their logs, as an accepted loss requires.
 pub const COMPARISONS_LEVEL: u8 = 5;
+/// The first level at which the sessions of ledger clients belong to their certificates.
+pub const CERTIFIED_ORIGINS_LEVEL: u8 = 5;
 
 /// The highest level that this version supports.
 pub const LEVEL_MAX: u8 = 5;

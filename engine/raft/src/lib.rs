@@ -57,6 +57,7 @@ pub mod quorum_read;
 pub mod raft;
 pub mod rare;
 pub mod requests;
+pub mod sender;
 pub mod state_machine;
 pub mod steering;
 pub mod target;

@@ -9,6 +9,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use crate::ids::Index;
+use crate::sender::Sender;
 
 /// One committed entry, borrowed while the state machine applies it. The payload is the bytes that
 /// the client sent.
@@ -53,6 +54,16 @@ pub trait StateMachine {
     fn admit_for(&self, asker: Asker, operation: u8, payload: &[u8]) -> Result<Admission, Refusal> {
         let _ = asker;
         self.admit(operation, payload)
+    }
+
+    /// Returns an operation and a payload that replace those of a request, so that it claims
+    /// nothing that would affect other senders. `None` keeps the request as it is.
+    ///
+    /// It is called before [`StateMachine::admit`] for the requests of clients and auditors with
+    /// certificates. An auditor's write is refused unless this method replaces it.
+    fn confine(&self, sender: Sender, operation: u8, payload: &[u8]) -> Option<(u8, Vec<u8>)> {
+        let _ = (sender, operation, payload);
+        None
     }
 
     /// Returns whether the tables have capacity for all `events` of this operation. The result may

@@ -14,9 +14,8 @@
 //!
 //! Other operations go to the inner state machine unchanged. An entry's head holds the client's id
 //! and the number `session << 32 | request`, which together form the idempotency key. The *origin*
-//! of a session identifies the network address from which a gateway's client connects. Group 0
-//! assigns each session its number and origin, and the other groups learn both from the session's
-//! first request.
+//! of a session identifies whom it belongs to ([`origins`]). Group 0 assigns each session its number
+//! and origin, and the other groups learn both from the session's first request.
 //!
 //! - A group executes each request number at most once, and repeats its reply byte for byte.
 //! - An evicted session is never mistaken for a new one. Up to the highest evicted session number
@@ -28,12 +27,15 @@
 //! - A group remembers at most [`SESSIONS_MAX`] sessions. A new session evicts the least recently
 //!   used one of the origin that has the most sessions.
 
+pub mod origins;
 pub mod snapshot;
 pub mod table;
 
 use std::sync::Arc;
 
 use net::tigerbeetle::batches::{self, Batches};
+use raft::levels::CERTIFIED_ORIGINS_LEVEL;
+use raft::sender::Sender;
 use raft::state_machine::{
     Admission, Asker, ChapterBytes, Command, Handover, Refusal, RestoreError, StateMachine,
     TableFill,
@@ -204,7 +206,26 @@ impl<M: StateMachine> Sessions<M> {
             return false;
         }
         let [session, request, known] = self.table.session_of(asker.client).unwrap_or_default();
-        origin.unwrap_or(known) != 0 && asker.number > number(session, request)
+        let origin = origin.unwrap_or(known);
+        let is_certified = self.certifies_origins() && origins::is_of_ledger_client(origin);
+        origin != 0 && !is_certified && asker.number > number(session, request)
+    }
+
+    fn certifies_origins(&self) -> bool {
+        self.level() >= CERTIFIED_ORIGINS_LEVEL
+    }
+
+    /// Returns a session's request with the sender's true origin in it, or `None` if the request
+    /// has that origin or needs none.
+    fn with_origin(&self, origin: u32, operation: u8, payload: &[u8]) -> Option<(u8, Vec<u8>)> {
+        if operation == REGISTER {
+            let is_valid = self.admit(operation, payload).is_ok();
+            return is_valid.then(|| (REGISTER, origin.to_le_bytes().to_vec()));
+        }
+        let (once, batches, claimed) = self.once(operation, payload)?;
+        // Group 0 creates sessions only by registration, so it needs no origin in other requests.
+        let is_true = claimed.map_or(self.table.registers(), |claimed| claimed == origin);
+        (!is_true).then(|| (once.told, [batches, &origin.to_le_bytes()].concat()))
     }
 
     /// Returns true for a new request whose events have to wait for unfinished work in the inner
@@ -348,6 +369,16 @@ impl<M: StateMachine> StateMachine for Sessions<M> {
             }
             _ => self.admit(operation, payload),
         }
+    }
+
+    fn confine(&self, sender: Sender, operation: u8, payload: &[u8]) -> Option<(u8, Vec<u8>)> {
+        if operation != REGISTER && self.once(operation, payload).is_none() {
+            return self.inner.confine(sender, operation, payload);
+        }
+        if sender.only_reads || !self.certifies_origins() {
+            return None;
+        }
+        self.with_origin(origins::of_ledger_client(sender.name), operation, payload)
     }
 
     fn has_room(&self, operation: u8, events: &[u8]) -> bool {

@@ -7,10 +7,12 @@
 
 mod admin;
 pub(crate) mod admission;
+pub(crate) mod allowances;
 mod background;
 mod between_turns;
 pub(crate) mod comparison;
 mod condition;
+mod confinement;
 mod demands;
 mod encryption;
 mod heartbeat;
@@ -52,6 +54,7 @@ use crate::peers::Peer;
 use crate::peers::cluster::Cluster;
 use crate::setup::Setup;
 use crate::shard::admission::Admission;
+use crate::shard::allowances::Allowances;
 use crate::shard::comparison::Comparisons;
 pub use crate::shard::comparison::SetAside;
 use crate::shard::leaving::Leaving;
@@ -92,6 +95,7 @@ pub struct Shard<D: Device, T, M> {
     pub(crate) peer_positions: PeerPositions,
     pub(crate) comparisons: Comparisons,
     pub(crate) admission: Admission,
+    pub(crate) allowances: Allowances,
     /// The progress of a graceful shutdown, once that has begun.
     pub(crate) leaving: Option<Leaving>,
     pub(crate) members: Members,

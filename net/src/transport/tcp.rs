@@ -483,6 +483,10 @@ impl AsRawFd for TcpTransport {
 }
 
 impl Transport for TcpTransport {
+    fn holder(&self, connection: ConnectionId) -> Option<Holder> {
+        Self::holder(self, connection)
+    }
+
     fn poll(&mut self, events: &mut Vec<Event>) {
         if !std::mem::take(&mut self.is_fresh) {
             // `look` already handles signals. Any other error means an invalid epoll descriptor,

@@ -27,7 +27,7 @@ const CRATES: [Layers; 3] = [
     },
     Layers {
         root: "engine/ledger/src/",
-        order: "records memory chapter tables execute query persist operations instruction \
+        order: "records memory chapter tables execute query persist operations instruction seen \
                 ledger long_books old_names",
         exempts_tests: true,
     },

@@ -42,7 +42,8 @@ macro_rules! operation_table {
                 /// Posts or voids this group's part of a cross-group transaction.
                 205 RESOLVE Resolve {Resolves} => (Answer) {} by [Client];
                 /// Advances the group's clock past the given timestamp and returns the new time.
-                /// All later events of the group have greater timestamps.
+                /// All later events of the group have greater timestamps. An auditor's timestamp is
+                /// ignored.
                 207 CLOSE_TIME CloseTime {Seen} => (U64) {} by [Client Auditor];
                 /// Sets the credit limits of accounts.
                 208 SET_CREDIT_LIMITS SetCreditLimits [CreditLimit; EVENTS_MAX] => (CreateResult)

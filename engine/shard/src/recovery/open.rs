@@ -43,6 +43,7 @@ use crate::recovery::recover::RecoverError;
 use crate::setup::{Accepted, Accepting};
 use crate::shard::Shard;
 use crate::shard::admission::Admission;
+use crate::shard::allowances::Allowances;
 use crate::shard::comparison::Comparisons;
 use crate::shard::members::Members;
 use crate::shard::peer_positions::{FoundLog, PeerPositions};
@@ -199,6 +200,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             peer_positions,
             comparisons: Comparisons::default(),
             admission: Admission::default(),
+            allowances: Allowances::default(),
             leaving: None,
             members: Members::new(&setup),
             turn: Turn::new(

@@ -217,6 +217,10 @@ impl Table {
         xxh3_128(&bytes)
     }
 
+    pub(crate) fn registers(&self) -> bool {
+        self.registers
+    }
+
     pub(crate) fn given(&self) -> u32 {
         self.given
     }

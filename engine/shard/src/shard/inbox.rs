@@ -36,6 +36,9 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             Event::Opened(..) | Event::Closed(_) => true,
             Event::Sent(..) => false,
         };
+        let Some(event) = self.confine(event, now, clock) else {
+            return;
+        };
         match event {
             Event::Opened(connection, Remote::Peer { node, incarnation }) => {
                 self.peer_opened(connection, NodeId(node), incarnation, now);

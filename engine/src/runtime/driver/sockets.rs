@@ -14,6 +14,7 @@ use std::time::Duration;
 use mio::Waker;
 use net::counters::Counters;
 use net::ended::Ended;
+use net::tls::name::Holder;
 use net::tls::stream::Reception;
 use net::transport::tcp::{TcpError, TcpTransport};
 use net::transport::{ConnectionId, Event, Outgoing, OwnAddress, PeerChange, SendError, Transport};
@@ -144,6 +145,10 @@ impl Transport for Sockets {
     fn close(&mut self, connection: ConnectionId) {
         // The channel stays open: unanswered requests are repeated.
         self.tcp.borrow_mut().close(connection);
+    }
+
+    fn holder(&self, connection: ConnectionId) -> Option<Holder> {
+        self.tcp.borrow().holder(connection)
     }
 
     fn own_address(&self) -> OwnAddress {

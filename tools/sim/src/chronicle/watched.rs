@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use raft::sender::Sender;
 use raft::state_machine::{
     Admission, Asker, ChapterBytes, Command, Handover, Refusal, RestoreError, StateMachine,
     TableFill,
@@ -99,6 +100,10 @@ impl StateMachine for Watched {
             Some(kept) => kept.admit_for(asker, operation, payload),
             None => self.machine.admit(operation, payload),
         }
+    }
+
+    fn confine(&self, sender: Sender, operation: u8, payload: &[u8]) -> Option<(u8, Vec<u8>)> {
+        self.machine.kept()?.confine(sender, operation, payload)
     }
 
     fn has_room(&self, operation: u8, events: &[u8]) -> bool {

@@ -6,6 +6,10 @@
 //! group promises that future timestamps are later than the one it answers. Groups that are behind
 //! are then asked to advance to the latest answer. Finally, the query is limited to the earliest
 //! closed time.
+//!
+//! A group does not advance its time for an auditor, and only as far as some clock shows for a
+//! client. If a group is still a little behind, the coordinator waits until its time has passed the
+//! latest answer (commit wait), so that the query sees every write that was acknowledged before it.
 
 use bytes::Bytes;
 use ledger::change::ChangeEventsFilter;
@@ -20,6 +24,12 @@ use zerocopy::little_endian::U64;
 use crate::service::gateway::coordinator::plan::{self, Ask, Phase};
 use crate::service::gateway::coordinator::{Coordinator, Effect};
 
+/// The maximum number of rounds in which the groups are asked to close their time.
+const ROUNDS_MAX: u32 = 5;
+/// The most nanoseconds by which a group may be behind for a query to wait for it. Beyond that, the
+/// query ends at that group's time.
+const BEHIND_NS_MAX: u64 = 2_000_000_000;
+
 /// The progress of closing the groups' time for one request.
 #[derive(Debug)]
 pub(super) struct Closing {
@@ -27,7 +37,36 @@ pub(super) struct Closing {
     closed: Vec<u64>,
     /// The groups that were asked in the current round.
     asked: Vec<u64>,
-    is_second: bool,
+    /// The number of rounds that have ended.
+    rounds: u32,
+    /// The latest answer of the first round, which all groups should reach.
+    goal: u64,
+    /// The nanoseconds to wait before the current round.
+    pub(super) pause_ns: u64,
+}
+
+impl Closing {
+    /// Records the answers of a round. Returns the time at which the query ends, or `None` if the
+    /// groups in `asked` need another round.
+    fn answered(&mut self, answers: &[Bytes]) -> Option<u64> {
+        for (group, answer) in self.asked.iter().zip(answers) {
+            self.closed[*group as usize] = U64::read_from_bytes(answer).map_or(0, U64::get);
+        }
+        self.rounds += 1;
+        if self.rounds == 1 {
+            self.goal = self.closed.iter().copied().max().unwrap_or(0);
+        }
+        let earliest = self.closed.iter().copied().min().unwrap_or(0);
+        let lag = self.goal.saturating_sub(earliest);
+        if lag == 0 || self.rounds == ROUNDS_MAX || self.rounds > 1 && lag > BEHIND_NS_MAX {
+            return Some(earliest);
+        }
+        let behind = (0..).zip(&self.closed).filter(|(_, at)| **at < self.goal);
+        self.asked = behind.map(|(group, _)| group).collect();
+        // A group's time passes a tenth slower while it is ahead of the clocks.
+        self.pause_ns = if self.rounds > 1 { lag + lag / 8 } else { 0 };
+        None
+    }
 }
 
 /// Returns the size of an operation's filter. Every filter except that of change events begins with
@@ -106,34 +145,27 @@ pub(super) fn begin(operation: u8, body: &[u8], groups: u64) -> Option<(Phase, V
     let closing = Closing {
         closed: vec![0; asked.len()],
         asked,
-        is_second: false,
+        rounds: 0,
+        goal: 0,
+        pause_ns: 0,
     };
     Some((Phase::Close(closing), asks))
 }
 
 impl Coordinator {
-    /// Handles the groups' closed times. After the first round it advances the groups that are
-    /// behind, and after the second it starts the reads.
+    /// Handles the groups' closed times. It asks the groups that are behind again, or starts the
+    /// reads.
     pub(super) fn closed(&mut self, id: u64, answers: &[Bytes], now: Time, out: &mut Vec<Effect>) {
         let in_flight = self.in_flight.get_mut(&id).expect("it is under way");
         let Phase::Close(mut closing) = std::mem::replace(&mut in_flight.phase, Phase::Whole)
         else {
             unreachable!("only this phase closes time");
         };
-        for (group, answer) in closing.asked.iter().zip(answers) {
-            let told = U64::read_from_bytes(answer).map_or(0, U64::get);
-            closing.closed[*group as usize] = told;
+        if let Some(earliest) = closing.answered(answers) {
+            return self.read_until(id, earliest, now, out);
         }
-        let latest = closing.closed.iter().copied().max().unwrap_or(0);
-        if !closing.is_second {
-            let behind = (0..).zip(&closing.closed).filter(|(_, at)| **at < latest);
-            closing.asked = behind.map(|(group, _)| group).collect();
-            closing.is_second = true;
-            let asks = asks(&closing.asked, latest);
-            return self.enter(id, Phase::Close(closing), asks, now, out);
-        }
-        let earliest = closing.closed.iter().copied().min().unwrap_or(0);
-        self.read_until(id, earliest, now, out);
+        let asks = asks(&closing.asked, closing.goal);
+        self.enter(id, Phase::Close(closing), asks, now, out);
     }
 
     /// Starts the request's reads, limited to timestamps up to `moment`. A `moment` of 0 means no
@@ -195,6 +227,29 @@ mod tests {
             .collect();
         // An invalid filter stays invalid.
         assert_eq!(ended, [10, 5, 10, 10, 10, u64::MAX]);
+    }
+
+    #[test]
+    fn a_query_waits_for_a_group_that_is_a_little_behind_and_not_for_ever() {
+        let rounds = |rounds: &[&[u64]]| {
+            let begun = begin(QUERY_ACCOUNTS, &body(&[QueryFilter::new_zeroed()]), 2);
+            let Some((Phase::Close(mut closing), _)) = begun else {
+                panic!("it needs closed time");
+            };
+            let mut end = None;
+            for times in rounds {
+                assert_eq!(end, None);
+                let answer = |time: &u64| Bytes::copy_from_slice(&time.to_le_bytes());
+                end = closing.answered(&times.iter().map(answer).collect::<Vec<_>>());
+            }
+            end.ok_or((closing.asked, closing.pause_ns))
+        };
+        assert_eq!(rounds(&[&[900, 90]]), Err((vec![1], 0)));
+        assert_eq!(rounds(&[&[900, 90], &[901]]), Ok(900));
+        assert_eq!(rounds(&[&[900, 90], &[100]]), Err((vec![1], 900)));
+        assert_eq!(rounds(&[&[900, 90], &[100], &[1_000]]), Ok(900));
+        assert_eq!(rounds(&[&[900, 1], &[2], &[3], &[4], &[5]]), Ok(5));
+        assert_eq!(rounds(&[&[2 * BEHIND_NS_MAX, 90], &[100]]), Ok(100));
     }
 
     #[test]

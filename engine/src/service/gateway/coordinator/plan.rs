@@ -53,6 +53,7 @@ impl Phase {
     pub(super) fn pause_ns(&self) -> u64 {
         match self {
             Self::Cross(crossings) => crossings.carrier.pause_ns(),
+            Self::Close(closing) => closing.pause_ns,
             _ => 0,
         }
     }

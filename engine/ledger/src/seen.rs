@@ -1,0 +1,76 @@
+//! Limits the timestamps that a request claims to have seen, because the ledger advances its time
+//! past them, and so expires other clients' pending transfers.
+//!
+//! - A client cannot have seen a later timestamp than the fastest clock of the cluster can give.
+//! - A sender that only reads does not advance the time at all. Its queries wait for it instead.
+
+use raft::sender::Sender;
+use zerocopy::IntoBytes;
+
+use crate::instruction::operation::{CLOSE_TIME, RESERVE, RESOLVE};
+use crate::records::transaction::{Framed, Reserve, Reserves, Resolve, Resolves, Seen};
+use crate::tables::lane::Lane;
+
+/// Returns the body with its timestamps limited to what the sender can have seen, or `None` if the
+/// request has no such timestamps or is not for this sender.
+pub(crate) fn confine(sender: Sender, lane: Lane, operation: u8, body: &[u8]) -> Option<Vec<u8>> {
+    let latest = sender.latest_time.saturating_add(lane.lead());
+    let mut confined = Vec::new();
+    match operation {
+        CLOSE_TIME => {
+            let seen = Seen::parse(body)?.get().min(latest);
+            let seen = if sender.only_reads { 0 } else { seen };
+            confined.extend(seen.to_le_bytes());
+        }
+        RESERVE if !sender.only_reads => {
+            for (head, events) in Reserves::parse(body)? {
+                let after = head.after.get().min(latest).into();
+                confined.extend_from_slice(Reserve { after, ..*head }.as_bytes());
+                confined.extend_from_slice(events.as_bytes());
+            }
+        }
+        RESOLVE if !sender.only_reads => {
+            for one in Resolves::parse(body)? {
+                let after = one.after.get().min(latest).into();
+                confined.extend_from_slice(Resolve { after, ..*one }.as_bytes());
+            }
+        }
+        _ => return None,
+    }
+    Some(confined)
+}
+
+#[test]
+fn only_timestamps_that_no_clock_has_reached_are_changed() {
+    use crate::records::transfer::Transfer;
+
+    let bodies = |after: u64| {
+        let (number, events) = ((1_u128 << 64).into(), 1.into());
+        let reserve = Reserve {
+            number,
+            events,
+            after: after.into(),
+            ..Reserve::default()
+        };
+        let resolve = Resolve {
+            number,
+            after: after.into(),
+            ..Resolve::default()
+        };
+        let reserve = [reserve.as_bytes(), Transfer::new(1, 1, 1).as_bytes()].concat();
+        [
+            (CLOSE_TIME, after.to_le_bytes().to_vec()),
+            (RESERVE, reserve.repeat(2)),
+            (RESOLVE, resolve.as_bytes().repeat(2)),
+        ]
+    };
+    let confined = |only_reads, after| {
+        let sender = Sender::new(1, only_reads, 500);
+        bodies(after).map(|(operation, body)| confine(sender, Lane::ALL, operation, &body))
+    };
+    for (claimed, allowed) in [(0, 0), (499, 499), (501, 500), (u64::MAX, 500)] {
+        let expected = bodies(allowed).map(|(_, body)| Some(body));
+        assert_eq!(confined(false, claimed), expected);
+        assert_eq!(confined(true, claimed), [Some(vec![0; 8]), None, None]);
+    }
+}

@@ -1,0 +1,45 @@
+//! The origins of sessions, among which a group shares its table of sessions fairly.
+//!
+//! | origin | whom the session belongs to |
+//! |---|---|
+//! | 0 | any ledger client without a certificate |
+//! | `0xE` and 28 bits of a hash | the holder of a certificate that uses a ledger client |
+//! | `0xF` and 28 bits of a hash | the holder of a certificate, or a local user, at a gateway |
+//! | any other | the network address of a gateway's client |
+//!
+//! No connection comes from an IPv4 address that begins with `0xE` or `0xF`, because those are
+//! multicast and reserved addresses.
+
+use std::fmt::Display;
+use std::io::{Cursor, Write};
+
+use xxhash_rust::xxh3::xxh3_64;
+
+/// The bytes of a name that are hashed, which is more than any certificate's holder has.
+const NAME_BYTES_MAX: usize = 128;
+const HASH: u32 = (1 << 28) - 1;
+const OF_LEDGER_CLIENT: u32 = 0xE << 28;
+const OF_GATEWAY_CLIENT: u32 = 0xF << 28;
+
+/// Returns the hash of the name of a certificate's holder or of a local user.
+#[must_use]
+pub fn hash(name: &impl Display) -> u32 {
+    let mut text = Cursor::new([0; NAME_BYTES_MAX]);
+    // A longer name would be hashed by its beginning.
+    let _ = write!(text, "{name}");
+    xxh3_64(&text.get_ref()[..text.position() as usize]) as u32
+}
+
+/// Returns the origin of a gateway's client whose name has this hash.
+#[must_use]
+pub const fn of_gateway_client(hash: u32) -> u32 {
+    OF_GATEWAY_CLIENT | hash & HASH
+}
+
+pub(crate) const fn of_ledger_client(hash: u32) -> u32 {
+    OF_LEDGER_CLIENT | hash & HASH
+}
+
+pub(crate) const fn is_of_ledger_client(origin: u32) -> bool {
+    origin & !HASH == OF_LEDGER_CLIENT
+}

@@ -1,0 +1,52 @@
+//! Limits the rate at which each holder of a certificate may use what all holders share.
+//!
+//! Each holder has a token bucket. A bucket is stored as the time at which it is full again, and
+//! may be forgotten from then on.
+
+use std::collections::BTreeMap;
+
+use net::tls::name::Holder;
+use raft::ids::Time;
+
+const SECOND: u64 = 1_000_000_000;
+
+/// The size and the speed of a bucket.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Rate {
+    pub(crate) burst: u64,
+    pub(crate) per_second: u64,
+}
+
+/// The buckets of one core.
+#[derive(Debug, Default)]
+pub(crate) struct Allowances(BTreeMap<Holder, Time>);
+
+impl Allowances {
+    /// Takes a token from the holder's bucket. Returns false if it has none.
+    pub(crate) fn take(&mut self, holder: Holder, rate: Rate, now: Time) -> bool {
+        if !self.0.contains_key(&holder) {
+            self.0.retain(|_, full_at| *full_at > now);
+        }
+        let (full_at, each) = (
+            self.0.entry(holder).or_insert(now),
+            SECOND / rate.per_second,
+        );
+        let has_one = full_at.since(now) + each <= rate.burst * each;
+        if has_one {
+            *full_at = (*full_at).max(now).plus(each);
+        }
+        has_one
+    }
+}
+
+#[test]
+fn a_holder_has_its_burst_then_its_rate_and_nobody_elses() {
+    let (mut allowances, burst, per_second) = (Allowances::default(), 50, 10);
+    let mut taken = |node, seconds: u64| {
+        let (holder, rate) = (Holder::Node(node), Rate { burst, per_second });
+        let takes = |_: &u32| allowances.take(holder, rate, Time(seconds * SECOND));
+        ((0..1_000).take_while(takes).count(), allowances.0.len())
+    };
+    assert_eq!([taken(1, 0), taken(2, 0)], [(50, 1), (50, 2)]);
+    assert_eq!([taken(1, 2), taken(3, 60)], [(20, 2), (50, 1)]);
+}
