@@ -116,9 +116,9 @@ struct Known {
 #[derive(Debug)]
 pub struct Coordinator {
     layout: Layout,
-    /// The cluster number as TigerBeetle clients send it, which may be wider than Quorate's 64
-    /// bits.
-    cluster: u128,
+    /// The cluster number as each connection sends it. It may be wider than Quorate's 64 bits, so
+    /// several numbers stand for this cluster, and each client accepts only its own.
+    clusters: FxHashMap<ClientConnectionId, u128>,
     /// The index of the gateway's node in the layout, or `None` in a ledger client.
     place: Option<usize>,
     counters: Arc<Counters>,
@@ -171,7 +171,7 @@ impl Coordinator {
 
     fn at(layout: Layout, place: Option<usize>, counters: Arc<Counters>) -> Self {
         Self {
-            cluster: layout.cluster.into(),
+            clusters: FxHashMap::default(),
             roster: Roster::new(&layout, place),
             layout,
             place,
@@ -277,14 +277,14 @@ impl Coordinator {
             out.push(Effect::Close(connection));
             return;
         }
-        self.cluster = envelope.cluster;
+        self.clusters.insert(connection, envelope.cluster);
         match announced.message {
             Message::Ping(ping) => {
                 self.presence.seen(connection, ping.client, ping.session);
                 let pong = Message::Pong(Pong {
                     sent_at: ping.sent_at,
                 });
-                let header = pong.encode(&self.envelope(Release::MAX), &[]);
+                let header = pong.encode(&self.envelope(connection, Release::MAX), &[]);
                 let body = Bytes::new();
                 out.push(Effect::Say {
                     guest: connection,
@@ -315,6 +315,7 @@ impl Coordinator {
     /// Handles a closed client connection by dropping its requests in flight.
     pub fn gone(&mut self, connection: ClientConnectionId) {
         self.per_connection.remove(&connection);
+        self.clusters.remove(&connection);
         self.presence.gone(connection);
         let of = |in_flight: &ClientRequest| in_flight.connection == connection;
         let gone: Vec<u64> = self
@@ -465,9 +466,10 @@ impl Coordinator {
         plan::objection(request.operation, shape, body, self.layout.groups)
     }
 
-    fn envelope(&self, release: Release) -> Envelope {
+    fn envelope(&self, to: ClientConnectionId, release: Release) -> Envelope {
+        let cluster = self.clusters.get(&to).copied();
         Envelope {
-            cluster: self.cluster,
+            cluster: cluster.unwrap_or(self.layout.cluster.into()),
             view: self.view,
             release,
             replica: self

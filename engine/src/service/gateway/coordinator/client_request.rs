@@ -420,7 +420,8 @@ impl Coordinator {
             number,
             operation,
         };
-        let header = Message::encode_reply(reply, &self.envelope(in_flight.release), &body);
+        let envelope = self.envelope(in_flight.connection, in_flight.release);
+        let header = Message::encode_reply(reply, &envelope, &body);
         self.counters.replies.add(1);
         let connection = in_flight.connection;
         out.push(Effect::Say {

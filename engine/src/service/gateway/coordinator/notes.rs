@@ -62,7 +62,7 @@ impl Coordinator {
         self.known.remove(&client);
         self.presence.ended(client);
         let eviction = Message::Eviction(Eviction { client, reason });
-        let header = eviction.encode(&self.envelope(Release::MAX), &[]);
+        let header = eviction.encode(&self.envelope(connection, Release::MAX), &[]);
         let body = Bytes::new();
         out.push(Effect::Say {
             guest: connection,
@@ -126,7 +126,7 @@ impl Note {
             } => {
                 let why = match reason {
                     Reason::NoSession => {
-                        "its session is unknown, or was evicted by newer sessions from the same address".to_owned()
+                        "its session is unknown, or was evicted by newer sessions of the same certificate, user or address".to_owned()
                     }
                     Reason::ReleaseTooLow => {
                         format!("its release {release} is too old; use {oldest} or later")
