@@ -23,7 +23,7 @@ mod telemetry;
 
 pub use crate::client::{log_reader, members};
 pub use crate::config::{archive, clock, error, losses};
-pub use crate::network::{access, addresses, tls};
+pub use crate::network::{access, addresses, local_users, tls};
 pub use crate::node::{monitor, security};
 pub use crate::runtime::{core, driver};
 pub use crate::service::{changes, gateway, ledger_client, prefault, region, resolver, spill};

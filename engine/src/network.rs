@@ -1,5 +1,6 @@
-//! The addresses of nodes, their certificates, and the rights that a certificate gives.
+//! The addresses of nodes, their certificates, and the rights of certificates and local users.
 
 pub mod access;
 pub mod addresses;
+pub mod local_users;
 pub mod tls;

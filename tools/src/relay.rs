@@ -3,61 +3,37 @@
 //!
 //! - One thread serves all connections. It applies backpressure: while one side accepts no bytes,
 //!   none are read from the other.
+//! - That thread never blocks. Other threads check the users of new connections and look up the
+//!   nodes' names.
 //! - Processes of other users are refused, because they would act with this proxy's certificate.
 
-use std::fs;
+mod names;
+
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use engine::addresses::place::Place;
+use engine::local_users::{LocalUsers, UserCheck};
 use engine::tls::Tls;
 use mio::net::{TcpListener, TcpStream};
-use mio::{Events, Interest, Poll, Token};
+use mio::{Events, Interest, Poll, Token, Waker};
 use net::tls::credentials::Protocol;
 use net::tls::fault::Fault;
 use net::tls::stream::Wire;
+
+use self::names::Name;
 
 /// The maximum number of client connections. Further ones are closed at once.
 const PAIRS_MAX: usize = 256;
 /// The size of the buffer for each direction of a connection.
 const PIPE_BYTES: usize = 64 << 10;
 const EVENTS: usize = 256;
-/// The kernel's table of IPv4 TCP connections, which names the user that owns each.
-const CONNECTIONS: &str = "/proc/net/tcp";
+const WAKER: Token = Token(usize::MAX);
 
-/// The ids of the users who may connect.
-#[derive(Debug)]
-pub(crate) struct Users(Vec<u32>);
-
-impl Users {
-    /// Allows the user of this process, root, and the given other users.
-    pub(crate) fn of_this_process(others: &[u32]) -> Self {
-        let own = rustix::process::getuid().as_raw();
-        Self([&[own, 0], others].concat())
-    }
-
-    /// Returns whether the process at the other end of a connection belongs to an allowed user.
-    fn let_in(&self, from: SocketAddr, here: SocketAddr) -> bool {
-        let connections = fs::read_to_string(CONNECTIONS).unwrap_or_default();
-        owner(&connections, from, here).is_some_and(|user| self.0.contains(&user))
-    }
-}
-
-/// Looks up the user that owns the socket from `from` to `to` in the kernel's table.
-fn owner(connections: &str, from: SocketAddr, to: SocketAddr) -> Option<u32> {
-    let written = |address| match address {
-        SocketAddr::V4(address) => {
-            let ip = u32::from_ne_bytes(address.ip().octets());
-            Some(format!("{ip:08X}:{:04X}", address.port()))
-        }
-        SocketAddr::V6(_) => None,
-    };
-    let (from, to) = (written(from)?, written(to)?);
-    connections.lines().find_map(|line| {
-        let fields: Vec<&str> = line.split_whitespace().collect();
-        let is_it = fields.get(1) == Some(&&*from) && fields.get(2) == Some(&&*to);
-        is_it.then(|| fields.get(7)?.parse().ok())?
-    })
+/// Parses the id of a user of this machine.
+pub(crate) fn parse_user(text: &str) -> Result<u32, &'static str> {
+    (text.trim().parse()).map_err(|_| "expected the number of a user, which `id -u NAME` prints")
 }
 
 /// The buffer for one direction of a connection.
@@ -67,6 +43,8 @@ struct Pipe {
     from: usize,
     to: usize,
     is_ended: bool,
+    /// True if bytes were read since this was last cleared.
+    has_read: bool,
 }
 
 impl Pipe {
@@ -76,6 +54,7 @@ impl Pipe {
             from: 0,
             to: 0,
             is_ended: false,
+            has_read: false,
         }
     }
 
@@ -89,7 +68,7 @@ impl Pipe {
                 }
                 match source.read(&mut self.bytes) {
                     Ok(0) => self.is_ended = true,
-                    Ok(count) => (self.from, self.to) = (0, count),
+                    Ok(count) => (self.from, self.to, self.has_read) = (0, count, true),
                     Err(error) if is_wait(&error) => return Ok(false),
                     Err(error) => return Err(error),
                 }
@@ -117,6 +96,8 @@ fn is_wait(error: &io::Error) -> bool {
 #[derive(Debug)]
 struct Pair {
     node: usize,
+    /// The address at which the node was dialled.
+    address: SocketAddr,
     client: TcpStream,
     wire: Wire<TcpStream>,
     up: Pipe,
@@ -138,7 +119,10 @@ impl Pair {
 #[derive(Debug)]
 struct Node {
     place: Place,
+    name: Name,
     listener: TcpListener,
+    /// The clients that wait for the first answer of the name server.
+    waiting: Vec<TcpStream>,
     /// The last warning logged about this node, kept so that it is not repeated.
     said: Option<String>,
 }
@@ -160,7 +144,8 @@ pub(crate) struct Relay {
     addresses: Vec<SocketAddr>,
     pairs: Vec<Option<Pair>>,
     tls: Tls,
-    users: Users,
+    /// The check of new connections, each of which is tagged with its node's index.
+    user_check: UserCheck<usize>,
 }
 
 impl Relay {
@@ -169,9 +154,10 @@ impl Relay {
         listen: SocketAddr,
         to: &[Place],
         tls: Tls,
-        users: Users,
+        users: LocalUsers,
     ) -> io::Result<Self> {
         let poll = Poll::new()?;
+        let waker = Arc::new(Waker::new(poll.registry(), WAKER)?);
         let (mut nodes, mut addresses) = (Vec::new(), Vec::new());
         for (at, place) in to.iter().enumerate() {
             let mut address = listen;
@@ -184,7 +170,9 @@ impl Relay {
             addresses.push(listener.local_addr()?);
             nodes.push(Node {
                 place: place.clone(),
+                name: Name::follow(place, &waker)?,
                 listener,
+                waiting: Vec::new(),
                 said: None,
             });
         }
@@ -194,7 +182,7 @@ impl Relay {
             addresses,
             pairs: (0..PAIRS_MAX).map(|_| None).collect(),
             tls,
-            users,
+            user_check: UserCheck::start(users, waker)?,
         })
     }
 
@@ -213,6 +201,7 @@ impl Relay {
             }
             for event in &events {
                 match event.token().0.checked_sub(self.nodes.len()) {
+                    _ if event.token() == WAKER => self.woken(),
                     None => self.accept(event.token().0),
                     Some(at) => self.carry(at / 2),
                 }
@@ -220,14 +209,49 @@ impl Relay {
         }
     }
 
-    fn accept(&mut self, node: usize) {
-        loop {
-            match self.nodes[node].listener.accept() {
-                Ok((client, from)) => {
-                    if let Err(error) = self.connect(node, client, from) {
-                        self.nodes[node].say(error.to_string());
-                    }
+    /// Takes the results of the other threads.
+    fn woken(&mut self) {
+        while let Some((client, node, user)) = self.user_check.take() {
+            match user {
+                Ok(_) => self.connect(node, client),
+                Err(stranger) => self.nodes[node].say(format!(
+                    "a connection was refused: {stranger}; --user allows other users"
+                )),
+            }
+        }
+        for node in 0..self.nodes.len() {
+            self.looked_up(node);
+            // Connections may have stayed in the backlog while the check had no room.
+            self.accept(node);
+        }
+    }
+
+    /// Takes the latest answer of the name server about a node, if there is a new one.
+    fn looked_up(&mut self, at: usize) {
+        let node = &mut self.nodes[at];
+        match node.name.update() {
+            None => return,
+            Some(Err(error)) => node.say(error.to_string()),
+            // A node that has moved closes no connection, so the silent ones are closed here. Their
+            // clients connect again.
+            Some(Ok(())) => {
+                for pair in &mut self.pairs {
+                    pair.take_if(|pair| {
+                        let is_silent = pair.node == at && !std::mem::take(&mut pair.down.has_read);
+                        is_silent && !node.name.has(pair.address)
+                    });
                 }
+            }
+        }
+        for client in std::mem::take(&mut node.waiting) {
+            self.connect(at, client);
+        }
+    }
+
+    fn accept(&mut self, node: usize) {
+        while self.user_check.has_room() {
+            match self.nodes[node].listener.accept() {
+                Ok((client, _)) => self.user_check.submit(client, node),
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return,
                 Err(error) => return self.nodes[node].say(error.to_string()),
@@ -235,19 +259,29 @@ impl Relay {
         }
     }
 
-    fn connect(&mut self, node: usize, mut client: TcpStream, from: SocketAddr) -> io::Result<()> {
-        if !self.users.let_in(from, self.addresses[node]) {
-            return Err(io::Error::other(
-                "a process of another user was refused; --user allows other users",
-            ));
+    /// Connects an allowed client to its node. The client is closed if the node has no address.
+    fn connect(&mut self, at: usize, client: TcpStream) {
+        let node = &mut self.nodes[at];
+        match node.name.address() {
+            Some(address) => {
+                if let Err(error) = self.dial(at, address, client) {
+                    self.nodes[at].name.failed(address);
+                    self.nodes[at].say(error.to_string());
+                }
+            }
+            None if node.name.is_awaited() && node.waiting.len() < PAIRS_MAX => {
+                node.waiting.push(client);
+            }
+            None => {}
         }
+    }
+
+    fn dial(&mut self, node: usize, address: SocketAddr, mut client: TcpStream) -> io::Result<()> {
         let Some(slot) = self.pairs.iter().position(Option::is_none) else {
             let most = format!("{PAIRS_MAX} connections are open already, one more is closed");
             return Err(io::Error::other(most));
         };
-        let address = self.nodes[node].place.resolve()?;
-        let address = address.first().ok_or(ErrorKind::AddrNotAvailable)?;
-        let stream = TcpStream::connect(*address)?;
+        let stream = TcpStream::connect(address)?;
         client.set_nodelay(true)?;
         stream.set_nodelay(true)?;
         let credentials = self.tls.credentials();
@@ -259,6 +293,7 @@ impl Relay {
         registry.register(wire.socket_mut(), Token(token + 1), interest)?;
         self.pairs[slot] = Some(Pair {
             node,
+            address,
             client,
             wire,
             up: Pipe::new(),
@@ -286,16 +321,9 @@ impl Relay {
                 None => {}
             },
         }
+        if pair.wire.is_greeting() {
+            node.name.failed(pair.address);
+        }
         self.pairs[slot] = None;
     }
-}
-
-#[test]
-fn the_owner_of_a_connection_is_found_in_the_kernels_table() {
-    let table = "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode\n   \
-                 0: 0100007F:0BB8 0100007F:A001 01 00000000:00000000 00:00000000 00000000     7        0 1 1 0 20 4 30 10 -1\n   \
-                 1: 0100007F:A001 0100007F:0BB8 01 00000000:00000000 00:00000000 00000000  1001        0 2 1 0 20 4 30 10 -1\n";
-    let at = |port| SocketAddr::from(([127, 0, 0, 1], port));
-    assert_eq!(owner(table, at(0xA001), at(3000)), Some(1001));
-    assert_eq!(owner(table, at(0xA002), at(3000)), None);
 }

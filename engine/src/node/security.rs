@@ -21,6 +21,7 @@ use shard::metrics::kinds;
 use crate::config::Layout;
 use crate::config::clock::SystemClock;
 use crate::config::error::EngineError;
+use crate::network::local_users::LocalUsers;
 use crate::network::tls::Tls;
 use crate::service::gateway::counters::Counters;
 use crate::service::gateway::{GatewayOptions, GatewaySecurity};
@@ -44,6 +45,7 @@ pub struct Security {
     region: Option<Region>,
     keys: Option<FolderKeys>,
     pub(super) stores_clear: bool,
+    gateway_users: Option<LocalUsers>,
 }
 
 impl Security {
@@ -67,6 +69,14 @@ impl Security {
     #[must_use]
     pub fn trusting_network(mut self, trusts_network: bool) -> Self {
         self.trusts_network = trusts_network;
+        self
+    }
+
+    /// The gateway accepts a connection without a certificate only from processes of these users,
+    /// on the loopback. This overrides [`GatewayOptions::anywhere`].
+    #[must_use]
+    pub fn with_gateway_users(mut self, users: LocalUsers) -> Self {
+        self.gateway_users = Some(users);
         self
     }
 
@@ -126,8 +136,8 @@ impl Security {
         })
     }
 
-    /// Returns the gateway's TLS configuration. A gateway on the loopback also accepts plain TCP,
-    /// because TigerBeetle's clients do not support TLS.
+    /// Returns whom the gateway admits. A gateway on the loopback or with a list of local users
+    /// also accepts plain TCP, because TigerBeetle's clients do not support TLS.
     ///
     /// # Errors
     /// Returns `DoorElsewhere` if the gateway would listen beyond the loopback without certificates
@@ -135,18 +145,23 @@ impl Security {
     pub(crate) fn of_gateway(
         &self,
         options: Option<&GatewayOptions>,
-    ) -> Result<Option<GatewaySecurity>, EngineError> {
+    ) -> Result<GatewaySecurity, EngineError> {
         let Some(options) = options else {
-            return Ok(None);
+            return Ok(GatewaySecurity::default());
         };
-        let Some(cores) = self.reception() else {
-            return options.check().map(|()| None);
-        };
-        let clients = Reception {
-            takes_plain: options.address.ip().is_loopback() || options.anywhere,
-            ..cores.clone()
-        };
-        Ok(Some(GatewaySecurity { clients, cores }))
+        let (cores, users) = (self.reception(), self.gateway_users.clone());
+        if cores.is_none() {
+            options.check()?;
+        }
+        let clients = cores.clone().map(|cores| Reception {
+            takes_plain: options.address.ip().is_loopback() || options.anywhere || users.is_some(),
+            ..cores
+        });
+        Ok(GatewaySecurity {
+            clients,
+            cores,
+            users,
+        })
     }
 
     /// Checks whether the certificates belong to this node, and whether it may start without any.
@@ -210,6 +225,8 @@ pub(crate) struct Report {
     security: Security,
     /// The addresses on which other machines can connect without authentication.
     open: Vec<String>,
+    /// The gateway's address, if every local user can connect there although the node uses TLS.
+    open_locally: Option<SocketAddr>,
     cluster: u64,
     /// The highest node id, used in the suggested `quorate cert new` command.
     nodes: u32,
@@ -228,7 +245,10 @@ impl Report {
     ) -> Self {
         let has_tls = security.tls.is_some();
         // With certificates the gateway accepts other connections only if that is allowed.
-        let gateway_port = gateway.filter(|gateway| !has_tls || gateway.anywhere);
+        let unchecked = gateway.filter(|_| security.gateway_users.is_none());
+        let gateway_port = unchecked.filter(|gateway| !has_tls || gateway.anywhere);
+        let open_locally = unchecked.filter(|_| has_tls && !security.trusts_network);
+        let open_locally = open_locally.map(|gateway| gateway.address);
         let ports = [
             Some(listen).filter(|_| !has_tls),
             gateway_port.map(|gateway| gateway.address),
@@ -238,6 +258,7 @@ impl Report {
         Self {
             security: security.clone(),
             open: open.map(|port| port.to_string()).collect(),
+            open_locally: open_locally.filter(|address| address.ip().is_loopback()),
             cluster: layout.cluster,
             nodes: layout.nodes.iter().map(|node| node.id).max().unwrap_or(1),
             gateway: gateway.map(|_| Arc::clone(counters)),
@@ -325,6 +346,7 @@ impl Report {
                 },
             });
         }
+        found.extend(self.open_locally.map(open_locally));
         if let Some(region) = &self.security.region {
             of_certificate(region.tls(), "its region's certificate", &mut found);
             found.extend(region.findings().iter().cloned());
@@ -344,6 +366,18 @@ impl Report {
             });
         }
         found
+    }
+}
+
+/// Reports a gateway that lets every local user past the cluster's certificates.
+fn open_locally(address: SocketAddr) -> Trouble {
+    Trouble {
+        what: kinds::OPEN_PORT,
+        is_failure: false,
+        text: format!(
+            "every user of this machine can read the ledger and move money at {address}, without a certificate"
+        ),
+        what_to_do: "name the users that may: quorate start --tigerbeetle-users UID".to_owned(),
     }
 }
 

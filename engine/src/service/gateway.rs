@@ -17,7 +17,7 @@
 //! - The gateway has no durable state. The groups store the sessions ([`shard::sessions`]), so a
 //!   client may use any node's gateway, and nothing is lost when a gateway stops.
 //! - TigerBeetle's protocol has no authentication, so listening beyond the loopback needs an
-//!   explicit option.
+//!   explicit option, and connections on the loopback can be limited to certain users.
 
 pub mod client_connections;
 pub mod coordinator;
@@ -46,6 +46,7 @@ use crate::config::Layout;
 use crate::config::error::EngineError;
 pub use crate::config::gateway::GatewayOptions;
 use crate::network::addresses::lookup::Lookup;
+use crate::network::local_users::LocalUsers;
 use crate::runtime::core::{Stopper, patiently};
 use crate::runtime::driver::gateway_channel::GatewayChannel;
 use crate::runtime::driver::wake::Wake;
@@ -63,14 +64,16 @@ pub fn with_sessions(
     Sessions::new(ledger, once::LEDGER_ONCE, group.0 == 0)
 }
 
-/// The TLS configuration of a gateway's connections.
-#[derive(Clone, Debug)]
+/// The TLS configuration of a gateway's connections, and the users that need no certificate.
+#[derive(Clone, Debug, Default)]
 pub(crate) struct GatewaySecurity {
     /// The configuration for connections from clients.
-    pub(crate) clients: Reception,
+    pub(crate) clients: Option<Reception>,
     /// The configuration for connections to the cores of other nodes. It may allow plain TCP to
     /// nodes that do not support TLS.
-    pub(crate) cores: Reception,
+    pub(crate) cores: Option<Reception>,
+    /// The users that may connect without a certificate, or `None` if users are not checked.
+    pub(crate) users: Option<LocalUsers>,
 }
 
 /// A running gateway. Dropping it stops the gateway and joins its thread.
@@ -101,7 +104,7 @@ impl Gateway {
         let layout = (layout, None);
         options.check()?;
         Self::open_among(
-            (options, None, None),
+            (options, GatewaySecurity::default(), None),
             layout,
             node,
             awake_ns,
@@ -114,7 +117,7 @@ impl Gateway {
     /// Starts the gateway like `open`, optionally with TLS, other regions, and lookups of host
     /// names. The caller has already checked that the gateway may listen at its address.
     pub(crate) fn open_among(
-        (options, security, abroad): (&GatewayOptions, Option<GatewaySecurity>, Option<Abroad>),
+        (options, security, abroad): (&GatewayOptions, GatewaySecurity, Option<Abroad>),
         (layout, lookup): (&Layout, Option<Lookup>),
         node: NodeId,
         awake_ns: u64,
@@ -149,9 +152,7 @@ impl Gateway {
         );
         let mut gateway = gateway.map_err(failed)?;
         gateway.lookup = lookup;
-        if let Some(security) = security {
-            gateway.secure(security);
-        }
+        gateway.secure(security, &waker).map_err(failed)?;
         let flag = Arc::new(AtomicBool::new(false));
         let stop = Arc::clone(&flag);
         let body = move || {

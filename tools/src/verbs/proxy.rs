@@ -7,6 +7,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use engine::addresses::place::Place;
+use engine::local_users::LocalUsers;
 use net::tls::name::Holder;
 use serde::Serialize;
 
@@ -16,7 +17,7 @@ use crate::certificates;
 use crate::choices::Output;
 use crate::ending;
 use crate::failure::Failure;
-use crate::relay::{Relay, Users};
+use crate::relay::{Relay, parse_user};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -44,7 +45,7 @@ pub(crate) struct Arguments {
     pub(crate) listen: SocketAddr,
 
     /// Ids of further users whose processes may connect, besides root and the user of the proxy
-    #[arg(long, value_name = "UID", value_delimiter = ',')]
+    #[arg(long, value_name = "UID", value_delimiter = ',', value_parser = parse_user)]
     pub(crate) user: Vec<u32>,
 }
 
@@ -74,7 +75,7 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
         let cause = "the proxy needs one port for each node, and there are too few above this one";
         return Err(Failure::new(&usage::VALUES_CONTRADICT, cause, place));
     }
-    let users = Users::of_this_process(&arguments.user);
+    let users = LocalUsers::new(&arguments.user);
     let relay = Relay::open(arguments.listen, &arguments.to, tls, users);
     let relay =
         relay.map_err(|error| Failure::new(&cluster::CANNOT_LISTEN, error.to_string(), &*place))?;

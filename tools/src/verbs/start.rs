@@ -175,6 +175,12 @@ pub(crate) struct Arguments {
     #[arg(long, requires = "tigerbeetle")]
     pub(crate) tigerbeetle_anywhere: bool,
 
+    /// Ids of the users whose processes may use --tigerbeetle on the loopback without a
+    /// certificate, besides root and the node's own user; 0 allows no further user [default: every
+    /// user]
+    #[arg(long, value_name = "LIST", value_delimiter = ',', value_parser = crate::relay::parse_user, conflicts_with = "tigerbeetle_anywhere")]
+    pub(crate) tigerbeetle_users: Vec<u32>,
+
     /// Address on which core 0 listens, if it differs from the address that the other nodes connect
     /// to; 0.0.0.0 or [::] means all addresses of the machine [default: the node's address in the
     /// layout]

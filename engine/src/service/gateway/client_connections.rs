@@ -3,9 +3,9 @@
 //! - A client loses its connection if it sends an invalid message, stalls in the middle of one, or
 //!   does not read its replies. Other clients are not affected.
 //! - The number of connections is limited. At the limit, a new connection replaces the oldest one
-//!   that has not sent a valid message yet. If there is none, the origin (source address) with the
-//!   most connections loses its longest idle one. If the new connection comes from that origin, the
-//!   new one is closed.
+//!   that has not sent a valid message yet. If there is none, the origin (holder, user or address)
+//!   with the most connections loses its longest idle one. If the new connection comes from that
+//!   origin, the new one is closed.
 
 mod refused;
 mod secured;
@@ -29,10 +29,11 @@ use net::write_queue::{WriteQueue, write_some};
 use raft::ids::Time;
 use rustc_hash::FxHashMap;
 
+use crate::network::local_users::Stranger;
 use crate::service::gateway::coordinator::ClientConnectionId;
 use crate::service::gateway::counters::Counters;
 use crate::service::gateway::limits;
-use crate::service::gateway::origins::{Origin, origin_of};
+use crate::service::gateway::origins::{Origin, origin_of, origin_of_name};
 use crate::telemetry::notices::Severity;
 
 #[derive(Debug)]
@@ -49,6 +50,8 @@ struct ClientConnection {
     /// The time since which the socket has accepted no output, if it is blocked.
     stalled_since: Option<Time>,
     proven: bool,
+    /// The reason why the connection needs a certificate although some local users do not.
+    stranger: Option<Stranger>,
     /// The kernel may have more to read.
     readable: bool,
 }
@@ -112,12 +115,37 @@ impl ClientConnections {
     /// Fails if the socket cannot be configured or registered for polling.
     pub fn accept(
         &mut self,
-        mut stream: TcpStream,
+        stream: TcpStream,
         address: IpAddr,
         registry: &Registry,
         now: Time,
     ) -> io::Result<()> {
-        let origin = origin_of(address);
+        self.admit(stream, (address, None), registry, now)
+    }
+
+    /// Acts as [`Self::accept`] for a connection whose `user` may have been checked. A stranger
+    /// needs a certificate.
+    pub(crate) fn admit(
+        &mut self,
+        mut stream: TcpStream,
+        (address, user): (IpAddr, Option<Result<u32, Stranger>>),
+        registry: &Registry,
+        now: Time,
+    ) -> io::Result<()> {
+        let origin = match user {
+            Some(Ok(user)) => origin_of_name(&user),
+            _ => origin_of(address),
+        };
+        let stranger = user.and_then(Result::err);
+        let reception = self.reception.clone().map(|reception| Reception {
+            takes_plain: reception.takes_plain && stranger.is_none(),
+            ..reception
+        });
+        if let Some(stranger) = stranger.filter(|_| reception.is_none()) {
+            let text = format!("client at {address}: {}", refused::of_stranger(stranger));
+            (self.counters).say(Severity::Warning, "client refused", 0, text);
+            return Ok(());
+        }
         let free = self.places.iter().position(Option::is_none);
         if free.is_none() {
             let most = limits::CLIENT_CONNECTIONS_MAX;
@@ -140,7 +168,7 @@ impl ClientConnections {
                 turn,
                 origin,
             },
-            wire: Wire::accepted(stream, self.reception.as_ref(), Protocol::TigerBeetle),
+            wire: Wire::accepted(stream, reception.as_ref(), Protocol::TigerBeetle),
             reader: Reader::new(self.pool.clone()),
             unsent: Unsent::default(),
             opened_at: now,
@@ -148,6 +176,7 @@ impl ClientConnections {
             half_since: None,
             stalled_since: None,
             proven: false,
+            stranger,
             readable: true,
         });
         self.counters.accepted.add(1);
@@ -193,12 +222,22 @@ impl ClientConnections {
     fn get(&mut self, id: ClientConnectionId) -> Option<&mut ClientConnection> {
         self.places[id.place as usize]
             .as_mut()
-            .filter(|connection| connection.id == id)
+            .filter(|connection| connection.id.turn == id.turn)
+    }
+
+    /// Returns the connection's id after a read. Its origin changes once, from its address to its
+    /// certificate's holder, before its first message.
+    pub(crate) fn identified(&self, id: ClientConnectionId) -> ClientConnectionId {
+        let open = self.places[id.place as usize].as_ref().map(|open| &open.id);
+        let mut known = open.into_iter().chain(self.gone.iter().rev());
+        known
+            .find(|known| known.turn == id.turn)
+            .map_or(id, |known| *known)
     }
 
     /// Ends a connection.
     pub fn close(&mut self, id: ClientConnectionId) {
-        if self.get(id).is_some() {
+        if let Some(id) = self.get(id).map(|connection| connection.id) {
             self.places[id.place as usize] = None;
             self.gone.push(id);
             self.count();
@@ -245,6 +284,9 @@ impl ClientConnections {
                     if let Some(stranger) = refused::no_client(&connection.wire) {
                         return self.insecure(id, stranger);
                     }
+                    if let Some(holder) = connection.wire.holder().filter(|_| !connection.proven) {
+                        connection.id.origin = origin_of_name(&holder);
+                    }
                     connection.reader.filled(count);
                     connection.heard_at = now;
                     taken += count;
@@ -273,6 +315,7 @@ impl ClientConnections {
             false => None,
         };
         if connection.readable {
+            let id = connection.id;
             self.ready.push_back(id);
         }
     }

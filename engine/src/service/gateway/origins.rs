@@ -1,21 +1,23 @@
 //! The origins of clients, and the rate limit on session registrations per origin.
 //!
-//! - An origin is an IPv4 address or the /64 network of an IPv6 address, since a host can choose
+//! - An origin is the holder of a certificate, or a local user that the gateway has identified.
+//!   Otherwise it is an IPv4 address or the /64 network of an IPv6 address, since a host can choose
 //!   the lower 64 bits freely.
 //! - The limit is a token bucket per origin. The number of buckets is bounded, and a bucket may be
 //!   forgotten once it is full again.
 
+use std::fmt::Display;
 use std::net::IpAddr;
 
 use raft::ids::Time;
 use rustc_hash::FxHashMap;
+use shard::sessions::origins;
 
 use crate::service::gateway::limits::{
     ORIGINS_MAX, REGISTER_EVERY_NS, REGISTERS_PER_CONNECTION, REGISTERS_PER_ORIGIN,
 };
 
-/// A client's source address, reduced to 32 bits. 0 stands for a ledger client, which uses no
-/// gateway.
+/// A client's name or source address, reduced to 32 bits ([`origins`]).
 pub type Origin = u32;
 
 /// Returns the origin of a client with this address. The result is never 0.
@@ -25,10 +27,16 @@ pub fn origin_of(address: IpAddr) -> Origin {
         IpAddr::V4(address) => address.to_bits(),
         IpAddr::V6(address) => {
             let network = (address.to_bits() >> 64) as u64;
-            (network.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32) as u32
+            // The top bit stays clear, because the origins of names have it.
+            (network.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 33) as u32
         }
     };
     folded.max(1)
+}
+
+/// Returns the origin of a client that is known by its certificate or as a local user.
+pub(super) fn origin_of_name(name: &impl Display) -> Origin {
+    origins::of_gateway_client(origins::hash(name))
 }
 
 /// The registration rate limiter of one gateway.

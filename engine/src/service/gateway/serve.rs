@@ -4,17 +4,19 @@
 //! - One thread, one poll, no lock. Without clients it sleeps until one connects.
 
 use std::io::ErrorKind;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use mio::net::TcpListener;
-use mio::{Events, Interest, Poll, Token};
+use mio::{Events, Interest, Poll, Token, Waker};
 use raft::ids::Time;
 
 use crate::config::Layout;
 use crate::config::clock::SystemClock;
 use crate::network::addresses::lookup::Lookup;
+use crate::network::local_users::{Stranger, UserCheck};
 use crate::runtime::driver::busy_poll::BusyPoll;
 use crate::runtime::driver::gateway_channel::GatewayChannel;
 use crate::service::gateway::GatewaySecurity;
@@ -27,7 +29,7 @@ use crate::service::gateway::upstreams::{Question, Upstreams};
 use crate::service::region::abroad::Abroad;
 
 const LISTENER: Token = Token(usize::MAX);
-/// The token of the waker that stops the gateway.
+/// The token of the waker by which other threads wake the gateway.
 pub(crate) const WAKER: Token = Token(usize::MAX - 1);
 /// The first poll token for client connections. Lower tokens belong to upstream connections, whose
 /// number grows when nodes join.
@@ -42,6 +44,8 @@ const RETRY: Duration = Duration::from_millis(5);
 pub(crate) struct EventLoop {
     poll: Poll,
     listener: TcpListener,
+    /// The check of new connections, if only certain local users may connect without a certificate.
+    user_check: Option<UserCheck<IpAddr>>,
     cluster: u64,
     has_peers: bool,
     coordinator: Coordinator,
@@ -79,6 +83,7 @@ impl EventLoop {
             coordinator: coordinator.reaching(abroad),
             poll,
             listener,
+            user_check: None,
             cluster: layout.cluster,
             has_peers: layout.nodes.len() > 1,
             upstreams,
@@ -93,10 +98,20 @@ impl EventLoop {
         })
     }
 
-    /// Enables TLS for the connections from clients and to other nodes.
-    pub(crate) fn secure(&mut self, security: GatewaySecurity) {
-        self.upstreams.secure(security.cores);
-        self.connections.secure(security.clients);
+    /// Enables TLS for the connections from clients and to other nodes, and the check of local
+    /// users, as far as they are configured.
+    pub(crate) fn secure(
+        &mut self,
+        security: GatewaySecurity,
+        waker: &Arc<Waker>,
+    ) -> std::io::Result<()> {
+        if let Some((cores, clients)) = security.cores.zip(security.clients) {
+            self.upstreams.secure(cores);
+            self.connections.secure(clients);
+        }
+        let start = |users| UserCheck::start(users, Arc::clone(waker));
+        self.user_check = security.users.map(start).transpose()?;
+        Ok(())
     }
 
     /// Runs the event loop until `stop` is set and the waker is called.
@@ -223,6 +238,7 @@ impl EventLoop {
                 break;
             };
             self.connections.read(connection, now, &mut frames);
+            let connection = self.connections.identified(connection);
             for frame in frames.drain(..) {
                 self.coordinator
                     .message(connection, frame, now, &mut self.effects);
@@ -258,6 +274,11 @@ impl EventLoop {
     }
 
     fn accept(&mut self, now: Time) {
+        while let Some((stream, from, user)) = self.user_check.as_mut().and_then(UserCheck::take) {
+            let registry = self.poll.registry();
+            // A connection that the kernel refuses to poll is dropped.
+            drop((self.connections).admit(stream, (from, Some(user)), registry, now));
+        }
         // `acceptable` stays set until `accept` would block, because the poll is edge-triggered.
         self.acceptable |= std::mem::take(&mut self.accepts_later);
         if !self.acceptable {
@@ -268,12 +289,21 @@ impl EventLoop {
             return;
         }
         for _ in 0..ACCEPTS_PER_TURN {
+            if (self.user_check.as_ref()).is_some_and(|check| !check.has_room()) {
+                (self.acceptable, self.accepts_later) = (false, true);
+                return;
+            }
             match self.listener.accept() {
-                // A connection that the kernel refuses to poll is dropped.
-                Ok((stream, from)) => {
-                    let registry = self.poll.registry();
-                    drop(self.connections.accept(stream, from.ip(), registry, now));
-                }
+                Ok((stream, from)) => match &mut self.user_check {
+                    Some(check) if from.ip().to_canonical().is_loopback() => {
+                        check.submit(stream, from.ip());
+                    }
+                    check => {
+                        let user = check.is_some().then_some(Err(Stranger::Unknown));
+                        let registry = self.poll.registry();
+                        drop((self.connections).admit(stream, (from.ip(), user), registry, now));
+                    }
+                },
                 // The client closed the connection before it was accepted.
                 Err(error)
                     if matches!(

@@ -4,6 +4,7 @@ use engine::addresses::Addresses;
 use engine::archive::{ArchiveOptions, ColdOptions};
 use engine::config::Options;
 use engine::gateway::GatewayOptions;
+use engine::local_users::LocalUsers;
 use engine::region::Region;
 use engine::security::Security;
 
@@ -64,6 +65,10 @@ pub(super) fn security(arguments: &Arguments) -> Result<Security, Failure> {
     let security = Security::default()
         .taking_plain(arguments.plain_too)
         .trusting_network(arguments.trust_network);
+    let security = match &arguments.tigerbeetle_users[..] {
+        [] => security,
+        users => security.with_gateway_users(LocalUsers::new(users)),
+    };
     let security = match &arguments.tls {
         None => security,
         Some(dir) => security.with_tls(certificates::open(dir)?),

@@ -9,6 +9,7 @@ use net::tls::name::Holder;
 use net::tls::stream::Wire;
 
 use super::ClientConnections;
+use crate::network::local_users::Stranger;
 use crate::service::gateway::coordinator::ClientConnectionId;
 use crate::telemetry::notices::Severity;
 
@@ -21,11 +22,16 @@ pub(super) fn no_client(wire: &Wire<TcpStream>) -> Option<Fault> {
     }
 }
 
+/// Explains why a connection without a certificate is refused.
+pub(super) fn of_stranger(stranger: Stranger) -> String {
+    format!("refused: {stranger}; --tigerbeetle-users names the users that need no certificate")
+}
+
 impl ClientConnections {
     /// Logs why a client was refused. Lines of the same `kind` share one rate limit.
     pub(crate) fn remark(&self, id: ClientConnectionId, kind: &'static str, what: &str) {
         let connection = self.places[id.place as usize].as_ref();
-        let connection = connection.filter(|connection| connection.id == id);
+        let connection = connection.filter(|connection| connection.id.turn == id.turn);
         let address = connection.and_then(|connection| connection.wire.socket().peer_addr().ok());
         let text = match address {
             Some(address) => format!("client at {address}: {what}"),
@@ -53,7 +59,11 @@ impl ClientConnections {
     /// Logs and closes a connection whose TLS handshake failed or whose certificate is not a
     /// client's.
     pub(super) fn insecure(&mut self, id: ClientConnectionId, fault: Fault) {
-        self.remark(id, "client refused", &format!("refused: {fault}"));
+        let why = match self.get(id).and_then(|connection| connection.stranger) {
+            Some(stranger) if matches!(fault, Fault::PlainRefused) => of_stranger(stranger),
+            _ => format!("refused: {fault}"),
+        };
+        self.remark(id, "client refused", &why);
         if let Some(connection) = self.get(id) {
             connection.wire.deny();
             // Drain the socket first. Closing with unread data would reset the connection before
