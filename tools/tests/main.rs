@@ -41,6 +41,7 @@ mod regions;
 mod repairs;
 mod restarts;
 mod restored_regions;
+mod roles;
 mod secrets;
 mod skipping;
 mod starved;

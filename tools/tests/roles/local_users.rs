@@ -1,0 +1,182 @@
+//! Tests the rule of local users at the gateway and at the proxy, and the proxy's name lookups.
+
+use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::process::{Command, Stdio};
+
+use engine::local_users::LocalUsers;
+use socket2::{Domain, Socket, Type};
+
+use super::*;
+use crate::caller::Caller;
+use crate::processes::{Ends, signal, until};
+use crate::skipping::skip;
+
+const ALLOWED: u32 = 40_001;
+const OTHER: u32 = 40_002;
+
+/// Connects through a socket that belongs to `user`. Returns `None` unless the test runs as root.
+fn connect_as(user: u32, address: SocketAddr) -> Option<TcpStream> {
+    let socket = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a socket");
+    std::os::unix::fs::fchown(&socket, Some(user), None).ok()?;
+    socket.connect(&address.into()).expect("the port is open");
+    Some(socket.into())
+}
+
+#[test]
+fn a_gateway_with_tls_warns_unless_it_serves_only_the_listed_users() {
+    let warning = "--tigerbeetle-users";
+    let status = |bank: &Bank| bank.run_as("operator-admin", "status --until healthy");
+    assert!(status(&Bank::open(&[], Security::default())).contains(warning));
+    let security = Security::default().with_gateway_users(LocalUsers::new(&[ALLOWED]));
+    let bank = Bank::open(&[], security);
+    assert!(!status(&bank).contains(warning));
+    let caller = |client| {
+        let mut caller = Caller::connect(bank.gateway(), client);
+        caller.envelope.cluster = CLUSTER.into();
+        caller
+    };
+    // More connections arrive at once than may wait for their check.
+    let mut callers: Vec<Caller> = (1..=100).map(caller).collect();
+    for caller in &mut callers {
+        caller.ping();
+    }
+    let Some(stream) = connect_as(ALLOWED, bank.gateway()) else {
+        return skip("root", "only root can give a socket to another user");
+    };
+    callers[0].stream = stream;
+    callers[0].register();
+    let stranger = &mut callers[1];
+    stranger.stream = connect_as(OTHER, bank.gateway()).expect("it worked before");
+    let register = stranger.bytes_of(0, net::tigerbeetle::operation::REGISTER, &[0; 256]);
+    stranger.send(&register);
+    assert!(stranger.receive().is_none(), "it is closed unanswered");
+}
+
+/// A listener that stands in for a node's gateway.
+struct Gateway(TcpListener);
+
+impl Gateway {
+    fn at(address: SocketAddr) -> Self {
+        let listener = TcpListener::bind(address).expect("a free port");
+        listener.set_nonblocking(true).expect("a socket");
+        Self(listener)
+    }
+
+    /// Waits until the proxy has connected and begun a TLS handshake.
+    fn accept(&self) -> TcpStream {
+        let mut accepted = None;
+        until("the proxy connects", || {
+            accepted = self.0.accept().ok();
+            accepted.is_some()
+        });
+        let (mut stream, mut first) = (accepted.expect("it came").0, [0]);
+        stream.read_exact(&mut first).expect("a record");
+        assert_eq!(first, [22], "the type of a handshake record");
+        stream
+    }
+}
+
+/// Starts `quorate proxy` through `command`, and returns once it listens. Returns `None` if it ends
+/// before that.
+fn proxy(mut command: Command, base: &Path, listen: SocketAddr, to: &str) -> Option<Ends> {
+    command.args(["proxy", "--tls", "tls/client-a", "--to", to]);
+    command
+        .args(["--listen", &listen.to_string()])
+        .current_dir(base);
+    let child = command
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn();
+    let (mut proxy, mut line) = (Ends(child.ok()?), String::new());
+    let mut output = BufReader::new(proxy.0.stdout.take().expect("a pipe"));
+    output.read_line(&mut line).expect("text");
+    line.contains(&listen.to_string()).then_some(proxy)
+}
+
+#[test]
+fn the_proxy_forwards_nothing_of_a_connection_that_was_closed_at_once() {
+    let (base, listen, to) = (
+        certificates(&["client a"]),
+        free_address(1),
+        free_address(1),
+    );
+    let gateway = Gateway::at(to);
+    let mut proxy = proxy(quorate(&[]), base.path(), listen, &to.to_string()).expect("it starts");
+    let pid = proxy.0.id();
+    signal(pid, "-STOP");
+    let is_stopped = || std::fs::read_to_string(format!("/proc/{pid}/stat"));
+    until("it is stopped", || {
+        is_stopped().expect("it runs").contains(") T ")
+    });
+    let stranger = connect_as(OTHER, listen);
+    let mut closed = stranger.unwrap_or_else(|| TcpStream::connect(listen).expect("it listens"));
+    closed.write_all(b"a payment").expect("it is open");
+    // A process that another test starts may hold a copy of the socket for a moment.
+    let inode = rustix::fs::fstat(&closed).expect("a socket").st_ino;
+    drop(closed);
+    let table = || std::fs::read_to_string("/proc/net/tcp").expect("a table");
+    until("it is closed", || !table().contains(&format!(" {inode} ")));
+    let _own = TcpStream::connect(listen).expect("it listens");
+    signal(pid, "-CONT");
+    let _forwarded = gateway.accept();
+    let second = gateway.0.accept().map_err(|error| error.kind());
+    assert_eq!(second.err(), Some(ErrorKind::WouldBlock));
+    let log = BufReader::new(proxy.0.stderr.take().expect("a pipe"));
+    let line = log.lines().next().expect("a line").expect("text");
+    assert!(line.contains("closed before its user was known"), "{line}");
+}
+
+/// Returns a command that runs `quorate` with the file `hosts` as its only source of names.
+fn with_hosts(hosts: &str) -> Command {
+    let script = r#"echo 'hosts: files' >sources && mount --bind sources /etc/nsswitch.conf &&
+        mount --bind "$0" /etc/hosts && exec "$@""#;
+    let mut command = Command::new("unshare");
+    command.args([
+        "--user",
+        "--map-root-user",
+        "--mount",
+        "sh",
+        "-c",
+        script,
+        hosts,
+    ]);
+    command.arg(env!("CARGO_BIN_EXE_quorate"));
+    command
+}
+
+#[test]
+fn the_proxy_follows_a_name_and_does_not_wait_for_a_slow_one() {
+    let (base, listen, old) = (
+        certificates(&["client a"]),
+        free_address(2),
+        free_address(1),
+    );
+    let (base, new) = (base.path(), SocketAddr::from(([127, 0, 0, 2], old.port())));
+    let (at_old, at_new) = (Gateway::at(old), Gateway::at(new));
+    let to = format!("node.test:{},{old}", old.port());
+    let name = |address: SocketAddr| {
+        let line = format!("{} node.test\n", address.ip());
+        std::fs::write(base.join("hosts"), line).expect("it is ours");
+    };
+    name(old);
+    let Some(following) = proxy(with_hosts("hosts"), base, listen, &to) else {
+        return skip("namespaces", "the proxy cannot get its own /etc/hosts");
+    };
+    let mut client = TcpStream::connect(listen).expect("it listens");
+    client.set_read_timeout(Some(PATIENCE)).expect("a socket");
+    let _silent = at_old.accept();
+    name(new);
+    assert_eq!(client.read(&mut [0]).ok(), Some(0), "the proxy closes it");
+    let _client = TcpStream::connect(listen).expect("it listens");
+    at_new.accept();
+    drop(following);
+
+    // A lookup never ends, because opening a pipe blocks until somebody writes to it.
+    let made = Command::new("mkfifo").arg(base.join("pipe")).status();
+    assert!(made.expect("mkfifo is there").success());
+    let _stalled = proxy(with_hosts("pipe"), base, listen, &to).expect("it started before");
+    let _waiting = TcpStream::connect(listen).expect("it listens");
+    let _served = TcpStream::connect((listen.ip(), listen.port() + 1)).expect("it listens");
+    at_old.accept();
+}
