@@ -31,7 +31,7 @@ pub(super) struct Plan {
     /// The layout with these addresses.
     pub(super) layout: Layout,
     pub(super) listen: SocketAddr,
-    pub(super) of_gateway: Option<GatewaySecurity>,
+    pub(super) of_gateway: GatewaySecurity,
     pub(super) abroad: Option<Abroad>,
 }
 

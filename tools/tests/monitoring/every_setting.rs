@@ -32,6 +32,7 @@ cold_chores_every 2h 3h
 cold_grace 2d 3d
 tigerbeetle @ @
 tigerbeetle_anywhere true false
+tigerbeetle_users  0
 listen @ @
 nodes 1=@ 1=@
 tls tls/node-1 ./tls/node-1
@@ -138,10 +139,16 @@ fn every_setting_can_be_a_key_in_a_table_and_a_variable_overrides_it() {
     let mut listed = [in_manual("reload"), in_manual("restart")].concat();
     listed.retain(|key| !settings.iter().any(|(known, _)| known == key));
     assert_eq!(listed, [""; 0], "these settings need a row in VALUES");
-    settings
+    for (setting, (_, second)) in settings.iter_mut().zip(values(2, base)) {
+        if setting.1.is_empty() {
+            setting.1 = second;
+        }
+    }
+    // This switch cannot be on together with a list of users.
+    let anywhere = settings
         .iter_mut()
-        .filter(|(_, value)| value.is_empty())
-        .for_each(|(_, value)| *value = ".".into());
+        .find(|(key, _)| *key == "tigerbeetle_anywhere");
+    anywhere.expect("a setting").1 = "false".to_owned();
     let variables = settings
         .iter()
         .map(|(key, value)| (format!("QUORATE_{}", key.to_uppercase()), value));
@@ -194,8 +201,14 @@ fn every_setting_can_be_a_flag_which_overrides_its_variable_and_its_key() {
     let (base, etc) = (base.path(), prepare(base.path()));
     let mut settings = values(1, base);
     // The accounts cannot be in an unencrypted folder if there are keys.
-    settings.retain(|(key, _)| !matches!(*key, "keys" | "accounts_dir"));
-    settings.push(("accounts_dir", ".".to_owned()));
+    // Nor can the gateway be open to anybody if it has a list of users.
+    settings.retain(|(key, value)| {
+        !value.is_empty() && !matches!(*key, "keys" | "tigerbeetle_anywhere")
+    });
+    settings.extend([
+        ("accounts_dir", ".".to_owned()),
+        ("tigerbeetle_users", "0".to_owned()),
+    ]);
     write(&etc, &settings);
     let mut flagged = command(&etc);
     flagged.arg("start").envs(

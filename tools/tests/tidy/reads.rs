@@ -82,7 +82,7 @@ impl Visit<'_> for Reads {
 
     fn visit_expr_method_call(&mut self, call: &ExprMethodCall) {
         let reads_all = call.method == "read_to_end" || call.method == "read_to_string";
-        if reads_all && !written(call.receiver.span()).contains(".take(") {
+        if reads_all && call.args.len() == 1 && !written(call.receiver.span()).contains(".take(") {
             self.0.push(call.method.span().start().line);
         }
         visit::visit_expr_method_call(self, call);
