@@ -142,6 +142,9 @@ pub(crate) struct Actions {
     twin: Option<Twin>,
     /// The time by which leaders must have noticed that an original has replaced its stand-in.
     noticed_by: u64,
+    /// The originals that may not know yet that they lack entries, each with the time until which
+    /// it therefore counts as damaged.
+    pub(crate) returned: BTreeMap<usize, u64>,
     pub(crate) health: HealthJudge,
 }
 

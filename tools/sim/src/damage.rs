@@ -367,6 +367,7 @@ impl World {
         let node = &self.nodes[node];
         let replicas = node.cores.iter().flat_map(|core| core.shard.replicas());
         node.is_up()
+            && !self.actions.returned.contains_key(&node.number)
             && !node.disks.iter().any(MemoryDisk::has_bad_reads)
             && node.cores.iter().all(|core| core.shard.remembers_all())
             && replicas.into_iter().all(|replica| {

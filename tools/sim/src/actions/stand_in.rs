@@ -54,17 +54,25 @@ impl World {
     }
 
     /// Stops the copy and puts the original back, if it is time and nothing depends on the copy
-    /// alone. Returns whether it did.
+    /// alone. Returns whether the stand-in has ended. The copy is kept if the quorums have
+    /// changed so that they tolerate no damaged node.
     pub(super) fn put_back(&mut self, original: &Original) -> bool {
         let node = original.node;
         if self.now < original.returns_at && !self.is_calm || !self.is_dispensable(node) {
             return false;
         }
+        let cluster = self.nodes[node].cluster;
+        self.scattered.remove(&cluster);
+        let is_tolerated = self.may_damage(node);
+        self.scattered.insert(cluster);
+        if !is_tolerated {
+            return true;
+        }
         self.suspects.insert(node);
         self.judges.excuse(node);
         self.sealed_judges.excuse(node);
         self.end(node, Ending::Killed, "is replaced by its original");
-        self.actions.noticed_by = self.now + NOTICE_NS;
+        self.actions.returned.insert(node, self.now + NOTICE_NS);
         if self.is_calm {
             self.later(1, Undo::Restart(node));
             // While a follower is silent, the original cannot learn from its peers that it is behind.
@@ -89,9 +97,16 @@ impl World {
 
     /// Holds leaders to their match indexes again, once they have had time to correct them.
     pub(super) fn step_stand_ins(&mut self) {
+        let (now, nodes) = (self.now, &self.nodes);
+        for (node, until) in &mut self.actions.returned {
+            if !nodes[*node].is_up() {
+                *until = now + NOTICE_NS;
+            }
+        }
+        self.actions.returned.retain(|_, until| now < *until);
         if !self.is_calm {
-            self.actions.noticed_by = self.now + NOTICE_NS;
-        } else if self.now >= self.actions.noticed_by {
+            self.actions.noticed_by = now + NOTICE_NS;
+        } else if now >= self.actions.noticed_by && self.actions.returned.is_empty() {
             self.judges.end_reversions();
         }
     }
