@@ -353,3 +353,36 @@ fn a_node_that_others_reach_without_certificates_starts_and_says_so() {
         );
     }
 }
+
+#[test]
+fn a_gateway_on_all_addresses_asks_for_tls_except_on_the_loopback() {
+    let base = tempfile::tempdir().expect("a temporary folder");
+    let script = r#"ip link set lo up && ip address add 192.0.2.1/32 dev lo || exit
+        "$0" cert new --domain bank.example --cluster 7 --nodes 1
+        "$0" format --data-dir n --cluster 7 --node 1 --nodes 1=127.0.0.1:4000 --segment 4MiB
+        "$0" start --data-dir n --tls tls/node-1 --tigerbeetle 0.0.0.0:3000 --reserve-transfers 0 2>log &
+        for host in 127.0.0.1 192.0.2.1; do
+            for _ in $(seq 600); do
+                head -c 256 /dev/zero >/dev/tcp/$host/3000; grep -q "client at $host" log && break; sleep 0.1
+            done
+        done
+        kill $!; wait"#;
+    // The node runs in its own network namespace, so that nothing can actually reach it.
+    let mut command = std::process::Command::new("unshare");
+    command.args(["--user", "--map-root-user", "--net", "bash", "-c", script]);
+    let output = command
+        .arg(env!("CARGO_BIN_EXE_quorate"))
+        .current_dir(&base)
+        .output();
+    let Ok(log) = std::fs::read_to_string(base.path().join("log")) else {
+        return crate::skipping::skip("namespaces", format!("{output:?}"));
+    };
+    for parts in [
+        ["client at 127.0.0.1", "it sent no valid message"],
+        ["client at 192.0.2.1", "does not use TLS"],
+        ["every user of this machine", "0.0.0.0:3000"],
+    ] {
+        let has_both = |line: &str| parts.iter().all(|part| line.contains(part));
+        assert!(log.lines().any(has_both), "{parts:?}: {log}");
+    }
+}

@@ -248,7 +248,10 @@ impl Report {
         let unchecked = gateway.filter(|_| security.gateway_users.is_none());
         let gateway_port = unchecked.filter(|gateway| !has_tls || gateway.anywhere);
         let open_locally = unchecked.filter(|_| has_tls && !security.trusts_network);
-        let open_locally = open_locally.map(|gateway| gateway.address);
+        let open_locally = open_locally.filter(|gateway| {
+            let address = gateway.address.ip();
+            address.is_loopback() || address.is_unspecified() && !gateway.anywhere
+        });
         let ports = [
             Some(listen).filter(|_| !has_tls),
             gateway_port.map(|gateway| gateway.address),
@@ -258,7 +261,7 @@ impl Report {
         Self {
             security: security.clone(),
             open: open.map(|port| port.to_string()).collect(),
-            open_locally: open_locally.filter(|address| address.ip().is_loopback()),
+            open_locally: open_locally.map(|gateway| gateway.address),
             cluster: layout.cluster,
             nodes: layout.nodes.iter().map(|node| node.id).max().unwrap_or(1),
             gateway: gateway.map(|_| Arc::clone(counters)),

@@ -104,6 +104,6 @@ pub const fn rights_of(kind: u64) -> &'static str {
             "an operator's certificate reads the state of nodes and administers the cluster; it cannot use the ledger"
         }
         4 => "a region's certificate is only for peering ports",
-        _ => "the certificate is invalid or has expired; read the node's log",
+        _ => "one end has refused the other's certificate; the node's log says which",
     }
 }
