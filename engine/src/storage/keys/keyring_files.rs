@@ -7,8 +7,8 @@
 //!   can be rotated while it runs.
 
 use std::fs::{self, File};
-use std::io::{self, Read, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
+use std::io::{self, Write};
+use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::{Path, PathBuf};
 
 use cold::key::WrappedKey;
@@ -29,23 +29,7 @@ pub(crate) fn exist(dir: &Path) -> bool {
 }
 
 fn read(path: &Path) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    // Without `O_NONBLOCK`, a named pipe in the keyring's place would block for ever.
-    let mut options = File::options();
-    let file = options
-        .read(true)
-        .custom_flags(libc::O_NONBLOCK)
-        .open(path)?;
-    file.take(BYTES_MAX + 1).read_to_end(&mut bytes)?;
-    check_size(&bytes).map(|()| bytes)
-}
-
-fn check_size(keyring: &[u8]) -> io::Result<()> {
-    if keyring.len() as u64 > BYTES_MAX {
-        let cause = "a keyring may have at most 16 MiB";
-        return Err(io::Error::new(io::ErrorKind::FileTooLarge, cause));
-    }
-    Ok(())
+    wal::whole_file::read(path, BYTES_MAX)
 }
 
 /// Returns the paths of an encrypted folder's keyring copies that are missing or damaged. This
@@ -127,7 +111,9 @@ impl<'a> KeyringFiles<'a> {
     fn replace(&self, bytes: &[u8]) -> Result<(), EngineError> {
         let aside = self.dir.join("keyring.partial");
         let write = |path: &Path| {
-            check_size(bytes)?;
+            if bytes.len() as u64 > BYTES_MAX {
+                return Err(io::Error::other("a keyring may have at most 16 MiB"));
+            }
             if !read(path).is_ok_and(|there| there == bytes) {
                 let (mut file, folder) = (File::create(&aside)?, self.lock.metadata()?);
                 // Root may rotate the keys of another user's node, so keep the folder's owner.
