@@ -36,11 +36,12 @@ pub use ledger::change::{Change, ChangeKind};
 pub use ledger::status::{CreateAccountStatus, CreateResult, CreateTransferStatus};
 pub use ledger::transfer::{Transfer, TransferFlags};
 pub use net::demand::{Durability, Freshness};
-pub use raft::ids::{GroupId, NodeId};
+pub use raft::ids::{GroupId, Index, NodeId};
 pub use shard::manifest;
 
 pub use raft::state_machine::{
-    Admission, Asker, ChapterBytes, Command, Refusal, RestoreError, StateMachine,
+    Admission, Asker, ChapterBytes, Command, QueryCost, QuerySlice, Refusal, RestoreError,
+    StateMachine,
 };
 
 pub use crate::client::{Client, ClientError};

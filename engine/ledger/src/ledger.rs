@@ -9,13 +9,16 @@
 //! - A command that cannot be parsed changes nothing and has an empty reply. `admit` keeps such
 //!   commands out of the log, but a replica must not stop if one gets in anyway.
 
+mod reads;
+
 use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock};
 
 use raft::sender::Sender;
+use raft::ids::Index;
 use raft::state_machine::{
-    Admission, ChapterBytes, ChapterWork, Command, Handover, Refusal, RestoreError, StateMachine,
-    TableFill,
+    Admission, ChapterBytes, ChapterWork, Command, Handover, QueryCost, QuerySlice, Refusal,
+    RestoreError, StateMachine, TableFill,
 };
 use rows::widest;
 use zerocopy::{FromBytes, IntoBytes};
@@ -29,16 +32,14 @@ use crate::execute::expiry;
 use crate::execute::transactions::{self, Transacting};
 use crate::execute::undo_log::UndoLog;
 use crate::instruction::{InstructionError, Read, Request, Write, operation};
+pub use crate::ledger::reads::query_cost;
 use crate::memory::id_index::IdHasher;
 pub use crate::memory::pages::{CHUNK_BYTES, ChunkSource};
 use crate::persist::chapter_writer::ChapterWriter;
 use crate::persist::gathering::{Gathered, Pool, Previous};
 use crate::persist::restore::Restore;
 use crate::persist::snapshot::{Clock, Snapshot};
-use crate::query;
 use crate::query::audit::{Audit, Totals};
-use crate::query::changes;
-use crate::query::periods;
 use crate::records::account::Account;
 use crate::records::limits::{
     AHEAD_MAX, COMMAND_TIME_MAX, CREDIT_LIMITS_LEVEL, LANES_LEVEL, LONG_BOOKS_LEVEL, Limits,
@@ -181,7 +182,9 @@ impl Ledger {
     /// every account.
     #[must_use]
     pub fn audit(&self) -> Audit {
-        Audit::of(&self.books, self.timestamp, self.digest())
+        let mut reply = Vec::new();
+        self.read(&Read::Audit(()), &[], &mut reply);
+        Audit::read_from_bytes(&reply).expect("the reply is one audit")
     }
 
     /// Returns the time at which the next pending transfer expires, so that an idle shard can
@@ -288,7 +291,7 @@ impl Ledger {
             }
             Write::RaiseLimits(asked) => {
                 asked.iter().for_each(|most| self.books.raise_limits(most));
-                self.read(&Read::GetLimits(()), reply);
+                reply.extend_from_slice(self.books.capacity().as_bytes());
             }
             Write::MarkPartnerPayments(marked) => {
                 if self.books.has_safe_retries {
@@ -322,39 +325,6 @@ impl Ledger {
             digest: &mut self.digest,
             undo_log: &mut self.undo_log,
             at,
-        }
-    }
-
-    fn read(&self, request: &Read<'_>, reply: &mut Vec<u8>) {
-        let books = &self.books;
-        match request {
-            Read::LookupAccounts(ids) => query::lookup_accounts(books, ids, reply),
-            Read::LookupTransfers(ids) => query::lookup_transfers(books, ids, reply),
-            Read::GetAccountTransfers(filter) => query::account_transfers(books, filter, reply),
-            Read::GetAccountBalances(filter) => query::account_balances(books, filter, reply),
-            Read::QueryAccounts(filter) => query::accounts(books, filter, reply),
-            Read::QueryTransfers(filter) => query::transfers(books, filter, reply),
-            Read::FindTransfers(filter) => query::find_transfers(books, filter, reply),
-            Read::GetChangeEvents(filter) => changes::of_period(books, filter, reply),
-            Read::GetChanges(filter) => changes::from_number(books, filter, reply),
-            Read::GetBalancesAt(moments) => periods::balances_at(books, moments, reply),
-            Read::GetAccountSums(filter) => periods::account_sums(books, filter, reply),
-            Read::GetOpenTransactions(filter) => {
-                reply.extend_from_slice(transactions::open(books, filter).as_bytes());
-            }
-            Read::GetTransactionStates(asked) => books.states_of(asked, self.timestamp, reply),
-            Read::GetPartnerPayments(()) => {
-                let payments = books.partners.reply();
-                payments.for_each(|payment| reply.extend_from_slice(payment.as_bytes()));
-            }
-            Read::GetCreditLimits(filter) => books.limits_of(filter, reply),
-            Read::GetLimits(()) => reply.extend_from_slice(books.capacity().as_bytes()),
-            Read::GetReserved(clusters) => {
-                for cluster in *clusters {
-                    reply.extend_from_slice(books.reserved(cluster.get()).as_bytes());
-                }
-            }
-            Read::Audit(()) => reply.extend_from_slice(self.audit().as_bytes()),
         }
     }
 
@@ -545,7 +515,7 @@ impl StateMachine for Ledger {
     fn apply(&mut self, command: Command<'_>, reply: &mut Vec<u8>) {
         match Request::parse(command.operation, command.payload) {
             Ok(Request::Write(request)) => self.write(&request, command.time, reply),
-            Ok(Request::Read(request)) => self.read(&request, reply),
+            Ok(Request::Read(request)) => self.read(&request, command.payload, reply),
             Err(_) => {}
         }
     }
@@ -588,8 +558,16 @@ impl StateMachine for Ledger {
 
     fn query(&self, operation: u8, payload: &[u8], reply: &mut Vec<u8>) {
         if let Ok(Request::Read(request)) = Request::parse(operation, payload) {
-            self.read(&request, reply);
+            self.read(&request, payload, reply);
         }
+    }
+
+    fn query_cost(&self, operation: u8, payload: &[u8]) -> QueryCost {
+        query_cost(operation, payload)
+    }
+
+    fn query_slice(&mut self, slice: QuerySlice<'_>) -> Option<Index> {
+        self.read_slice(slice)
     }
 
     fn digest(&self) -> u128 {

@@ -4,6 +4,7 @@
 pub(crate) mod account_table;
 pub(crate) mod books;
 pub(crate) mod common_values;
+pub(crate) mod cursors;
 pub(crate) mod digest;
 pub(crate) mod event_rows;
 pub(crate) mod lane;

@@ -22,6 +22,7 @@ mod machine;
 mod memory;
 mod periods;
 mod queries;
+mod slices;
 mod sparse;
 mod tables;
 mod transfers;

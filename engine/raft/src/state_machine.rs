@@ -5,6 +5,7 @@
     reason = "machines may implement the former names of methods"
 )]
 
+use std::any::Any;
 use std::fmt;
 use std::sync::Arc;
 
@@ -35,6 +36,78 @@ pub struct Asker {
     pub client: u128,
     /// The number that the client gave the request.
     pub number: u64,
+}
+
+/// What a read may cost, as far as that is known before it begins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct QueryCost {
+    /// The largest possible reply, in bytes. That much memory is reserved before the read begins.
+    pub reply_bytes_max: usize,
+    /// True if the work can grow with the size of the state. Such reads have queues of their own,
+    /// so that they do not delay lookups.
+    pub is_scan: bool,
+}
+
+impl QueryCost {
+    /// Creates the cost of a read.
+    #[must_use]
+    pub const fn new(reply_bytes_max: usize, is_scan: bool) -> Self {
+        Self {
+            reply_bytes_max,
+            is_scan,
+        }
+    }
+}
+
+impl Default for QueryCost {
+    /// Returns the cost of a lookup whose reply may fill a frame of 1 MiB.
+    fn default() -> Self {
+        Self::new(1 << 20, false)
+    }
+}
+
+/// Whatever a state machine needs to continue a read. It is `None` before the first slice, and is
+/// dropped when the read ends or is abandoned.
+pub type QueryProgress = Option<Box<dyn Any + Send>>;
+
+/// One slice of a read; see [`StateMachine::query_slice`].
+#[non_exhaustive]
+pub struct QuerySlice<'a> {
+    /// The index of the last entry that was applied.
+    pub applied: Index,
+    /// The operation code.
+    pub operation: u8,
+    /// The request's body.
+    pub payload: &'a [u8],
+    /// The state that the previous slice left.
+    pub progress: &'a mut QueryProgress,
+    /// The reply so far, which is empty before the first slice.
+    pub reply: &'a mut Vec<u8>,
+    /// The state machine calls this after every small step, with the step's cost. The unit is the
+    /// reading of one row in memory. The result is false when the slice is over.
+    pub spend: &'a mut dyn FnMut(usize) -> bool,
+}
+
+impl<'a> QuerySlice<'a> {
+    /// Creates a slice from the values of its fields.
+    #[must_use]
+    pub fn new(
+        applied: Index,
+        (operation, payload): (u8, &'a [u8]),
+        progress: &'a mut QueryProgress,
+        reply: &'a mut Vec<u8>,
+        spend: &'a mut dyn FnMut(usize) -> bool,
+    ) -> Self {
+        Self {
+            applied,
+            operation,
+            payload,
+            progress,
+            reply,
+            spend,
+        }
+    }
 }
 
 /// A deterministic state machine, whose state after an entry depends only on the log up to that
@@ -114,6 +187,27 @@ pub trait StateMachine {
 
     /// Answers a read-only request from the current state, and appends the reply to `reply`.
     fn query(&self, operation: u8, payload: &[u8], reply: &mut Vec<u8>);
+
+    /// Returns what a read that was admitted may cost.
+    fn query_cost(&self, operation: u8, payload: &[u8]) -> QueryCost {
+        let _ = (operation, payload);
+        QueryCost::default()
+    }
+
+    /// Performs the next slice of a read. Returns `None` if more slices are needed. Otherwise the
+    /// reply is what [`StateMachine::query`] gave in the state at the returned index, which must be
+    /// the `applied` index of one of the read's slices.
+    ///
+    /// Between two slices, entries may be applied, chapters attached and snapshots taken. A read is
+    /// never continued after [`StateMachine::begin_restore`]. The method must not change the
+    /// replicated state.
+    ///
+    /// The default answers in one slice. A state machine whose reads can take longer than a
+    /// fraction of a millisecond should implement it, because its core does nothing else meanwhile.
+    fn query_slice(&mut self, slice: QuerySlice<'_>) -> Option<Index> {
+        self.query(slice.operation, slice.payload, slice.reply);
+        Some(slice.applied)
+    }
 
     /// Returns a hash of the state, which is equal on replicas that have applied the same entries.
     fn digest(&self) -> u128;

@@ -36,9 +36,10 @@ use std::sync::Arc;
 use net::tigerbeetle::batches::{self, Batches};
 use raft::levels::CERTIFIED_ORIGINS_LEVEL;
 use raft::sender::Sender;
+use raft::ids::Index;
 use raft::state_machine::{
-    Admission, Asker, ChapterBytes, Command, Handover, Refusal, RestoreError, StateMachine,
-    TableFill,
+    Admission, Asker, ChapterBytes, Command, Handover, QueryCost, QuerySlice, Refusal,
+    RestoreError, StateMachine, TableFill,
 };
 use zerocopy::little_endian::{U32, U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -460,6 +461,21 @@ impl<M: StateMachine> StateMachine for Sessions<M> {
                 reply.extend_from_slice(&number.to_le_bytes());
             }
         }
+    }
+
+    fn query_cost(&self, operation: u8, payload: &[u8]) -> QueryCost {
+        match operation {
+            SESSION_OF => QueryCost::new(4 * size_of::<U32>(), false),
+            _ => self.inner.query_cost(operation, payload),
+        }
+    }
+
+    fn query_slice(&mut self, slice: QuerySlice<'_>) -> Option<Index> {
+        if slice.operation != SESSION_OF {
+            return self.inner.query_slice(slice);
+        }
+        self.query(slice.operation, slice.payload, slice.reply);
+        Some(slice.applied)
     }
 
     fn digest(&self) -> u128 {

@@ -31,8 +31,8 @@ pub enum Workload {
     Set,
 }
 
-/// The lowest seed whose ledgers have chapters of only a few rows. Runs with lower seeds end before
-/// their first chapter is full.
+/// The lowest seed whose ledgers have chapters of only a few rows, and answer reads one step per
+/// slice. Runs with lower seeds end before their first chapter is full.
 pub const SMALL_CHAPTERS: u64 = 8_000_000;
 
 /// The kind of state machine that the replicas of a run use.

@@ -309,6 +309,13 @@ impl ChapterSet {
         }
     }
 
+    /// Returns the rows of the chapter that a search for the key consults for `row`.
+    pub(crate) fn indexed_with(&self, row: usize, key: Option<Key>) -> Range<usize> {
+        let mut spans = self.asked(key).map(Chapter::rows);
+        let span = spans.find(|rows| rows.contains(&row));
+        span.expect("the chapters cover every attached row")
+    }
+
     /// Calls `visit` for each row in `range` that may match the key, forwards or backwards, until
     /// `visit` breaks. The same row may be visited twice in succession.
     pub(crate) fn visit(

@@ -24,7 +24,7 @@ use crate::chapter::hash_index::HASH_BITS;
 use crate::memory::id_index;
 
 /// The number of rows in a block.
-const BLOCK: usize = 1 << PLACE_BITS;
+pub(crate) const BLOCK: usize = 1 << PLACE_BITS;
 
 /// The number of bits in an entry that hold the row's position in the block. The other bits come
 /// from the hash.

@@ -8,11 +8,9 @@
 //!   overdrafts.
 
 use raft::state_machine::RestoreError;
-use zerocopy::IntoBytes;
 
 use crate::records::account::AccountFlags;
-use crate::records::credit_limit::{CreditLimit, CreditLimitFilter};
-use crate::records::limits::{LIMIT_VISITS_MAX, RESULTS_MAX};
+use crate::records::credit_limit::CreditLimit;
 use crate::records::row::TransferRow;
 use crate::records::status::{CreateResult, CreditLimitStatus};
 use crate::tables::account_table::AccountRow;
@@ -145,30 +143,5 @@ impl Books {
             self.accounts.row_mut(row).credit_limit = self.credit_limits.len() as u32;
         }
         digest.limited(&stored);
-    }
-
-    /// Appends the changes of an account's credit limit that the filter selects to `reply`, newest
-    /// first.
-    pub(crate) fn limits_of(&self, filter: &CreditLimitFilter, reply: &mut Vec<u8>) {
-        let Some(period) = filter.period() else {
-            return;
-        };
-        let row = self.accounts.find(filter.account_id.get());
-        let limit = row.and_then(|row| self.credit_limits.of(self.accounts.row(row)));
-        let mut next = limit.map(|limit| TransferRow(limit.change));
-        let changes = std::iter::from_fn(|| {
-            let row = next?;
-            let event = self.transfers.event(row);
-            // Links always point to earlier rows. Checking this prevents a cycle if a chapter was
-            // corrupted after its verification.
-            next = event.limit_before().filter(|before| *before < row);
-            Some(event.as_limit())
-        });
-        changes
-            .take(LIMIT_VISITS_MAX)
-            .flatten()
-            .filter(|change| change.timestamp.get() <= period.last)
-            .take(RESULTS_MAX.min(filter.limit.get() as usize))
-            .for_each(|change| reply.extend_from_slice(change.as_bytes()));
     }
 }

@@ -11,7 +11,7 @@
 
 use std::collections::BTreeMap;
 
-use zerocopy::{FromBytes, IntoBytes};
+use zerocopy::FromBytes;
 
 use crate::execute::batch;
 use crate::execute::create_transfers::TransferCreation;
@@ -21,10 +21,8 @@ use crate::execute::undo_log::UndoLog;
 use crate::records::mutants::{Mutant, is_planted};
 use crate::records::row::{Record, TransferRow};
 use crate::records::status::{CreateResult, CreateTransferStatus};
-use crate::records::transaction::{
-    Answer, OpenFilter, OpenTransaction, Part, Reserve, Resolve, State, id, number_of,
-};
-use crate::records::transaction::{BY_GATE, Context, DELEGATE, HELD, NUMBER_TAKEN, TELL, WITHDRAW};
+use crate::records::transaction::{Answer, Part, Reserve, Resolve, State, id, number_of};
+use crate::records::transaction::{Context, DELEGATE, HELD, NUMBER_TAKEN, TELL, WITHDRAW};
 use crate::records::transfer::{Transfer, TransferFlags};
 use crate::tables::books::Books;
 use crate::tables::digest::Digest;
@@ -277,7 +275,7 @@ impl Transacting<'_> {
 }
 
 impl Books {
-    fn record_of(&self, number: u128) -> Option<Record> {
+    pub(crate) fn record_of(&self, number: u128) -> Option<Record> {
         self.transfers.record(id(number, Part::Record, 0))
     }
 
@@ -315,10 +313,7 @@ impl Books {
         }
         let (row, reservation) = self.stored(id(number, Part::Reservation, 0));
         match self.pendings.outcome(row) {
-            None => Answer {
-                first_group: record.first_group.into(),
-                ..Answer::new(State::Reserved, now)
-            },
+            None => reserved(record, now),
             Some(Ended::Posted) if is_planted(Mutant::PostForgotten) => {
                 Answer::new(State::Void, now).because(0, 1)
             }
@@ -336,15 +331,20 @@ impl Books {
         }
     }
 
-    /// Appends the state of each of these transactions to `reply`.
-    pub(crate) fn states_of(&self, asked: &[Resolve], now: u64, reply: &mut Vec<u8>) {
-        for number in asked.iter().map(|one| one.number.get()) {
-            let answer = match self.record_of(number) {
-                Some(record) => self.state_of(number, &record, now),
-                None => Answer::new(State::Unknown, now),
-            };
-            reply.extend_from_slice(answer.as_bytes());
+    /// Returns the state that a transaction had when the transfer table had `end` rows, as an
+    /// answer at the time `now`.
+    pub(crate) fn state_before(&self, number: u128, end: usize, now: u64) -> Answer {
+        let is_later = |id| end < self.transfers.len() && !self.transfers.has_before(id, end);
+        let record = self.record_of(number);
+        let Some(record) = record.filter(|_| !is_later(id(number, Part::Record, 0))) else {
+            return Answer::new(State::Unknown, now);
+        };
+        let post = || self.stored(id(number, Part::Reservation, 0)).1.pending_id;
+        if record.refusal.is_none() && is_later(id(number, Part::Void, 0)) && is_later(post().get())
+        {
+            return reserved(&record, now);
         }
+        self.state_of(number, &record, now)
     }
 
     /// Returns true if this transfer is the post of a transaction's reservation.
@@ -365,6 +365,14 @@ impl Books {
             true => new_transfer::compare(event, &existing),
             false => CreateTransferStatus::ExistsWithDifferentFlags,
         }
+    }
+}
+
+/// Returns the answer at the time `now` for a transaction whose reservations are open.
+fn reserved(record: &Record, now: u64) -> Answer {
+    Answer {
+        first_group: record.first_group.into(),
+        ..Answer::new(State::Reserved, now)
     }
 }
 
@@ -450,23 +458,4 @@ fn misfit(number: u128, own: &[Transfer]) -> Option<(usize, CreateTransferStatus
         };
         Some((place, status))
     })
-}
-
-/// Returns the open transactions that the filter selects, in order of their numbers.
-pub(crate) fn open(books: &Books, filter: &OpenFilter) -> Vec<OpenTransaction> {
-    let open = books.transactions.since.range(filter.from.get()..);
-    let old = open.filter(|(_, since)| **since < filter.before.get());
-    let listed = old.filter_map(|(&number, &since)| {
-        let record = books.record_of(number).unwrap_or_default();
-        let first_group = match filter.reserved.get() {
-            BY_GATE => Some(record.gate).filter(|gate| ![0, record.first_group].contains(gate))?,
-            _ => record.first_group,
-        };
-        Some(OpenTransaction {
-            number: number.into(),
-            first_group: first_group.into(),
-            since: since.into(),
-        })
-    });
-    listed.take(filter.limit.get() as usize).collect()
 }

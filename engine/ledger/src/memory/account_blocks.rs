@@ -57,7 +57,7 @@ impl AccountBlocks {
         rows: Range<usize>,
         ledger: u32,
         code: u16,
-    ) -> impl DoubleEndedIterator<Item = usize> {
+    ) -> impl Iterator<Item = usize> {
         let wanted = Values::of(ledger, code);
         (rows.start / ROWS..rows.end.div_ceil(ROWS))
             .filter(move |block| self.0[*block].has(wanted))

@@ -8,10 +8,12 @@
 use std::collections::BTreeMap;
 
 use zerocopy::little_endian::{U32, U64, U128};
-use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
+use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use crate::memory::account_state::AccountState;
+use crate::query::walk::{STEP_ROWS, Walk};
 use crate::tables::books::Books;
+use crate::tables::cursors::{Cursor, Slice, Table, View};
 
 /// A sum of 128-bit amounts that does not wrap.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -68,11 +70,13 @@ pub struct Totals {
 
 impl Totals {
     pub(crate) fn of(books: &Books) -> Self {
-        let mut ledgers: BTreeMap<u32, LedgerTotals> = BTreeMap::new();
-        for account in books.accounts.rows() {
-            ledgers.entry(account.ledger).or_default().add(account);
-        }
-        Self { ledgers }
+        let mut totals = Self::default();
+        books.accounts.rows().for_each(|one| totals.add(one));
+        totals
+    }
+
+    fn add(&mut self, account: &AccountState) {
+        self.ledgers.entry(account.ledger).or_default().add(account);
     }
 
     /// Returns whether debits equal credits in every ledger.
@@ -142,36 +146,99 @@ pub struct Audit {
 const _: () = assert!(size_of::<Audit>() == 192);
 
 impl Audit {
-    pub(crate) fn of(books: &Books, timestamp: u64, digest: u128) -> Self {
-        let totals = Totals::of(books);
-        let sum = |field: fn(&LedgerTotals) -> Sum| {
-            totals
-                .ledgers
-                .values()
-                .fold(0_u128, |sum, ledger| sum.wrapping_add(field(ledger).low))
-                .into()
-        };
-        Self {
-            accounts: (books.accounts.len() as u64).into(),
-            transfers: books.transfers.counts().transfers.into(),
-            pendings_open: (books.pendings.open_count() as u64).into(),
-            ids_spent: books.transfers.counts().spent.into(),
-            timestamp: timestamp.into(),
-            conservation_holds: u32::from(totals.conservation_holds()).into(),
-            reserved: U32::ZERO,
-            transfer_id_sum: books.transfers.counts().id_sum.into(),
-            debits_pending: sum(|ledger| ledger.debits_pending),
-            debits_posted: sum(|ledger| ledger.debits_posted),
-            credits_pending: sum(|ledger| ledger.credits_pending),
-            credits_posted: sum(|ledger| ledger.credits_posted),
-            digest: digest.into(),
-            reserved_end: [0; 48],
+    /// Adds the totals of one ledger.
+    fn add(&mut self, ledger: &LedgerTotals) {
+        for (all, own) in [
+            (&mut self.debits_pending, ledger.debits_pending),
+            (&mut self.debits_posted, ledger.debits_posted),
+            (&mut self.credits_pending, ledger.credits_pending),
+            (&mut self.credits_posted, ledger.credits_posted),
+        ] {
+            *all = all.get().wrapping_add(own.low).into();
         }
+        self.conservation_holds &= U32::new(ledger.balanced().into());
     }
 
     /// Returns whether debits equal credits in every ledger.
     #[must_use]
     pub fn conserves(&self) -> bool {
         self.conservation_holds.get() == 1
+    }
+}
+
+/// Begins `audit` in a ledger with this last timestamp and this digest.
+pub(crate) fn begin(books: &Books, timestamp: u64, digest: u128) -> Box<dyn Cursor> {
+    let counts = books.transfers.counts();
+    Box::new(Auditing {
+        audit: Audit {
+            accounts: (books.accounts.len() as u64).into(),
+            transfers: counts.transfers.into(),
+            pendings_open: (books.pendings.open_count() as u64).into(),
+            ids_spent: counts.spent.into(),
+            timestamp: timestamp.into(),
+            conservation_holds: 1.into(),
+            transfer_id_sum: counts.id_sum.into(),
+            digest: digest.into(),
+            ..Audit::new_zeroed()
+        },
+        walk: Walk {
+            rows: 0..books.accounts.len(),
+            reversed: false,
+        },
+        totals: Totals::default(),
+        counted: Vec::new(),
+    })
+}
+
+/// An audit in progress. An account that is about to change before the scan has reached it is
+/// counted at once, so that no account needs to be copied.
+struct Auditing {
+    audit: Audit,
+    walk: Walk,
+    totals: Totals,
+    /// A bit for each account that was counted ahead of the scan. It is empty until there is one.
+    counted: Vec<u64>,
+}
+
+impl Cursor for Auditing {
+    fn advance(&mut self, slice: &mut Slice<'_>) -> bool {
+        loop {
+            let cost = if !self.walk.rows.is_empty() {
+                for (row, account) in slice.books.accounts.candidates(self.walk.step(), 0, 0) {
+                    let bits = self.counted.get(row / 64);
+                    if bits.is_none_or(|bits| bits >> (row % 64) & 1 == 0) {
+                        self.totals.add(account);
+                    }
+                }
+                STEP_ROWS
+            } else if let Some((_, ledger)) = self.totals.ledgers.pop_first() {
+                self.audit.add(&ledger);
+                1
+            } else {
+                slice.reply.extend_from_slice(self.audit.as_bytes());
+                return true;
+            };
+            if !(slice.spend)(cost) {
+                return false;
+            }
+        }
+    }
+
+    fn view(&self) -> View {
+        View::Parked(Table::Accounts)
+    }
+
+    fn account_changes(&mut self, row: usize, account: &AccountState) {
+        if !self.walk.rows.contains(&row) {
+            return;
+        }
+        if self.counted.is_empty() {
+            self.counted = vec![0; self.walk.rows.end.div_ceil(64)];
+        }
+        let (bits, bit) = (&mut self.counted[row / 64], 1 << (row % 64));
+        if *bits & bit == 0 {
+            *bits |= bit;
+            self.totals.add(account);
+        }
     }
 }

@@ -9,6 +9,7 @@ use zerocopy::{FromZeros, IntoBytes};
 use crate::chapter::balances::{Both, Side};
 use crate::chapter::event_row::{EventRow, RowKind};
 use crate::memory::account_state::AccountState;
+use crate::query::{ROW, cursor, known};
 use crate::records::account::AccountFlags;
 use crate::records::change::{
     Change, ChangeEvent, ChangeEventsFilter, ChangeKind, ChangedAccount, ChangesFilter,
@@ -18,28 +19,39 @@ use crate::records::limits::{CHANGE_EVENTS_MAX, CHANGES_MAX, TIMESTAMP_MAX};
 use crate::records::row::TransferRow;
 use crate::records::transfer::{Transfer, TransferFlags};
 use crate::tables::books::Books;
+use crate::tables::cursors::Cursor;
 
-/// Answers `get_change_events`: appends the changes within the filter's time range to `reply`,
-/// oldest first.
-pub(crate) fn of_period(books: &Books, filter: &ChangeEventsFilter, reply: &mut Vec<u8>) {
+/// Begins `get_change_events`, which returns the changes within the filter's time range, oldest
+/// first.
+pub(crate) fn of_period(books: &Books, filter: &ChangeEventsFilter) -> Box<dyn Cursor> {
     let Some(period) = filter.period() else {
-        return;
+        return known(Vec::new());
     };
-    let limit = CHANGE_EVENTS_MAX.min(filter.limit.get() as usize);
-    books
-        .transfers
-        .range_within(period)
-        .map(TransferRow::new)
-        .filter(|row| books.transfers.event(*row).kind() != RowKind::Spent)
-        .take(limit)
-        .for_each(|row| reply.extend_from_slice(change(books, row).as_bytes()));
+    let mut left = CHANGE_EVENTS_MAX.min(filter.limit.get() as usize);
+    let mut rows = books.transfers.range_within(period).map(TransferRow::new);
+    cursor(move |slice| {
+        while left > 0
+            && let Some(row) = rows.next()
+        {
+            if slice.books.transfers.event(row).kind() != RowKind::Spent {
+                slice
+                    .reply
+                    .extend_from_slice(change(slice.books, row).as_bytes());
+                left -= 1;
+            }
+            if !(slice.spend)(ROW) {
+                return false;
+            }
+        }
+        true
+    })
 }
 
-/// Answers `get_changes`: appends the changes from the filter's sequence number and timestamp on,
-/// including spent ids.
-pub(crate) fn from_number(books: &Books, filter: &ChangesFilter, reply: &mut Vec<u8>) {
+/// Begins `get_changes`, which returns the changes from the filter's sequence number and timestamp
+/// on, including spent ids.
+pub(crate) fn from_number(books: &Books, filter: &ChangesFilter) -> Box<dyn Cursor> {
     if !filter.is_sound() {
-        return;
+        return known(Vec::new());
     }
     let since = Period {
         first: filter.timestamp_min.get(),
@@ -48,15 +60,18 @@ pub(crate) fn from_number(books: &Books, filter: &ChangesFilter, reply: &mut Vec
     let by_time = books.transfers.range_within(since).start;
     let by_number = usize::try_from(filter.number_min.get()).unwrap_or(usize::MAX);
     let limit = CHANGES_MAX.min(filter.limit.get() as usize);
-    let end = books.transfers.len();
-    for row in (by_time.max(by_number)..end).take(limit) {
-        let numbered = Change {
-            number: (row as u64).into(),
-            reserved: 0.into(),
-            event: change(books, TransferRow::new(row)),
-        };
-        reply.extend_from_slice(numbered.as_bytes());
-    }
+    let mut rows = (by_time.max(by_number)..books.transfers.len()).take(limit);
+    cursor(move |slice| {
+        rows.all(|row| {
+            let numbered = Change {
+                number: (row as u64).into(),
+                reserved: 0.into(),
+                event: change(slice.books, TransferRow::new(row)),
+            };
+            slice.reply.extend_from_slice(numbered.as_bytes());
+            (slice.spend)(ROW)
+        })
+    })
 }
 
 /// Builds the change event for a row of the transfer table.

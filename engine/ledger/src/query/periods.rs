@@ -2,57 +2,102 @@
 
 use core::ops::ControlFlow;
 
-use zerocopy::IntoBytes;
+use zerocopy::{FromBytes, IntoBytes};
 
 use crate::chapter::balances::Side;
 use crate::chapter::event_row::{EventRow, RowKind};
 use crate::chapter::find_blocks::{Field, Key};
-use crate::memory::account_state::AccountState;
+use crate::query::walk::Walk;
+use crate::query::{SEARCH, cursor, known};
 use crate::records::filter::Period;
 use crate::records::limits::{RESULTS_MAX, SUMS_VISITS_MAX, TIMESTAMP_MAX};
 use crate::records::period::{AccountSums, BalanceAt, Moment, SumsFilter};
-use crate::records::row::TransferRow;
 use crate::records::transfer::TransferFlags;
 use crate::tables::books::Books;
+use crate::tables::cursors::{Cursor, Slice};
 
-/// Answers `get_balances_at`. An account that did not exist at the requested time is omitted from
+/// Begins `get_balances_at`. An account that did not exist at the requested time is omitted from
 /// the reply.
-pub(crate) fn balances_at(books: &Books, moments: &[Moment], reply: &mut Vec<u8>) {
-    for moment in moments.iter().filter(|moment| moment.reserved.get() == 0) {
-        if let Some(balance) = balance_at(books, moment) {
-            reply.extend_from_slice(balance.as_bytes());
+pub(crate) fn balances_at(books: &Books) -> Box<dyn Cursor> {
+    let ends = (books.accounts.len(), books.transfers.len());
+    let (mut done, mut search) = (0, None);
+    cursor(move |slice| {
+        let moments = <[Moment]>::ref_from_bytes(slice.body).unwrap_or_default();
+        for moment in moments.iter().skip(done) {
+            search = search
+                .take()
+                .or_else(|| LastChange::of(slice.books, moment, ends));
+            if search
+                .as_mut()
+                .is_some_and(|one| !one.advance(slice, moment))
+            {
+                return false;
+            }
+            (done, search) = (done + 1, None);
+            if !(slice.spend)(SEARCH) {
+                break;
+            }
         }
-    }
+        done >= moments.len()
+    })
 }
 
-fn balance_at(books: &Books, moment: &Moment) -> Option<BalanceAt> {
-    let account = books
-        .accounts
-        .row(books.accounts.find(moment.account_id.get())?);
-    let last = match moment.timestamp.get() {
-        0 => TIMESTAMP_MAX,
-        timestamp => timestamp.min(TIMESTAMP_MAX),
-    };
-    if account.timestamp > last {
-        return None;
+/// The search for the last row that debits or credits an account before a moment.
+struct LastChange {
+    walk: Walk,
+    /// The timestamp of the account's creation.
+    created: u64,
+}
+
+impl LastChange {
+    /// Begins the search among the given numbers of accounts and rows. Returns `None` if the
+    /// request is invalid or the account did not exist at its moment.
+    fn of(books: &Books, moment: &Moment, (accounts, rows): (usize, usize)) -> Option<Self> {
+        let row = books.accounts.find(moment.account_id.get())?;
+        let created = books.accounts.row(row).timestamp;
+        let last = match moment.timestamp.get() {
+            0 => TIMESTAMP_MAX,
+            timestamp => timestamp.min(TIMESTAMP_MAX),
+        };
+        if moment.reserved.get() != 0 || row.0 as usize >= accounts || created > last {
+            return None;
+        }
+        let until = books.transfers.range_within(Period { first: 1, last });
+        let walk = Walk {
+            rows: until.start.min(rows)..until.end.min(rows),
+            reversed: true,
+        };
+        Some(Self { walk, created })
     }
-    let until = Period { first: 1, last };
-    let (sums, changed) = match last_change(books, account, until) {
-        Some((row, side)) => (
-            books.transfers.balances(row).side(side),
-            books.transfers.event(row).fields().timestamp.get(),
-        ),
-        None => ([0; 4], account.timestamp),
-    };
-    Some(BalanceAt {
-        account_id: moment.account_id,
-        debits_pending: sums[0].into(),
-        debits_posted: sums[1].into(),
-        credits_pending: sums[2].into(),
-        credits_posted: sums[3].into(),
-        timestamp: moment.timestamp,
-        changed: changed.into(),
-    })
+
+    /// Continues the search. Returns true once it has appended the balances to the reply.
+    fn advance(&mut self, slice: &mut Slice<'_>, moment: &Moment) -> bool {
+        let (transfers, account) = (&slice.books.transfers, moment.account_id.get());
+        let (mut sums, mut changed) = ([0; 4], self.created);
+        let key = Key::new(Field::Account, account);
+        let is_done = self.walk.by_key(slice, key, |row, _| {
+            let event = transfers.event(row);
+            let Some(side) = side(&event, account) else {
+                return ControlFlow::Continue(());
+            };
+            sums = transfers.balances(row).side(side);
+            changed = event.fields().timestamp.get();
+            ControlFlow::Break(())
+        });
+        if is_done {
+            let balance = BalanceAt {
+                account_id: moment.account_id,
+                debits_pending: sums[0].into(),
+                debits_posted: sums[1].into(),
+                credits_pending: sums[2].into(),
+                credits_posted: sums[3].into(),
+                timestamp: moment.timestamp,
+                changed: changed.into(),
+            };
+            slice.reply.extend_from_slice(balance.as_bytes());
+        }
+        is_done
+    }
 }
 
 /// Returns whether the row debits or credits the account, or `None` if it does neither.
@@ -69,62 +114,47 @@ fn side(row: &EventRow, account: u128) -> Option<Side> {
     }
 }
 
-/// Returns the last row within `period` that debits or credits the account, and which of the two it
-/// does.
-fn last_change(
-    books: &Books,
-    account: &AccountState,
-    period: Period,
-) -> Option<(TransferRow, Side)> {
-    let mut found = None;
-    let range = books.transfers.range_within(period);
-    let key = Key::new(Field::Account, account.id);
-    _ = books.visit(range, key, true, |row| {
-        let row = TransferRow::new(row);
-        match side(&books.transfers.event(row), account.id) {
-            Some(side) => {
-                found = Some((row, side));
-                ControlFlow::Break(())
-            }
-            None => ControlFlow::Continue(()),
-        }
-    });
-    found
-}
-
-/// Answers `get_account_sums`: appends the sums and counts of an account's transfers for each
+/// Begins `get_account_sums`, which returns the sums and counts of an account's transfers for each
 /// period.
-pub(crate) fn account_sums(books: &Books, filter: &SumsFilter, reply: &mut Vec<u8>) {
+pub(crate) fn account_sums(books: &Books, filter: &SumsFilter) -> Box<dyn Cursor> {
     let Some(period) = filter.period() else {
-        return;
+        return known(Vec::new());
     };
-    let account = filter.account_id.get();
+    let (account, code) = (filter.account_id.get(), filter.code.get());
     let mut records = Records {
         interval: filter.interval.get(),
         left: RESULTS_MAX.min(filter.limit.get() as usize),
         open: None,
-        reply,
     };
-    let (mut visits, mut seen) = (0, None);
-    let range = books.transfers.range_within(period);
-    let key = Key::new(Field::Account, account);
-    _ = books.visit(range, key, false, |row| {
-        if seen.replace(row) == Some(row) {
-            return ControlFlow::Continue(());
+    let mut walk = Walk {
+        rows: books.transfers.range_within(period),
+        reversed: false,
+    };
+    let (key, mut visits) = (Key::new(Field::Account, account), 0);
+    cursor(move |slice| {
+        let transfers = &slice.books.transfers;
+        let is_done = walk.by_key(slice, key, |row, reply| {
+            let event = &*transfers.event(row);
+            // Only the account's own rows are counted, because which other rows an index names
+            // depends on where they are stored.
+            let Some(side) = side(event, account) else {
+                return ControlFlow::Continue(());
+            };
+            visits += 1;
+            if visits > SUMS_VISITS_MAX {
+                records.stop_at(event.fields().timestamp.get());
+                return ControlFlow::Break(());
+            }
+            match counts(event, code) {
+                true => records.count(event, side, reply),
+                false => ControlFlow::Continue(()),
+            }
+        });
+        if is_done {
+            records.close(slice.reply);
         }
-        let event = &*books.transfers.event(TransferRow::new(row));
-        let timestamp = event.fields().timestamp.get();
-        visits += 1;
-        if visits > SUMS_VISITS_MAX {
-            records.stop_at(timestamp);
-            return ControlFlow::Break(());
-        }
-        match side(event, account) {
-            Some(side) if counts(event, filter.code.get()) => records.count(event, side, timestamp),
-            _ => ControlFlow::Continue(()),
-        }
-    });
-    records.close();
+        is_done
+    })
 }
 
 /// Returns whether a row counts towards the sums. Voids, expiries and spent ids do not, and neither
@@ -136,18 +166,18 @@ fn counts(event: &EventRow, code: u16) -> bool {
 }
 
 /// Accumulates the sums of one period at a time, and appends them to the reply.
-struct Records<'a> {
+struct Records {
     interval: u64,
     left: usize,
     /// The number of the period that is being accumulated, and its sums so far.
     open: Option<(u64, AccountSums)>,
-    reply: &'a mut Vec<u8>,
 }
 
-impl Records<'_> {
+impl Records {
     /// Adds a transfer to the sums of its period. Breaks if it would start a period beyond the
     /// limit on records.
-    fn count(&mut self, event: &EventRow, side: Side, timestamp: u64) -> ControlFlow<()> {
+    fn count(&mut self, event: &EventRow, side: Side, reply: &mut Vec<u8>) -> ControlFlow<()> {
+        let timestamp = event.fields().timestamp.get();
         let period = timestamp.checked_div(self.interval).unwrap_or(0);
         if self
             .open
@@ -158,7 +188,7 @@ impl Records<'_> {
                 self.stop_at(timestamp);
                 return ControlFlow::Break(());
             }
-            self.close();
+            self.close(reply);
             self.left -= 1;
         }
         let (_, sums) = self.open.get_or_insert_with(|| {
@@ -180,9 +210,9 @@ impl Records<'_> {
     }
 
     /// Appends the record of the current period to the reply.
-    fn close(&mut self) {
+    fn close(&mut self, reply: &mut Vec<u8>) {
         if let Some((_, sums)) = self.open.take() {
-            self.reply.extend_from_slice(sums.as_bytes());
+            reply.extend_from_slice(sums.as_bytes());
         }
     }
 }

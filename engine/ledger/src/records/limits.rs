@@ -30,11 +30,13 @@ const _: () = assert!(CHANGE_EVENTS_MAX * 384 <= 1_048_320 && CHANGES_MAX * 400 
 /// element needs a search.
 pub const MOMENTS_MAX: usize = 256;
 
+/// The maximum number of transactions, of 32 bytes each, in one reply to `get_open_transactions`.
+pub const OPEN_TRANSACTIONS_MAX: usize = EVENTS_MAX * 128 / 32;
+
 /// The maximum number of sets of limits in one `raise_limits` request.
 pub const RAISES_MAX: usize = 1;
 
-/// The maximum number of rows that one `get_account_sums` request reads, which takes a few
-/// milliseconds.
+/// The maximum number of an account's rows that one `get_account_sums` request reads.
 pub const SUMS_VISITS_MAX: usize = 65_536;
 
 /// The maximum number of changes that one `get_credit_limits` request examines, starting with the

@@ -8,6 +8,8 @@
 //!   that case a command first prefetches all rows that it needs, except those on recently used
 //!   pages.
 
+use core::ops::Range;
+
 use raft::state_machine::RestoreError;
 
 use crate::memory::account_blocks::AccountBlocks;
@@ -18,6 +20,7 @@ use crate::memory::pages::ChunkSource;
 use crate::memory::touched::Touched;
 use crate::records::account::Account;
 use crate::records::filter::Period;
+use crate::tables::cursors::Parked;
 
 /// The row number of an account in the table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,6 +36,8 @@ pub(crate) struct AccountTable {
     /// The pages that were used recently and are probably resident. It is `Some` only if rows may
     /// be in spill files.
     touched: Option<Touched>,
+    /// The reads in progress that must see an account before it changes.
+    pub(crate) parked: Parked,
 }
 
 impl AccountTable {
@@ -44,6 +49,7 @@ impl AccountTable {
             hasher,
             blocks: AccountBlocks::default(),
             touched: None,
+            parked: Parked::default(),
         }
     }
 
@@ -123,23 +129,24 @@ impl AccountTable {
         (0..self.rows.len()).map(|row| self.rows.get(row))
     }
 
-    /// Returns, in order, the accounts created within `period` that may have this ledger and code.
-    /// A ledger or code of 0 matches everything. The result can include other accounts, so the
-    /// caller filters it.
-    pub(crate) fn rows_within(
+    /// Returns the rows of the accounts that were created within `period`.
+    pub(crate) fn range_within(&self, period: Period) -> Range<usize> {
+        let rows = &self.rows;
+        rows.partition_point(|account| account.timestamp < period.first)
+            ..rows.partition_point(|account| account.timestamp <= period.last)
+    }
+
+    /// Returns, in order, the accounts in these rows that may have this ledger and code, each with
+    /// its row. A ledger or code of 0 matches everything. The result can include other accounts, so
+    /// the caller filters it.
+    pub(crate) fn candidates(
         &self,
-        period: Period,
+        rows: Range<usize>,
         ledger: u32,
         code: u16,
-    ) -> impl DoubleEndedIterator<Item = &AccountState> {
-        let first = self
-            .rows
-            .partition_point(|account| account.timestamp < period.first);
-        let end = self
-            .rows
-            .partition_point(|account| account.timestamp <= period.last);
-        let rows = self.blocks.candidates(first..end, ledger, code);
-        rows.map(|row| self.rows.get(row))
+    ) -> impl Iterator<Item = (usize, &AccountState)> {
+        let rows = self.blocks.candidates(rows, ledger, code);
+        rows.map(|row| (row, self.rows.get(row)))
     }
 
     #[inline(always)]
@@ -149,7 +156,13 @@ impl AccountTable {
 
     #[inline(always)]
     pub(crate) fn row_mut(&mut self, row: AccountRow) -> &mut AccountState {
-        self.rows.get_mut(row.0 as usize)
+        let row = row.0 as usize;
+        if !self.parked.is_empty() {
+            core::hint::cold_path();
+            let account = self.rows.get(row);
+            self.parked.each(|read| read.account_changes(row, account));
+        }
+        self.rows.get_mut(row)
     }
 
     /// Returns the row of the account with this id.
@@ -273,8 +286,7 @@ impl AccountTable {
     /// Returns whether an account was created at this timestamp.
     pub(crate) fn has_timestamp(&self, timestamp: u64) -> bool {
         let (first, last) = (timestamp, timestamp);
-        let mut rows = self.rows_within(Period { first, last }, 0, 0);
-        rows.next().is_some()
+        !self.range_within(Period { first, last }).is_empty()
     }
 
     /// Returns the bytes of memory that the accounts and their indexes use. Rows in spill files are

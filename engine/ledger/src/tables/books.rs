@@ -13,14 +13,14 @@ use crate::chapter::balances::Both;
 use crate::chapter::chapter_order::Shape;
 use crate::chapter::chapter_set::ChapterSet;
 use crate::chapter::event_row::{EventRow, RowKind};
-use crate::chapter::find_blocks::{FindBlocks, Key, each};
+use crate::chapter::find_blocks::{BLOCK, FindBlocks, Key};
 use crate::memory::id_index::IdHasher;
 use crate::records::account::AccountFlags;
 use crate::records::limits::{EXPIRIES_MAX, Limits};
 use crate::records::row::TransferRow;
 use crate::records::transfer::{Transfer, TransferFlags};
 use crate::tables::account_table::AccountTable;
-use crate::tables::common_values::Wanted;
+use crate::tables::cursors::{Parked, Table};
 use crate::tables::limit_table::CreditLimits;
 use crate::tables::open_transactions::OpenTransactions;
 use crate::tables::partners::Partners;
@@ -151,25 +151,21 @@ impl Books {
         }
     }
 
-    /// Passes each row in `range` that may meet the conditions of `wanted` to `take`, forwards or
-    /// backwards, until `take` breaks.
-    pub(crate) fn read_wanted(
-        &self,
-        range: Range<usize>,
-        wanted: &Wanted,
-        reversed: bool,
-        mut take: impl FnMut(&EventRow) -> ControlFlow<()>,
-    ) -> ControlFlow<()> {
+    /// Returns the rows that a search for the key finds through the same index as `row`.
+    pub(crate) fn indexed_with(&self, row: usize, key: Option<Key>) -> Range<usize> {
         let rows = self.transfers.rows();
-        let border = rows.attached().clamp(range.start, range.end);
-        let (old, new) = (range.start..border, border..range.end);
-        let chapters = rows.chapter_set();
-        if reversed {
-            each(new, reversed, |row| take(&rows.get(TransferRow::new(row))))?;
-            chapters.read_wanted(old, wanted, reversed, take)
-        } else {
-            chapters.read_wanted(old, wanted, reversed, &mut take)?;
-            each(new, reversed, |row| take(&rows.get(TransferRow::new(row))))
+        if row < rows.attached() {
+            return rows.chapter_set().indexed_with(row, key);
+        }
+        let first = row / BLOCK * BLOCK;
+        first.max(rows.attached())..first + BLOCK
+    }
+
+    /// Returns the cursors that are parked in a table.
+    pub(crate) const fn parked(&mut self, table: Table) -> &mut Parked {
+        match table {
+            Table::Accounts => &mut self.accounts.parked,
+            Table::Transactions => &mut self.transactions.parked,
         }
     }
 

@@ -146,38 +146,39 @@ impl Wanted {
 }
 
 impl ChapterSet {
-    /// Passes the rows in `range` whose block may meet all conditions to `take`, forwards or
-    /// backwards, until `take` breaks.
-    pub(crate) fn read_wanted(
+    /// Returns a row of the first tier-0 chapter in `range`, forwards or backwards, that may have a
+    /// block that meets all conditions.
+    pub(crate) fn first_wanted(
         &self,
         range: Range<usize>,
         wanted: &Wanted,
         reversed: bool,
-        mut take: impl FnMut(&EventRow) -> ControlFlow<()>,
-    ) -> ControlFlow<()> {
-        let mut rows = Vec::new();
-        let mut read = |chapter: &Chapter, places| {
-            let first = chapter.rows().start;
+    ) -> Option<usize> {
+        let mut found = None;
+        _ = self.each_within(range, None, reversed, |chapter, places| {
             wanted.visit(self, chapter, places, reversed, |places| {
-                rows.clear();
-                let block = first + places.start..first + places.end;
-                self.read(block, |event| rows.push(*event));
-                if reversed {
-                    rows.iter().rev().try_for_each(&mut take)
-                } else {
-                    rows.iter().try_for_each(&mut take)
-                }
+                found = Some(chapter.rows().start + places.start);
+                ControlFlow::Break(())
             })
-        };
-        self.each_within(range, None, reversed, |chapter, places| {
-            if !chapter.is_sparse() {
-                return read(chapter, places);
-            }
-            wanted.visit(self, chapter, places, reversed, |places| {
-                let (home, place) = self.home(chapter.rows().start + places.start);
-                read(home, place..place + places.len())
-            })
-        })
+        });
+        found
+    }
+
+    /// Passes the rows of each block in `range` that may meet all conditions to `take`, forwards or
+    /// backwards. The range must lie within one tier-0 chapter.
+    pub(crate) fn wanted_blocks(
+        &self,
+        range: Range<usize>,
+        wanted: &Wanted,
+        reversed: bool,
+        mut take: impl FnMut(Range<usize>),
+    ) {
+        let (home, place) = self.home(range.start);
+        let (first, places) = (home.rows().start, place..place + range.len());
+        _ = wanted.visit(self, home, places, reversed, |places| {
+            take(first + places.start..first + places.end);
+            ControlFlow::Continue(())
+        });
     }
 }
 
@@ -252,9 +253,8 @@ mod tests {
         set.add(chapter()).expect("the first one");
         let rows_read = |ledger, code, amounts| {
             let (wanted, mut rows) = (Wanted::new(ledger, code, &amounts), 0);
-            let _ = set.read_wanted(0..1 << ROW_BITS, &wanted, false, |_| {
-                rows += 1;
-                ControlFlow::Continue(())
+            set.wanted_blocks(0..1 << ROW_BITS, &wanted, false, |block| {
+                rows += block.len()
             });
             rows
         };

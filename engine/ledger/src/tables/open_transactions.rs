@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::records::mutants::{Mutant, is_planted};
 use crate::records::transaction::{cluster_of, is_first, number_of};
 use crate::records::transfer::{Transfer, TransferFlags};
+use crate::tables::cursors::Parked;
 
 /// The group's unresolved transactions.
 #[derive(Default)]
@@ -20,6 +21,8 @@ pub(crate) struct OpenTransactions {
     /// The transactions for which this group is the gate, and which it has not yet delegated to
     /// their decider.
     pub(crate) undelegated: BTreeSet<u128>,
+    /// The reads in progress that must learn of each change to `since`.
+    pub(crate) parked: Parked,
 }
 
 impl OpenTransactions {
@@ -73,14 +76,20 @@ impl OpenTransactions {
             *self.accounts.entry(account.get()).or_default() += 1;
         }
         if is_first(id) {
-            self.since
-                .insert(number_of(id), reservation.timestamp.get());
+            let number = number_of(id);
+            self.since.insert(number, reservation.timestamp.get());
+            self.parked
+                .each(|read| read.transaction_changes(number, None));
         }
     }
 
     pub(crate) fn remove(&mut self, reservation: &Transfer) {
         self.promised.remove(&reservation.pending_id.get());
-        self.since.remove(&number_of(reservation.id.get()));
+        let number = number_of(reservation.id.get());
+        if let since @ Some(_) = self.since.remove(&number) {
+            self.parked
+                .each(|read| read.transaction_changes(number, since));
+        }
         count_down(&mut self.counts, cluster_of(reservation.id.get()));
         count_down(&mut self.accounts, reservation.debit_account_id.get());
         count_down(&mut self.accounts, reservation.credit_account_id.get());

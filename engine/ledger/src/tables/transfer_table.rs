@@ -229,6 +229,12 @@ impl TransferTable {
         )
     }
 
+    /// Returns whether one of the first `end` rows has this transfer id or spent id.
+    pub(crate) fn has_before(&self, id: u128, end: usize) -> bool {
+        let row = self.find_row(id, self.hasher.hash(id), Sifted::Maybe);
+        row.is_some_and(|row| (row.0 as usize) < end)
+    }
+
     /// Returns the transaction record that is stored under this id. If another kind of row has the
     /// id, it returns a refusal.
     pub(crate) fn record(&self, id: u128) -> Option<Record> {

@@ -4,16 +4,21 @@
 use std::sync::Arc;
 
 use raft::sender::Sender;
+use raft::ids::Index;
 use raft::state_machine::{
-    Admission, Asker, ChapterBytes, Command, Handover, Refusal, RestoreError, StateMachine,
-    TableFill,
+    Admission, Asker, ChapterBytes, Command, Handover, QueryCost, QuerySlice, Refusal,
+    RestoreError, StateMachine, TableFill,
 };
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::Chronicle;
 use crate::build::{Build, Met, NEWER};
-use crate::machine::{Machine, Model, Workload};
+use crate::machine::{Machine, Model, SMALL_CHAPTERS, Workload};
 use crate::verdict::Scope;
+
+/// The cost that a slow step of a read reports. It ends the slice, and makes reads pause for about a
+/// millisecond, as a step that waits for the disk does.
+const SLOW_STEP_ROWS: usize = 200_000;
 
 /// A bug in the state machine that the exam can plant.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -45,6 +50,8 @@ pub struct Watched {
     flaw: Flaw,
     /// The memory that `Flaw::Keeps` has leaked.
     kept: Vec<u8>,
+    /// True if every step of a read is slow, so that entries are applied between its slices.
+    reads_slowly: bool,
 }
 
 impl Watched {
@@ -67,13 +74,16 @@ impl Watched {
             last: 0,
             flaw,
             kept: Vec::new(),
+            reads_slowly: false,
         }
     }
 
-    /// Replaces the empty state machine by one with the chapter size that this seed uses.
+    /// Replaces the empty state machine by one with the chapter size and the speed of reads that
+    /// this seed uses.
     #[must_use]
     pub(crate) fn for_seed(mut self, seed: u64) -> Self {
         self.machine = Machine::for_seed(self.model, self.scope.group, seed);
+        self.reads_slowly = seed >= SMALL_CHAPTERS;
         self
     }
 
@@ -225,6 +235,31 @@ impl StateMachine for Watched {
             }
             _ => self.machine.query(operation, payload, reply),
         }
+    }
+
+    fn query_cost(&self, operation: u8, payload: &[u8]) -> QueryCost {
+        let kept = self.machine.kept();
+        kept.map_or_else(QueryCost::default, |kept| {
+            kept.query_cost(operation, payload)
+        })
+    }
+
+    fn query_slice(&mut self, slice: QuerySlice<'_>) -> Option<Index> {
+        let is_flawed = matches!(self.flaw, Flaw::EmptyReads(_));
+        let Some(kept) = self.machine.kept_mut().filter(|_| !is_flawed) else {
+            self.query(slice.operation, slice.payload, slice.reply);
+            return Some(slice.applied);
+        };
+        let least = if self.reads_slowly { SLOW_STEP_ROWS } else { 0 };
+        let spend = &mut |rows: usize| (slice.spend)(rows.max(least));
+        let request = (slice.operation, slice.payload);
+        kept.query_slice(QuerySlice::new(
+            slice.applied,
+            request,
+            slice.progress,
+            slice.reply,
+            spend,
+        ))
     }
 
     fn digest(&self) -> u128 {

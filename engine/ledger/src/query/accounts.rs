@@ -1,0 +1,155 @@
+//! The lookup and the query for accounts, whose balances may change between two slices.
+
+use std::collections::BTreeMap;
+
+use zerocopy::little_endian::U128;
+use zerocopy::{FromBytes, IntoBytes};
+
+use crate::memory::account_state::AccountState;
+use crate::query::known;
+use crate::query::walk::{STEP_ROWS, Walk};
+use crate::records::filter::QueryFilter;
+use crate::records::limits::RESULTS_MAX;
+use crate::tables::account_table::AccountRow;
+use crate::tables::books::Books;
+use crate::tables::cursors::{Cursor, Slice, Table, View};
+
+/// The number of ids that one step of a lookup searches for. Their pages are requested from spill
+/// files together.
+const STEP_IDS: usize = 32;
+
+/// Begins `lookup_accounts`, which skips unknown ids.
+pub(crate) fn lookup(books: &Books) -> Box<dyn Cursor> {
+    Box::new(Lookup {
+        rows: Vec::new(),
+        accounts: books.accounts.len(),
+    })
+}
+
+/// A lookup of accounts. If commands were applied between its slices, its last slice copies the
+/// accounts again. That is quick, because their rows and the reply are in the cache by then, and it
+/// spares the most common read from being parked.
+struct Lookup {
+    /// The row of each id that was searched for.
+    rows: Vec<Option<AccountRow>>,
+    /// The number of accounts at the first slice.
+    accounts: usize,
+}
+
+impl Cursor for Lookup {
+    fn advance(&mut self, slice: &mut Slice<'_>) -> bool {
+        let accounts = &slice.books.accounts;
+        let ids = <[U128]>::ref_from_bytes(slice.body).unwrap_or_default();
+        let append = |row: Option<AccountRow>, reply: &mut Vec<u8>| {
+            if let Some(row) = row {
+                reply.extend_from_slice(accounts.row(row).to_wire().as_bytes());
+            }
+        };
+        for step in ids[self.rows.len()..].chunks(STEP_IDS) {
+            step.iter().for_each(|id| accounts.fetch_to_read(id.get()));
+            for row in step.iter().map(|id| accounts.find(id.get())) {
+                append(row, slice.reply);
+                self.rows.push(row);
+            }
+            if !(slice.spend)(4 * step.len()) && self.rows.len() < ids.len() {
+                return false;
+            }
+        }
+        if slice.has_changed {
+            slice.reply.clear();
+            let has_grown = accounts.len() > self.accounts;
+            for (row, id) in self.rows.iter().zip(ids) {
+                let row = row.or_else(|| has_grown.then(|| accounts.find(id.get()))?);
+                append(row, slice.reply);
+            }
+        }
+        true
+    }
+
+    fn view(&self) -> View {
+        View::Latest
+    }
+}
+
+/// Begins `query_accounts`. Ledger and code are indexed, but a search by user data scans the
+/// accounts.
+pub(crate) fn query(books: &Books, filter: &QueryFilter) -> Box<dyn Cursor> {
+    let Some(period) = filter.period() else {
+        return known(Vec::new());
+    };
+    Box::new(Query {
+        filter: *filter,
+        walk: Walk {
+            rows: books.accounts.range_within(period),
+            reversed: filter.reversed(),
+        },
+        left: RESULTS_MAX.min(filter.limit.get() as usize),
+        copies: BTreeMap::new(),
+    })
+}
+
+struct Query {
+    filter: QueryFilter,
+    walk: Walk,
+    /// The number of results that may still be returned.
+    left: usize,
+    /// The matching accounts that changed before the scan reached them, as they were at first. Only
+    /// the nearest `left` are kept, because the scan ends before it reaches any other.
+    copies: BTreeMap<usize, AccountState>,
+}
+
+impl Cursor for Query {
+    fn advance(&mut self, slice: &mut Slice<'_>) -> bool {
+        let (accounts, filter) = (&slice.books.accounts, self.filter);
+        let mut found = Vec::new();
+        while !self.walk.rows.is_empty() && self.left > 0 {
+            let (rows, mut cost) = (self.walk.step(), 1);
+            found.extend(
+                accounts
+                    .candidates(rows, filter.ledger.get(), filter.code.get())
+                    .inspect(|_| cost = STEP_ROWS)
+                    .filter(|(_, account)| filter.selects_account(account)),
+            );
+            if self.walk.reversed {
+                found.reverse();
+            }
+            for (row, account) in found.drain(..).take(self.left) {
+                let account = self.copies.remove(&row).unwrap_or(*account);
+                slice.reply.extend_from_slice(account.to_wire().as_bytes());
+                self.left -= 1;
+            }
+            if !(slice.spend)(cost) {
+                break;
+            }
+        }
+        self.walk.rows.is_empty() || self.left == 0
+    }
+
+    fn view(&self) -> View {
+        View::Parked(Table::Accounts)
+    }
+
+    fn account_changes(&mut self, row: usize, account: &AccountState) {
+        if !self.walk.rows.contains(&row) || !self.filter.selects_account(account) {
+            return;
+        }
+        self.copies.entry(row).or_insert(*account);
+        if self.copies.len() > self.left {
+            match self.walk.reversed {
+                true => self.copies.pop_first(),
+                false => self.copies.pop_last(),
+            };
+        }
+    }
+}
+
+impl QueryFilter {
+    /// Returns whether the account matches every condition other than the time range.
+    fn selects_account(&self, account: &AccountState) -> bool {
+        (self.user_data_128.get() == 0 || self.user_data_128.get() == account.user_data_128)
+            && (self.user_data_64.get() == 0 || self.user_data_64.get() == account.user_data_64)
+            && (self.user_data_32.get() == 0 || self.user_data_32.get() == account.user_data_32)
+            && (self.ledger.get() == 0 || self.ledger.get() == account.ledger)
+            && (self.code.get() == 0 || self.code.get() == account.code)
+    }
+}

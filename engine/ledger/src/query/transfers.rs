@@ -1,0 +1,187 @@
+//! The lookups and queries for transfers, and for the balances after them.
+//!
+//! A query returns at most [`RESULTS_MAX`] results, in ascending or descending order of time.
+
+use core::ops::{ControlFlow, RangeInclusive};
+
+use zerocopy::little_endian::{U32, U128};
+use zerocopy::{FromBytes, IntoBytes};
+
+use crate::chapter::balances::Side;
+use crate::chapter::event_row::{EventRow, RowKind};
+use crate::chapter::find_blocks::{Field, Key};
+use crate::query::walk::{BlockWalk, Walk};
+use crate::query::{ROW, cursor, known};
+use crate::records::account::AccountFlags;
+use crate::records::filter::{AccountFilter, QueryFilter, TransferFilter};
+use crate::records::limits::RESULTS_MAX;
+use crate::records::row::TransferRow;
+use crate::records::transfer::Transfer;
+use crate::tables::books::Books;
+use crate::tables::common_values::Wanted;
+use crate::tables::cursors::Cursor;
+
+/// Begins `lookup_transfers`, which skips unknown ids.
+pub(crate) fn lookup(books: &Books) -> Box<dyn Cursor> {
+    let (end, mut done) = (books.transfers.len(), 0);
+    let mut last: Option<(u128, TransferRow)> = None;
+    cursor(move |slice| {
+        let transfers = &slice.books.transfers;
+        let ids = <[U128]>::ref_from_bytes(slice.body).unwrap_or_default();
+        for id in ids.iter().skip(done).map(|id| id.get()) {
+            // Clients often look transfers up in order of creation, so try the row after the
+            // previous match before searching the index.
+            let behind = last.filter(|(before, _)| *before < id);
+            let behind = behind.map(|(_, row)| row.0 as usize + 1);
+            let behind = behind.filter(|row| *row < end).map(TransferRow::new);
+            let found = behind.and_then(|row| {
+                let event = transfers.event(row);
+                let is_it = event.kind() == RowKind::Transfer && event.fields().id.get() == id;
+                is_it.then(|| (row, event.transfer()))
+            });
+            let found = found.or_else(|| {
+                let row = transfers.find_transfer(id)?;
+                ((row.0 as usize) < end).then(|| (row, transfers.row(row)))
+            });
+            if let Some((row, transfer)) = found {
+                slice.reply.extend_from_slice(transfer.as_bytes());
+                last = Some((id, row));
+            }
+            done += 1;
+            if !(slice.spend)(ROW) {
+                break;
+            }
+        }
+        done >= ids.len()
+    })
+}
+
+/// Begins `get_account_transfers`.
+pub(crate) fn of_account(books: &Books, filter: &AccountFilter) -> Box<dyn Cursor> {
+    search_account(books, *filter, |_, _, transfer, reply| {
+        reply.extend_from_slice(transfer.as_bytes());
+    })
+}
+
+/// Begins `get_account_balances`, which finds nothing unless the account has the `history` flag.
+pub(crate) fn balances(books: &Books, filter: &AccountFilter) -> Box<dyn Cursor> {
+    let id = filter.account_id;
+    let account = books.accounts.find(id.get());
+    let account = account.map(|row| books.accounts.row(row));
+    if !account.is_some_and(|account| account.flags.has(AccountFlags::HISTORY)) {
+        return known(Vec::new());
+    }
+    search_account(books, *filter, move |books, row, transfer, reply| {
+        let debits = transfer.debit_account_id == id;
+        let side = if debits { Side::Debit } else { Side::Credit };
+        let balances = books.transfers.balances(row);
+        reply.extend_from_slice(balances.to_wire(side, transfer.timestamp.get()).as_bytes());
+    })
+}
+
+/// Begins a search that passes each transfer that an account filter selects to `append`.
+fn search_account(
+    books: &Books,
+    filter: AccountFilter,
+    append: impl Fn(&Books, TransferRow, &Transfer, &mut Vec<u8>) + Send + 'static,
+) -> Box<dyn Cursor> {
+    let Some(period) = filter.period() else {
+        return known(Vec::new());
+    };
+    let key = Key::new(Field::Account, filter.account_id.get());
+    let mut walk = Walk {
+        rows: books.transfers.range_within(period),
+        reversed: filter.reversed(),
+    };
+    let mut left = Left::of(filter.limit);
+    cursor(move |slice| {
+        let books = slice.books;
+        walk.by_key(slice, key, |row, reply| {
+            match transfer_in(&books.transfers.event(row)) {
+                Some(transfer) if filter.selects(&transfer) => {
+                    append(books, row, &transfer, reply);
+                    left.count()
+                }
+                _ => ControlFlow::Continue(()),
+            }
+        })
+    })
+}
+
+/// Begins `query_transfers`.
+pub(crate) fn query(books: &Books, filter: &QueryFilter) -> Box<dyn Cursor> {
+    search(books, *filter, 0..=u128::MAX)
+}
+
+/// Begins `find_transfers`, whose filter also has a range of amounts.
+pub(crate) fn find(books: &Books, filter: &TransferFilter) -> Box<dyn Cursor> {
+    match filter.amounts() {
+        Some(amounts) => search(books, filter.query, amounts),
+        None => known(Vec::new()),
+    }
+}
+
+/// Begins a search for matching transfers. It uses the selective user-data index if the filter has
+/// user data, and otherwise the block-level index of ledger, code and amount.
+fn search(books: &Books, filter: QueryFilter, amounts: RangeInclusive<u128>) -> Box<dyn Cursor> {
+    let Some(period) = filter.period() else {
+        return known(Vec::new());
+    };
+    let mut walk = Walk {
+        rows: books.transfers.range_within(period),
+        reversed: filter.reversed(),
+    };
+    let wanted = Wanted::new(filter.ledger.get(), filter.code.get(), &amounts);
+    let mut left = Left::of(filter.limit);
+    let mut take = move |event: &EventRow, reply: &mut Vec<u8>| match transfer_in(event) {
+        Some(one) if filter.selects_transfer(&one) && amounts.contains(&one.amount.get()) => {
+            reply.extend_from_slice(one.as_bytes());
+            left.count()
+        }
+        _ => ControlFlow::Continue(()),
+    };
+    let Some(key) = filter.key() else {
+        let mut walk = BlockWalk::new(walk, wanted);
+        return cursor(move |slice| walk.advance(slice, &mut take));
+    };
+    cursor(move |slice| {
+        let transfers = &slice.books.transfers;
+        walk.by_key(slice, key, |row, reply| take(&transfers.event(row), reply))
+    })
+}
+
+fn transfer_in(event: &EventRow) -> Option<Transfer> {
+    (event.kind() == RowKind::Transfer).then(|| event.transfer())
+}
+
+/// The number of results that a query may still return, which is never 0 at first.
+struct Left(usize);
+
+impl Left {
+    fn of(limit: U32) -> Self {
+        Self(RESULTS_MAX.min(limit.get() as usize))
+    }
+
+    /// Counts a result, and breaks if it was the last one.
+    const fn count(&mut self) -> ControlFlow<()> {
+        self.0 -= 1;
+        match self.0 {
+            0 => ControlFlow::Break(()),
+            _ => ControlFlow::Continue(()),
+        }
+    }
+}
+
+impl QueryFilter {
+    /// Returns the index key for the first user-data field that the filter sets, or `None` if it
+    /// sets none.
+    fn key(&self) -> Option<Key> {
+        let user_data = [
+            (Field::UserData128, self.user_data_128.get()),
+            (Field::UserData64, self.user_data_64.get().into()),
+            (Field::UserData32, self.user_data_32.get().into()),
+        ];
+        let (field, value) = user_data.into_iter().find(|(_, value)| *value != 0)?;
+        Some(Key::new(field, value))
+    }
+}

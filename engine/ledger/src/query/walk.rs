@@ -1,0 +1,167 @@
+//! Searches through the history that can stop after any step and continue later.
+//!
+//! A search remembers only row numbers. They stay valid when rows move from memory into a chapter
+//! and when indexes are merged, so each step uses whichever index covers its rows by then.
+
+use core::ops::{ControlFlow, Range};
+use std::collections::VecDeque;
+
+use crate::chapter::event_row::EventRow;
+use crate::chapter::find_blocks::Key;
+use crate::query::{ROW, SEARCH};
+use crate::records::row::TransferRow;
+use crate::tables::books::Books;
+use crate::tables::common_values::Wanted;
+use crate::tables::cursors::Slice;
+
+/// The number of adjacent rows that one step of a scan reads.
+pub(super) const STEP_ROWS: usize = 128;
+
+/// The rows that a search has not passed yet, and its direction.
+pub(super) struct Walk {
+    pub(super) rows: Range<usize>,
+    pub(super) reversed: bool,
+}
+
+impl Walk {
+    /// Returns the row that comes next. There must be one.
+    const fn next(&self) -> usize {
+        match self.reversed {
+            true => self.rows.end - 1,
+            false => self.rows.start,
+        }
+    }
+
+    /// Returns the part of `span` that has not been passed.
+    fn within(&self, span: Range<usize>) -> Range<usize> {
+        span.start.max(self.rows.start)..span.end.min(self.rows.end)
+    }
+
+    /// Moves past these rows, and past all that come before them.
+    const fn pass(&mut self, rows: &Range<usize>) {
+        match self.reversed {
+            true => self.rows.end = rows.start,
+            false => self.rows.start = rows.end,
+        }
+    }
+
+    /// Moves past the rows of one step of a scan, and returns them. There must be a row left.
+    pub(super) fn step(&mut self) -> Range<usize> {
+        let first = self.next() / STEP_ROWS * STEP_ROWS;
+        let rows = self.within(first..first + STEP_ROWS);
+        self.pass(&rows);
+        rows
+    }
+
+    /// Passes each row that may match the key to `visit` once, together with the reply. Returns
+    /// true if no row is left or `visit` broke, and false if the slice is over.
+    pub(super) fn by_key(
+        &mut self,
+        slice: &mut Slice<'_>,
+        key: Key,
+        mut visit: impl FnMut(TransferRow, &mut Vec<u8>) -> ControlFlow<()>,
+    ) -> bool {
+        let books = slice.books;
+        let attached = books.transfers.rows().attached();
+        while !self.rows.is_empty() {
+            let rows = self.within(books.indexed_with(self.next(), Some(key)));
+            let mut is_done = false;
+            let flow = books.visit(rows.clone(), key, self.reversed, |row| {
+                // An index may name a row twice in succession.
+                if !self.rows.contains(&row) {
+                    return ControlFlow::Continue(());
+                }
+                self.pass(&(row..row + 1));
+                is_done = visit(TransferRow::new(row), slice.reply).is_break();
+                match !is_done && (slice.spend)(if row < attached { ROW } else { 1 }) {
+                    true => ControlFlow::Continue(()),
+                    false => ControlFlow::Break(()),
+                }
+            });
+            if flow.is_break() {
+                return is_done;
+            }
+            self.pass(&rows);
+            if !(slice.spend)(SEARCH) {
+                break;
+            }
+        }
+        self.rows.is_empty()
+    }
+}
+
+/// A search by ledger, code and amount, which scans the blocks that may have such transfers.
+pub(super) struct BlockWalk {
+    walk: Walk,
+    wanted: Wanted,
+    /// The blocks that the indexes have named and that are not read yet, in the search's order.
+    blocks: VecDeque<Walk>,
+}
+
+impl BlockWalk {
+    pub(super) const fn new(walk: Walk, wanted: Wanted) -> Self {
+        Self {
+            walk,
+            wanted,
+            blocks: VecDeque::new(),
+        }
+    }
+
+    /// Passes each row that may meet the conditions to `take`, together with the reply. Returns
+    /// true if no row is left or `take` broke, and false if the slice is over.
+    pub(super) fn advance(
+        &mut self,
+        slice: &mut Slice<'_>,
+        mut take: impl FnMut(&EventRow, &mut Vec<u8>) -> ControlFlow<()>,
+    ) -> bool {
+        let mut events = Vec::new();
+        loop {
+            let cost = if let Some(block) = self.blocks.front_mut() {
+                events.clear();
+                read(slice.books, block.step(), &mut events);
+                if block.reversed {
+                    events.reverse();
+                }
+                if block.rows.is_empty() {
+                    self.blocks.pop_front();
+                }
+                if events.iter().any(|row| take(row, slice.reply).is_break()) {
+                    return true;
+                }
+                events.len()
+            } else if self.walk.rows.is_empty() {
+                return true;
+            } else {
+                self.find_blocks(slice.books);
+                SEARCH
+            };
+            if !(slice.spend)(cost) {
+                return false;
+            }
+        }
+    }
+
+    /// Consults the next index, and queues the blocks of the first tier-0 chapter that it names.
+    fn find_blocks(&mut self, books: &Books) {
+        let (walk, table) = (&mut self.walk, books.transfers.rows());
+        let (chapters, reversed) = (table.chapter_set(), walk.reversed);
+        let mut rows = walk.within(books.indexed_with(walk.next(), None));
+        let mut queue = |rows| self.blocks.push_back(Walk { rows, reversed });
+        if rows.start >= table.attached() {
+            queue(rows.clone());
+        } else if let Some(row) = chapters.first_wanted(rows.clone(), &self.wanted, reversed) {
+            rows = walk.within(chapters.home(row).0.rows());
+            chapters.wanted_blocks(rows.clone(), &self.wanted, reversed, queue);
+        }
+        walk.pass(&rows);
+    }
+}
+
+/// Appends copies of these rows to `events`.
+fn read(books: &Books, rows: Range<usize>, events: &mut Vec<EventRow>) {
+    let table = books.transfers.rows();
+    let border = table.attached().clamp(rows.start, rows.end);
+    let chapters = table.chapter_set();
+    chapters.read(rows.start..border, |event| events.push(*event));
+    events.extend((border..rows.end).map(|row| *table.get(TransferRow::new(row))));
+}

@@ -1,0 +1,116 @@
+//! The cursor of a read that runs in slices, and the way in which a table keeps it consistent.
+//!
+//! Commands are applied between a read's slices. Rows of the history never change, so most cursors
+//! only remember how many rows there were at first. A cursor over accounts or open transactions is
+//! *parked* in that table between slices, and sees each row before it changes (copy-on-write).
+//!
+//! - A table has at most [`PARKED_MAX`] parked cursors, because each costs every change a call.
+//! - A parked cursor is dropped once its read has dropped the [`Ticket`].
+
+use std::sync::{Arc, Weak};
+
+use crate::memory::account_state::AccountState;
+use crate::tables::books::Books;
+
+/// The maximum number of cursors that are parked in one table.
+const PARKED_MAX: usize = 4;
+
+/// What a cursor works with during one slice.
+pub(crate) struct Slice<'a> {
+    pub(crate) books: &'a Books,
+    /// The body of the request.
+    pub(crate) body: &'a [u8],
+    /// The reply so far.
+    pub(crate) reply: &'a mut Vec<u8>,
+    /// True if commands were applied since the read's first slice.
+    pub(crate) has_changed: bool,
+    /// Reports work that was done, counted in rows in memory. Returns false when the slice is over.
+    pub(crate) spend: &'a mut dyn FnMut(usize) -> bool,
+}
+
+/// A table whose rows change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Table {
+    Accounts,
+    Transactions,
+}
+
+/// The way in which a cursor obtains an answer that holds at one moment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum View {
+    /// It reads only rows that never change, and answers as of its first slice.
+    History,
+    /// It is parked in this table, and answers as of its first slice.
+    Parked(Table),
+    /// It copies a bounded number of rows in its last slice, and answers as of that slice.
+    Latest,
+}
+
+/// The progress of one read.
+pub(crate) trait Cursor: Send {
+    /// Continues the read by at least one step, until it ends or the slice is over. Returns true if
+    /// the reply is complete.
+    fn advance(&mut self, slice: &mut Slice<'_>) -> bool;
+
+    fn view(&self) -> View {
+        View::History
+    }
+
+    /// Shows a parked cursor an account that is about to change.
+    fn account_changes(&mut self, _row: usize, _account: &AccountState) {}
+
+    /// Tells a parked cursor that a transaction is opened, or that it is closed after having been
+    /// open `since` that timestamp.
+    fn transaction_changes(&mut self, _number: u128, _since: Option<u64>) {}
+}
+
+impl<F: FnMut(&mut Slice<'_>) -> bool + Send> Cursor for F {
+    fn advance(&mut self, slice: &mut Slice<'_>) -> bool {
+        self(slice)
+    }
+}
+
+/// A read's claim to its parked cursor.
+pub(crate) struct Ticket(Arc<()>);
+
+/// The cursors that are parked in one table.
+#[derive(Default)]
+pub(crate) struct Parked(Vec<(Weak<()>, Box<dyn Cursor>)>);
+
+impl Parked {
+    #[inline(always)]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Returns whether another cursor may be parked.
+    pub(crate) fn has_room(&mut self) -> bool {
+        self.each(|_| {});
+        self.0.len() < PARKED_MAX
+    }
+
+    pub(crate) fn park(&mut self, cursor: Box<dyn Cursor>) -> Ticket {
+        let ticket = Arc::new(());
+        self.0.push((Arc::downgrade(&ticket), cursor));
+        Ticket(ticket)
+    }
+
+    /// Removes and returns a cursor. Returns `None` if it was parked in another table.
+    pub(crate) fn take(&mut self, ticket: &Ticket) -> Option<Box<dyn Cursor>> {
+        let mut owners = self.0.iter();
+        let at = owners.position(|(owner, _)| owner.as_ptr() == Arc::as_ptr(&ticket.0))?;
+        Some(self.0.swap_remove(at).1)
+    }
+
+    /// Calls `tell` for each cursor whose read is still in progress, and drops the others.
+    #[inline(never)]
+    pub(crate) fn each(&mut self, mut tell: impl FnMut(&mut dyn Cursor)) {
+        self.0.retain_mut(|(owner, cursor)| {
+            let is_wanted = owner.strong_count() > 0;
+            if is_wanted {
+                tell(&mut **cursor);
+            }
+            is_wanted
+        });
+    }
+}
