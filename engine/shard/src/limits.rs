@@ -19,6 +19,35 @@ pub const WAITING_REQUESTS_MAX: usize = 64 * 1024;
 /// answered with "busy".
 pub const CONNECTION_REQUESTS_MAX: u32 = 4096;
 
+/// The maximum number of requests for reports, such as the status, that wait on one connection.
+pub const CONNECTION_REPORTS_MAX: usize = 64;
+
+/// The maximum bytes of the requests, and of the replies, in one queue of reads. A connection has
+/// four queues: lookups and scans, each with small and with large replies. Further requests are
+/// answered with "busy", and further replies are not begun yet.
+pub const READ_QUEUE_BYTES_MAX: usize = 8 * 1024 * 1024;
+
+/// The maximum bytes of the requests in all of a core's queues of one kind.
+pub const READ_REQUEST_BYTES_MAX: usize = 32 * 1024 * 1024;
+
+/// The maximum bytes of the replies in all of a core's queues of one kind.
+pub const READ_REPLY_BYTES_MAX: usize = 64 * 1024 * 1024;
+
+/// The time for which a client may leave its replies unread while other reads wait for that memory,
+/// in nanoseconds. It is then disconnected.
+pub const READ_DEAF_NS: u64 = 2_000_000_000;
+
+/// The time that reads get in a short turn of a core that writes, in nanoseconds. A write passes
+/// through about three turns of its leader, and may wait this long before each.
+pub const READ_SLICE_NS: u64 = 50_000;
+
+/// The time that reads get in a short turn of a core that does not write, in nanoseconds.
+pub const READ_SLICE_NS_IDLE: u64 = 200_000;
+
+/// The divisor for reads in a long turn, which may take the time of the turn's other work divided
+/// by this number.
+pub const READ_SHARE: u64 = 3;
+
 /// The bytes of applied and durable entries that one core keeps in memory for followers that lag
 /// slightly. The core's groups share them equally.
 pub const WINDOW_BYTES_MAX: usize = 32 * 1024 * 1024;

@@ -25,9 +25,11 @@ pub(crate) mod members;
 pub mod memory;
 pub mod orders;
 pub(crate) mod peer_positions;
+pub mod reads;
 mod relay;
 mod replicate;
 mod report;
+pub(crate) mod report_queue;
 mod steering;
 mod time;
 pub mod unfinished;
@@ -60,6 +62,8 @@ pub use crate::shard::comparison::SetAside;
 use crate::shard::leaving::Leaving;
 use crate::shard::members::Members;
 use crate::shard::peer_positions::PeerPositions;
+use crate::shard::reads::queues::Reads;
+use crate::shard::report_queue::ReportQueue;
 use crate::snapshot::Snapshots;
 use crate::turn::Turn;
 use crate::turn::apply::{self, Budget};
@@ -100,6 +104,8 @@ pub struct Shard<D: Device, T, M> {
     pub(crate) leaving: Option<Leaving>,
     pub(crate) members: Members,
     pub(crate) turn: Turn,
+    pub(crate) reads: Reads,
+    pub(crate) reports: ReportQueue,
     pub(crate) snapshots: Snapshots,
     pub(crate) history: Histories,
     pub(crate) log_space: LogSpace,
@@ -171,6 +177,9 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             self.event(event, now, clock);
         }
         self.turn.events = events;
+        if !self.reports.is_empty() {
+            self.report_once(now, clock);
+        }
         if !self.turn.activity.has_news
             && self.rests()
             && let Some(next) = self.rest(began, now, busy, clock)
@@ -189,20 +198,18 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         self.io.transport.flush();
         let left = self.apply(clock);
         self.meet_demands(now);
-        if self.io.archive.has_lost() {
-            // Send no replies, because they may depend on bytes that the disk could not read.
+        let Some(reads) = self.reply(began, clock) else {
             return NextTurn::Stop;
-        }
-        self.turn.replies.send(&mut self.io.transport);
-        self.io.transport.flush();
+        };
         self.take_installs(now);
         let wants = self.maintenance(now, busy || left, &|| clock.now());
+        let wants = wants.and(reads);
         self.io.transport.flush();
         if has_failed || self.turn.storage == Persisted::Failed {
             self.turn.notices.tell(Notice::LogFailed);
             return NextTurn::Stop;
         }
-        let left = left || !self.turn.outbound.is_empty();
+        let left = left || !self.turn.outbound.is_empty() || !self.reports.is_empty();
         if busy || left {
             self.metrics
                 .watch
@@ -222,6 +229,28 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         NextTurn::Wait(Some(later.map_or(wake, |later| later.min(wake))))
     }
 
+    /// Sends the turn's replies. The reads get their slices only then, so that they delay none of
+    /// those. Returns `None` if the node must stop.
+    fn reply(&mut self, began: Time, clock: &impl Clock) -> Option<Wants> {
+        self.send_replies()?;
+        if self.reads.is_idle() {
+            return Some(Wants::Wait(None));
+        }
+        let wants = self.read(began, clock);
+        self.send_replies()?;
+        Some(wants)
+    }
+
+    fn send_replies(&mut self) -> Option<()> {
+        if self.io.archive.has_lost() {
+            // Send no replies, because they may depend on bytes that the disk could not read.
+            return None;
+        }
+        self.turn.replies.send(&mut self.io.transport);
+        self.io.transport.flush();
+        Some(())
+    }
+
     /// Returns whether nothing is left to do until the next request, timer or heartbeat. A turn
     /// that received only heartbeats can then end early.
     fn rests(&self) -> bool {
@@ -232,6 +261,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             && self.turn.ready.is_empty()
             && self.turn.installs.is_empty()
             && self.turn.replies.is_clear()
+            && self.reads.is_idle()
             && self.has_no_maintenance()
     }
 
@@ -380,13 +410,17 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         for slot in ready {
             let replica = &mut self.groups.replicas[slot as usize];
             let (before, is_served) = (replica.applied, !budget.is_spent());
-            replica.is_ready = apply::apply(
+            replica.is_ready = apply::apply_entries(
                 replica,
                 &mut self.turn.replies,
                 &mut budget,
                 (&mut self.turn.scratch, &mut self.turn.unpacked),
                 clock,
             );
+            for read in apply::take_reads(replica) {
+                self.reads
+                    .push((replica, slot), read, &mut self.turn.replies);
+            }
             self.metrics.counts.applied += replica.applied.0 - before.0;
             if let Some(notice) = replica.look_at_tables(clock.now()) {
                 self.turn.notices.tell(notice);

@@ -45,6 +45,8 @@ mod levels;
 mod moved_folders;
 #[path = "main/overtaken.rs"]
 mod overtaken;
+#[path = "main/reads.rs"]
+mod reads;
 #[path = "main/refusals.rs"]
 mod refusals;
 #[path = "main/relocation.rs"]

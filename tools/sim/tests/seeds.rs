@@ -3,7 +3,7 @@
 use sim::campaign::Campaign;
 use sim::coverage::Point;
 use sim::faults::Kind;
-use sim::machine::Workload;
+use sim::machine::{SMALL_CHAPTERS, Workload};
 use sim::plan::{Asked, Planted};
 use sim::report;
 use sim::run;
@@ -42,6 +42,16 @@ fn thirty_seeds_of_twenty_seconds_keep_all_promises() {
         let numbers = check(seed, &asked(nodes, 17)).numbers;
         assert!(numbers.simulated_ns >= 20_000_000_000);
         assert!(numbers.answered > 20, "a run without answers shows nothing");
+    }
+}
+
+/// From this seed on, entries are applied between any two steps of a read.
+#[test]
+fn reads_in_slices_show_the_state_at_their_index() {
+    for seed in SMALL_CHAPTERS..SMALL_CHAPTERS + 2 {
+        let mut asked = asked(3, 3);
+        asked.rate = Some(400);
+        assert!(check(seed, &asked).numbers.answered > 200);
     }
 }
 

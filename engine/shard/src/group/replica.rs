@@ -108,6 +108,8 @@ pub struct Replica<M> {
     /// True while the state machine has no valid state, because a snapshot is being restored or a
     /// chapter is missing.
     pub is_void: bool,
+    /// The number of times that a snapshot began to replace the state machine's state.
+    pub(crate) restores: u64,
     /// The group's snapshot, chapters and sealed segments.
     pub files: GroupFiles,
     /// The source of the timestamps for new entries.
@@ -282,6 +284,7 @@ impl<M> Replica<M> {
             packs: false,
             writes: 0,
             is_void: false,
+            restores: 0,
             files: GroupFiles::default(),
             is_asking: false,
             is_ready: false,

@@ -202,6 +202,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             admission: Admission::default(),
             allowances: Allowances::default(),
             leaving: None,
+            reads: Default::default(),
+            reports: Default::default(),
             members: Members::new(&setup),
             turn: Turn::new(
                 groups,

@@ -20,7 +20,7 @@ use crate::peers::inquiry;
 use crate::peers::question::LOG_END;
 use crate::shard::Shard;
 use crate::turn::receive::{self, Received};
-use crate::turn::{apply, decide, held_replies};
+use crate::turn::{decide, held_replies};
 
 impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     /// Handles a request whose group field encodes a consistency option. Returns false if it
@@ -62,21 +62,17 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         }
         let (replies, waiting) = (&mut turn.replies, &mut turn.waiting);
         match (
-            receive::receive(replica, replies, waiting, connection, head, frame, now),
+            receive::accept(replica, replies, waiting, connection, head, frame, now),
             demand,
         ) {
             (Received::Confirm, Demand::Fresh(freshness)) => self.read_fresh(slot, freshness, now),
             (Received::Done, _) => {}
-            _ if replica.is_asking => {}
-            _ => {
-                replica.is_asking = true;
-                turn.asking.push(slot);
-            }
+            _ => self.accepted(slot),
         }
         true
     }
 
-    /// Answers the read that was just received if a recent confirmation is fresh enough, and
+    /// Releases the read that was just received if a recent confirmation is fresh enough, and
     /// otherwise queues it for a quorum read.
     fn read_fresh(&mut self, slot: u32, freshness: Freshness, now: Time) {
         let replica = &mut self.groups.replicas[slot as usize];
@@ -88,7 +84,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         if let Freshness::WithinMs(age) = freshness
             && fresh.is_within(replica, u64::from(age) * 1_000_000, now)
         {
-            apply::read(replica, replies, &read, now);
+            self.reads.push((replica, slot), read, replies);
         } else if fresh.has_room() {
             fresh.push(read);
         } else {
@@ -96,7 +92,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         }
     }
 
-    /// Answers the reads and writes whose consistency option is now satisfied, and starts the
+    /// Releases the reads and writes whose consistency option is now satisfied, and starts the
     /// quorum reads that are due. Call it after entries were applied.
     pub(crate) fn meet_demands(&mut self, now: Time) {
         let patience = self.setup.patience();
@@ -117,8 +113,9 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             }
             let replica = &mut self.groups.replicas[slot as usize];
             let (ready, mut failed) = fresh.settle(replica, patience / 2, now);
-            for read in &ready {
-                apply::read(replica, &mut self.turn.replies, read, now);
+            for read in ready {
+                self.reads
+                    .push((replica, slot), read, &mut self.turn.replies);
             }
             if !failed.is_empty() {
                 replica.waiting_reads.append(&mut failed);

@@ -4,6 +4,7 @@
 use net::envelope::{Envelope, GroupMessage};
 use net::fetch::{FetchHead, PartHead, PartStatus};
 use net::frame::Kind;
+use net::request::RequestHead;
 use net::transport::{ConnectionId, Event, Frame, Remote, Transport};
 use raft::ids::{GroupId, NodeId, Time};
 use raft::message::Message;
@@ -21,7 +22,8 @@ use crate::peers::packet::{self, PacketError};
 use crate::peers::question::{CLOCK, DISTANCES, ENCRYPTION, LOG_END, POSITION, STANDINGS};
 use crate::peers::relay::Label;
 use crate::shard::Shard;
-use crate::shard::inspect;
+use crate::shard::orders::CORE;
+use crate::shard::reads::{CANCEL, PROBE};
 use crate::shard::unfinished::UNFINISHED;
 use crate::turn::decide;
 use crate::turn::receive::{self, Received};
@@ -45,7 +47,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             }
             Event::Opened(_, Remote::Client) => {}
             Event::Received(connection, frame) => match frame.kind {
-                Kind::REQUEST => self.request(connection, frame, now, clock),
+                Kind::REQUEST => self.request(connection, frame, now),
                 Kind::ENVELOPE => self.envelope(connection, &frame, now),
                 Kind::FETCH => {
                     if !self.question(connection, &frame, clock) {
@@ -57,10 +59,16 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                         self.malformed(connection);
                     }
                 }
-                Kind::INSPECT => inspect::answer(self, connection, &frame, (now, clock.wall())),
+                Kind::INSPECT => {
+                    if !self.reports.push(connection, frame) {
+                        self.turn.replies.counts.deaf += 1;
+                        self.io.transport.close(connection);
+                    }
+                }
                 _ => self.malformed(connection),
             },
-            Event::Sent(_, token, at) => {
+            Event::Sent(connection, token, at) => {
+                self.reads.sent(connection, token, now);
                 self.turn
                     .replies
                     .left(token, Time(at), &mut self.metrics.watch)
@@ -78,10 +86,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                         }
                     }
                 }
-                None => {
-                    self.turn.replies.closed(connection);
-                    self.history.reads.closed(connection);
-                }
+                None => self.client_closed(connection),
             },
         }
     }
@@ -94,7 +99,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         self.io.transport.close(connection);
     }
 
-    fn request(&mut self, connection: ConnectionId, frame: Frame, now: Time, clock: &impl Clock) {
+    fn request(&mut self, connection: ConnectionId, frame: Frame, now: Time) {
         self.metrics.counts.requests += 1;
         let Some(head) = receive::parse(&frame) else {
             self.malformed(connection);
@@ -118,10 +123,11 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             group
         };
         let Some(slot) = self.groups.slots.get(&group).copied() else {
-            if self.asked_for_members(connection, &head, &frame.bulk, now) {
-                return;
-            }
-            if group.0 < self.setup.groups {
+            if group.0 == CORE {
+                self.asked_for_report(connection, &head, frame);
+            } else if matches!(group.0, PROBE | CANCEL) {
+                self.asked_about_read(connection, &head, now);
+            } else if group.0 < self.setup.groups {
                 self.metrics.counts.wrong_core += 1;
                 self.turn
                     .replies
@@ -140,11 +146,10 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             return;
         }
         if head.operation == UNFINISHED {
-            self.asked_for_unfinished(connection, &head, slot, (now, clock.wall()));
-            return;
+            return self.asked_for_report(connection, &head, frame);
         }
         let replica = &mut self.groups.replicas[slot as usize];
-        let received = receive::receive(
+        let received = receive::accept(
             replica,
             &mut self.turn.replies,
             &mut self.turn.waiting,
@@ -153,9 +158,27 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             frame,
             now,
         );
-        if received != Received::Done && !replica.is_asking {
+        if received != Received::Done {
+            self.accepted(slot);
+        }
+    }
+
+    /// Passes the request that a replica has just accepted to its next stage.
+    #[inline]
+    pub(super) fn accepted(&mut self, slot: u32) {
+        let replica = &mut self.groups.replicas[slot as usize];
+        if let Some(read) = receive::take_local(replica) {
+            self.reads
+                .push((replica, slot), read, &mut self.turn.replies);
+        } else if !replica.is_asking {
             replica.is_asking = true;
             self.turn.asking.push(slot);
+        }
+    }
+
+    fn asked_for_report(&mut self, connection: ConnectionId, head: &RequestHead, frame: Frame) {
+        if !self.reports.push(connection, frame) {
+            (self.turn.replies).refuse(connection, head, Status::Busy, None);
         }
     }
 

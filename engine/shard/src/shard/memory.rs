@@ -16,7 +16,7 @@ pub struct Memory {
     /// The bytes of the groups' newest entries, which are held until they are applied, durable, and
     /// no longer kept for followers.
     pub windows: usize,
-    /// The bytes of the requests that wait to be proposed or confirmed.
+    /// The bytes of the requests that wait to be proposed, confirmed or read.
     pub waiting: usize,
     /// The bytes of backfilled entries that have arrived from peers and wait for earlier ones.
     pub backfilled: usize,
@@ -45,7 +45,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                 .iter()
                 .map(|one| one.window.bytes())
                 .sum(),
-            waiting: requests.map(|request| request.payload.len()).sum(),
+            waiting: requests.map(|request| request.payload.len()).sum::<usize>()
+                + self.reads.bytes().0,
             backfilled: self.history.backfill.bytes(),
             outboxes: self
                 .cluster

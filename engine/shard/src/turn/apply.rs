@@ -1,5 +1,5 @@
-//! The apply stage, which applies committed entries to the state machine and answers the reads that
-//! waited for them.
+//! The apply stage, which applies committed entries to the state machine and releases the reads
+//! that waited for them.
 //!
 //! - Each entry is applied exactly once and in order.
 //! - One turn applies a bounded number of bytes and entries, and the rest waits for the next turn.
@@ -13,7 +13,7 @@ use raft::state_machine::{Command, StateMachine};
 use crate::clock::Clock;
 use crate::group::entry::EntryKind;
 use crate::group::receipt::Receipt;
-use crate::group::replica::{Asked, Replica, Stamps};
+use crate::group::replica::{Asked, Replica, Request, Stamps};
 use crate::limits;
 use crate::mutants::{Mutant, is_planted};
 use crate::turn::reply::{Held, Position, Replies};
@@ -65,9 +65,27 @@ impl Default for Budget {
     }
 }
 
+/// Applies the replica's committed entries within the budget, and answers each read that waited for
+/// them in one piece. Returns true if more entries are left to apply.
+#[deprecated(since = "0.1.0", note = "`Shard::turn` answers reads in slices")]
+#[expect(deprecated, reason = "both answer in one piece")]
+pub fn apply<M: StateMachine>(
+    replica: &mut Replica<M>,
+    replies: &mut Replies,
+    budget: &mut Budget,
+    buffers: (&mut Vec<u8>, &mut Vec<u8>),
+    clock: &impl Clock,
+) -> bool {
+    let has_more = apply_entries(replica, replies, budget, buffers, clock);
+    for request in take_reads(replica) {
+        read(replica, replies, &request, clock.now());
+    }
+    has_more
+}
+
 /// Applies the replica's committed entries, as far as the budget allows and they are in memory.
 /// Returns true if more entries are left to apply.
-pub fn apply<M: StateMachine>(
+pub(crate) fn apply_entries<M: StateMachine>(
     replica: &mut Replica<M>,
     replies: &mut Replies,
     budget: &mut Budget,
@@ -131,7 +149,6 @@ pub fn apply<M: StateMachine>(
     }
     replica.reach(replica.level);
     replica.raft.applied(replica.applied);
-    answer_reads(replica, replies, clock.now());
     replica.applied < replica.commit && replica.window.get(replica.applied.next()).is_some()
 }
 
@@ -175,25 +192,25 @@ pub fn raise<M: StateMachine>(machine: &mut M, told: &mut u8, level: u8) {
     }
 }
 
-/// Answers confirmed reads whose index is applied.
-fn answer_reads<M: StateMachine>(replica: &mut Replica<M>, replies: &mut Replies, now: Time) {
-    let mut at = 0;
-    while at < replica.confirmed.len() {
-        let is_early = replica.confirmed[at].0 > replica.applied;
-        if is_early && !is_planted(Mutant::ReadsTooEarly) {
-            at += 1;
-            continue;
-        }
-        let (_, request) = replica.confirmed.swap_remove(at);
-        read(replica, replies, &request, now);
+/// Removes and returns the confirmed reads whose index is applied.
+#[inline]
+pub(crate) fn take_reads<M>(replica: &mut Replica<M>) -> Vec<Request> {
+    if replica.confirmed.is_empty() || replica.is_void {
+        return Vec::new();
     }
+    let applied = replica.applied;
+    let is_due =
+        |(index, _): &mut (Index, Request)| *index <= applied || is_planted(Mutant::ReadsTooEarly);
+    let due = replica.confirmed.extract_if(.., is_due);
+    due.map(|(_, request)| request).collect()
 }
 
-/// Answers one read from the replica's current state.
+/// Answers one read from the replica's current state, in one piece.
+#[deprecated(since = "0.1.0", note = "`Shard::turn` answers reads in slices")]
 pub fn read<M: StateMachine>(
     replica: &Replica<M>,
     replies: &mut Replies,
-    request: &crate::group::replica::Request,
+    request: &Request,
     now: Time,
 ) {
     let mut body = Vec::new();

@@ -63,8 +63,38 @@ pub fn parse(frame: &Frame) -> Option<RequestHead> {
     RequestHead::decode(&frame.head).ok()
 }
 
-/// Validates one request for `replica`, and then answers, refuses or queues it.
+/// Validates one request for `replica`, and then refuses or queues it. A local read is answered in
+/// one piece.
+#[deprecated(since = "0.1.0", note = "`Shard::turn` answers reads in slices")]
+#[expect(deprecated, reason = "both answer in one piece")]
 pub fn receive<M: StateMachine>(
+    replica: &mut Replica<M>,
+    replies: &mut Replies,
+    waiting: &mut Waiting,
+    connection: ConnectionId,
+    head: RequestHead,
+    frame: Frame,
+    now: Time,
+) -> Received {
+    let received = accept(replica, replies, waiting, connection, head, frame, now);
+    let Some(read) = take_local(replica) else {
+        return received;
+    };
+    apply::read(replica, replies, &read, now);
+    Received::Done
+}
+
+/// Removes and returns the request that was just accepted, if it is a local read. Such a read needs
+/// no read index.
+#[inline]
+pub(crate) fn take_local<M>(replica: &mut Replica<M>) -> Option<Request> {
+    let is_local = |read: &mut Request| read.head.consistency == Consistency::Local;
+    replica.waiting_reads.pop_if(is_local)
+}
+
+/// Validates one request for `replica`, and then refuses or queues it. The caller must call
+/// `take_local` next.
+pub(crate) fn accept<M: StateMachine>(
     replica: &mut Replica<M>,
     replies: &mut Replies,
     waiting: &mut Waiting,
@@ -101,12 +131,8 @@ pub fn receive<M: StateMachine>(
         stamps,
     };
     if admission == Admission::Read {
-        if head.consistency == Consistency::Local {
-            if !replica.is_sound() {
-                replies.refuse(connection, &head, Status::Unavailable, leader);
-                return Received::Done;
-            }
-            apply::read(replica, replies, &request, now);
+        if head.consistency == Consistency::Local && !replica.is_sound() {
+            replies.refuse(connection, &head, Status::Unavailable, leader);
             return Received::Done;
         }
         replica.waiting_reads.push(request);

@@ -84,6 +84,19 @@ impl Replies {
         body: Vec<u8>,
         stamps: Stamps,
     ) {
+        self.answer_with_token(connection, head, position, body, stamps);
+    }
+
+    /// Queues a successful reply, and returns the token with which the transport will report that
+    /// it was sent.
+    pub(crate) fn answer_with_token(
+        &mut self,
+        connection: ConnectionId,
+        head: &RequestHead,
+        position: Position,
+        body: Vec<u8>,
+        stamps: Stamps,
+    ) -> u64 {
         self.counts.answered += 1;
         let token = self.track(connection, stamps);
         let mut reply = self.head(head, Status::Ok);
@@ -106,6 +119,7 @@ impl Replies {
             token,
         };
         self.queue.push((connection, outgoing));
+        token
     }
 
     /// Queues the refusal of a request, which names the leader if it is known.

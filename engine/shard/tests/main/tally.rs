@@ -9,8 +9,10 @@
 use std::cell::Cell;
 use std::sync::Arc;
 
+use raft::ids::Index;
 use raft::state_machine::{
-    Admission, ChapterBytes, ChapterWork, Command, Handover, Refusal, RestoreError, StateMachine,
+    Admission, ChapterBytes, ChapterWork, Command, Handover, QueryCost, QuerySlice, Refusal,
+    RestoreError, StateMachine,
 };
 
 /// The operation that stores the payload and adds it to the digest.
@@ -20,8 +22,15 @@ pub(crate) const LOOK: u8 = 2;
 /// The operation that makes a reservation for the number of nanoseconds in its payload.
 pub(crate) const HOLD: u8 = 3;
 const LET_GO: u8 = 4;
+/// The slow read that returns the number of payloads at its beginning, padded to the number of
+/// bytes in its payload.
+pub(crate) const SCAN: u8 = 5;
 
 thread_local! {
+    /// The number of scans that this thread's state machines have begun.
+    pub(crate) static SCANS: Cell<u64> = const { Cell::new(0) };
+    /// False while this thread's scans must not end.
+    pub(crate) static SCANS_END: Cell<bool> = const { Cell::new(true) };
     /// True if this thread's state machines reject snapshots as written by a newer version.
     static IS_OLDER: Cell<bool> = const { Cell::new(false) };
     /// The number of payloads that may wait in memory for their chapter, or 0 for no limit.
@@ -151,7 +160,7 @@ impl StateMachine for Tally {
         match operation {
             ADD if payload.is_empty() => Err(Refusal::MalformedBody),
             ADD => Ok(Admission::Write),
-            LOOK => Ok(Admission::Read),
+            LOOK | SCAN => Ok(Admission::Read),
             HOLD if payload.len() == 8 => Ok(Admission::Write),
             _ => Err(Refusal::UnknownOperation),
         }
@@ -177,6 +186,31 @@ impl StateMachine for Tally {
 
     fn query(&self, _operation: u8, _payload: &[u8], reply: &mut Vec<u8>) {
         reply.extend_from_slice(&self.count.to_le_bytes());
+    }
+
+    fn query_cost(&self, operation: u8, payload: &[u8]) -> QueryCost {
+        let bytes = payload
+            .first_chunk()
+            .map_or(8, |bytes| u32::from_le_bytes(*bytes));
+        QueryCost::new(bytes as usize, operation == SCAN)
+    }
+
+    fn query_slice(&mut self, slice: QuerySlice<'_>) -> Option<Index> {
+        let began = slice.progress.get_or_insert_with(|| {
+            SCANS.set(SCANS.get() + u64::from(slice.operation == SCAN));
+            self.query(slice.operation, slice.payload, slice.reply);
+            Box::new(slice.applied)
+        });
+        if slice.operation == SCAN && !SCANS_END.get() {
+            // A step this slow makes the shard pause, so that virtual time passes.
+            (slice.spend)(1_000_000);
+            return None;
+        }
+        let cost = self.query_cost(slice.operation, slice.payload);
+        let mut padded = vec![0; cost.reply_bytes_max];
+        padded[..8].copy_from_slice(slice.reply);
+        *slice.reply = padded;
+        began.downcast_ref().copied()
     }
 
     fn digest(&self) -> u128 {

@@ -25,6 +25,9 @@ pub(crate) struct Net {
     cut: BTreeSet<(u32, u32)>,
     /// The nodes that do not read, so that sending to them fails with "busy".
     pub(crate) deaf: BTreeSet<u32>,
+    /// The reports of sent frames that are held back, with their nodes, as if the clients' sockets
+    /// were full. With `None`, frames are reported at once.
+    pub(crate) unsent: Option<Vec<(u32, Event)>>,
     /// The network counters that every node's transport reports.
     pub(crate) counters: Counters,
 }
@@ -90,6 +93,15 @@ impl Wire {
         net.cut.remove(&(b, a));
     }
 
+    /// Delivers the reports of sent frames that were held back, and holds back no further ones.
+    pub(crate) fn report_sent(&self) {
+        let mut net = self.0.borrow_mut();
+        let now = net.now;
+        for (node, sent) in net.unsent.take().unwrap_or_default() {
+            net.queue(node, now, sent);
+        }
+    }
+
     /// Returns the time at which the next network event of a node is due.
     pub(crate) fn next_event_of(&self, node: u32) -> Option<u64> {
         let net = self.0.borrow();
@@ -139,7 +151,11 @@ impl Transport for WireEnd {
         );
         if frame.token != 0 {
             let now = net.now;
-            net.queue(owner, now, Event::Sent(to, frame.token, now));
+            let sent = Event::Sent(to, frame.token, now);
+            match &mut net.unsent {
+                Some(unsent) => unsent.push((owner, sent)),
+                None => net.queue(owner, now, sent),
+            }
         }
         if !net.cut.contains(&(owner, other)) {
             let frame = Frame {

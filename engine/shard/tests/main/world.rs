@@ -22,7 +22,7 @@ use crate::tally::{ADD, LOOK, Tally};
 use crate::vault::Vault;
 use crate::wire::{Wire, WireEnd};
 
-const CLIENT: u32 = 1000;
+pub(crate) const CLIENT: u32 = 1000;
 const SEGMENT_BYTES: u64 = 4 << 20;
 pub(crate) const ELECTION_NS: u64 = 300_000_000;
 pub(crate) const SECOND: u64 = 1_000_000_000;

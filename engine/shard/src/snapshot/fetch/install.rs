@@ -35,6 +35,7 @@ impl Snapshots {
             .stop(slot, replica, &mut *context.io.archive, now);
         history.sealing.stop(slot, &mut *context.io.archive, now);
         replica.is_void = true;
+        replica.restores += 1;
         replica.machine.begin_restore();
         fetch.stage = FetchStage::Restoring(gathering, 0);
     }

@@ -1,0 +1,147 @@
+//! Measures the time that reads take in a turn, and decides how much they get.
+//!
+//! - While the core writes, reads get a short slice per turn, or a quarter of a long turn.
+//! - A single step can take much longer than a slice, for example if it waits for a page of a
+//!   chapter. Reads of that kind then pause, so that a write meets few such steps on its way.
+//! - Reported work counts as time too, so a slice also ends if the clock stands still.
+
+use raft::ids::Time;
+
+use crate::clock::Clock;
+use crate::limits;
+
+/// The work, in rows, after which the clock is read again.
+const LOOK_ROWS: usize = 32;
+/// The nanoseconds that a row counts for at least.
+const ROW_NS: u64 = 2;
+/// The bytes of a reply that take about as long to send as a row takes to read.
+const REPLY_BYTES_PER_ROW: usize = 8;
+/// The time after its last write for which a core counts as writing, in nanoseconds.
+const WRITING_NS: u64 = 1_000_000_000;
+/// The longest pause, in nanoseconds. A longer step has more likely lost the processor than used it.
+const PAUSE_NS_MAX: u64 = 4_000_000;
+
+/// Remembers whether a core has written recently.
+#[derive(Default)]
+pub(super) struct Share {
+    written: u64,
+    writing_until: Time,
+}
+
+impl Share {
+    /// Starts to measure the reads of a turn that started at `began`. `written` is a number that
+    /// changes whenever the core writes to its log.
+    pub(super) fn meter<'a, C>(
+        &mut self,
+        clock: &'a C,
+        (began, now): (Time, Time),
+        written: u64,
+    ) -> Meter<'a, C> {
+        if std::mem::replace(&mut self.written, written) != written {
+            self.writing_until = now.plus(WRITING_NS);
+        }
+        let is_writing = now < self.writing_until;
+        let least = match is_writing {
+            true => limits::READ_SLICE_NS,
+            false => limits::READ_SLICE_NS_IDLE,
+        };
+        Meter {
+            clock,
+            began: now,
+            is_writing,
+            budget: least.max(now.since(began) / limits::READ_SHARE),
+            rows: 0,
+            look_at: LOOK_ROWS,
+            spent: 0,
+        }
+    }
+}
+
+/// The time that reads have taken in this turn.
+pub(super) struct Meter<'a, C> {
+    clock: &'a C,
+    began: Time,
+    is_writing: bool,
+    /// The nanoseconds that the reads may take. `spent` is what they have taken.
+    budget: u64,
+    spent: u64,
+    rows: usize,
+    /// The value of `rows` at which the clock is read next.
+    look_at: usize,
+}
+
+impl<C: Clock> Meter<'_, C> {
+    pub(super) const fn has_time(&self) -> bool {
+        self.spent < self.budget
+    }
+
+    /// Counts work, and returns whether time is left.
+    #[inline]
+    pub(super) fn spend(&mut self, rows: usize) -> bool {
+        self.rows = self.rows.saturating_add(rows);
+        if self.rows >= self.look_at {
+            self.look_at = self.rows.saturating_add(LOOK_ROWS);
+            let least = ROW_NS.saturating_mul(self.rows as u64);
+            self.spent = self.clock.now().since(self.began).max(least);
+        }
+        self.has_time()
+    }
+
+    /// Counts the sending of a reply, which happens after the slices.
+    pub(super) fn spend_on_reply(&mut self, bytes: usize) {
+        self.spend(bytes / REPLY_BYTES_PER_ROW);
+    }
+
+    /// Ends the visit to one queue. If that took much longer than was left, returns the time until
+    /// which reads of its kind must pause.
+    pub(super) fn end_step(&mut self, has_worked: bool) -> Option<Time> {
+        self.spend(if has_worked { LOOK_ROWS } else { 4 });
+        let excess = self.spent.saturating_sub(self.budget);
+        let pause = excess.saturating_mul(limits::READ_SHARE).min(PAUSE_NS_MAX);
+        let is_due = has_worked && self.is_writing && excess > 2 * limits::READ_SLICE_NS;
+        is_due.then(|| self.clock.now().plus(pause))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    struct Set(Cell<u64>);
+
+    impl Clock for Set {
+        fn now(&self) -> Time {
+            Time(self.0.get())
+        }
+
+        fn wall(&self) -> u64 {
+            0
+        }
+    }
+
+    /// Returns the time that reads get in steps of this length, and the pause after them.
+    fn turn(share: &mut Share, (busy, now): (u64, u64), written: u64, step: u64) -> (u64, u64) {
+        let clock = Set(Cell::new(now));
+        let mut meter = share.meter(&clock, (Time(now - busy), Time(now)), written);
+        while meter.has_time() {
+            clock.0.set(clock.0.get() + step);
+            meter.spend(LOOK_ROWS);
+        }
+        let pause = meter.end_step(true).map_or(0, |at| at.since(clock.now()));
+        (clock.0.get() - now, pause)
+    }
+
+    #[test]
+    fn reads_get_a_slice_or_a_quarter_of_a_turn_and_pause_after_a_slow_step() {
+        let (mut share, now) = (Share::default(), 10 * WRITING_NS);
+        assert_eq!(turn(&mut share, (0, now), 1, 1_000), (50_000, 0));
+        assert_eq!(turn(&mut share, (900_000, now), 2, 1_000), (300_000, 0));
+        assert_eq!(turn(&mut share, (0, now), 2, 450_000), (450_000, 1_200_000));
+        let later = (0, now + WRITING_NS);
+        assert_eq!(turn(&mut share, later, 2, 1_000), (200_000, 0));
+        assert_eq!(turn(&mut share, later, 2, 900_000), (900_000, 0));
+        assert_eq!(turn(&mut share, later, 3, 0), (0, 0), "a clock that stands");
+    }
+}

@@ -1,0 +1,394 @@
+//! Runs the reads of a core in slices, after a turn has sent its other replies.
+//!
+//! A read arrives here once its replica is fresh enough for it, so it needs no leader from then on.
+//! The reads of one connection form four *queues*: lookups and scans, each with small and with
+//! large replies. The queues take turns, and so do the running reads within a queue.
+//!
+//! - A read begins only when its largest possible reply fits into the memory of its queue and of
+//!   its kind of queue. That memory is free again once the transport has sent the reply.
+//! - A read ends at once when its connection closes, and at its next slice when it is cancelled.
+//! - A scan that a client has sent over several connections is executed once.
+//! - A read is refused if its replica's state is replaced by a snapshot.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Bound;
+
+use net::request::{RequestHead, Status};
+use net::transport::ConnectionId;
+use raft::ids::Time;
+use raft::state_machine::{QueryCost, StateMachine};
+
+use crate::clock::Clock;
+use crate::context::Wants;
+use crate::group::replica::{Replica, Request, Stamps};
+use crate::limits;
+use crate::shard::reads::meter::{Meter, Share};
+use crate::shard::reads::work::{WorkId, Works};
+use crate::turn::reply::{Position, Replies};
+
+/// The number of kinds of queues.
+const KINDS: usize = 4;
+/// The largest reply that counts as small, in bytes.
+const SMALL_BYTES: usize = 64 * 1024;
+/// The bytes that a reply counts for at least, which also limits the number of replies.
+const REPLY_BYTES_MIN: usize = 8 * 1024;
+/// The bytes of a queue's replies in the transport from which further replies are held back. The
+/// transport would otherwise disconnect a client that only reads slowly.
+const UNSENT_BYTES_MAX: usize = 1024 * 1024;
+/// The bytes that a read takes besides its request's body and its reply.
+const OVERHEAD_BYTES: usize = 512;
+
+const _: () = assert!(size_of::<Read>() <= OVERHEAD_BYTES);
+
+/// A connection, and the kind of one of its queues.
+type QueueId = (ConnectionId, usize);
+/// The connection, the `id` and the `sent_at` of a request, by which its client names a read.
+pub(crate) type ReadId = (ConnectionId, u64, u64);
+
+struct Read {
+    request: Request,
+    slot: u32,
+    /// The replica's number of restores when the read arrived.
+    restores: u64,
+    cost: QueryCost,
+    /// The read's progress and reply. It is `Some` once memory is reserved for the reply.
+    work: Option<WorkId>,
+}
+
+impl Read {
+    const fn id(&self) -> ReadId {
+        let RequestHead { id, sent_at, .. } = self.request.head;
+        (self.request.connection, id, sent_at)
+    }
+
+    fn request_bytes(&self) -> usize {
+        OVERHEAD_BYTES + self.request.payload.len()
+    }
+
+    fn reply_bytes(&self) -> usize {
+        (self.cost.reply_bytes_max).clamp(REPLY_BYTES_MIN, limits::READ_QUEUE_BYTES_MAX)
+    }
+}
+
+/// The reads of one kind on one connection.
+#[derive(Default)]
+struct Queue {
+    waiting: VecDeque<Read>,
+    running: VecDeque<Read>,
+    /// The reads whose replies are complete, but are held back.
+    finished: VecDeque<Read>,
+    /// The token and the counted bytes of each reply that the transport has not sent yet.
+    leaving: VecDeque<(u64, usize)>,
+    /// The time at which the transport last sent a reply, or was given one while it had none.
+    moved_at: Time,
+    request_bytes: usize,
+    /// The bytes that are reserved for replies, including `unsent_bytes`.
+    reply_bytes: usize,
+    unsent_bytes: usize,
+    /// True if the last slice went to a new read. New and running reads alternate.
+    has_begun: bool,
+}
+
+impl Queue {
+    fn is_empty(&self) -> bool {
+        self.request_bytes == 0 && self.leaving.is_empty()
+    }
+}
+
+/// The totals of all queues of one kind.
+#[derive(Clone, Copy, Default)]
+struct Kind {
+    request_bytes: usize,
+    reply_bytes: usize,
+    /// The time until which the memory for replies counts as short, because a read found none.
+    short_until: Time,
+    paused_until: Time,
+}
+
+/// What a turn of the reads works with.
+pub(crate) struct Serving<'a, M> {
+    pub(crate) replicas: &'a mut [Replica<M>],
+    pub(crate) replies: &'a mut Replies,
+    /// Receives the connections that must be closed, because their unread replies keep other reads
+    /// from beginning.
+    pub(crate) deaf: &'a mut Vec<ConnectionId>,
+}
+
+/// All reads of one core that wait for memory, run, or wait for the transport.
+#[derive(Default)]
+pub(crate) struct Reads {
+    queues: BTreeMap<QueueId, Queue>,
+    kinds: [Kind; KINDS],
+    works: Works,
+    /// The number of unanswered reads under each id.
+    open: BTreeMap<ReadId, u32>,
+    /// The ids that were cancelled. Such a read may still be waiting for its read index.
+    cancelled: BTreeSet<ReadId>,
+    /// The queue that had the last slice.
+    last: Option<QueueId>,
+    /// The number of queues in succession that had nothing to do. Once it covers all of them,
+    /// nothing happens until an event or `wake_at`.
+    stuck: usize,
+    wake_at: Option<Time>,
+    share: Share,
+}
+
+impl Reads {
+    /// Queues a read that its replica may answer now, or refuses it if too many reads wait.
+    pub(crate) fn push<M: StateMachine>(
+        &mut self,
+        (replica, slot): (&Replica<M>, u32),
+        request: Request,
+        replies: &mut Replies,
+    ) {
+        let (connection, head) = (request.connection, request.head);
+        if !replies.open.contains_key(&connection) {
+            return;
+        }
+        let cost = replica.machine.query_cost(head.operation, &request.payload);
+        let kind = 2 * usize::from(cost.is_scan) + usize::from(cost.reply_bytes_max > SMALL_BYTES);
+        let read = Read {
+            request,
+            slot,
+            restores: replica.restores,
+            cost,
+            work: None,
+        };
+        let bytes = read.request_bytes();
+        let queue = self.queues.entry((connection, kind)).or_default();
+        // A connection's first small read is always taken, whatever the other connections do.
+        let is_first = queue.request_bytes == 0 && bytes <= REPLY_BYTES_MIN;
+        self.stuck = 0;
+        if queue.request_bytes + bytes > limits::READ_QUEUE_BYTES_MAX
+            || !is_first && self.kinds[kind].request_bytes + bytes > limits::READ_REQUEST_BYTES_MAX
+        {
+            return replies.refuse(connection, &head, Status::Busy, replica.raft.leader());
+        }
+        queue.request_bytes += bytes;
+        self.kinds[kind].request_bytes += bytes;
+        *self.open.entry(read.id()).or_default() += 1;
+        queue.waiting.push_back(read);
+    }
+
+    /// Returns whether a read with this id is here, and has not been answered.
+    pub(crate) fn is_open(&self, id: ReadId) -> bool {
+        self.open.contains_key(&id)
+    }
+
+    /// Makes the read with this id end with "unavailable".
+    pub(crate) fn cancel(&mut self, id: ReadId) {
+        // Most ids that name no open read came too late, and would otherwise stay for ever.
+        if self.cancelled.len() > 2 * self.open.len() + limits::CONNECTION_REQUESTS_MAX as usize {
+            self.cancelled.retain(|id| self.open.contains_key(id));
+        }
+        self.cancelled.insert(id);
+        self.stuck = 0;
+    }
+
+    /// Ends the reads of a connection that was closed.
+    pub(crate) fn closed(&mut self, connection: ConnectionId) {
+        for kind in 0..KINDS {
+            let Some(mut queue) = self.queues.remove(&(connection, kind)) else {
+                continue;
+            };
+            let reads = [&mut queue.waiting, &mut queue.running, &mut queue.finished];
+            for read in reads.map(std::mem::take).into_iter().flatten() {
+                self.end(&mut queue, kind, &read);
+            }
+            self.kinds[kind].reply_bytes -= queue.unsent_bytes;
+            self.stuck = 0;
+        }
+    }
+
+    /// Frees the memory of the reply with this token, if it is the reply to a read.
+    #[inline]
+    pub(crate) fn sent(&mut self, connection: ConnectionId, token: u64, at: Time) {
+        if self.queues.is_empty() {
+            return;
+        }
+        for (id, queue) in self.queues.range_mut((connection, 0)..(connection, KINDS)) {
+            if let Some((_, bytes)) = queue.leaving.pop_front_if(|(own, _)| *own == token) {
+                queue.unsent_bytes -= bytes;
+                queue.reply_bytes -= bytes;
+                queue.moved_at = at;
+                self.kinds[id.1].reply_bytes -= bytes;
+                self.stuck = 0;
+            }
+        }
+    }
+
+    /// Returns true if no read can continue before the next event.
+    #[inline]
+    pub(crate) fn is_idle(&self) -> bool {
+        self.stuck >= self.queues.len() && self.wake_at.is_none()
+    }
+
+    /// Returns the number of unanswered reads.
+    pub(crate) fn len(&self) -> usize {
+        self.open.values().map(|count| *count as usize).sum()
+    }
+
+    /// Returns the bytes of the unanswered requests, and the bytes that are reserved for replies.
+    pub(crate) fn bytes(&self) -> (usize, usize) {
+        let kinds = self.kinds.iter();
+        kinds.fold((0, 0), |(requests, replies), kind| {
+            (requests + kind.request_bytes, replies + kind.reply_bytes)
+        })
+    }
+
+    /// Runs slices for the reads' share of a turn that started at `began`. `written` is a number
+    /// that changes whenever the core writes to its log.
+    pub(crate) fn serve<M: StateMachine>(
+        &mut self,
+        serving: &mut Serving<'_, M>,
+        (began, written): (Time, u64),
+        clock: &impl Clock,
+    ) -> Wants {
+        let (now, answered) = (clock.now(), serving.replies.counts.answered);
+        if self.wake_at.take_if(|at| *at <= now).is_some() {
+            self.stuck = 0;
+        }
+        let mut meter = self.share.meter(clock, (began, now), written);
+        while self.stuck < self.queues.len() && meter.has_time() {
+            let after = self.last.map_or(Bound::Unbounded, Bound::Excluded);
+            let mut later = self.queues.range((after, Bound::Unbounded));
+            let Some((&id, _)) = later.next().or_else(|| self.queues.first_key_value()) else {
+                break;
+            };
+            self.last = Some(id);
+            let mut queue = self.queues.remove(&id).expect("it was just found");
+            let has_worked = self.step(id, &mut queue, serving, (&mut meter, now));
+            self.stuck = if has_worked { 0 } else { self.stuck + 1 };
+            if queue.is_empty() {
+                self.stuck = self.stuck.saturating_sub(1);
+            } else {
+                self.queues.insert(id, queue);
+            }
+            if let Some(until) = meter.end_step(has_worked) {
+                self.kinds[id.1].paused_until = until;
+            }
+        }
+        // A transport may report the replies that it has sent only when it is polled again.
+        let awaits_report = serving.replies.counts.answered > answered && !self.open.is_empty();
+        match self.stuck < self.queues.len() || awaits_report {
+            true => Wants::Again,
+            false => Wants::Wait(self.wake_at),
+        }
+    }
+
+    /// Sends one reply of a queue, or runs one slice. Returns false if the queue has to wait.
+    fn step<M: StateMachine>(
+        &mut self,
+        (connection, kind): QueueId,
+        queue: &mut Queue,
+        serving: &mut Serving<'_, M>,
+        (meter, now): (&mut Meter<'_, impl Clock>, Time),
+    ) -> bool {
+        let is_deaf = !queue.leaving.is_empty() && now.since(queue.moved_at) > limits::READ_DEAF_NS;
+        if is_deaf && now < self.kinds[kind].short_until {
+            serving.deaf.push(connection);
+            return false;
+        }
+        if queue.request_bytes > 0 && now < self.kinds[kind].paused_until {
+            self.wake(self.kinds[kind].paused_until);
+            return false;
+        }
+        let may_send = queue.unsent_bytes < UNSENT_BYTES_MAX;
+        let finished = queue.finished.pop_front_if(|_| may_send);
+        let Some(read) = finished.or_else(|| self.next(queue, kind, now)) else {
+            return false;
+        };
+        let replica = &mut serving.replicas[read.slot as usize];
+        let (head, leader) = (read.request.head, replica.raft.leader());
+        let is_lost = replica.is_void || replica.restores != read.restores;
+        let is_wanted = !is_lost && !self.cancelled.contains(&read.id());
+        let Some(work) = read.work.filter(|_| is_wanted) else {
+            self.end(queue, kind, &read);
+            (serving.replies).refuse(connection, &head, Status::Unavailable, leader);
+            return true;
+        };
+        match self
+            .works
+            .advance(work, replica, &mut |cost| meter.spend(cost))
+        {
+            None => queue.running.push_back(read),
+            Some(_) if !may_send => queue.finished.push_back(read),
+            Some(index) => {
+                let body = self.end(queue, kind, &read);
+                let bytes = body.len().max(REPLY_BYTES_MIN);
+                meter.spend_on_reply(body.len());
+                let position = Position {
+                    index,
+                    term: replica.raft.term(),
+                    leader,
+                };
+                let stamps = Stamps {
+                    applied: now,
+                    ..read.request.stamps
+                };
+                let token =
+                    (serving.replies).answer_with_token(connection, &head, position, body, stamps);
+                if queue.leaving.is_empty() {
+                    queue.moved_at = now;
+                }
+                queue.leaving.push_back((token, bytes));
+                queue.unsent_bytes += bytes;
+                queue.reply_bytes += bytes;
+                self.kinds[kind].reply_bytes += bytes;
+            }
+        }
+        true
+    }
+
+    /// Takes the read of a queue that gets the next slice, and reserves its memory if it is new. A
+    /// read that was cancelled before it began is returned without memory.
+    fn next(&mut self, queue: &mut Queue, kind: usize, now: Time) -> Option<Read> {
+        let first = queue.waiting.front();
+        if first.is_some_and(|read| self.cancelled.contains(&read.id())) {
+            return queue.waiting.pop_front();
+        }
+        let is_due = !std::mem::take(&mut queue.has_begun) || queue.running.is_empty();
+        let fits = |bytes: &usize| queue.reply_bytes + bytes <= limits::READ_QUEUE_BYTES_MAX;
+        let Some(bytes) = first
+            .map(Read::reply_bytes)
+            .filter(|bytes| is_due && fits(bytes))
+        else {
+            return queue.running.pop_front();
+        };
+        if self.kinds[kind].reply_bytes + bytes > limits::READ_REPLY_BYTES_MAX {
+            self.kinds[kind].short_until = now.plus(limits::READ_DEAF_NS / 4);
+            self.wake(now.plus(limits::READ_DEAF_NS / 8));
+            return queue.running.pop_front();
+        }
+        queue.has_begun = true;
+        queue.reply_bytes += bytes;
+        self.kinds[kind].reply_bytes += bytes;
+        let mut read = queue.waiting.pop_front()?;
+        let may_share = read.cost.is_scan.then_some(read.restores);
+        read.work = Some(self.works.begin(&read.request, may_share));
+        Some(read)
+    }
+
+    /// Frees everything that a read holds. Returns its reply, if that is complete.
+    fn end(&mut self, queue: &mut Queue, kind: usize, read: &Read) -> Vec<u8> {
+        queue.request_bytes -= read.request_bytes();
+        self.kinds[kind].request_bytes -= read.request_bytes();
+        match self.open.get_mut(&read.id()) {
+            Some(count) if *count > 1 => *count -= 1,
+            _ => {
+                self.open.remove(&read.id());
+                self.cancelled.remove(&read.id());
+            }
+        }
+        let Some(work) = read.work else {
+            return Vec::new();
+        };
+        queue.reply_bytes -= read.reply_bytes();
+        self.kinds[kind].reply_bytes -= read.reply_bytes();
+        self.works.end(work)
+    }
+
+    fn wake(&mut self, at: Time) {
+        self.wake_at = Some(self.wake_at.map_or(at, |known| known.min(at)));
+    }
+}
