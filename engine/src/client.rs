@@ -12,6 +12,7 @@ pub mod discovery;
 pub mod log_reader;
 pub mod members;
 pub(crate) mod search;
+mod slow_reads;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
@@ -199,7 +200,7 @@ impl Client {
                 true => deadline,
                 false => deadline.min(SystemClock.now().plus(self.attempt_nanos())),
             };
-            match self.attempt(node, &head, &body, until) {
+            match self.attempt(node, &head, &body, (until, deadline)) {
                 Ok(Attempt::Done(result)) => {
                     self.leaders.insert(group, node);
                     return Ok(result);
@@ -274,7 +275,7 @@ impl Client {
         node: NodeId,
         head: &RequestHead,
         body: &Bytes,
-        deadline: Time,
+        (deadline, latest): (Time, Time),
     ) -> Result<Attempt, ConnectionError> {
         let core = self.layout.core_of(GroupId(head.group));
         let address = self.layout.address_of(node, core);
@@ -292,8 +293,10 @@ impl Client {
         };
         connection.set_timeout(left(deadline)?);
         connection.send(head, std::slice::from_ref(body), crc(body))?;
+        let mut wait = slow_reads::Wait::new(head, deadline, latest);
         let (reply, result) = loop {
-            let frame = match connection.receive(left(deadline)?.min(LOOK)) {
+            let left = wait.left(&mut connection)?;
+            let frame = match connection.receive(left.min(LOOK)) {
                 // The machine that a node has left may never close the connection.
                 Err(ConnectionError::TimedOut) => {
                     self.follow_nodes();
@@ -313,6 +316,7 @@ impl Client {
             if reply.id == head.id {
                 break (reply, frame.bulk);
             }
+            wait.heard(&reply, &frame.bulk);
         };
         // The connection is reused only after a complete exchange. Every error above drops it.
         self.connections.insert((node, core), connection);

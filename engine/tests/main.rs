@@ -24,3 +24,4 @@ mod rest;
 mod server;
 #[path = "../../tools/tests/skipping.rs"]
 mod skipping;
+mod slow_reads;

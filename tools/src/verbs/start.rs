@@ -281,7 +281,10 @@ fn builder(arguments: &Arguments, builder: ServerBuilder) -> Result<Prepared, Fa
             Failure::new(&environment::NO_UNNAMED_FILES, error.to_string(), place)
         })?,
     };
-    if let Some(dir) = arguments.key_provider().and(arguments.accounts_dir.as_ref()) {
+    if let Some(dir) = arguments
+        .key_provider()
+        .and(arguments.accounts_dir.as_ref())
+    {
         keys::check_accounts_dir(dir)?;
     }
     let losses = Losses::default()

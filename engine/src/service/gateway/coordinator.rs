@@ -23,6 +23,7 @@ pub(crate) mod notes;
 mod plan;
 mod presence;
 mod readers;
+mod reads;
 pub(crate) mod roster;
 #[cfg(test)]
 mod strangers;
@@ -49,6 +50,7 @@ use crate::service::gateway::coordinator::client_request::{
 };
 use crate::service::gateway::coordinator::notes::Note;
 use crate::service::gateway::coordinator::presence::Presence;
+use crate::service::gateway::coordinator::reads::Reads;
 use crate::service::gateway::coordinator::roster::{Found, Roster};
 use crate::service::gateway::coordinator::ways::Ways;
 use crate::service::gateway::counters::Counters;
@@ -57,6 +59,12 @@ use crate::service::gateway::origins::{Allowances, Origin};
 use crate::service::gateway::shapes::shape_of;
 use crate::service::region::abroad::Abroad;
 use crate::telemetry::notices::Severity;
+
+/// The time in a ping with which a ledger client asks whether its read is in progress. TigerBeetle's
+/// clients send a reading of their clock, which never gets that far.
+pub(crate) const IS_READING: u64 = u64::MAX;
+/// The time in the pong that says yes. Any other pong repeats the time of its ping.
+pub(crate) const READING: u64 = u64::MAX - 1;
 
 /// The id of a client connection: its slot in the gateway's table, a serial number, and its origin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -133,6 +141,7 @@ pub struct Coordinator {
     known: FxHashMap<u128, Known>,
     ways: Ways,
     presence: Presence,
+    reads: Reads,
     /// The clients whose session ended before any part of their request was executed.
     untouched: Vec<u128>,
     /// Lines for the log, with the connections that they are about.
@@ -185,6 +194,7 @@ impl Coordinator {
             known: FxHashMap::default(),
             ways: Ways::default(),
             presence: Presence::default(),
+            reads: Reads::default(),
             untouched: Vec::new(),
             notes: Vec::new(),
             abroad: None,
@@ -259,7 +269,10 @@ impl Coordinator {
     /// Returns the time at which `tick` next has a sub-request to send.
     #[must_use]
     pub fn next_due(&self) -> Option<Time> {
-        self.due.first().map(|(due, _)| *due)
+        match self.reads.is_due() {
+            true => Some(Time(0)),
+            false => self.due.first().map(|(due, _)| *due),
+        }
     }
 
     /// Handles a message from a client.
@@ -281,8 +294,10 @@ impl Coordinator {
         match announced.message {
             Message::Ping(ping) => {
                 self.presence.seen(connection, ping.client, ping.session);
+                let is_reading =
+                    ping.sent_at == IS_READING && self.is_reading_for(ping.client, now);
                 let pong = Message::Pong(Pong {
-                    sent_at: ping.sent_at,
+                    sent_at: if is_reading { READING } else { ping.sent_at },
                 });
                 let header = pong.encode(&self.envelope(connection, Release::MAX), &[]);
                 let body = Bytes::new();
@@ -489,6 +504,7 @@ impl Coordinator {
         if let Some(open) = self.per_connection.get_mut(&in_flight.opened_by) {
             open.0 = open.0.saturating_sub(1);
         }
+        self.end_read(id, &in_flight.sub_requests);
         self.forget(&in_flight.sub_requests);
         self.update_open();
         Some(in_flight)

@@ -48,6 +48,22 @@ pub const IN_FLIGHT_PER_UPSTREAM: usize = 1024;
 /// The maximum bytes of unanswered requests at a core of this node, though one request is always
 /// allowed. Further requests wait in the gateway, so that the core does not refuse them as busy.
 pub const CHANNEL_BYTES_MAX: usize = WAITING_BYTES_MAX / 2;
+/// The maximum number of one read's sub-requests that are in flight.
+pub(crate) const READ_WINDOW: usize = 128;
+/// The maximum bytes that the answers to one read's sub-requests in flight can have.
+pub(crate) const READ_WINDOW_BYTES: usize = 4 * MESSAGE_BYTES_MAX;
+/// The number of sub-requests of reads in flight above which only a connection's first read begins.
+pub(crate) const READ_WINDOWS_MAX: usize = 256;
+/// The bytes that are reserved for answers to reads, above which only a connection's first read
+/// begins.
+pub(crate) const READ_BYTES_MAX: usize = 64 * MESSAGE_BYTES_MAX;
+/// The bytes of the requests to read and of their sub-requests, above which only small ones are
+/// taken. Slow reads could otherwise reach [`REQUEST_BYTES_MAX`], and so stop all other requests.
+pub(crate) const READ_REQUEST_BYTES_MAX: usize = REQUEST_BYTES_MAX / 2;
+/// The bytes of a request to read and of its sub-requests, up to which it counts as small.
+pub(crate) const READ_SMALL_BYTES: usize = 4096;
+/// The interval at which a core is asked whether a slow read is still in progress.
+pub(crate) const PROBE_NS: u64 = PATIENCE_NS / 4;
 /// The size of the buffer pool for large client requests, which covers those in flight and those
 /// that a core still holds as log entries. When the pool is exhausted, a request allocates its own
 /// buffer.
@@ -95,6 +111,14 @@ const _: () = assert!(
 const _: () = assert!(
     REQUEST_BYTES_MAX >= CLIENT_CONNECTIONS_MAX * MESSAGE_BYTES_MAX,
     "one request of each"
+);
+const _: () = assert!(
+    READ_WINDOWS_MAX + CLIENT_CONNECTIONS_MAX <= IN_FLIGHT_PER_UPSTREAM / 2,
+    "reads leave room for writes"
+);
+const _: () = assert!(
+    READ_REQUEST_BYTES_MAX + CLIENT_CONNECTIONS_MAX * REQUESTS_PER_CONNECTION * READ_SMALL_BYTES
+        < REQUEST_BYTES_MAX
 );
 const _: () = assert!(PAUSE_NS_MAX < PATIENCE_NS);
 const _: () = assert!(

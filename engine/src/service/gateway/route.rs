@@ -25,6 +25,7 @@ use transaction::mutants::{Mutant, is_planted};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use crate::service::gateway::route::crossing::Crossing;
+pub(crate) use crate::service::gateway::route::join::trim_filter;
 pub use crate::service::gateway::route::join::{
     Filter, has_id, has_moment, join_filter, join_lookup,
 };

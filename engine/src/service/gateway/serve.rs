@@ -199,7 +199,7 @@ impl EventLoop {
         if self.accepts_later || self.upstreams.starved().next().is_some() {
             return Some(RETRY);
         }
-        if self.connections.is_empty() {
+        if self.connections.is_empty() && self.coordinator.next_due().is_none() {
             return None;
         }
         let look = now.plus(limits::LOOK_NS);

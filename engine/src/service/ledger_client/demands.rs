@@ -12,6 +12,7 @@ use net::request::{ReplyHead, RequestHead, Status};
 use raft::ids::Time;
 use shard::sessions::{REGISTER, SESSION_OF};
 use shard::shard::orders::CORE;
+use shard::shard::reads::{CANCEL, PROBE};
 
 /// The time for which a node that has failed is tried only after all others.
 const SHUNNED_NS: u64 = 30_000_000_000;
@@ -55,6 +56,9 @@ impl Demands {
     /// Encodes the option in a sub-request's header, and returns the index of the node to send it
     /// to: `leader`, or the nearest node for a follower read.
     pub(super) fn route(&mut self, head: &mut RequestHead, leader: usize, now: Time) -> usize {
+        if matches!(head.group, PROBE | CANCEL) {
+            return self.asked.get(&head.number).copied().unwrap_or(leader);
+        }
         if head.operation == CLOSE_TIME {
             self.closing.insert(head.client, head.number);
         }
@@ -87,7 +91,10 @@ impl Demands {
     /// round trip or failure.
     pub(super) fn answered(&mut self, head: &mut ReplyHead, place: usize, now: Time) {
         head.group = Demand::decode(head.group).map_or(head.group, |(_, group)| group);
-        if self.asked.remove(&head.id).is_none() {
+        // A read that was cancelled is refused late, when another node may have it already.
+        if self.asked.get(&head.id) != Some(&place) && head.status != Status::Ok
+            || self.asked.remove(&head.id).is_none()
+        {
             return;
         }
         let node = self.nodes.entry(place).or_default();

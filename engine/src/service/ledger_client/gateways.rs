@@ -21,6 +21,7 @@ use raft::ids::Time;
 
 use crate::network::addresses::place::Place;
 use crate::network::tls::Tls;
+use crate::service::gateway::coordinator::{IS_READING, READING};
 use crate::service::gateway::limits::{REDIAL_NS, SILENT_NS};
 use crate::service::region::host_name::HostName;
 
@@ -153,7 +154,7 @@ impl Gateways {
                 let ping = Message::Ping(Ping {
                     client,
                     session,
-                    sent_at: now.0,
+                    sent_at: IS_READING,
                 });
                 connection
                     .unsent
@@ -212,6 +213,11 @@ impl Gateways {
             let (client, answers) = match message {
                 Message::Reply(reply) => (reply.client, Some((reply.number, reply.operation))),
                 Message::Eviction(eviction) => (eviction.client, None),
+                Message::Pong(pong) if pong.sent_at == READING => {
+                    // The gateway reaches the cluster, so another one would only begin anew.
+                    self.open.values_mut().for_each(|open| open.sent_at = now);
+                    continue;
+                }
                 Message::Ping(_) | Message::Pong(_) | Message::Request(_) => continue,
             };
             if let Some(Open { request, .. }) = self.open.get(&client)

@@ -3,15 +3,18 @@
 //! - A request passes through phases, and a phase ends when all its sub-requests are answered.
 //! - Each group stores its reply to a write, so every retry gets the same bytes.
 
+use std::collections::VecDeque;
+
 use bytes::Bytes;
 use ledger::limits::SAFE_RETRIES_LEVEL;
-use net::request::{Consistency, ReplyHead};
+use net::request::{Consistency, ReplyHead, RequestHead};
 use net::tigerbeetle::Release;
 use net::tigerbeetle::message::{Message, Reason, Reply, Request};
 use net::tigerbeetle::older::Older;
 use net::tigerbeetle::operation::{self, Shape};
 use raft::ids::Time;
 use shard::sessions::{self, Outcome};
+use transaction::address;
 
 use crate::service::gateway::coordinator::plan::{self, Ask, Phase};
 use crate::service::gateway::coordinator::{ClientConnectionId, Coordinator, Effect, Known};
@@ -37,6 +40,22 @@ pub(super) struct SubRequest {
     pub(super) tries: u32,
     pub(super) began_at: Time,
     pub(super) state: SubRequestState,
+}
+
+impl SubRequest {
+    /// Returns the header with which the sub-request is sent under this id at this time.
+    pub(super) fn head(&self, id: u64, at: Time) -> RequestHead {
+        let (client, number) = self.asker;
+        RequestHead {
+            id,
+            group: address::group(self.group),
+            operation: self.operation,
+            consistency: self.consistency,
+            sent_at: at.0,
+            client,
+            number,
+        }
+    }
 }
 
 /// The progress of a sub-request.
@@ -69,7 +88,7 @@ pub(super) struct ClientRequest {
     /// The format level of group 0, copied from the cached session ([`Known::level`]).
     pub(super) level: Option<u32>,
     pub(super) phase: Phase,
-    answers: Vec<Option<Bytes>>,
+    pub(super) answers: Vec<Option<Bytes>>,
     left: usize,
     /// The highest log index among the answers so far. For a registration, it is the new session's
     /// number.
@@ -118,6 +137,13 @@ impl ClientRequest {
     pub(super) fn has_safe_retries(&self) -> bool {
         self.level
             .is_some_and(|level| level == 0 || level >= SAFE_RETRIES_LEVEL.into())
+    }
+
+    /// Drops the rows of the answers so far that cannot be part of the reply to a query.
+    pub(super) fn trim(&mut self) {
+        if let Phase::Read(reading) = &self.phase {
+            reading.trim(&mut self.answers);
+        }
     }
 
     fn answers(&self) -> Vec<Bytes> {
@@ -197,6 +223,7 @@ impl Coordinator {
         let is_empty = asks.is_empty();
         let pause_ns = in_flight.phase.pause_ns();
         let shows_session = in_flight.phase.shows_session();
+        let (is_read, mut reads) = (matches!(in_flight.phase, Phase::Read(_)), VecDeque::new());
         for (part, ask) in asks.into_iter().enumerate() {
             if shows_session {
                 self.presence.writes(client, ask.group);
@@ -215,11 +242,17 @@ impl Coordinator {
                 began_at: now,
                 state: SubRequestState::Asked(0, now),
             };
+            if is_read {
+                reads.push_back((self.next, sub_request));
+                continue;
+            }
             self.sub_requests.insert(self.next, sub_request);
             self.begin_to_ask(self.next, pause_ns, now, out);
         }
         if is_empty {
             self.phase_done(id, now, out);
+        } else if is_read {
+            self.begin_read(id, reads, now, out);
         }
     }
 
@@ -264,10 +297,12 @@ impl Coordinator {
             in_flight.index = in_flight.index.max(head.index);
             body
         };
+        let bytes = answer.len();
         in_flight.answers[part] = Some(answer);
         in_flight.left -= 1;
-        if in_flight.left == 0 {
-            self.phase_done(id, now, out);
+        match in_flight.left {
+            0 => self.phase_done(id, now, out),
+            _ => self.part_read(id, bytes, now, out),
         }
     }
 

@@ -309,6 +309,18 @@ fn told(operation: u8) -> u8 {
 }
 
 impl Reading {
+    /// Drops the rows that cannot be part of the reply to a query, whatever the missing answers are.
+    pub(super) fn trim(&self, mut answers: &mut [Option<Bytes>]) {
+        let body = Operation::find(self.operation).map(|row| row.body);
+        let Some(Body::Filter { time_at, .. }) = body else {
+            return;
+        };
+        for (filter, count) in &self.filters {
+            let own = answers.split_off_mut(..*count).unwrap_or_default();
+            route::trim_filter(filter, self.shape.result_bytes, time_at, own);
+        }
+    }
+
     /// Merges the groups' answers into one reply body. Returns `None` if they do not match the
     /// request.
     pub(super) fn join(&self, request: &[u8], answers: &[Bytes]) -> Option<Bytes> {

@@ -55,6 +55,9 @@ impl Coordinator {
         if !is_abroad && head.group == CORE {
             return self.roster.told(&body);
         }
+        if !is_abroad && self.heard_about_read(head, &body, now) {
+            return;
+        }
         // Leaders and indexes of other regions mean nothing here.
         let head = &ReplyHead {
             index: if is_abroad { 0 } else { head.index },
@@ -201,6 +204,7 @@ impl Coordinator {
     /// Sends the sub-requests that are due. If `connections` is true, meaning that clients are
     /// connected, also polls for the leader of group 0.
     pub fn tick(&mut self, connections: bool, now: Time, out: &mut Vec<Effect>) {
+        self.continue_reads(now, out);
         while let Some(&(due, id)) = self.due.first()
             && due <= now
         {
@@ -325,7 +329,7 @@ impl Coordinator {
     }
 
     /// Returns the core that serves a group. A remote region's peering port counts as core 0.
-    fn core_of(&self, group: u64) -> u16 {
+    pub(super) fn core_of(&self, group: u64) -> u16 {
         match address::cluster(group) {
             0 => self.layout.core_of(GroupId(group)),
             _ => 0,
@@ -333,19 +337,10 @@ impl Coordinator {
     }
 
     fn effect(&self, id: u64, sub_request: &SubRequest, place: usize, now: Time) -> Effect {
-        let (client, number) = sub_request.asker;
         Effect::Ask {
             place,
             core: self.core_of(sub_request.group),
-            head: RequestHead {
-                id,
-                group: address::group(sub_request.group),
-                operation: sub_request.operation,
-                consistency: sub_request.consistency,
-                sent_at: now.0,
-                client,
-                number,
-            },
+            head: sub_request.head(id, now),
             body: sub_request.body.clone(),
             crc: sub_request.crc,
         }
@@ -437,22 +432,26 @@ impl Coordinator {
     }
 
     /// Schedules a retry for every sub-request that has timed out, and forgets the leader of its
-    /// group.
+    /// group. A read does not time out while its core confirms that it is in progress.
     pub fn sweep(&mut self, now: Time) {
-        let is_late = |sub_request: &SubRequest| match sub_request.state {
-            SubRequestState::Asked(_, at) => now.since(at) >= limits::PATIENCE_NS,
+        let is_late = |id: u64, sub_request: &SubRequest| match sub_request.state {
+            SubRequestState::Asked(_, at) => {
+                now.since(at.max(self.reads.confirmed_at(id))) >= limits::PATIENCE_NS
+            }
             SubRequestState::Waits(_) => false,
         };
         let late: Vec<u64> = self
             .sub_requests
             .iter()
-            .filter(|(_, sub_request)| is_late(sub_request))
+            .filter(|(id, sub_request)| is_late(**id, sub_request))
             .map(|(id, _)| *id)
             .collect();
         for id in &late {
             self.leaders.remove(&self.sub_requests[id].group);
+            self.cancel_if_read(*id);
         }
         self.again(&late, now);
+        self.probe_reads(now);
     }
 
     fn again(&mut self, lost: &[u64], now: Time) {

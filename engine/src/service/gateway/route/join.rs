@@ -82,6 +82,36 @@ fn whole_moments(rows: &[(u64, &[u8])], limit: usize) -> usize {
     whole.map_or(limit, |last| last + 1)
 }
 
+/// Drops the rows from the answers so far that [`join_filter`] will not look at, whatever the
+/// missing answers are. It looks at one row beyond the limit.
+pub(crate) fn trim_filter(
+    filter: &Filter,
+    result_bytes: usize,
+    time_at: usize,
+    answers: &mut [Option<Bytes>],
+) {
+    let rank = |row: &[u8]| {
+        let time = u64::from_le_bytes(row[time_at..time_at + 8].try_into().expect("eight bytes"));
+        if filter.reversed { !time } else { time }
+    };
+    let rows = answers.iter().flatten();
+    let mut ranks: Vec<u64> = (rows.flat_map(|answer| answer.chunks_exact(result_bytes)))
+        .map(rank)
+        .collect();
+    if ranks.len() <= filter.limit + 1 {
+        return;
+    }
+    let last = *ranks.select_nth_unstable(filter.limit).1;
+    for answer in answers.iter_mut().flatten() {
+        let rows = answer.chunks_exact(result_bytes);
+        // A malformed answer stays as it is, so that joining refuses it.
+        if rows.remainder().is_empty() && rows.clone().any(|row| rank(row) > last) {
+            let kept: Vec<&[u8]> = rows.filter(|row| rank(row) <= last).collect();
+            *answer = kept.concat().into();
+        }
+    }
+}
+
 /// Joins the answers of groups to one filter, in order of time, at most `limit`.
 ///
 /// `None` if an answer is no array of results.

@@ -1,0 +1,58 @@
+//! Extends a client's wait for one node while that node says that it is working on the read.
+
+use std::time::Duration;
+
+use net::checksum::crc;
+use net::client::{ClientConnection, ClientError};
+use net::request::{ReplyHead, RequestHead};
+use raft::ids::Time;
+use shard::shard::reads::{self, IN_PROGRESS, PROBE};
+
+use super::left;
+use crate::config::clock::SystemClock;
+
+/// The wait for the reply to one request. Halfway through, it probes the request. If that is a read
+/// in progress, the wait begins anew.
+pub(super) struct Wait {
+    probe: RequestHead,
+    /// The time at which the wait ends, and the time beyond which it is not extended.
+    until: Time,
+    latest: Time,
+    /// The length of the wait in nanoseconds.
+    patience: u64,
+    has_probed: bool,
+}
+
+impl Wait {
+    /// Begins to wait for a request that was just sent.
+    pub(super) fn new(head: &RequestHead, until: Time, latest: Time) -> Self {
+        Self {
+            probe: reads::about(head, PROBE, !head.id),
+            until,
+            latest,
+            patience: until.since(SystemClock.now()),
+            has_probed: false,
+        }
+    }
+
+    /// Sends the probe if it is due, and returns the time that is left. Call it often.
+    pub(super) fn left(
+        &mut self,
+        connection: &mut ClientConnection,
+    ) -> Result<Duration, ClientError> {
+        let is_due = self.until.since(SystemClock.now()) <= self.patience / 2;
+        if is_due && !self.has_probed && self.until < self.latest {
+            self.has_probed = true;
+            connection.send(&self.probe, &[], crc(&[]))?;
+        }
+        left(self.until)
+    }
+
+    /// Handles a reply that is not the one to the request.
+    pub(super) fn heard(&mut self, reply: &ReplyHead, body: &[u8]) {
+        if reply.id == self.probe.id && body == IN_PROGRESS {
+            self.until = self.latest.min(SystemClock.now().plus(self.patience));
+            self.has_probed = false;
+        }
+    }
+}

@@ -1,0 +1,304 @@
+//! Limits the reads in flight, and follows each until it is answered or no longer wanted.
+//!
+//! - A request reserves memory for its answers before any group is asked, and has only a *window*
+//!   of its sub-requests in flight. Reads therefore never fill the way to a core, which they share
+//!   with writes.
+//! - A connection's only read never waits, but may get a window of one.
+//! - A slow sub-request is probed, and is not sent again while its core says that it is in
+//!   progress, whichever node leads by then.
+//! - A sub-request that is given up or sent elsewhere is cancelled.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use bytes::Bytes;
+use net::checksum::crc;
+use net::request::{ReplyHead, Status};
+use raft::ids::Time;
+use rustc_hash::FxHashMap;
+use shard::shard::reads::{self, CANCEL, IN_PROGRESS, PROBE};
+
+use crate::service::gateway::coordinator::client_request::{SubRequest, SubRequestState};
+use crate::service::gateway::coordinator::{ClientConnectionId, Coordinator, Effect};
+use crate::service::gateway::limits;
+
+/// The bits that turn the id of a sub-request into the id of its probe or of its cancellation.
+const PROBE_BIT: u64 = 1 << 61;
+const CANCEL_BIT: u64 = 1 << 60;
+/// The bytes of new answers after which a request drops the rows that its reply will not have.
+const TRIM_BYTES: usize = 2 << 20;
+/// The most that a request keeps of its answers: the rows of its reply, and the new answers.
+const KEPT_BYTES: usize = TRIM_BYTES + (1 << 20);
+
+/// One client request whose groups are being read.
+#[derive(Debug)]
+struct Read {
+    connection: ClientConnectionId,
+    /// The sub-requests that wait for a place in the window, each with its id.
+    unsent: VecDeque<(u64, SubRequest)>,
+    /// The bytes of the request's body and of its sub-requests.
+    request_bytes: usize,
+    /// The largest answer that any sub-request can have, and the sum of all, in bytes.
+    answer_bytes: (usize, usize),
+    /// The number of sub-requests that may be in flight, or 0 if the request has not begun.
+    window: usize,
+    /// The bytes of the answers since they were last trimmed.
+    new_bytes: usize,
+}
+
+impl Read {
+    /// Returns the bytes to reserve for a window of this size.
+    fn bytes(&self, window: usize) -> usize {
+        let (largest, all) = self.answer_bytes;
+        all.min(window * largest + KEPT_BYTES)
+    }
+}
+
+/// The times at which a slow sub-request was last probed, and last known to be in progress.
+#[derive(Clone, Copy, Debug, Default)]
+struct Probed {
+    asked_at: Time,
+    confirmed_at: Time,
+}
+
+/// The reads of one coordinator.
+#[derive(Debug, Default)]
+pub(super) struct Reads {
+    /// The reads by the ids of their client requests.
+    all: FxHashMap<u64, Read>,
+    /// The ids of the reads that have not begun, in order of arrival.
+    waiting: VecDeque<u64>,
+    /// The number of reads that have begun on each connection.
+    running: FxHashMap<ClientConnectionId, usize>,
+    /// The sums of the windows and of the reserved bytes.
+    windows: usize,
+    bytes: usize,
+    /// The sum of the `request_bytes` of all reads.
+    request_bytes: usize,
+    /// True if a read has ended since the waiting ones were last looked at.
+    has_ended: bool,
+    probed: BTreeMap<u64, Probed>,
+    /// The probes and cancellations that have not been sent yet.
+    outbox: Vec<Effect>,
+}
+
+impl Reads {
+    /// Returns true if `Coordinator::continue_reads` has something to do.
+    pub(super) fn is_due(&self) -> bool {
+        self.has_ended || !self.outbox.is_empty()
+    }
+
+    /// Returns the time at which a core last confirmed that this sub-request is in progress.
+    pub(super) fn confirmed_at(&self, id: u64) -> Time {
+        self.probed.get(&id).map_or(Time(0), |one| one.confirmed_at)
+    }
+
+    /// Reserves a window and memory for a read. Returns false if it has to wait.
+    fn reserve(&mut self, id: u64, is_next: bool) -> bool {
+        let read = self.all.get_mut(&id).expect("it waits");
+        let by_bytes = limits::READ_WINDOW_BYTES / read.answer_bytes.0.max(1);
+        let wanted = read.unsent.len().min(by_bytes).min(limits::READ_WINDOW);
+        let fits = self.windows + wanted <= limits::READ_WINDOWS_MAX
+            && self.bytes + read.bytes(wanted) <= limits::READ_BYTES_MAX;
+        read.window = match fits && is_next {
+            true => wanted,
+            false if self.running.contains_key(&read.connection) => return false,
+            false => 1,
+        };
+        self.windows += read.window;
+        self.bytes += read.bytes(read.window);
+        *self.running.entry(read.connection).or_default() += 1;
+        true
+    }
+}
+
+impl Coordinator {
+    /// Begins to read the groups for a client request, or queues it. There must be a sub-request.
+    pub(super) fn begin_read(
+        &mut self,
+        id: u64,
+        unsent: VecDeque<(u64, SubRequest)>,
+        now: Time,
+        out: &mut Vec<Effect>,
+    ) {
+        let request = &self.in_flight[&id];
+        let request_bytes = request.body.len() + unsent.len() * size_of::<SubRequest>();
+        if self.reads.request_bytes + request_bytes > limits::READ_REQUEST_BYTES_MAX
+            && request_bytes > limits::READ_SMALL_BYTES
+            && self.place.is_some()
+        {
+            // A gateway's client repeats a request that gets no reply.
+            self.counters.ignored.add(1);
+            self.close(id);
+            return;
+        }
+        self.reads.request_bytes += request_bytes;
+        let costs = unsent
+            .iter()
+            .map(|(_, one)| ledger::ledger::query_cost(one.operation, &one.body).reply_bytes_max);
+        let read = Read {
+            connection: request.opened_by,
+            request_bytes,
+            answer_bytes: costs.fold((0, 0), |(largest, all), one| (one.max(largest), all + one)),
+            unsent,
+            window: 0,
+            new_bytes: 0,
+        };
+        self.reads.all.insert(id, read);
+        if self.reads.reserve(id, self.reads.waiting.is_empty()) {
+            return self.send_parts(id, self.reads.all[&id].window, now, out);
+        }
+        self.reads.waiting.push_back(id);
+    }
+
+    /// Sends up to `count` further sub-requests of a read.
+    fn send_parts(&mut self, id: u64, count: usize, now: Time, out: &mut Vec<Effect>) {
+        for _ in 0..count {
+            let read = self.reads.all.get_mut(&id);
+            let Some((id, mut sub_request)) = read.and_then(|read| read.unsent.pop_front()) else {
+                return;
+            };
+            sub_request.began_at = now;
+            self.sub_requests.insert(id, sub_request);
+            self.ask(id, now, out);
+        }
+    }
+
+    /// Moves the window of a read on after an answer of this size that was not its last one. Does
+    /// nothing for other requests.
+    pub(super) fn part_read(&mut self, id: u64, bytes: usize, now: Time, out: &mut Vec<Effect>) {
+        let Some(read) = self.reads.all.get_mut(&id) else {
+            return;
+        };
+        read.new_bytes += bytes;
+        if read.new_bytes >= TRIM_BYTES {
+            read.new_bytes = 0;
+            self.in_flight.get_mut(&id).expect("it is under way").trim();
+        }
+        self.send_parts(id, 1, now, out);
+    }
+
+    /// Frees what a client request has reserved, if it is a read, and cancels those of its
+    /// sub-requests that are in flight.
+    pub(super) fn end_read(&mut self, id: u64, sub_requests: &[u64]) {
+        let Some(read) = self.reads.all.remove(&id) else {
+            return;
+        };
+        self.reads.request_bytes -= read.request_bytes;
+        if read.window == 0 {
+            return self.reads.waiting.retain(|other| *other != id);
+        }
+        for &sub_request in sub_requests {
+            self.ask_about(sub_request, CANCEL);
+        }
+        let reads = &mut self.reads;
+        reads.windows -= read.window;
+        reads.bytes -= read.bytes(read.window);
+        match reads.running.get_mut(&read.connection) {
+            Some(count) if *count > 1 => *count -= 1,
+            _ => _ = reads.running.remove(&read.connection),
+        }
+        reads.has_ended = !reads.waiting.is_empty();
+    }
+
+    /// Sends the pending probes and cancellations, and begins the waiting reads that now fit.
+    pub(super) fn continue_reads(&mut self, now: Time, out: &mut Vec<Effect>) {
+        out.append(&mut self.reads.outbox);
+        if !std::mem::take(&mut self.reads.has_ended) {
+            return;
+        }
+        for id in std::mem::take(&mut self.reads.waiting) {
+            match self.reads.reserve(id, self.reads.waiting.is_empty()) {
+                true => self.send_parts(id, self.reads.all[&id].window, now, out),
+                false => self.reads.waiting.push_back(id),
+            }
+        }
+    }
+
+    /// Returns the time at which a sub-request was last sent, if it is in flight and is a read.
+    fn read_sent_at(&self, sub_request: &SubRequest) -> Option<Time> {
+        match sub_request.state {
+            SubRequestState::Asked(_, at) => {
+                (self.reads.all.contains_key(&sub_request.in_flight)).then_some(at)
+            }
+            SubRequestState::Waits(_) => None,
+        }
+    }
+
+    /// Probes the reads that have been silent for a while.
+    pub(super) fn probe_reads(&mut self, now: Time) {
+        (self.reads.probed).retain(|id, _| self.sub_requests.contains_key(id));
+        if self.reads.all.is_empty() {
+            return;
+        }
+        let is_silent = |(&id, sub_request): (&u64, &SubRequest)| {
+            let probed_at = self.reads.probed.get(&id).map(|one| one.asked_at);
+            let since = self
+                .read_sent_at(sub_request)?
+                .max(probed_at.unwrap_or_default());
+            (now.since(since) >= limits::PROBE_NS).then_some(id)
+        };
+        let silent: Vec<u64> = self.sub_requests.iter().filter_map(is_silent).collect();
+        for id in silent {
+            self.reads.probed.entry(id).or_default().asked_at = now;
+            self.ask_about(id, PROBE);
+        }
+    }
+
+    /// Cancels a sub-request that will be sent again, if it is a read.
+    pub(super) fn cancel_if_read(&mut self, id: u64) {
+        if self.read_sent_at(&self.sub_requests[&id]).is_some() {
+            self.ask_about(id, CANCEL);
+        }
+    }
+
+    /// Queues a request to the group `PROBE` or `CANCEL`, if the sub-request is in flight.
+    fn ask_about(&mut self, id: u64, group: u64) {
+        let Some(sub_request) = self.sub_requests.get(&id) else {
+            return;
+        };
+        let SubRequestState::Asked(place, at) = sub_request.state else {
+            return;
+        };
+        let bit = if group == PROBE {
+            PROBE_BIT
+        } else {
+            CANCEL_BIT
+        };
+        self.reads.outbox.push(Effect::Ask {
+            place,
+            core: self.core_of(sub_request.group),
+            head: reads::about(&sub_request.head(id, at), group, id | bit),
+            body: Bytes::new(),
+            crc: crc(&[]),
+        });
+    }
+
+    /// Handles a core's answer that says nothing about a group: that to a probe or a cancellation,
+    /// or the refusal of an earlier attempt at a read. Returns false for any other answer.
+    pub(super) fn heard_about_read(&mut self, head: &ReplyHead, body: &[u8], now: Time) -> bool {
+        if head.status == Status::Ok && !matches!(head.group, PROBE | CANCEL) {
+            return false;
+        }
+        let id = head.id & !(PROBE_BIT | CANCEL_BIT);
+        let sub_request = self.sub_requests.get(&id);
+        let sent_at = sub_request.and_then(|one| self.read_sent_at(one));
+        if head.group == PROBE && sent_at == Some(Time(head.sent_at)) && body == IN_PROGRESS {
+            self.reads.probed.entry(id).or_default().confirmed_at = now;
+        }
+        matches!(head.group, PROBE | CANCEL) || sent_at.is_some_and(|at| head.sent_at < at.0)
+    }
+
+    /// Returns whether this client's request is a read that a core has recently confirmed to be in
+    /// progress.
+    pub(super) fn is_reading_for(&self, client: u128, now: Time) -> bool {
+        let is_confirmed = |(id, probed): (&u64, &Probed)| {
+            let asker = self.sub_requests.get(id).map(|one| one.asker.0);
+            asker == Some(client) && now < probed.confirmed_at.plus(limits::PATIENCE_NS)
+        };
+        let confirmed = |(_, probed): &(&u64, &Probed)| probed.confirmed_at > Time(0);
+        self.reads.probed.iter().filter(confirmed).any(is_confirmed)
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,229 @@
+//! Tests how a coordinator sends, follows and ends reads, with the tests in the place of the cores.
+
+use std::sync::Arc;
+
+use ledger::filter::{AccountFilter, QueryFilter};
+use ledger::instruction::operation::{CREATE_TRANSFERS, GET_ACCOUNT_TRANSFERS, QUERY_TRANSFERS};
+use ledger::transfer::Transfer;
+use net::request::RequestHead;
+use net::tigerbeetle::Release;
+use net::tigerbeetle::batches::{self, Batches};
+use net::tigerbeetle::message::{Envelope, Request};
+use shard::shard::orders::CORE;
+use zerocopy::{FromBytes, FromZeros, IntoBytes};
+
+use super::*;
+use crate::config::{Layout, NodeAddress};
+
+/// A coordinator with the time and the effects so far.
+struct Rig {
+    coordinator: Coordinator,
+    now: Time,
+    effects: Vec<Effect>,
+}
+
+const fn connection(place: u32) -> ClientConnectionId {
+    ClientConnectionId {
+        place,
+        turn: 0,
+        origin: 0,
+    }
+}
+
+/// Returns a filter for the newest transfers of all ledgers.
+fn newest(limit: u32) -> QueryFilter {
+    let mut filter = QueryFilter::new_zeroed();
+    (filter.limit, filter.flags) = (limit.into(), QueryFilter::REVERSED.into());
+    filter
+}
+
+impl Rig {
+    fn new(groups: u64) -> Self {
+        let node = |id: u32| NodeAddress {
+            id,
+            address: ([127, 0, 0, 1], 4_000 + id as u16).into(),
+        };
+        let layout = Layout::new(1, (1..=3).map(node).collect(), 1, groups);
+        Self {
+            coordinator: Coordinator::of_client(layout, Arc::default()),
+            now: Time(1),
+            effects: Vec::new(),
+        }
+    }
+
+    /// Sends a request of a client, in which each element is a batch.
+    fn request<T: IntoBytes + zerocopy::Immutable>(
+        &mut self,
+        (place, client): (u32, u128),
+        operation: u8,
+        elements: &[T],
+    ) {
+        let mut body = elements.as_bytes().to_vec();
+        batches::close(&mut body, 0, &vec![1; elements.len()], size_of::<T>());
+        let request = Request {
+            parent: 0,
+            client,
+            session: 0,
+            timestamp: 0,
+            number: 1,
+            operation,
+            latency: 0,
+            checksum: 0,
+        };
+        let envelope = Envelope {
+            cluster: 1,
+            view: 0,
+            release: Release::MAX,
+            replica: 0,
+        };
+        self.coordinator.admit_reader(client, self.now);
+        let (from, out) = (connection(place), &mut self.effects);
+        (self.coordinator).request(from, envelope, request, body.into(), self.now, out);
+    }
+
+    /// Lets time pass, and returns the requests to cores since the last call with their nodes.
+    fn asked(&mut self, nanos: u64) -> Vec<(usize, RequestHead)> {
+        self.now = self.now.plus(nanos);
+        self.coordinator.sweep(self.now);
+        self.coordinator.tick(false, self.now, &mut self.effects);
+        let asks = self
+            .effects
+            .extract_if(.., |one| matches!(one, Effect::Ask { .. }));
+        let ask = |effect| match effect {
+            Effect::Ask { place, head, .. } if head.group != CORE => Some((place, head)),
+            _ => None,
+        };
+        asks.filter_map(ask).collect()
+    }
+
+    fn answer(&mut self, head: &ReplyHead, body: &[u8]) {
+        let body = Bytes::copy_from_slice(body);
+        (self.coordinator).answer(0, head, body, self.now, &mut self.effects);
+    }
+}
+
+#[test]
+fn a_slow_read_is_not_sent_again_while_its_core_works_on_it() {
+    let mut rig = Rig::new(1);
+    rig.request((0, 1), QUERY_TRANSFERS, &[newest(1)]);
+    let (place, read) = rig.asked(0)[0];
+    let mut elsewhere = RequestHead::default().reply(Status::NotLeader);
+    elsewhere.leader = 2;
+    for _ in 0..40 {
+        let probe = reads::about(&read, PROBE, read.id | PROBE_BIT);
+        assert_eq!(rig.asked(limits::PROBE_NS), [(place, probe)]);
+        rig.answer(&probe.reply(Status::Ok), IN_PROGRESS);
+        rig.answer(&elsewhere, &[]);
+        assert!(rig.coordinator.is_reading_for(1, rig.now));
+        assert!(!rig.coordinator.is_reading_for(2, rig.now));
+    }
+    rig.answer(&read.reply(Status::Ok), &[]);
+    assert!(matches!(rig.effects[..], [Effect::Say { .. }]));
+    assert_eq!(rig.asked(limits::PATIENCE_NS), []);
+}
+
+#[test]
+fn a_read_that_no_core_confirms_is_cancelled_and_then_sent_once_more() {
+    // An older version does not know the group of a probe.
+    for status in [Status::Ok, Status::UnknownGroup] {
+        let mut rig = Rig::new(1);
+        rig.request((0, 1), QUERY_TRANSFERS, &[newest(1)]);
+        let (place, read) = rig.asked(0)[0];
+        let (_, probe) = rig.asked(limits::PROBE_NS)[0];
+        rig.answer(&probe.reply(status), &[]);
+        assert!(!rig.coordinator.is_reading_for(1, rig.now));
+        let cancel = reads::about(&read, CANCEL, read.id | CANCEL_BIT);
+        assert_eq!(rig.asked(3 * limits::PROBE_NS), [(place, cancel)]);
+        let again = rig.asked(limits::PAUSE_NS_MAX);
+        assert!(matches!(again[..], [(other, head)] if other != place && head.id == read.id));
+        rig.answer(&read.reply(Status::Unavailable), &[]);
+        assert_eq!(rig.asked(limits::PAUSE_NS_MAX), []);
+    }
+}
+
+#[test]
+fn the_reads_of_a_client_that_has_gone_are_cancelled() {
+    let mut rig = Rig::new(2);
+    rig.request((0, 1), QUERY_TRANSFERS, &[newest(8_000)]);
+    let cancel = |(place, read): (usize, RequestHead)| {
+        (place, reads::about(&read, CANCEL, read.id | CANCEL_BIT))
+    };
+    let cancels: Vec<_> = rig.asked(0).into_iter().map(cancel).collect();
+    rig.coordinator.gone(connection(0));
+    assert_eq!(rig.coordinator.next_due(), Some(Time(0)));
+    assert_eq!((cancels.len(), rig.asked(0)), (2, cancels));
+    let reads = &rig.coordinator.reads;
+    assert_eq!((reads.windows, reads.bytes, reads.all.len()), (0, 0, 0));
+}
+
+#[test]
+fn a_flood_of_reads_leaves_room_for_writes_and_for_other_readers() {
+    for (filters, most) in [
+        (vec![newest(1); 1_000], limits::READ_WINDOWS_MAX),
+        (vec![newest(8_000)], limits::READ_BYTES_MAX / (8_000 * 128)),
+    ] {
+        let mut rig = Rig::new(2);
+        for client in 1..=60 {
+            rig.request((0, client), QUERY_TRANSFERS, &filters);
+        }
+        let mut asked = rig.asked(0);
+        assert!((most - 2..=most).contains(&asked.len()), "{}", asked.len());
+        rig.request((1, 100), QUERY_TRANSFERS, &filters);
+        rig.request((0, 101), CREATE_TRANSFERS, &[Transfer::new(1, 1, 1)]);
+        let clients: Vec<u128> = rig.asked(0).iter().map(|(_, head)| head.client).collect();
+        assert_eq!(clients, [100, 101]);
+        while !asked.is_empty() {
+            assert!(asked.len() <= most);
+            for (_, read) in &asked {
+                rig.answer(&read.reply(Status::Ok), &[]);
+            }
+            asked = rig.asked(0);
+        }
+        assert_eq!(rig.effects.len(), 60, "every read gets its reply");
+    }
+}
+
+#[test]
+fn large_requests_to_read_never_stop_a_gateway_from_taking_others() {
+    let mut rig = Rig::new(1);
+    rig.coordinator.place = Some(0);
+    // A filter with the limit 0 takes room, but no group is asked for it.
+    let mut filters = vec![AccountFilter::new_zeroed(); 8_000];
+    filters[0].limit = 1.into();
+    for client in 1..300 {
+        rig.request((client as u32, client), GET_ACCOUNT_TRANSFERS, &filters);
+        assert!(rig.coordinator.has_room());
+    }
+    assert!((100..150).contains(&rig.asked(0).len()));
+    rig.request((0, 300), GET_ACCOUNT_TRANSFERS, &filters[..1]);
+    assert_eq!(rig.asked(0).len(), 1, "a small read");
+}
+
+#[test]
+fn a_query_over_many_groups_keeps_only_the_rows_that_its_reply_can_have() {
+    const GROUPS: u64 = 24;
+    const LIMIT: u64 = 4_000;
+    let mut rig = Rig::new(GROUPS);
+    rig.request((0, 1), QUERY_TRANSFERS, &[newest(LIMIT as u32)]);
+    let mut asked = VecDeque::from(rig.asked(0));
+    while let Some((_, read)) = asked.pop_front() {
+        let row = |at: u64| Transfer {
+            timestamp: (1 + at * GROUPS + read.group).into(),
+            ..Transfer::default()
+        };
+        let rows: Vec<Transfer> = (0..LIMIT).rev().map(row).collect();
+        rig.answer(&read.reply(Status::Ok), rows.as_bytes());
+        asked.extend(rig.asked(0));
+        assert!(asked.len() * rows.as_bytes().len() <= limits::READ_WINDOW_BYTES);
+        let requests = rig.coordinator.in_flight.values();
+        let kept = requests.flat_map(|one| one.answers.iter().flatten());
+        assert!(kept.map(Bytes::len).sum::<usize>() <= KEPT_BYTES);
+    }
+    let [Effect::Say { body, .. }] = &rig.effects[..] else {
+        panic!("one reply");
+    };
+    let reply = Batches::parse(body, size_of::<Transfer>()).expect("one batch");
+    let rows = <[Transfer]>::ref_from_bytes(reply.elements()).expect("transfers");
+    let newest = (1..=GROUPS * LIMIT).rev().take(LIMIT as usize);
+    assert!(rows.iter().map(|row| row.timestamp.get()).eq(newest));
+}
