@@ -1,9 +1,9 @@
 //! Benchmarks and fault tests that run real node processes and observe them from outside.
 //!
 //! `run()` starts a cluster, loads it, verifies every transfer on every replica, and returns a
-//! report. The module `roll` replaces or upgrades nodes under load, `world` runs regions with
-//! realistic delays between them, and `faults` injects failures. All four start their nodes with
-//! the same launcher.
+//! report. The module `roll` replaces or upgrades nodes under load, `reads` measures payments
+//! beside the worst reads, `world` runs regions with realistic delays between them, and `faults`
+//! injects failures. All five start their nodes with the same launcher.
 #![forbid(unsafe_code)]
 
 mod access;
@@ -35,6 +35,7 @@ pub mod options;
 mod ports;
 pub mod progress;
 mod proof;
+pub mod reads;
 mod relay;
 mod render;
 pub mod report;

@@ -1,5 +1,5 @@
 //! Tests `quorate bench --across`, which mixes cross-group transactions into the load on real
-//! nodes.
+//! nodes, and `quorate bench --reads`, which mixes in the worst reads.
 
 use std::process::Stdio;
 
@@ -24,4 +24,21 @@ fn every_chain_of_a_mixed_load_is_proved_whole() {
         (&0.into(), &0.into())
     );
     assert!(report["correctness"]["verified"].as_u64() > across["verified"].as_u64());
+}
+
+#[test]
+fn the_worst_reads_run_beside_payments_and_get_their_results() {
+    let line = "bench --reads 9000 --accounts 300 --batch 1 --rate 100 --replicas 1 --duration 1s --warmup 0s \
+                --io threads --output json";
+    let line: Vec<&str> = line.split_whitespace().collect();
+    let output = quorate(&line).stdout(Stdio::piped()).output();
+    let output = output.expect("the binary runs");
+    let report: Value = serde_json::from_slice(&output.stdout)
+        .unwrap_or_else(|error| panic!("{error}: {output:?}"));
+    assert!(output.status.success(), "{report}");
+    let counts = ["alone", "beside_reads"].map(|part| report[part]["count"].as_u64());
+    assert_eq!((counts, &report["elections"]), ([Some(100); 2], &0.into()));
+    let queries = report["queries"].as_array().expect("a list");
+    assert!(queries.iter().any(|one| one["answered"].as_u64() > Some(0)));
+    assert!(queries.iter().all(|one| one["refused"] == 0), "{report}");
 }

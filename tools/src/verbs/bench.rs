@@ -1,6 +1,7 @@
 //! `quorate bench` starts a temporary cluster on this machine, puts it under load, verifies the
 //! result and prints a report.
 
+mod reads;
 mod roll;
 mod world;
 
@@ -35,6 +36,7 @@ Examples:
   quorate bench --duration 5s --unprepared-too
   quorate bench --tls
   quorate bench --roll
+  quorate bench --reads 10000000 --accounts 1000000 --batch 1
 
 Without --rate the load is a closed loop: each client sends its next batch when the previous one \
 is answered. That measures throughput, and the latencies are those of a saturated system. With \
@@ -177,6 +179,9 @@ pub(crate) struct Arguments {
 
     #[command(flatten)]
     pub(crate) roll: roll::Roll,
+
+    #[command(flatten)]
+    pub(crate) reads: reads::Reads,
 }
 
 pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
@@ -255,6 +260,9 @@ fn measure(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
     };
     if arguments.roll.roll {
         return roll::measure(&arguments.roll, &options, output);
+    }
+    if let Some(transfers) = arguments.reads.reads {
+        return reads::measure(transfers, &options, output);
     }
     let mut bar = Bar::default();
     let is_stopped = stopped_by_signals()?;
