@@ -3,11 +3,14 @@
 //! - While the core writes, reads get a short slice per turn, or a quarter of a long turn.
 //! - A single step can take much longer than a slice, for example if it waits for a page of a
 //!   chapter. Reads of that kind then pause, so that a write meets few such steps on its way.
+//! - On a processor that other threads compete for, the core sleeps between slices. A thread that
+//!   never sleeps gets the processor back late, and its writes and heartbeats would wait as well.
 //! - Reported work counts as time too, so a slice also ends if the clock stands still.
 
 use raft::ids::Time;
 
 use crate::clock::Clock;
+use crate::context::Wants;
 use crate::limits;
 
 /// The work, in rows, after which the clock is read again.
@@ -21,11 +24,21 @@ const WRITING_NS: u64 = 1_000_000_000;
 /// The longest pause, in nanoseconds. A longer step has more likely lost the processor than used it.
 const PAUSE_NS_MAX: u64 = 4_000_000;
 
-/// Remembers whether a core has written recently.
+/// The time between two turns from which the core counts as having lost its processor, in
+/// nanoseconds.
+const LOST_NS: u64 = 1_000_000;
+/// The core then sleeps between slices for this many times as long, but at most `CROWDED_NS_MAX`.
+const CROWDED_FACTOR: u64 = 64;
+const CROWDED_NS_MAX: u64 = 2_000_000_000;
+
+/// Remembers whether a core has recently written, or lost its processor.
 #[derive(Default)]
 pub(super) struct Share {
     written: u64,
     writing_until: Time,
+    /// The time at which the reads asked for the next turn to follow at once.
+    asked_at: Option<Time>,
+    crowded_until: Time,
 }
 
 impl Share {
@@ -39,6 +52,10 @@ impl Share {
     ) -> Meter<'a, C> {
         if std::mem::replace(&mut self.written, written) != written {
             self.writing_until = now.plus(WRITING_NS);
+        }
+        let lost = self.asked_at.take().map_or(0, |at| began.since(at));
+        if lost >= LOST_NS {
+            self.crowded_until = now.plus(lost.saturating_mul(CROWDED_FACTOR).min(CROWDED_NS_MAX));
         }
         let is_writing = now < self.writing_until;
         let least = match is_writing {
@@ -54,6 +71,15 @@ impl Share {
             look_at: LOOK_ROWS,
             spent: 0,
         }
+    }
+
+    /// Returns when the reads get their next turn, if they have work left.
+    pub(super) fn next_turn(&mut self, now: Time) -> Wants {
+        if now < self.crowded_until {
+            return Wants::Wait(Some(now.plus(limits::READ_SHARE * limits::READ_SLICE_NS)));
+        }
+        self.asked_at = Some(now);
+        Wants::Again
     }
 }
 
@@ -131,6 +157,20 @@ mod tests {
         }
         let pause = meter.end_step(true).map_or(0, |at| at.since(clock.now()));
         (clock.0.get() - now, pause)
+    }
+
+    #[test]
+    fn a_core_that_has_lost_its_processor_sleeps_between_slices_for_a_while() {
+        let mut share = Share::default();
+        let mut next = |now: u64| {
+            turn(&mut share, (0, now), 0, 1_000);
+            share.next_turn(Time(now))
+        };
+        assert_eq!([next(0), next(LOST_NS / 2)], [Wants::Again; 2]);
+        for now in [3 * LOST_NS, 100 * LOST_NS] {
+            assert_eq!(next(now), Wants::Wait(Some(Time(now + 150_000))));
+        }
+        assert_eq!(next(200 * LOST_NS), Wants::Again);
     }
 
     #[test]

@@ -271,7 +271,7 @@ impl Reads {
         // A transport may report the replies that it has sent only when it is polled again.
         let awaits_report = serving.replies.counts.answered > answered && !self.open.is_empty();
         match self.stuck < self.queues.len() || awaits_report {
-            true => Wants::Again,
+            true => self.share.next_turn(clock.now()),
             false => Wants::Wait(self.wake_at),
         }
     }
