@@ -8,12 +8,21 @@ use ledger::transfer::Transfer;
 use net::request::RequestHead;
 use net::tigerbeetle::Release;
 use net::tigerbeetle::batches::{self, Batches};
-use net::tigerbeetle::message::{Envelope, Request};
+use net::tigerbeetle::message::{Announced, Envelope, Message, Ping, Request};
+use net::tigerbeetle::reader::Frame;
 use shard::shard::orders::CORE;
 use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
 use super::*;
 use crate::config::{Layout, NodeAddress};
+use crate::service::gateway::coordinator::{IS_READING, READING};
+
+const ENVELOPE: Envelope = Envelope {
+    cluster: 1,
+    view: 0,
+    release: Release::MAX,
+    replica: 0,
+};
 
 /// A coordinator with the time and the effects so far.
 struct Rig {
@@ -70,15 +79,9 @@ impl Rig {
             latency: 0,
             checksum: 0,
         };
-        let envelope = Envelope {
-            cluster: 1,
-            view: 0,
-            release: Release::MAX,
-            replica: 0,
-        };
         self.coordinator.admit_reader(client, self.now);
         let (from, out) = (connection(place), &mut self.effects);
-        (self.coordinator).request(from, envelope, request, body.into(), self.now, out);
+        (self.coordinator).request(from, ENVELOPE, request, body.into(), self.now, out);
     }
 
     /// Lets time pass, and returns the requests to cores since the last call with their nodes.
@@ -94,6 +97,25 @@ impl Rig {
             _ => None,
         };
         asks.filter_map(ask).collect()
+    }
+
+    /// Asks with a ping whether the read of a client is in progress.
+    fn is_reading(&mut self, client: u128) -> bool {
+        let ping = Message::Ping(Ping {
+            client,
+            session: 0,
+            sent_at: IS_READING,
+        });
+        let frame = Frame {
+            announced: Announced::parse(&ping.encode(&ENVELOPE, &[])).expect("a ping"),
+            body: Bytes::new(),
+        };
+        (self.coordinator).message(connection(0), frame, self.now, &mut self.effects);
+        let Some(Effect::Say { header, .. }) = self.effects.pop() else {
+            panic!("a pong");
+        };
+        let pong = Announced::parse(&header).expect("a pong").message;
+        matches!(pong, Message::Pong(pong) if pong.sent_at == READING)
     }
 
     fn answer(&mut self, head: &ReplyHead, body: &[u8]) {
@@ -114,8 +136,8 @@ fn a_slow_read_is_not_sent_again_while_its_core_works_on_it() {
         assert_eq!(rig.asked(limits::PROBE_NS), [(place, probe)]);
         rig.answer(&probe.reply(Status::Ok), IN_PROGRESS);
         rig.answer(&elsewhere, &[]);
-        assert!(rig.coordinator.is_reading_for(1, rig.now));
-        assert!(!rig.coordinator.is_reading_for(2, rig.now));
+        assert!(rig.is_reading(1));
+        assert!(!rig.is_reading(2));
     }
     rig.answer(&read.reply(Status::Ok), &[]);
     assert!(matches!(rig.effects[..], [Effect::Say { .. }]));
@@ -131,7 +153,7 @@ fn a_read_that_no_core_confirms_is_cancelled_and_then_sent_once_more() {
         let (place, read) = rig.asked(0)[0];
         let (_, probe) = rig.asked(limits::PROBE_NS)[0];
         rig.answer(&probe.reply(status), &[]);
-        assert!(!rig.coordinator.is_reading_for(1, rig.now));
+        assert!(!rig.is_reading(1));
         let cancel = reads::about(&read, CANCEL, read.id | CANCEL_BIT);
         assert_eq!(rig.asked(3 * limits::PROBE_NS), [(place, cancel)]);
         let again = rig.asked(limits::PAUSE_NS_MAX);
