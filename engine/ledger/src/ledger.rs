@@ -14,8 +14,8 @@ mod reads;
 use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock};
 
-use raft::sender::Sender;
 use raft::ids::Index;
+use raft::sender::Sender;
 use raft::state_machine::{
     Admission, ChapterBytes, ChapterWork, Command, Handover, QueryCost, QuerySlice, Refusal,
     RestoreError, StateMachine, TableFill,

@@ -34,9 +34,9 @@ pub mod table;
 use std::sync::Arc;
 
 use net::tigerbeetle::batches::{self, Batches};
+use raft::ids::Index;
 use raft::levels::CERTIFIED_ORIGINS_LEVEL;
 use raft::sender::Sender;
-use raft::ids::Index;
 use raft::state_machine::{
     Admission, Asker, ChapterBytes, Command, Handover, QueryCost, QuerySlice, Refusal,
     RestoreError, StateMachine, TableFill,

@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use raft::sender::Sender;
 use raft::ids::Index;
+use raft::sender::Sender;
 use raft::state_machine::{
     Admission, Asker, ChapterBytes, Command, Handover, QueryCost, QuerySlice, Refusal,
     RestoreError, StateMachine, TableFill,
