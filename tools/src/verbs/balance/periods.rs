@@ -175,7 +175,10 @@ mod tests {
                     let begin = every.begin(instant, &zone);
                     let told = (name, zone.iana_name(), instant);
                     assert!(begin == before.0 || begin > before.1, "{told:?}");
-                    assert!(begin <= instant && begin % interval == 0, "{told:?}");
+                    assert!(
+                        begin <= instant && begin.is_multiple_of(interval),
+                        "{told:?}"
+                    );
                     assert_eq!(every.begin(begin, &zone), begin, "{told:?}");
                     assert!(every.begin(begin - 1, &zone) < begin, "{told:?}");
                     before = (begin, instant);
