@@ -468,6 +468,10 @@ impl StateMachine for Ledger {
         crate::seen::confine(sender, self.lane(), operation, payload).map(|body| (operation, body))
     }
 
+    fn is_early(&self, sender: Sender, operation: u8, payload: &[u8]) -> bool {
+        crate::seen::is_early(sender, self.lane(), operation, payload)
+    }
+
     fn has_room(&self, operation: u8, events: &[u8]) -> bool {
         // Below that level a replica with an older version would execute the request, so this one
         // must too.

@@ -2,7 +2,9 @@
 //! past them, and so expires other clients' pending transfers.
 //!
 //! - A client cannot have seen a later timestamp than the fastest clock of the cluster can give.
-//! - A sender that only reads does not advance the time at all. Its queries wait for it instead.
+//! - A sender that only reads does not advance the time at all.
+//! - A request to close the time a little beyond those limits waits. Lowering its timestamp would
+//!   end its query before writes that were acknowledged.
 
 use raft::sender::Sender;
 use zerocopy::IntoBytes;
@@ -10,6 +12,20 @@ use zerocopy::IntoBytes;
 use crate::instruction::operation::{CLOSE_TIME, RESERVE, RESOLVE};
 use crate::records::transaction::{Framed, Reserve, Reserves, Resolve, Resolves, Seen};
 use crate::tables::lane::Lane;
+
+/// The most nanoseconds for which a request to close the time waits.
+const WAIT_NS_MAX: u64 = 2_000_000_000;
+
+/// Returns whether a request closes the time a little beyond what its sender may reach now.
+#[inline]
+pub(crate) fn is_early(sender: Sender, lane: Lane, operation: u8, body: &[u8]) -> bool {
+    operation == CLOSE_TIME
+        && Seen::parse(body).is_some_and(|seen| {
+            let lead = if sender.only_reads { 0 } else { lane.lead() };
+            let latest = sender.latest_time.saturating_add(lead);
+            (1..=WAIT_NS_MAX).contains(&seen.get().saturating_sub(latest))
+        })
+}
 
 /// Returns the body with its timestamps limited to what the sender can have seen, or `None` if the
 /// request has no such timestamps or is not for this sender.
@@ -38,6 +54,19 @@ pub(crate) fn confine(sender: Sender, lane: Lane, operation: u8, body: &[u8]) ->
         _ => return None,
     }
     Some(confined)
+}
+
+#[test]
+fn closing_the_time_waits_for_a_timestamp_that_is_a_little_ahead() {
+    let lane = Lane::of(0, 2);
+    for (only_reads, latest) in [(true, 500), (false, 500 + lane.lead())] {
+        let sender = Sender::new(1, only_reads, 500);
+        let waits = |seen: u64| is_early(sender, lane, CLOSE_TIME, &seen.to_le_bytes());
+        assert_eq!([0, latest, latest + 1].map(waits), [false, false, true]);
+        let last = latest + WAIT_NS_MAX;
+        assert_eq!([last, last + 1, u64::MAX].map(waits), [true, false, false]);
+        assert!(!is_early(sender, lane, RESERVE, &last.to_le_bytes()));
+    }
 }
 
 #[test]

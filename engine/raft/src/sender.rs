@@ -10,7 +10,7 @@ pub struct Sender {
     /// True if the sender's role only reads.
     pub only_reads: bool,
     /// The latest time that any node would write into an entry now, in nanoseconds since the Unix
-    /// epoch.
+    /// epoch. For a sender that only reads, it is the time that this node would write.
     pub latest_time: u64,
 }
 

@@ -139,6 +139,13 @@ pub trait StateMachine {
         None
     }
 
+    /// Returns whether a request needs a time that [`StateMachine::confine`] would deny its sender
+    /// now, but will allow shortly. Such a request is refused as "busy", so that it is repeated.
+    fn is_early(&self, sender: Sender, operation: u8, payload: &[u8]) -> bool {
+        let _ = (sender, operation, payload);
+        false
+    }
+
     /// Returns whether the tables have capacity for all `events` of this operation. The result may
     /// decide what an entry does, so it must depend only on the log.
     fn has_room(&self, operation: u8, events: &[u8]) -> bool {

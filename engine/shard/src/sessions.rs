@@ -382,6 +382,10 @@ impl<M: StateMachine> StateMachine for Sessions<M> {
         self.with_origin(origins::of_ledger_client(sender.name), operation, payload)
     }
 
+    fn is_early(&self, sender: Sender, operation: u8, payload: &[u8]) -> bool {
+        self.inner.is_early(sender, operation, payload)
+    }
+
     fn has_room(&self, operation: u8, events: &[u8]) -> bool {
         self.inner.has_room(operation, events)
     }

@@ -5,6 +5,7 @@
 //!
 //! - The state machine replaces what a request claims about its sender, such as the origin of its
 //!   session or a timestamp that it has seen ([`StateMachine::confine`]).
+//! - A request gets "busy" while it needs a time that its sender may not reach yet.
 //! - An auditor's write is refused unless the state machine has made it harmless in that way.
 //! - An auditor gets a session that no group stores, because reads can safely be repeated.
 //! - A client's registrations and an auditor's writes are rate limited. Further ones get "busy".
@@ -123,8 +124,15 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         let entries = ENTRIES_PER_SECOND.max(ENTRIES_PER_GROUP * self.groups.replicas.len() as u64);
         let replica = &mut self.groups.replicas[slot];
         let fastest = wall.saturating_add(self.cluster.time.fastest_peer(now, wall));
-        let latest_time = replica.entry_time(now, wall).max(fastest);
+        let own = replica.entry_time(now, wall);
+        let latest_time = if only_reads { own } else { own.max(fastest) };
         let sender = Sender::new(origins::hash(&holder), only_reads, latest_time);
+        if replica
+            .machine
+            .is_early(sender, head.operation, &frame.bulk)
+        {
+            return Some(Err(Status::Busy));
+        }
         let replaced = replica.machine.confine(sender, head.operation, &frame.bulk);
         let is_harmless = replaced.is_some();
         if let Some((operation, payload)) = replaced {

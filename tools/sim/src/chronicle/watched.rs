@@ -116,6 +116,12 @@ impl StateMachine for Watched {
         self.machine.kept()?.confine(sender, operation, payload)
     }
 
+    fn is_early(&self, sender: Sender, operation: u8, payload: &[u8]) -> bool {
+        self.machine
+            .kept()
+            .is_some_and(|kept| kept.is_early(sender, operation, payload))
+    }
+
     fn has_room(&self, operation: u8, events: &[u8]) -> bool {
         self.machine
             .kept()
