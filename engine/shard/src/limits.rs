@@ -22,15 +22,21 @@ pub const CONNECTION_REQUESTS_MAX: u32 = 4096;
 /// The maximum number of requests for reports, such as the status, that wait on one connection.
 pub const CONNECTION_REPORTS_MAX: usize = 64;
 
+/// The maximum bytes of a core's reports and replies with entries that wait to be sent. Beyond it,
+/// the client with the oldest of them is disconnected.
+pub const UNSENT_REPORT_BYTES_MAX: usize = 64 * 1024 * 1024;
+
 /// The maximum bytes of the requests, and of the replies, in one queue of reads. A connection has
 /// four queues: lookups and scans, each with small and with large replies. Further requests are
 /// answered with "busy", and further replies are not begun yet.
 pub const READ_QUEUE_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// The maximum bytes of the requests in all of a core's queues of one kind.
+/// The maximum bytes of the requests in all of a core's queues of one kind. Nodes, and each
+/// connection's first small read, may exceed it.
 pub const READ_REQUEST_BYTES_MAX: usize = 32 * 1024 * 1024;
 
-/// The maximum bytes of the replies in all of a core's queues of one kind.
+/// The maximum bytes of the replies in all of a core's queues of one kind. Nodes, and each
+/// connection's first small lookup, may exceed it.
 pub const READ_REPLY_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// The time for which a client may leave its replies unread while other reads wait for that memory,

@@ -418,9 +418,9 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                 clock,
             );
             for read in apply::take_reads(replica) {
-                self.reads
-                    .push((replica, slot), read, &mut self.turn.replies);
+                self.queue_read(slot, read, clock.now());
             }
+            let replica = &mut self.groups.replicas[slot as usize];
             self.metrics.counts.applied += replica.applied.0 - before.0;
             if let Some(notice) = replica.look_at_tables(clock.now()) {
                 self.turn.notices.tell(notice);

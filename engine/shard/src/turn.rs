@@ -10,6 +10,7 @@ pub mod receive;
 pub mod replicate;
 pub mod reply;
 pub mod timers;
+mod unsent;
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -35,6 +35,8 @@ mod fuzz;
 mod gap_repair;
 #[path = "main/histories.rs"]
 mod histories;
+#[path = "main/isolation.rs"]
+mod isolation;
 #[path = "main/laggards.rs"]
 mod laggards;
 #[path = "main/leadership.rs"]

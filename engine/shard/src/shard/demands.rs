@@ -67,7 +67,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         ) {
             (Received::Confirm, Demand::Fresh(freshness)) => self.read_fresh(slot, freshness, now),
             (Received::Done, _) => {}
-            _ => self.accepted(slot),
+            _ => self.accepted(slot, now),
         }
         true
     }
@@ -84,7 +84,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         if let Freshness::WithinMs(age) = freshness
             && fresh.is_within(replica, u64::from(age) * 1_000_000, now)
         {
-            self.reads.push((replica, slot), read, replies);
+            self.queue_read(slot, read, now);
         } else if fresh.has_room() {
             fresh.push(read);
         } else {
@@ -111,13 +111,13 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                     self.groups.replicas[slot as usize].raft.read_answer()
                 });
             }
-            let replica = &mut self.groups.replicas[slot as usize];
+            let replica = &self.groups.replicas[slot as usize];
             let (ready, mut failed) = fresh.settle(replica, patience / 2, now);
             for read in ready {
-                self.reads
-                    .push((replica, slot), read, &mut self.turn.replies);
+                self.queue_read(slot, read, now);
             }
             if !failed.is_empty() {
+                let replica = &mut self.groups.replicas[slot as usize];
                 replica.waiting_reads.append(&mut failed);
                 decide::confirm_reads(replica, slot, &mut self.turn, now);
             }

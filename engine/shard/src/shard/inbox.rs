@@ -4,7 +4,6 @@
 use net::envelope::{Envelope, GroupMessage};
 use net::fetch::{FetchHead, PartHead, PartStatus};
 use net::frame::Kind;
-use net::request::RequestHead;
 use net::transport::{ConnectionId, Event, Frame, Remote, Transport};
 use raft::ids::{GroupId, NodeId, Time};
 use raft::message::Message;
@@ -59,12 +58,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                         self.malformed(connection);
                     }
                 }
-                Kind::INSPECT => {
-                    if !self.reports.push(connection, frame) {
-                        self.turn.replies.counts.deaf += 1;
-                        self.io.transport.close(connection);
-                    }
-                }
+                Kind::INSPECT => self.asked_to_inspect(connection, &frame),
                 _ => self.malformed(connection),
             },
             Event::Sent(connection, token, at) => {
@@ -93,7 +87,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
 
     /// Closes a connection that sent an invalid frame, because its later frames cannot be trusted
     /// either.
-    fn malformed(&mut self, connection: ConnectionId) {
+    pub(super) fn malformed(&mut self, connection: ConnectionId) {
         self.metrics.counts.malformed += 1;
         self.turn.activity.has_news = true;
         self.io.transport.close(connection);
@@ -124,7 +118,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         };
         let Some(slot) = self.groups.slots.get(&group).copied() else {
             if group.0 == CORE {
-                self.asked_for_report(connection, &head, frame);
+                self.asked_for_report(connection, &head, &frame.bulk);
             } else if matches!(group.0, PROBE | CANCEL) {
                 self.asked_about_read(connection, &head, now);
             } else if group.0 < self.setup.groups {
@@ -141,12 +135,13 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             return;
         };
         if head.operation == history::ENTRIES {
+            self.limit_unsent();
             let (mut context, _, history, _) = self.lend();
             history.asked_for_entries(&mut context, connection, &head, &frame, slot, now);
             return;
         }
         if head.operation == UNFINISHED {
-            return self.asked_for_report(connection, &head, frame);
+            return self.asked_for_report(connection, &head, &frame.bulk);
         }
         let replica = &mut self.groups.replicas[slot as usize];
         let received = receive::accept(
@@ -159,26 +154,19 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             now,
         );
         if received != Received::Done {
-            self.accepted(slot);
+            self.accepted(slot, now);
         }
     }
 
     /// Passes the request that a replica has just accepted to its next stage.
     #[inline]
-    pub(super) fn accepted(&mut self, slot: u32) {
+    pub(super) fn accepted(&mut self, slot: u32, now: Time) {
         let replica = &mut self.groups.replicas[slot as usize];
         if let Some(read) = receive::take_local(replica) {
-            self.reads
-                .push((replica, slot), read, &mut self.turn.replies);
+            self.queue_read(slot, read, now);
         } else if !replica.is_asking {
             replica.is_asking = true;
             self.turn.asking.push(slot);
-        }
-    }
-
-    fn asked_for_report(&mut self, connection: ConnectionId, head: &RequestHead, frame: Frame) {
-        if !self.reports.push(connection, frame) {
-            (self.turn.replies).refuse(connection, head, Status::Busy, None);
         }
     }
 

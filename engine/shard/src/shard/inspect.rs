@@ -12,7 +12,7 @@ use hdrhistogram::serialization::{Serializer, V2Serializer};
 use net::frame::Kind;
 use net::inspect::{InspectHead, ReportHead, Topic};
 use net::request;
-use net::transport::{ConnectionId, Frame, Outgoing, Transport};
+use net::transport::{ConnectionId, Outgoing, Transport};
 use raft::effects::Role;
 use raft::ids::Time;
 use raft::state_machine::StateMachine;
@@ -241,14 +241,9 @@ impl From<&Damage> for DamageStatus {
 pub(crate) fn answer<D: Device, T: Transport, M: StateMachine>(
     shard: &mut Shard<D, T, M>,
     connection: ConnectionId,
-    frame: &Frame,
+    head: &InspectHead,
     (now, wall): (Time, u64),
 ) {
-    let Ok(head) = InspectHead::decode(&frame.head) else {
-        shard.metrics.counts.malformed += 1;
-        shard.io.transport.close(connection);
-        return;
-    };
     let body = match head.topic {
         Topic::Status => status(shard, head.argument, now, wall),
         Topic::Histograms => histograms(shard),
@@ -274,6 +269,7 @@ pub(crate) fn answer<D: Device, T: Transport, M: StateMachine>(
         token: 0,
     };
     shard.turn.replies.other(connection, outgoing);
+    shard.turn.replies.count_last();
 }
 
 impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {

@@ -178,6 +178,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         let stamps = Stamps::without_entry(now, now);
         let answer = answer.expect("numbers and strings always serialize");
         replies.answer(connection, head, position, answer, stamps);
+        replies.count_last();
         true
     }
 

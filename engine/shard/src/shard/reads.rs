@@ -17,7 +17,7 @@ use wal::Device;
 
 use crate::clock::Clock;
 use crate::context::Wants;
-use crate::group::replica::Stamps;
+use crate::group::replica::{Request, Stamps};
 use crate::shard::Shard;
 use crate::shard::orders::CORE;
 use crate::shard::reads::queues::Serving;
@@ -53,6 +53,14 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         (self.reads.len(), self.reads.bytes().1)
     }
 
+    /// Takes a read that the replica in `slot` is fresh enough to answer.
+    pub(super) fn queue_read(&mut self, slot: u32, read: Request, now: Time) {
+        let holder = self.io.transport.holder(read.connection);
+        let (replica, replies) = (&self.groups.replicas[slot as usize], &mut self.turn.replies);
+        self.reads
+            .push((replica, slot), (read, holder), replies, now);
+    }
+
     /// Gives the reads their share of the turn that started at `began`.
     pub(super) fn read(&mut self, began: Time, clock: &impl Clock) -> Wants {
         let mut deaf = Vec::new();
@@ -69,11 +77,23 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         deaf.sort_unstable();
         deaf.dedup();
         for connection in deaf {
-            self.turn.replies.counts.deaf += 1;
-            self.io.transport.close(connection);
-            self.client_closed(connection);
+            self.close_deaf(connection);
         }
         Wants::Again
+    }
+
+    /// Makes room for another report or reply with entries, by disconnecting the clients that have
+    /// left theirs unread for longest.
+    pub(super) fn limit_unsent(&mut self) {
+        while let Some(connection) = self.turn.replies.unsent.oldest_beyond_bound() {
+            self.close_deaf(connection);
+        }
+    }
+
+    fn close_deaf(&mut self, connection: ConnectionId) {
+        self.turn.replies.counts.deaf += 1;
+        self.io.transport.close(connection);
+        self.client_closed(connection);
     }
 
     /// Drops everything that waits to be sent to a client's connection.

@@ -40,5 +40,6 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         };
         let stamps = Stamps::without_entry(now, now);
         (self.turn.replies).answer(connection, head, position, body, stamps);
+        self.turn.replies.count_last();
     }
 }

@@ -14,6 +14,7 @@ use rustc_hash::FxHashMap;
 
 use crate::group::replica::{Asked, Stamps};
 use crate::metrics::stopwatch::{Stage, Stopwatch};
+use crate::turn::unsent::Unsent;
 
 /// One shard's replies that have not been sent yet.
 #[derive(Debug, Default)]
@@ -25,6 +26,7 @@ pub struct Replies {
     /// The timestamps of the requests whose reply the transport has not yet handed to the kernel.
     leaving: Vec<Option<(ConnectionId, Stamps)>>,
     leaving_free: Vec<u32>,
+    pub(crate) unsent: Unsent,
     /// The number of this core, which every reply names in its head.
     core: u16,
     /// The counters of answered and refused requests.
@@ -163,6 +165,17 @@ impl Replies {
         self.queue.push((connection, outgoing));
     }
 
+    /// Counts the frame that was just queued as [`Unsent`], until it is sent or its connection
+    /// closes.
+    pub(crate) fn count_last(&mut self) {
+        if let Some((connection, mut outgoing)) = self.queue.pop() {
+            let stamps = self.untrack(outgoing.token);
+            let bytes = outgoing.bulk.iter().map(Bytes::len).sum();
+            outgoing.token = self.unsent.insert(connection, bytes, stamps);
+            self.queue.push((connection, outgoing));
+        }
+    }
+
     fn head(&self, request: &RequestHead, status: Status) -> ReplyHead {
         ReplyHead {
             core: self.core,
@@ -186,7 +199,9 @@ impl Replies {
     }
 
     fn untrack(&mut self, token: u64) -> Option<Stamps> {
-        let slot = u32::try_from(token.checked_sub(1)?).ok()?;
+        let Ok(slot) = u32::try_from(token.checked_sub(1)?) else {
+            return self.unsent.remove(token);
+        };
         let (_, stamps) = self.leaving.get_mut(slot as usize)?.take()?;
         self.leaving_free.push(slot);
         Some(stamps)
@@ -195,6 +210,7 @@ impl Replies {
     /// Forgets the unanswered requests and the timestamps of a connection that was closed.
     pub fn closed(&mut self, connection: ConnectionId) {
         self.open.remove(&connection);
+        self.unsent.closed(connection);
         for (slot, way) in self.leaving.iter_mut().enumerate() {
             if way.is_some_and(|(of, _)| of == connection) {
                 *way = None;

@@ -16,21 +16,21 @@ use crate::tally::{ADD, SCAN, SCANS, SCANS_END};
 use crate::wire::WireEnd;
 use crate::world::{CLIENT, SECOND, World};
 
-const MIB: u32 = 1 << 20;
+pub(crate) const MIB: u32 = 1 << 20;
 
-fn connect(world: &World, node: u32) -> ConnectionId {
+pub(crate) fn connect(world: &World, node: u32) -> ConnectionId {
     let (client, node) = ((CLIENT, Remote::Client), (node, Remote::Client));
     world.wire.connect(client, node).0
 }
 
-fn client(world: &World) -> WireEnd {
+pub(crate) fn client(world: &World) -> WireEnd {
     WireEnd {
         wire: world.wire.clone(),
         node: CLIENT,
     }
 }
 
-fn send(world: &World, connection: ConnectionId, head: &RequestHead, body: &[u8]) {
+pub(crate) fn send(world: &World, connection: ConnectionId, head: &RequestHead, body: &[u8]) {
     let frame = Outgoing {
         bulk: vec![body.to_vec().into()],
         bulk_crc: crc32fast::hash(body),
@@ -40,7 +40,7 @@ fn send(world: &World, connection: ConnectionId, head: &RequestHead, body: &[u8]
 }
 
 /// Returns the head of a scan. Its id is beyond those that the world's own client uses.
-fn scan(number: u64) -> RequestHead {
+pub(crate) fn scan(number: u64) -> RequestHead {
     RequestHead {
         id: 1 << 40 | number,
         operation: SCAN,
@@ -51,7 +51,7 @@ fn scan(number: u64) -> RequestHead {
 }
 
 /// Starts a cluster in which scans do not end until the test lets them, and returns its leader.
-fn endless(mut world: World) -> (World, u32) {
+pub(crate) fn endless(mut world: World) -> (World, u32) {
     SCANS_END.set(false);
     world.run_for(3 * SECOND);
     world.add(0, &[0; 8]);
@@ -59,7 +59,7 @@ fn endless(mut world: World) -> (World, u32) {
     (world, leader)
 }
 
-fn answer(world: &mut World, id: u64) -> (Status, u64, Vec<u8>) {
+pub(crate) fn answer(world: &mut World, id: u64) -> (Status, u64, Vec<u8>) {
     world.run_until(SECOND, "an answer", |world| world.reply(id).is_some());
     let (head, body) = world.reply(id).expect("just seen");
     (head.status, head.index, body.clone())

@@ -10,10 +10,12 @@ use std::cell::Cell;
 use std::sync::Arc;
 
 use raft::ids::Index;
+use raft::sender::Sender;
 use raft::state_machine::{
     Admission, ChapterBytes, ChapterWork, Command, Handover, QueryCost, QuerySlice, Refusal,
     RestoreError, StateMachine,
 };
+use shard::sessions::SESSION_OF;
 
 /// The operation that stores the payload and adds it to the digest.
 pub(crate) const ADD: u8 = 1;
@@ -160,10 +162,20 @@ impl StateMachine for Tally {
         match operation {
             ADD if payload.is_empty() => Err(Refusal::MalformedBody),
             ADD => Ok(Admission::Write),
-            LOOK | SCAN => Ok(Admission::Read),
+            LOOK | SCAN | SESSION_OF => Ok(Admission::Read),
             HOLD if payload.len() == 8 => Ok(Admission::Write),
             _ => Err(Refusal::UnknownOperation),
         }
+    }
+
+    fn confine(&self, _: Sender, operation: u8, payload: &[u8]) -> Option<(u8, Vec<u8>)> {
+        (operation == ADD).then(|| (ADD, payload.to_vec()))
+    }
+
+    /// Takes the first bytes of an added payload for the time that it needs.
+    fn is_early(&self, sender: Sender, operation: u8, payload: &[u8]) -> bool {
+        let needed = payload.first_chunk().copied().map_or(0, u64::from_le_bytes);
+        operation == ADD && needed > sender.latest_time
     }
 
     fn apply(&mut self, command: Command<'_>, reply: &mut Vec<u8>) {

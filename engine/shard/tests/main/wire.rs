@@ -6,6 +6,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use net::counters::Counters;
+use net::tls::name::Holder;
 use net::transport::{ConnectionId, Event, Frame, Outgoing, Remote, SendError, Transport};
 
 /// The one-way latency of the network, in nanoseconds.
@@ -28,6 +29,10 @@ pub(crate) struct Net {
     /// The reports of sent frames that are held back, with their nodes, as if the clients' sockets
     /// were full. With `None`, frames are reported at once.
     pub(crate) unsent: Option<Vec<(u32, Event)>>,
+    /// The holders of the certificates behind the nodes' connections.
+    pub(crate) holders: BTreeMap<ConnectionId, Holder>,
+    /// The heads and the bodies of the frames that were sent, if they are recorded.
+    pub(crate) buffers: Option<Vec<Bytes>>,
     /// The network counters that every node's transport reports.
     pub(crate) counters: Counters,
 }
@@ -166,12 +171,19 @@ impl Transport for WireEnd {
                 began_at: at,
                 arrived_at: at,
             };
+            if let Some(buffers) = &mut net.buffers {
+                buffers.extend([frame.head.clone(), frame.bulk.clone()]);
+            }
             net.queue(other, at, Event::Received(remote, frame));
         }
         Ok(())
     }
 
     fn flush(&mut self) {}
+
+    fn holder(&self, connection: ConnectionId) -> Option<Holder> {
+        self.wire.0.borrow().holders.get(&connection).copied()
+    }
 
     fn close(&mut self, connection: ConnectionId) {
         let mut net = self.wire.0.borrow_mut();

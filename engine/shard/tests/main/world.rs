@@ -26,6 +26,8 @@ pub(crate) const CLIENT: u32 = 1000;
 const SEGMENT_BYTES: u64 = 4 << 20;
 pub(crate) const ELECTION_NS: u64 = 300_000_000;
 pub(crate) const SECOND: u64 = 1_000_000_000;
+/// The wall-clock time at which the virtual time is 0.
+pub(crate) const WALL: u64 = 1_700_000_000_000_000_000;
 /// The scheduling period of a starved node, which runs only for the first `QUOTA_NS` of each
 /// period.
 const PERIOD_NS: u64 = SECOND / 10;
@@ -42,7 +44,7 @@ impl Clock for TestClock {
         Time(self.0)
     }
     fn wall(&self) -> u64 {
-        1_700_000_000_000_000_000 + self.0 + self.1
+        WALL + self.0 + self.1
     }
 }
 

@@ -32,6 +32,8 @@ use crate::runtime::driver::wake::Wake;
 pub(super) struct Sockets {
     tcp: Rc<RefCell<TcpTransport>>,
     core_end: Option<Rc<RefCell<CoreEnd>>>,
+    /// The id of this node, whose gateway is at the other end of the channel.
+    node: u32,
 }
 
 impl Sockets {
@@ -59,6 +61,7 @@ impl Sockets {
         Ok(Self {
             tcp: Rc::new(RefCell::new(tcp)),
             core_end: None,
+            node: config.network.node,
         })
     }
 
@@ -148,7 +151,10 @@ impl Transport for Sockets {
     }
 
     fn holder(&self, connection: ConnectionId) -> Option<Holder> {
-        self.tcp.borrow().holder(connection)
+        match connection {
+            CONNECTION => Some(Holder::Node(self.node)),
+            _ => self.tcp.borrow().holder(connection),
+        }
     }
 
     fn own_address(&self) -> OwnAddress {

@@ -38,6 +38,7 @@ impl Histories {
             .turn
             .replies
             .answer(reading.connection, &reading.head, position, body, stamps);
+        context.turn.replies.count_last();
         context.turn.replies.send(&mut context.io.transport);
     }
 

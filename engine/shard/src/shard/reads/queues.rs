@@ -6,14 +6,18 @@
 //!
 //! - A read begins only when its largest possible reply fits into the memory of its queue and of
 //!   its kind of queue. That memory is free again once the transport has sent the reply.
+//! - Payments need some reads, which other clients must not hold up. So a session is looked up at
+//!   once, and the bounds of a kind apply neither to nodes nor to a connection's first small lookup.
 //! - A read ends at once when its connection closes, and at its next slice when it is cancelled.
-//! - A scan that a client has sent over several connections is executed once.
+//! - A scan that a client has sent through several gateways is executed once.
 //! - A read is refused if its replica's state is replaced by a snapshot.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
 
+use bytes::Bytes;
 use net::request::{RequestHead, Status};
+use net::tls::name::Holder;
 use net::transport::ConnectionId;
 use raft::ids::Time;
 use raft::state_machine::{QueryCost, StateMachine};
@@ -22,12 +26,17 @@ use crate::clock::Clock;
 use crate::context::Wants;
 use crate::group::replica::{Replica, Request, Stamps};
 use crate::limits;
+use crate::operations::SESSION_OF;
 use crate::shard::reads::meter::{Meter, Share};
 use crate::shard::reads::work::{WorkId, Works};
 use crate::turn::reply::{Position, Replies};
 
 /// The number of kinds of queues.
 const KINDS: usize = 4;
+/// The kind of the lookups with small replies.
+const SMALL_LOOKUPS: usize = 0;
+/// The largest body of a request that counts as small, in bytes.
+const SMALL_REQUEST_BYTES: usize = 8 * 1024;
 /// The largest reply that counts as small, in bytes.
 const SMALL_BYTES: usize = 64 * 1024;
 /// The bytes that a reply counts for at least, which also limits the number of replies.
@@ -87,11 +96,17 @@ struct Queue {
     unsent_bytes: usize,
     /// True if the last slice went to a new read. New and running reads alternate.
     has_begun: bool,
+    /// The holder of the connection's certificate, if it has one.
+    holder: Option<Holder>,
 }
 
 impl Queue {
     fn is_empty(&self) -> bool {
         self.request_bytes == 0 && self.leaving.is_empty()
+    }
+
+    const fn is_of_node(&self) -> bool {
+        matches!(self.holder, Some(Holder::Node(_)))
     }
 }
 
@@ -100,9 +115,15 @@ impl Queue {
 struct Kind {
     request_bytes: usize,
     reply_bytes: usize,
-    /// The time until which the memory for replies counts as short, because a read found none.
+    /// The time until which memory counts as short, because a read found none.
     short_until: Time,
     paused_until: Time,
+}
+
+impl Kind {
+    fn ran_short(&mut self, now: Time) {
+        self.short_until = now.plus(limits::READ_DEAF_NS / 4);
+    }
 }
 
 /// What a turn of the reads works with.
@@ -135,19 +156,24 @@ pub(crate) struct Reads {
 
 impl Reads {
     /// Queues a read that its replica may answer now, or refuses it if too many reads wait.
+    /// `holder` is that of the read's connection.
     pub(crate) fn push<M: StateMachine>(
         &mut self,
         (replica, slot): (&Replica<M>, u32),
-        request: Request,
+        (request, holder): (Request, Option<Holder>),
         replies: &mut Replies,
+        now: Time,
     ) {
         let (connection, head) = (request.connection, request.head);
         if !replies.open.contains_key(&connection) {
             return;
         }
+        if head.operation == SESSION_OF {
+            return answer_at_once(replica, &request, replies, now);
+        }
         let cost = replica.machine.query_cost(head.operation, &request.payload);
         let kind = 2 * usize::from(cost.is_scan) + usize::from(cost.reply_bytes_max > SMALL_BYTES);
-        let read = Read {
+        let mut read = Read {
             request,
             slot,
             restores: replica.restores,
@@ -156,13 +182,23 @@ impl Reads {
         };
         let bytes = read.request_bytes();
         let queue = self.queues.entry((connection, kind)).or_default();
+        queue.holder = queue.holder.or(holder);
         // A connection's first small read is always taken, whatever the other connections do.
-        let is_first = queue.request_bytes == 0 && bytes <= REPLY_BYTES_MIN;
+        let payload = &mut read.request.payload;
+        let is_first = queue.request_bytes == 0 && payload.len() <= SMALL_REQUEST_BYTES;
+        let is_short = !is_first
+            && !queue.is_of_node()
+            && self.kinds[kind].request_bytes + bytes > limits::READ_REQUEST_BYTES_MAX;
         self.stuck = 0;
-        if queue.request_bytes + bytes > limits::READ_QUEUE_BYTES_MAX
-            || !is_first && self.kinds[kind].request_bytes + bytes > limits::READ_REQUEST_BYTES_MAX
-        {
+        if is_short {
+            self.kinds[kind].ran_short(now);
+        }
+        if is_short || queue.request_bytes + bytes > limits::READ_QUEUE_BYTES_MAX {
             return replies.refuse(connection, &head, Status::Busy, replica.raft.leader());
+        }
+        // The body would otherwise pin a larger receive buffer for as long as its client likes.
+        if payload.len() > limits::PAYLOAD_COPY_MAX && !queue.is_of_node() {
+            *payload = Bytes::copy_from_slice(payload);
         }
         queue.request_bytes += bytes;
         self.kinds[kind].request_bytes += bytes;
@@ -355,8 +391,9 @@ impl Reads {
         else {
             return queue.running.pop_front();
         };
-        if self.kinds[kind].reply_bytes + bytes > limits::READ_REPLY_BYTES_MAX {
-            self.kinds[kind].short_until = now.plus(limits::READ_DEAF_NS / 4);
+        let is_exempt = queue.is_of_node() || kind == SMALL_LOOKUPS && queue.reply_bytes == 0;
+        if !is_exempt && self.kinds[kind].reply_bytes + bytes > limits::READ_REPLY_BYTES_MAX {
+            self.kinds[kind].ran_short(now);
             self.wake(now.plus(limits::READ_DEAF_NS / 8));
             return queue.running.pop_front();
         }
@@ -364,7 +401,8 @@ impl Reads {
         queue.reply_bytes += bytes;
         self.kinds[kind].reply_bytes += bytes;
         let mut read = queue.waiting.pop_front()?;
-        let may_share = read.cost.is_scan.then_some(read.restores);
+        let is_trusted = queue.is_of_node() || queue.holder.is_none();
+        let may_share = (read.cost.is_scan && is_trusted).then_some(read.restores);
         read.work = Some(self.works.begin(&read.request, may_share));
         Some(read)
     }
@@ -391,4 +429,25 @@ impl Reads {
     fn wake(&mut self, at: Time) {
         self.wake_at = Some(self.wake_at.map_or(at, |known| known.min(at)));
     }
+}
+
+/// Answers a read whose work and reply are no larger than those of a refusal.
+fn answer_at_once<M: StateMachine>(
+    replica: &Replica<M>,
+    read: &Request,
+    replies: &mut Replies,
+    now: Time,
+) {
+    let mut body = Vec::new();
+    (replica.machine).query(read.head.operation, &read.payload, &mut body);
+    let position = Position {
+        index: replica.applied,
+        term: replica.raft.term(),
+        leader: replica.raft.leader(),
+    };
+    let stamps = Stamps {
+        applied: now,
+        ..read.stamps
+    };
+    replies.answer(read.connection, &read.head, position, body, stamps);
 }

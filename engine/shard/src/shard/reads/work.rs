@@ -2,6 +2,9 @@
 //!
 //! A TigerBeetle client sends a slow request again, to other gateways. The copies carry the same
 //! client id and request number, so they share one execution, which lasts while any of them does.
+//!
+//! A copy may join late, because the execution began after its client first sent the request. That
+//! holds only if nobody else can begin one in that client's name, so only trusted connections share.
 
 use std::collections::BTreeMap;
 

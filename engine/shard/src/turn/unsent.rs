@@ -1,0 +1,73 @@
+//! Counts the reports and the replies with entries that the transport has not sent yet, so that
+//! clients that do not read them cannot fill the memory.
+
+use std::collections::BTreeMap;
+
+use net::transport::ConnectionId;
+
+use crate::group::replica::Stamps;
+use crate::limits;
+
+/// The tokens of these replies begin here, beyond those of all other replies.
+const FIRST_TOKEN: u64 = 1 << 33;
+/// The bytes that a reply takes besides its body.
+const OVERHEAD_BYTES: usize = 512;
+
+#[derive(Debug)]
+struct Reply {
+    connection: ConnectionId,
+    bytes: usize,
+    stamps: Option<Stamps>,
+}
+
+/// The counted replies of one core.
+#[derive(Debug, Default)]
+pub(crate) struct Unsent {
+    /// The replies by their tokens, which is the order in which they were made.
+    replies: BTreeMap<u64, Reply>,
+    made: u64,
+    bytes: usize,
+}
+
+impl Unsent {
+    /// Counts a reply with a body of this size, and returns its token.
+    pub(super) fn insert(
+        &mut self,
+        connection: ConnectionId,
+        body_bytes: usize,
+        stamps: Option<Stamps>,
+    ) -> u64 {
+        let (token, bytes) = (FIRST_TOKEN + self.made, OVERHEAD_BYTES + body_bytes);
+        self.made += 1;
+        self.bytes += bytes;
+        self.replies.insert(
+            token,
+            Reply {
+                connection,
+                bytes,
+                stamps,
+            },
+        );
+        token
+    }
+
+    /// Forgets a reply, and returns the timestamps of its request if they are measured.
+    pub(super) fn remove(&mut self, token: u64) -> Option<Stamps> {
+        let reply = self.replies.remove(&token)?;
+        self.bytes -= reply.bytes;
+        reply.stamps
+    }
+
+    /// Forgets the replies of a connection that was closed.
+    pub(super) fn closed(&mut self, connection: ConnectionId) {
+        self.replies
+            .retain(|_, reply| reply.connection != connection);
+        self.bytes = self.replies.values().map(|reply| reply.bytes).sum();
+    }
+
+    /// Returns the connection of the oldest reply, if all replies together exceed their bound.
+    pub(crate) fn oldest_beyond_bound(&self) -> Option<ConnectionId> {
+        let (_, oldest) = self.replies.first_key_value()?;
+        (self.bytes > limits::UNSENT_REPORT_BYTES_MAX).then_some(oldest.connection)
+    }
+}
