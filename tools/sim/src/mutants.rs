@@ -344,6 +344,14 @@ mod list {
             Chains(X::CursorUnchecked),
             &[10_000_000],
         ),
+        (
+            "books-mix-moments-in-a-read",
+            Books(B::SlicesMixMoments),
+            &[
+                8_000_000, 8_000_001, 8_000_002, 8_000_003, 8_000_004, 8_000_005, 8_000_006,
+                8_000_007, 8_000_008,
+            ],
+        ),
         ("books-never-expire", Books(B::ExpiryForgotten), &[0]),
         (
             "books-forget-ids-with-a-snapshot",

@@ -10,6 +10,7 @@ use crate::operations::{Body, Operation};
 use crate::query::{
     accounts, audit, changes, credit_limits, known, periods, transactions, transfers,
 };
+use crate::records::mutants::{Mutant, is_planted};
 use crate::tables::cursors::{Cursor, Slice, Table, Ticket, View};
 
 /// The state of a read between two slices. The index is that of its first slice.
@@ -115,7 +116,7 @@ impl Ledger {
             books: &self.books,
             body: slice.payload,
             reply: slice.reply,
-            has_changed: began != slice.applied,
+            has_changed: began != slice.applied && !is_planted(Mutant::SlicesMixMoments),
             spend: slice.spend,
         });
         let paused = match cursor.view() {

@@ -57,6 +57,8 @@ pub enum Mutant {
     MissingPaymentIgnored,
     /// A transfer that is repeated after an import differs from the stored one by its flags.
     ImportedFlagCompared,
+    /// A read in slices overlooks the writes between them, and so mixes several moments.
+    SlicesMixMoments,
 }
 
 #[cfg(feature = "mutants")]
