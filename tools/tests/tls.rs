@@ -355,17 +355,18 @@ fn a_node_that_others_reach_without_certificates_starts_and_says_so() {
 }
 
 #[test]
-fn a_gateway_on_all_addresses_asks_for_tls_except_on_the_loopback() {
+fn a_gateway_on_all_addresses_asks_for_tls_except_from_its_own_user_on_the_loopback() {
     let base = tempfile::tempdir().expect("a temporary folder");
     let script = r#"ip link set lo up && ip address add 192.0.2.1/32 dev lo || exit
         "$0" cert new --domain bank.example --cluster 7 --nodes 1
         "$0" format --data-dir n --cluster 7 --node 1 --nodes 1=127.0.0.1:4000 --segment 4MiB
         "$0" start --data-dir n --tls tls/node-1 --tigerbeetle 0.0.0.0:3000 --reserve-transfers 0 2>log &
-        for host in 127.0.0.1 192.0.2.1; do
-            for _ in $(seq 600); do
-                head -c 256 /dev/zero >/dev/tcp/$host/3000; grep -q "client at $host" log && break; sleep 0.1
-            done
-        done
+        held() { { head -c 256 /dev/zero; cat >/dev/null; } <>/dev/tcp/$1/3000 >&0; }
+        closed() { kill -STOP $!; head -c 256 /dev/zero >/dev/tcp/$1/3000; kill -CONT $!; }
+        repeat() { for _ in $(seq 600); do $1 $2; grep -q "client at $2.*$3" log && break; sleep 0.1; done; }
+        repeat held 127.0.0.1
+        repeat closed 127.0.0.1 refused
+        repeat held 192.0.2.1
         kill $!; wait"#;
     // The node runs in its own network namespace, so that nothing can actually reach it.
     let mut command = std::process::Command::new("unshare");
@@ -380,9 +381,10 @@ fn a_gateway_on_all_addresses_asks_for_tls_except_on_the_loopback() {
     for parts in [
         ["client at 127.0.0.1", "it sent no valid message"],
         ["client at 192.0.2.1", "does not use TLS"],
-        ["every user of this machine", "0.0.0.0:3000"],
+        ["client at 127.0.0.1", "closed before its user was known"],
     ] {
         let has_both = |line: &str| parts.iter().all(|part| line.contains(part));
         assert!(log.lines().any(has_both), "{parts:?}: {log}");
     }
+    assert!(!log.contains("every user of this machine"), "{log}");
 }

@@ -136,8 +136,9 @@ impl Security {
         })
     }
 
-    /// Returns whom the gateway admits. A gateway on the loopback or with a list of local users
-    /// also accepts plain TCP, because TigerBeetle's clients do not support TLS.
+    /// Returns whom the gateway admits. It also accepts plain TCP from local users, because
+    /// TigerBeetle's clients do not support TLS. Without a list, these are all users if it listens
+    /// on the loopback, and otherwise only root and the node's own user.
     ///
     /// # Errors
     /// Returns `DoorElsewhere` if the gateway would listen beyond the loopback without certificates
@@ -149,12 +150,15 @@ impl Security {
         let Some(options) = options else {
             return Ok(GatewaySecurity::default());
         };
-        let (cores, users) = (self.reception(), self.gateway_users.clone());
+        let cores = self.reception();
         if cores.is_none() {
             options.check()?;
         }
+        let is_open = options.address.ip().is_loopback() || options.anywhere;
+        let usual = || (!is_open).then(|| LocalUsers::new(&[]));
+        let users = self.gateway_users.clone().or_else(usual);
         let clients = cores.clone().map(|cores| Reception {
-            takes_plain: options.address.ip().is_loopback() || options.anywhere || users.is_some(),
+            takes_plain: true,
             ..cores
         });
         Ok(GatewaySecurity {
@@ -248,10 +252,7 @@ impl Report {
         let unchecked = gateway.filter(|_| security.gateway_users.is_none());
         let gateway_port = unchecked.filter(|gateway| !has_tls || gateway.anywhere);
         let open_locally = unchecked.filter(|_| has_tls && !security.trusts_network);
-        let open_locally = open_locally.filter(|gateway| {
-            let address = gateway.address.ip();
-            address.is_loopback() || address.is_unspecified() && !gateway.anywhere
-        });
+        let open_locally = open_locally.map(|gateway| gateway.address);
         let ports = [
             Some(listen).filter(|_| !has_tls),
             gateway_port.map(|gateway| gateway.address),
@@ -261,7 +262,7 @@ impl Report {
         Self {
             security: security.clone(),
             open: open.map(|port| port.to_string()).collect(),
-            open_locally: open_locally.map(|gateway| gateway.address),
+            open_locally: open_locally.filter(|address| address.ip().is_loopback()),
             cluster: layout.cluster,
             nodes: layout.nodes.iter().map(|node| node.id).max().unwrap_or(1),
             gateway: gateway.map(|_| Arc::clone(counters)),

@@ -177,7 +177,7 @@ pub(crate) struct Arguments {
 
     /// Ids of the users whose processes may use --tigerbeetle on the loopback without a
     /// certificate, besides root and the node's own user; 0 allows no further user [default: every
-    /// user]
+    /// user if --tigerbeetle is a loopback address, otherwise 0]
     #[arg(long, value_name = "LIST", value_delimiter = ',', value_parser = crate::relay::parse_user, conflicts_with = "tigerbeetle_anywhere")]
     pub(crate) tigerbeetle_users: Vec<u32>,
 

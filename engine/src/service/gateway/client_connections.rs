@@ -137,11 +137,8 @@ impl ClientConnections {
             _ => origin_of(address),
         };
         let stranger = user.and_then(Result::err);
-        // A gateway that listens on all addresses is on the loopback too.
-        let is_loopback = |address: IpAddr| address.to_canonical().is_loopback();
-        let is_local = is_loopback(address) && is_loopback(stream.local_addr()?.ip());
         let reception = self.reception.clone().map(|reception| Reception {
-            takes_plain: (reception.takes_plain || is_local) && stranger.is_none(),
+            takes_plain: reception.takes_plain && stranger.is_none(),
             ..reception
         });
         if let Some(stranger) = stranger.filter(|_| reception.is_none()) {

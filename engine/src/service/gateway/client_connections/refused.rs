@@ -59,7 +59,9 @@ impl ClientConnections {
     /// Logs and closes a connection whose TLS handshake failed or whose certificate is not a
     /// client's.
     pub(super) fn insecure(&mut self, id: ClientConnectionId, fault: Fault) {
-        let why = match self.get(id).and_then(|connection| connection.stranger) {
+        let stranger = self.get(id).and_then(|connection| connection.stranger);
+        // No list of users would help a client on another machine.
+        let why = match stranger.filter(|stranger| *stranger != Stranger::Unknown) {
             Some(stranger) if matches!(fault, Fault::PlainRefused) => of_stranger(stranger),
             _ => format!("refused: {fault}"),
         };
