@@ -118,6 +118,9 @@ impl Settings {
             .get("config")
             .map(|file| PathBuf::from(&file.value))
             .or(is_usual.then(|| USUAL_FILE.into()));
+        // The two settings conflict, so the one that overrides the file wins.
+        let is_anywhere = (settings.get("tigerbeetle_anywhere"))
+            .is_some_and(|switch| switch.origin.is_none() || switch.word.is_some());
         for setting in settings
             .file
             .as_ref()
@@ -127,7 +130,8 @@ impl Settings {
             .flatten()
         {
             settings.in_file += 1;
-            if settings.get(&setting.definition.key).is_none() {
+            let key = &setting.definition.key;
+            if settings.get(key).is_none() && !(is_anywhere && key == "tigerbeetle_users") {
                 settings.given.push(setting);
             }
         }
@@ -295,10 +299,14 @@ fn read(file: &Path, table: &[Definition]) -> Result<Vec<Setting>, Failure> {
 }
 
 /// Makes the path of a key provider relative to the folder of the settings file. A program without
-/// a folder is still searched in `PATH`.
+/// a folder is still searched in `PATH`. A path that exists only in the working directory stays as
+/// it is, because earlier versions looked there.
 fn provider_beside(file: &Path, provider: &str) -> OsString {
+    let stays = |path: &str| {
+        path.is_empty() || Path::new(path).exists() && !file.with_file_name(path).exists()
+    };
     match provider.split_once(':') {
-        Some((kind, path)) if !path.is_empty() && (kind == "file" || path.contains('/')) => {
+        Some((kind, path)) if !stays(path) && (kind == "file" || path.contains('/')) => {
             [kind.as_ref(), file.with_file_name(path).as_os_str()].join(":".as_ref())
         }
         _ => provider.into(),

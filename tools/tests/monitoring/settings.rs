@@ -120,6 +120,36 @@ fn a_flag_counts_before_the_environment_and_that_before_the_file() {
 }
 
 #[test]
+fn an_open_gateway_overrides_the_users_of_the_file() {
+    let base = tempfile::tempdir().expect("a temporary folder");
+    let file = "data_dir = 'n'\ntigerbeetle = '127.0.0.1:1'\ntigerbeetle_users = [0]";
+    for (anywhere, has_users) in [("true", false), ("false", true)] {
+        let mut show = config(base.path(), "show", file);
+        let (code, said) = run(show.env("QUORATE_TIGERBEETLE_ANYWHERE", anywhere));
+        let found = (code, said.contains("tigerbeetle_users"));
+        assert_eq!(found, (Some(0), has_users), "{said}");
+    }
+    let mut start = quorate(&["start", "--config", "node.toml", "--tigerbeetle-anywhere"]);
+    let said = run(start.current_dir(&base)).1;
+    assert!(said.contains("holds no formatted node"), "{said}");
+}
+
+#[test]
+fn keys_are_beside_the_file_unless_they_are_only_in_the_working_directory() {
+    let base = tempfile::tempdir().expect("a temporary folder");
+    let put = |name: &str, text: &str| fs::write(base.path().join(name), text).expect("a file");
+    fs::create_dir(base.path().join("etc")).expect("a folder");
+    put("etc/node.toml", "data_dir = '../node-1'\nkeys = 'file:k'");
+    cluster(base.path(), 1, 1, 1);
+    for (name, text, cause) in [("k", "", "holds no key"), ("etc/k", "x", "line 1 of")] {
+        put(name, text);
+        let mut check = quorate(&["config", "check", "--config", "etc/node.toml"]);
+        let said = run(check.current_dir(&base)).1;
+        assert!(said.contains(cause), "{said}");
+    }
+}
+
+#[test]
 fn a_file_is_read_as_people_and_windows_save_it() {
     let base = tempfile::tempdir().expect("a temporary folder");
     let file = "data-dir = 'Zürich'\nnodes = { 2 = 'b:1' }\nplain_too = false\nlisten = ''\n[log]\nlevel = 'warn'\nmax = 1_000\n\
