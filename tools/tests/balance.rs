@@ -62,6 +62,20 @@ fn live(client: &LedgerClient) {
     );
 }
 
+/// Asserts that a settings file finds the node in `folder`, although `--at` and a variable are given.
+fn assert_same_by_settings(folder: &str, then: &Value) {
+    let file = format!("{folder}.toml");
+    std::fs::write(&file, format!("data_dir = '{folder}'")).expect("room");
+    let unused = free_address(1).to_string();
+    for variable in [None, Some(("QUORATE_ADDRESSES", &unused))] {
+        let mut command = quorate(&["balance", "1001", "7", "--at", "2026-06-03"]);
+        command.args(["--output", "json", "--config"]).arg(&file);
+        let told = output_of(command.envs(variable));
+        let told: Value = serde_json::from_slice(&told.stdout).expect("a document");
+        assert_eq!(told["accounts"], then["accounts"], "{told}");
+    }
+}
+
 #[test]
 fn balances_are_told_at_any_date_and_sums_for_any_period() {
     let base = tempfile::tempdir().expect("a temporary folder");
@@ -77,6 +91,7 @@ fn balances_are_told_at_any_date_and_sums_for_any_period() {
     assert_eq!(then["at"], "2026-06-03T23:59:59.999999999Z");
     assert_eq!(then["accounts"][0]["debits_posted"], 6);
     assert_eq!(then["accounts"][1]["existed"], false, "{then}");
+    assert_same_by_settings(&folders[0], &then);
     let (text, code) = ask(
         &addresses,
         &["1001", "7", "--at", "2026-06-03T00:00Z"],
