@@ -4,7 +4,8 @@
 //! - Parsing gives a [`Typed`] time. It becomes a [`Moment`] once the time zone for texts without
 //!   one is known.
 //! - A day or a month stands for its whole interval, and so do the last second of a minute and the
-//!   last minute of a day. The start of a period uses its first nanosecond, and the end its last.
+//!   last minute of a quarter hour. The start of a period uses its first nanosecond, and the end its
+//!   last.
 //! - A large number is a timestamp as other commands print it, in nanoseconds since 1970.
 //! - Nothing is guessed: a time that a zone's clocks skip or show twice is refused.
 
@@ -184,13 +185,14 @@ fn calendar(text: &str) -> Option<(Form, Option<Offset>)> {
     Some((form, offset))
 }
 
-/// Returns the nanoseconds for which a time stands. People end a period with `23:59`, `14:59:59` or
-/// `23:59:59.999`, and begin the next one on the full hour. Nothing may fall between the two.
+/// Returns the nanoseconds for which a time stands. People end a period with `14:29`, `14:59:59` or
+/// `23:59:59.999`, and begin the next one at a round time. Nothing may fall between the two. Any
+/// other time is an instant, so that `15:00` does not reach into the period that begins then.
 fn covered(time: Time, has_seconds: bool) -> u64 {
     let left = SECOND - u64::from(time.subsec_nanosecond().unsigned_abs());
-    match (time.hour(), time.minute(), time.second()) {
-        (23, 59, _) if !has_seconds => 60 * SECOND,
-        (_, _, 59) if 10_u64.pow(left.ilog10()) == left => left,
+    match (time.minute() % 15, time.second()) {
+        (14, _) if !has_seconds => 60 * SECOND,
+        (_, 59) if 10_u64.pow(left.ilog10()) == left => left,
         _ => 1,
     }
 }
@@ -375,6 +377,8 @@ mod tests {
             JULY - 9 * HOUR - 1,
         );
         check("2026-06-30 23:59", JULY - 60 * SECOND, JULY - 1);
+        check("2026-07-01 14:59+15:00", JULY - 60 * SECOND, JULY - 1);
+        check("2026-07-01 05:29+05:30", JULY - 60 * SECOND, JULY - 1);
         check("2026-06-30 23:59:59", JULY - SECOND, JULY - 1);
         check("2026-06-30 23:59:59.999", JULY - 1_000_000, JULY - 1);
         check(
