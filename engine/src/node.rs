@@ -61,6 +61,7 @@ impl Node {
             losses: Losses::default(),
             security: Security::default(),
             monitor: None,
+            cold_keys: None,
         }
     }
 

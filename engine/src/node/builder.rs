@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use cold::key::FileKeeper;
 use raft::ids::GroupId;
 use raft::state_machine::StateMachine;
 use wal::archive::folder::ArchiveThread;
@@ -17,7 +18,7 @@ use crate::node::security::Security;
 use crate::node::{Node, Start};
 use crate::runtime::driver::slice;
 use crate::service::gateway::counters::Counters;
-use crate::storage::keys::{NodeEncryption, forbid_core_dumps};
+use crate::storage::keys::{NodeEncryption, forbid_core_dumps, read_cold_keys};
 use crate::storage::offload_thread::OffloadThread;
 use crate::telemetry::notices::NoticeWriter;
 
@@ -31,6 +32,8 @@ pub struct NodeBuilder {
     pub(crate) losses: Losses,
     pub(crate) security: Security,
     pub(super) monitor: Option<Monitor>,
+    /// The keys of the object store, once they have been read.
+    pub(super) cold_keys: Option<FileKeeper>,
 }
 
 impl NodeBuilder {
@@ -59,6 +62,15 @@ impl NodeBuilder {
         Self { monitor, ..self }
     }
 
+    /// Reads the key file of the object store unless that has been done, because it may be a pipe.
+    pub(crate) fn with_cold_keys(mut self) -> Result<Self, EngineError> {
+        let cold = (self.options.history.as_ref()).and_then(|history| history.cold.as_ref());
+        if let (None, Some(cold)) = (&self.cold_keys, cold) {
+            self.cold_keys = read_cold_keys(cold)?;
+        }
+        Ok(self)
+    }
+
     /// Opens the folder and starts its cores. `machine` creates a group's empty state machine, into
     /// which the snapshot and the log are then restored. Returns when all cores are running.
     ///
@@ -76,7 +88,8 @@ impl NodeBuilder {
             losses,
             security,
             monitor,
-        } = self;
+            cold_keys,
+        } = self.with_cold_keys()?;
         let (dir, options, monitor) = (&dir, &options, monitor.as_ref());
         let failed = |source| EngineError::Start { core: 0, source };
         let writer = NoticeWriter::start_for(monitor.map(Monitor::on_event)).map_err(failed)?;
@@ -88,10 +101,10 @@ impl NodeBuilder {
         if security.tls().is_some() || security.region().is_some() {
             forbid_core_dumps();
         }
-        let store = cold.map(|(_, cold)| cold);
-        let encryption = NodeEncryption::start(keys.as_ref(), store, security.stores_clear)?;
+        let (own, is_optional) = (keys.as_ref(), security.stores_clear);
+        let encryption = NodeEncryption::start(own, cold_keys.clone(), is_optional)?;
         let offload_thread = cold.map(|(history, cold)| {
-            OffloadThread::start(history, cold, keys.as_ref(), dir, notices.clone())
+            OffloadThread::start(history, cold, own, cold_keys, dir, notices.clone())
         });
         let offload_thread = offload_thread.transpose()?;
         let counters = Arc::<Counters>::default();

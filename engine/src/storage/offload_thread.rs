@@ -39,7 +39,7 @@ use crate::config::archive::{ArchiveOptions, ColdOptions, Retention};
 use crate::config::clock::SystemClock;
 use crate::config::error::EngineError;
 use crate::runtime::driver::wake::Wake;
-use crate::storage::keys::FolderKeys;
+use crate::storage::keys::{FolderKeys, read_cold_keys};
 use crate::storage::uploads;
 use crate::telemetry::notices::{Notices, Severity};
 
@@ -137,15 +137,16 @@ impl OffloadThread {
     /// yet.
     ///
     /// # Errors
-    /// `ColdAddress`, `ColdKeys`, `ColdStore`, and `Start` when the system has no thread left.
+    /// `ColdAddress`, `ColdStore`, and `Start` when the system has no thread left.
     pub(crate) fn start(
         history: &ArchiveOptions,
         options: &ColdOptions,
         keys: Option<&FolderKeys>,
+        cold_keys: Option<FileKeeper>,
         dir: &Path,
         notices: Notices,
     ) -> Result<Self, EngineError> {
-        let (location, keeper) = settings(options)?;
+        let (location, keeper) = (location(options)?, cold_keys.map(boxed));
         let keeper = keeper.or_else(|| Some(Box::new(keys?.provider())));
         let is_secret = keeper.is_some();
         let (orders, inbox) = channel();
@@ -211,20 +212,15 @@ impl OffloadThread {
     }
 }
 
-/// Parses the store's address, and reads its key file if it has one.
-fn settings(options: &ColdOptions) -> Result<(Location, Option<Box<dyn KeyKeeper>>), EngineError> {
-    let location = (options.address.parse()).map_err(|source| EngineError::ColdAddress {
+fn location(options: &ColdOptions) -> Result<Location, EngineError> {
+    (options.address.parse()).map_err(|source| EngineError::ColdAddress {
         address: options.address.clone(),
         source,
-    })?;
-    let Some(path) = &options.keys else {
-        return Ok((location, None));
-    };
-    let keeper = FileKeeper::open(path).map_err(|source| EngineError::ColdKeys {
-        path: path.clone(),
-        source,
-    })?;
-    Ok((location, Some(Box::new(keeper))))
+    })
+}
+
+fn boxed(keeper: FileKeeper) -> Box<dyn KeyKeeper> {
+    Box::new(keeper)
 }
 
 fn unusable(options: &ColdOptions) -> impl FnOnce(OpenError) -> EngineError + use<> {
@@ -235,7 +231,7 @@ fn unusable(options: &ColdOptions) -> impl FnOnce(OpenError) -> EngineError + us
 /// Returns the error with which a start would refuse these options. It contacts and creates
 /// nothing.
 pub(crate) fn check(options: &ColdOptions) -> Result<(), EngineError> {
-    let opened = match settings(options)? {
+    let opened = match (location(options)?, read_cold_keys(options)?.map(boxed)) {
         (Location::Folder(folder), _) if !folder.is_dir() => {
             // A start creates the folder, below the part of its path that exists.
             let mut above = folder.ancestors();

@@ -10,7 +10,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use cold::jobs::JobError;
 use cold::jobs::publish::Change;
-use cold::key::{FileKeeper, KeyKeeper};
+use cold::key::KeyKeeper;
 use cold::location::Location;
 use cold::manifest::{Manifest, Retention, Stored};
 use cold::name;
@@ -182,7 +182,7 @@ impl Session {
             }
             Some(path) => {
                 let place = path.display().to_string();
-                let keeper = FileKeeper::open(path)
+                let keeper = engine::keys::read_key_file(path)
                     .map_err(|error| Failure::new(&entries::COLD_KEY, error.to_string(), place))?;
                 Some(Box::new(keeper) as Box<dyn KeyKeeper>)
             }

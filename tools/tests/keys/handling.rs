@@ -86,8 +86,11 @@ fn a_process_with_a_key_cannot_be_dumped() {
         if rustix::process::geteuid().is_root() {
             command.gid(65_534);
         }
+        let (input, mut feed) = std::io::pipe().expect("a pipe");
+        std::io::Write::write_all(&mut feed, &bank.read("k")).expect("room");
         Ends(
             command
+                .stdin(input)
                 .stderr(Stdio::null())
                 .spawn()
                 .expect("the binary runs"),
@@ -104,7 +107,9 @@ fn a_process_with_a_key_cannot_be_dumped() {
         "kms",
         "grep core /proc/self/limits > limit; tr A-Za-z N-ZA-Mn-za-m",
     );
-    for flags in ["", &cold_keys, "--keys command:./kms"] {
+    // The node's standard input is a pipe with the keys, which can be read only once.
+    let piped_keys = format!("{} --cold-keys /dev/stdin", bank.cold());
+    for flags in ["", &piped_keys, "--keys command:./kms"] {
         let node = spawn(&format!("{start} {flags}"));
         until("it runs", || try_status(bank.address()).is_some());
         assert_eq!(is_dumpable(&node), flags.is_empty(), "{flags}");

@@ -12,10 +12,8 @@ use cold::key::{FileKeeper, KeyError, KeyKeeper, WrappedKey};
 use raft::ids::NodeId;
 use shard::peers::encryption::{Encryption, Samples};
 
-use crate::config::archive::ColdOptions;
 use crate::config::error::EngineError;
 use crate::storage::keys::FolderKeys;
-use crate::storage::keys::core_dumps::forbid_core_dumps;
 
 /// The number of rounds, of a second each, after which a key service is asked again about something
 /// that has failed.
@@ -39,16 +37,11 @@ impl NodeEncryption {
     /// objects, because all nodes must be able to read these.
     pub(crate) fn start(
         keys: Option<&FolderKeys>,
-        cold: Option<&ColdOptions>,
+        cold_keys: Option<FileKeeper>,
         is_optional: bool,
     ) -> Result<Self, EngineError> {
-        let comparer = match (cold.and_then(|cold| cold.keys.clone()), keys) {
-            (Some(path), _) => {
-                forbid_core_dumps();
-                let keeper = FileKeeper::open(&path);
-                let keeper = keeper.map_err(|source| EngineError::ColdKeys { path, source })?;
-                Some(Comparer::new(Box::new(keeper), true))
-            }
+        let comparer = match (cold_keys, keys) {
+            (Some(keeper), _) => Some(Comparer::new(Box::new(keeper), true)),
             (None, Some(keys)) => {
                 let provider = keys.provider();
                 let is_file = provider.is_file();
