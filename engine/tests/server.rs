@@ -32,6 +32,11 @@ fn paid(folder: &Path, amount: u128) -> Server {
 #[test]
 fn a_server_keeps_its_folder_and_refuses_that_of_another_cluster() {
     let folder = tempfile::tempdir().expect("a folder");
+    // These are the remains of an interrupted format.
+    std::fs::create_dir(folder.path().join("core-000")).expect("room");
+    for name in ["LOCK", "quorate.toml.formatting"] {
+        std::fs::write(folder.path().join(name), "").expect("room");
+    }
     let mut layout = paid(folder.path(), 10).layout().clone();
     let server = start(folder.path(), &layout).expect("dropping has stopped the first one");
     let client = server.client().expect("a client");
@@ -46,6 +51,12 @@ fn a_server_keeps_its_folder_and_refuses_that_of_another_cluster() {
     let refused = start(folder.path(), &layout);
     assert!(
         matches!(refused, Err(EngineError::WrongCluster { found: 8, .. })),
+        "{refused:?}"
+    );
+    std::fs::remove_file(folder.path().join("quorate.toml")).expect("it is ours");
+    let refused = start(folder.path(), &layout);
+    assert!(
+        matches!(refused, Err(EngineError::FolderNotEmpty { .. })),
         "{refused:?}"
     );
 }

@@ -50,7 +50,8 @@ impl ServerBuilder {
         }
     }
 
-    /// Formats the folder as this node of the layout, if the folder is missing or empty.
+    /// Formats the folder as this node of the layout, if the folder is missing or empty, or if its
+    /// formatting was interrupted.
     ///
     /// A folder that is already formatted keeps its layout, but must belong to the same cluster.
     pub fn format_if_new(mut self, layout: Layout, node: u32) -> Self {
@@ -170,6 +171,7 @@ impl ServerBuilder {
         let folder = self.open_folder()?;
         let new_ledger = self.memory.ledgers(&folder, &self.node.options);
         drop(folder);
+        self.node = self.node.with_cold_keys()?;
         loop {
             let (builder, new_ledger) = (
                 self.node.clone().monitor((self.monitor)()),
@@ -209,12 +211,7 @@ impl ServerBuilder {
         let (dir, format) = (&self.node.dir, self.format.as_ref());
         let cluster = (self.node.options.cluster).or(format.map(|format| format.layout.cluster));
         match (Folder::open(dir, cluster), format) {
-            (
-                Err(EngineError::FolderNotFormatted {
-                    interrupted: false, ..
-                }),
-                Some(format),
-            ) => {
+            (Err(EngineError::FolderNotFormatted { .. }), Some(format)) => {
                 crate::storage::log::format(dir, format)?;
                 Folder::open(dir, cluster)
             }

@@ -144,7 +144,7 @@ pub(crate) fn format_with<E: From<EngineError>>(
 
 /// Returns what an interrupted `format` has left in a folder, besides the lock and the description.
 /// Fails with `FolderNotEmpty` if the folder contains anything else.
-fn remains(dir: &Path) -> Result<Vec<PathBuf>, EngineError> {
+pub(super) fn remains(dir: &Path) -> Result<Vec<PathBuf>, EngineError> {
     let is_interrupted = dir.join(FORMATTING).is_file();
     let mut remains = Vec::new();
     for entry in fs::read_dir(dir).map_err(EngineError::file("read", dir))? {

@@ -132,9 +132,11 @@ fn a_full_disk_shows_on_the_other_nodes_too_and_goes_when_there_is_space() {
     }
     let base = tempfile::tempdir().expect("a temporary folder");
     let layout = cluster(base.path(), 3, 1, 1);
+    // The first format counts as interrupted, and the second one fits only into the space of its logs.
     let script = format!(
-        "mount -t tmpfs -o size=96m tmpfs node-3 && \"$0\" format --data-dir node-3 --cluster {CLUSTER} --node 3 --nodes {} \
-         --segment 4MiB --preallocate 32MiB >/dev/null && exec \"$0\" \"$@\"",
+        "format() {{ \"$0\" format --data-dir node-3 --cluster {CLUSTER} --node 3 --nodes {} --segment 4MiB --preallocate $1 >/dev/null; }}
+         mount -t tmpfs -o size=96m tmpfs node-3 && format 80MiB && mv node-3/quorate.toml node-3/quorate.toml.formatting &&
+         format 32MiB && exec \"$0\" \"$@\"",
         members(&layout)
     );
     let mut command = unshare();
