@@ -50,10 +50,14 @@ fn in_child(host: fn()) -> ExitStatus {
 }
 
 fn install(handler: Handler) {
+    install_with(handler, 0);
+}
+
+fn install_with(handler: Handler, flags: c_int) {
     // SAFETY: zeros are a valid action, and the handler has the signature that the flag requires.
     unsafe {
         let (mut new, mut old): (libc::sigaction, libc::sigaction) = std::mem::zeroed();
-        (new.sa_sigaction, new.sa_flags) = (handler as usize, libc::SA_SIGINFO);
+        (new.sa_sigaction, new.sa_flags) = (handler as usize, libc::SA_SIGINFO | flags);
         assert_eq!(libc::sigaction(SIGBUS, &raw const new, &raw mut old), 0);
         FOUND.store(old.sa_sigaction, SeqCst);
     }
@@ -189,6 +193,28 @@ fn a_fault_of_nobody_ends_the_process_although_a_later_handler_calls_ours() {
         send();
         read(&map);
         assert_eq!(CALLS.load(SeqCst), 1);
+        fault();
+    });
+    assert_eq!(ended.signal(), Some(SIGBUS));
+}
+
+#[test]
+fn a_one_shot_handler_is_called_once_for_each_installation() {
+    extern "C" fn exits_at_third_call(signal: c_int, info: *mut siginfo_t, context: *mut c_void) {
+        if CALLS.fetch_add(1, SeqCst) == 2 {
+            exits(signal, info, context);
+        }
+    }
+    let ended = in_child(|| {
+        let map = encrypted();
+        for calls in 1..=2 {
+            install_with(exits_at_third_call, libc::SA_RESETHAND);
+            mapping::handler::keep();
+            send();
+            send();
+            read(&map);
+            assert_eq!(CALLS.load(SeqCst), calls);
+        }
         fault();
     });
     assert_eq!(ended.signal(), Some(SIGBUS));

@@ -17,7 +17,7 @@ use std::ptr::{null, null_mut};
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
-use libc::{SA_RESTART, SA_SIGINFO, SIGBUS, c_int, c_void, siginfo_t};
+use libc::{SA_RESETHAND, SA_RESTART, SA_SIGINFO, SIGBUS, c_int, c_void, siginfo_t};
 
 use super::decrypted;
 
@@ -28,6 +28,10 @@ const SLOTS: usize = 8;
 /// The flags of a slot, above the address of its handler.
 const IS_USED: u64 = 1 << 63;
 const TAKES_INFO: u64 = 1 << 62;
+/// The handler was installed with `SA_RESETHAND`, so the default action follows its first call.
+const IS_ONE_SHOT: u64 = 1 << 61;
+const WAS_CALLED: u64 = 1 << 60;
+const FLAGS: u64 = IS_USED | TAKES_INFO | IS_ONE_SHOT | WAS_CALLED;
 
 /// The entry points of our handler. Each passes signals on to the handler in the same slot of
 /// `DISPLACED`.
@@ -80,11 +84,11 @@ pub(super) fn install() {
 /// Records a handler that is about to be displaced, and returns its slot.
 fn remember(displaced: &libc::sigaction) -> usize {
     let takes_info = u64::from(displaced.sa_flags & SA_SIGINFO != 0) * TAKES_INFO;
-    let value = displaced.sa_sigaction as u64 | takes_info | IS_USED;
-    let takes = |slot: &AtomicU64| match slot.compare_exchange(0, value, SeqCst, SeqCst) {
-        Ok(_) => true,
-        Err(there) => there == value,
-    };
+    let is_one_shot = u64::from(displaced.sa_flags & SA_RESETHAND != 0) * IS_ONE_SHOT;
+    let value = displaced.sa_sigaction as u64 | takes_info | is_one_shot | IS_USED;
+    // A handler that is installed again keeps its slot, and counts as not yet called.
+    let fits = |there: u64| (there == 0 || there & !WAS_CALLED == value).then_some(value);
+    let takes = |slot: &AtomicU64| slot.fetch_update(SeqCst, SeqCst, fits).is_ok();
     DISPLACED.iter().position(takes).unwrap_or_else(|| {
         DISPLACED[SLOTS - 1].store(value, SeqCst);
         SLOTS - 1
@@ -134,7 +138,7 @@ fn handle(slot: usize, info: *mut siginfo_t, context: *mut c_void) {
     // comes from the kernel itself.
     let fault = unsafe { ((*info).si_code > 0).then(|| (*info).si_addr() as usize) };
     if !fault.is_some_and(super::provide) {
-        pass_on(DISPLACED[slot].load(SeqCst), fault.is_some(), info, context);
+        pass_on(&DISPLACED[slot], fault.is_some(), info, context);
     }
     #[cfg(target_os = "linux")]
     // SAFETY: the address of the calling thread's own error number is always valid.
@@ -144,19 +148,22 @@ fn handle(slot: usize, info: *mut siginfo_t, context: *mut c_void) {
 }
 
 /// Gives a signal that is not ours to the displaced handler.
-fn pass_on(displaced: u64, is_fault: bool, info: *mut siginfo_t, context: *mut c_void) {
-    let handler = (displaced & !(IS_USED | TAKES_INFO)) as usize;
-    if handler == libc::SIG_DFL || handler == libc::SIG_IGN {
+fn pass_on(slot: &AtomicU64, is_fault: bool, info: *mut siginfo_t, context: *mut c_void) {
+    let displaced = slot.load(SeqCst);
+    let handler = (displaced & !FLAGS) as usize;
+    // A handler that also serves SIGSEGV reports crashes, as that of Rust's runtime does. It would
+    // end the process, or restore the default action while other threads are decrypting.
+    if !is_fault && exchange(libc::SIGSEGV, None).sa_sigaction == handler {
+        return;
+    }
+    let is_spent =
+        displaced & IS_ONE_SHOT != 0 && slot.fetch_or(WAS_CALLED, SeqCst) & WAS_CALLED != 0;
+    if is_spent || handler == libc::SIG_DFL || handler == libc::SIG_IGN {
         if is_fault {
             // The instruction faults again, and the default action ends the process.
             IS_ENDING.store(true, SeqCst);
             exchange(SIGBUS, Some(&action(libc::SIG_DFL, 0)));
         }
-        return;
-    }
-    // A handler that also serves SIGSEGV reports crashes, as that of Rust's runtime does. It would
-    // end the process, or restore the default action while other threads are decrypting.
-    if !is_fault && exchange(libc::SIGSEGV, None).sa_sigaction == handler {
         return;
     }
     // SAFETY: the kernel reported this function as the handler, and by the flag which of the two
