@@ -31,7 +31,9 @@ pub(crate) fn open(dir: &Path) -> Result<Tls, Failure> {
 /// Commands that only connect use this, because no connection could be secured.
 pub(crate) fn open_valid(dir: &Path) -> Result<Tls, Failure> {
     let tls = open(dir)?;
-    let Some((link, cause)) = expired(&tls) else {
+    // A node's certificate needs the authority of the clients only to accept connections.
+    let listens = tls.certificate().name.holder.listens();
+    let Some((link, cause)) = expired(&tls, |link| !(listens && link == Link::OtherRoot)) else {
         return Ok(tls);
     };
     let fix = match link {
@@ -43,12 +45,15 @@ pub(crate) fn open_valid(dir: &Path) -> Result<Tls, Failure> {
     Err(Failure::new(&cluster::CERTIFICATE, cause, place).with_fix(vec![fix]))
 }
 
-/// Returns which of the certificates behind `tls` has expired, with a sentence that says so.
-pub(crate) fn expired(tls: &Tls) -> Option<(Link, String)> {
+/// Returns which of the certificates behind `tls` has expired, with a sentence that says so. Only
+/// the links that `count` are examined.
+pub(crate) fn expired(tls: &Tls, count: impl Fn(Link) -> bool) -> Option<(Link, String)> {
     let now = SystemClock.wall() / 1_000_000_000;
     let periods = tls.credentials().periods();
     // An authority comes first, because no renewal by it can help.
-    let ended = periods.iter().rfind(|period| period.until <= now)?;
+    let ended = periods
+        .iter()
+        .rfind(|period| count(period.link) && period.until <= now)?;
     let holder = tls.certificate().name.holder;
     let subject = match ended.link {
         Link::Leaf => format!("the certificate of {holder}"),

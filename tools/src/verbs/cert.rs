@@ -380,9 +380,7 @@ fn problem_of(dir: &Path) -> Option<String> {
         .iter()
         .any(|key| dir.join(key).exists());
     match has_key.then(|| Tls::open(dir))? {
-        Ok(tls) => expired(&tls)
-            .filter(|(link, _)| *link != Link::Leaf)
-            .map(|(_, cause)| cause),
+        Ok(tls) => expired(&tls, |link| link != Link::Leaf).map(|(_, cause)| cause),
         Err(error) => Some(error.to_string()),
     }
 }

@@ -24,7 +24,12 @@ use crate::processes::PATIENCE;
 type Root = CertifiedIssuer<'static, KeyPair>;
 
 fn root(name: &str) -> Root {
+    root_until(name, 4000)
+}
+
+fn root_until(name: &str, year: i32) -> Root {
     let mut params = CertificateParams::default();
+    params.not_after = rcgen::date_time_ymd(year, 1, 1);
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params
         .distinguished_name
@@ -84,6 +89,30 @@ fn at_gateway(address: SocketAddr, tls: &Tls, client: u128) -> Wire<TcpStream> {
     wire
 }
 
+/// Runs a command with a node's certificate, in a folder whose authority of the clients has ended.
+fn assert_needs_no_authority_of_clients(base: &Path, issuer: &Root, command: &[&str]) {
+    let local = base.join("tls/local");
+    secret(&local, "node/1", (issuer, 3_600), &[issuer]);
+    let ended = root_until("ended", 2000).pem();
+    fs::write(local.join("clients.pem"), ended).expect("room");
+    run(base, &[command, &["--tls", "tls/local"]].concat());
+}
+
+/// Starts a proxy with the certificate in `folder`, and registers a client through it.
+fn through_proxy(base: &Path, folder: &str, gateway: SocketAddr) -> (Ends, TcpStream) {
+    let listen = free_address(1);
+    let line = format!("proxy --to {gateway} --listen {listen} --tls {folder}");
+    let mut proxy = quorate(&line.split(' ').collect::<Vec<_>>());
+    let proxy = Ends(proxy.current_dir(base).spawn().expect("the binary runs"));
+    until("the proxy listens", || TcpStream::connect(listen).is_ok());
+    let mut caller = Caller::connect(listen, 9);
+    caller.envelope.cluster = CLUSTER.into();
+    caller.register();
+    let stream = caller.stream;
+    stream.set_read_timeout(Some(PATIENCE)).expect("a socket");
+    (proxy, stream)
+}
+
 /// Waits for the reply to the registration, and then for the gateway's `close_notify`.
 fn assert_answered_and_closed(mut wire: Wire<TcpStream>, is_writing: bool) {
     let mut bytes = Vec::new();
@@ -119,6 +148,7 @@ fn a_node_runs_from_a_secret_volume_and_ends_the_connections_that_lose_their_tru
     until("a certificate for an hour is healthy", || {
         outcome(base, &status).2 == Some(0)
     });
+    assert_needs_no_authority_of_clients(base, &kept, &status[..5]);
 
     let lasting = holder("client/lasting", (&kept, hour));
     let mut last_request = at_gateway(gateway, &lasting, 1);
@@ -138,7 +168,9 @@ fn a_node_runs_from_a_secret_volume_and_ends_the_connections_that_lose_their_tru
             tls,
         )
     });
+    let (_proxy, mut proxied) = through_proxy(base, "tls/client-orphan", gateway);
     secret(&volume, "node/1", (&kept, hour), &[&kept]);
+    assert_eq!(proxied.read(&mut [0]).expect("the proxy closes"), 0);
     for ((mut at_port, wire, tls), cause) in doomed.into_iter().zip(["has ended", "does not trust"])
     {
         let end = at_port.receive(PATIENCE).map(drop);
